@@ -7,10 +7,10 @@ use clap::Command;
 
 /// Returns a warning for each `KVORUM_` variable that no command reads. Values are left out: one may be a
 /// password.
-pub(crate) fn warnings(program: &Command) -> Vec<String> {
+pub(crate) fn warnings(binary: &Command) -> Vec<String> {
     let warning = |name: &str, value: &str| {
         let is_unknown = name.starts_with("KVORUM_")
-            && !is_read_by(program, name)
+            && !is_read_by(binary, name)
             && !is_for_tests(name)
             && !is_service_link(name, value);
         is_unknown.then(|| {

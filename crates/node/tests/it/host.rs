@@ -88,7 +88,7 @@ pub(crate) struct Bench {
     behind: BTreeMap<NodeId, u64>,
     snapshot_after: u64,
     /// The highest level that nodes know which start from now on.
-    pub(crate) program: u16,
+    pub(crate) binary_level: u16,
     cache: u64,
     chunk_bytes: usize,
     /// Where the primary should be.
@@ -298,7 +298,7 @@ impl Bench {
             unready: Vec::new(),
             wall: WALL_START_MS,
             behind: BTreeMap::new(),
-            program: 1,
+            binary_level: 1,
             snapshot_after: 1 << 20,
             cache: 1 << 20,
             chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
@@ -351,7 +351,7 @@ impl Bench {
             memory_bytes_max: self.memory,
             turn_units: self.turn_units,
             parallel_units_min: self.parallel_units_min,
-            level_max: self.program,
+            level_max: self.binary_level,
             chunk_bytes: self.chunk_bytes,
             policies: self.policies,
             staleness: self.staleness,

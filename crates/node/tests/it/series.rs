@@ -11,7 +11,7 @@ use crate::host::Bench;
 /// With the primary of the first. The second has only the key `m`.
 fn two_shards() -> (Bench, NodeId) {
     let mut bench = Bench::new();
-    (bench.program, bench.second_shard) = (LEVEL_MAX as u16, Some(slot_of(b"m")));
+    (bench.binary_level, bench.second_shard) = (LEVEL_MAX as u16, Some(slot_of(b"m")));
     bench.make(3);
     bench.tick(300);
     let primary = primary(&mut bench);

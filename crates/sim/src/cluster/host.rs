@@ -81,7 +81,7 @@ struct SyncedFrame {
 struct Process {
     node: Node,
     /// The highest level that its program knows.
-    program: u16,
+    binary_level: u16,
     life: u64,
     inbox: VecDeque<Incoming>,
     is_turn_due: bool,
@@ -276,11 +276,11 @@ impl Host {
 
     /// Starts a process from what the disk holds. Nothing happens if one runs.
     pub fn start(self: &Rc<Self>) {
-        self.start_program(None);
+        self.start_binary(None);
     }
 
     /// The same with a program that knows this level, or with the one that happens to be there.
-    fn start_program(self: &Rc<Self>, program: Option<u16>) {
+    fn start_binary(self: &Rc<Self>, binary_level: Option<u16>) {
         let cluster = self.cluster();
         let mut state = self.state.borrow_mut();
         let returns = cluster.options.planted.has(bugs::WIPED_NODE_RETURNS);
@@ -291,9 +291,9 @@ impl Host {
         let life = state.lives;
         let mut config = cluster.config(self.index, life);
         let level = state.level;
-        let program =
-            program.unwrap_or_else(|| upgrades::program(&cluster, level, &mut state.prng));
-        config.level_max = program;
+        let binary_level = binary_level
+            .unwrap_or_else(|| upgrades::binary_level(&cluster, level, &mut state.prng));
+        config.level_max = binary_level;
         config.evidence = state.evidence.clone();
         if cluster.options.seats() {
             config.known.clone_from(&state.remembered);
@@ -305,7 +305,7 @@ impl Host {
         cluster.trace(|| format!("node {}: life {life} begins", node_id(self.index)));
         state.process = Some(Process {
             node,
-            program,
+            binary_level,
             life,
             inbox: VecDeque::new(),
             is_turn_due: false,
@@ -413,16 +413,16 @@ impl Host {
     }
 
     /// Whether its process is of an older program.
-    pub(super) fn runs_older_program(&self) -> bool {
+    pub(super) fn runs_older_binary(&self) -> bool {
         let state = self.state.borrow();
         let process = state.process.as_ref();
-        process.is_some_and(|process| process.program < LEVEL_MAX)
+        process.is_some_and(|process| process.binary_level < LEVEL_MAX)
     }
 
     /// Ends the process and starts one of the newer program in its place.
-    pub(super) fn replace_program(self: &Rc<Self>) {
+    pub(super) fn replace_binary(self: &Rc<Self>) {
         self.end(End::Killed);
-        self.start_program(Some(LEVEL_MAX));
+        self.start_binary(Some(LEVEL_MAX));
     }
 
     /// Ends the process for good and empties its directory.

@@ -130,7 +130,7 @@ impl Ring {
 
     /// Restarts a node with the newest program.
     pub fn upgrade(&self, node: u64) {
-        self.host(node).replace_program();
+        self.host(node).replace_binary();
     }
 
     /// Delays what is sent to a node on its present connections, which include the links of other front ends.

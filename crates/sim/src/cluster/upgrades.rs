@@ -17,7 +17,7 @@ use super::reply::Reply;
 use crate::world::ms;
 
 /// The highest level that a program knows which starts now, on a directory with data of this level.
-pub(super) fn program(cluster: &Cluster, level: u32, prng: &mut Prng) -> u16 {
+pub(super) fn binary_level(cluster: &Cluster, level: u32, prng: &mut Prng) -> u16 {
     let older = match cluster.options.seed % 7 {
         _ if matches!(cluster.options.seed % 17, 7..=11) => LEVEL_FIRST + 4,
         0 | 1 => LEVEL_FIRST + 1,
@@ -63,9 +63,9 @@ pub(super) fn start(cluster: &Rc<Cluster>) {
 
 /// Ends an older program on this machine, if one runs there, and starts the newer one.
 pub(super) fn upgrade(cluster: &Cluster, host: &Rc<Host>) {
-    if host.runs_older_program() {
+    if host.runs_older_binary() {
         cluster.hit(Mark::Upgrades);
-        host.replace_program();
+        host.replace_binary();
     }
 }
 

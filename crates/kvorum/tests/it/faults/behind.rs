@@ -11,12 +11,12 @@ use crate::support::nodes::Node;
 use crate::support::process::{BUILT, TempDir, free_port, refused, succeeds};
 use crate::topology::moves::orders;
 
-/// Nodes 1 and 2 run `program`. The disk of node 3 hangs for a while, and the status must show `progress`.
-fn fall_behind(program: &Path, progress: &str) {
+/// Nodes 1 and 2 run `binary`. The disk of node 3 hangs for a while, and the status must show `progress`.
+fn fall_behind(binary: &Path, progress: &str) {
     let (dir, port) = (TempDir::new(), free_port(3));
-    let nodes = [(0, program), (1, program), (2, Path::new(BUILT))].map(|(at, program)| {
-        Node::start_program(
-            program,
+    let nodes = [(0, binary), (1, binary), (2, Path::new(BUILT))].map(|(at, binary)| {
+        Node::start_binary(
+            binary,
             dir.path().join(format!("node-{at}")),
             port + at,
             &[],

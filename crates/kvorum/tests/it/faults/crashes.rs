@@ -195,7 +195,7 @@ fn a_script_that_has_borrowed_nothing_is_skipped_after_the_kernel_has_killed_the
     let bug = [("KVORUM_TEST_PANIC", "apply-exhausts-memory")];
     let nodes = &mut cluster_of(&dir, 1, 1, |_| Vec::new(), &bug);
     assert_eq!(served(&nodes[0], "SET b 1"), ok());
-    nodes[0].program = groups.program(&dir, 512).into();
+    nodes[0].binary = groups.program(&dir, 512).into();
     restart_all(nodes);
     let script = "redis.call('SET','b',2)redis.call('SET',KEYS[1],2)";
     let _client = send(
@@ -216,10 +216,10 @@ fn a_script_that_has_borrowed_nothing_is_skipped_after_the_kernel_has_killed_the
 fn after_the_kernel_has_killed_them_one_node_with_more_memory_mends_all() {
     let (dir, groups) = (TempDir::new(), ControlGroups::new());
     let nodes = &mut cluster_with_bug(&dir, "apply-exhausts-memory");
-    let program = groups.program(&dir, 512);
+    let binary = groups.program(&dir, 512);
     nodes
         .iter_mut()
-        .for_each(|node| node.program = program.as_str().into());
+        .for_each(|node| node.binary = binary.as_str().into());
     restart_all(nodes);
     wait_for("the first primary", || nodes[0].leads().then_some(()));
     let _client = send(
@@ -235,7 +235,7 @@ fn after_the_kernel_has_killed_them_one_node_with_more_memory_mends_all() {
     assert_has(&refusal, "could tear a transaction");
     assert_has(&refusal, "kvorum ctl restore");
 
-    nodes[1].program = BUILT.into();
+    nodes[1].binary = BUILT.into();
     nodes[1].spawn();
     supervise(nodes);
     paused(&nodes[0], "retry --shard 1 --node 2", succeeds);
@@ -282,7 +282,7 @@ fn an_upgrade_of_0_5_0_is_finished_beside_a_paused_shard() {
     let nodes = &mut hold::start(&dir, "0.5.0");
     orders(nodes, &["upgrade", "hold"]);
     for node in nodes.iter_mut() {
-        node.program = BUILT.into();
+        node.binary = BUILT.into();
         node.environment
             .push(("KVORUM_TEST_PANIC".into(), "apply-panics".into()));
     }

@@ -210,16 +210,16 @@ fn soak_of_twenty_one_failovers() {
 }
 
 /// Runs a script that keeps a worker busy at each port, and says "progress" whenever jobs were done.
-fn workers_live_through(faults: usize, script: &str, mut program: Command) {
+fn workers_live_through(faults: usize, script: &str, mut binary: Command) {
     let mut stage = Stage::new();
-    program.arg(
+    binary.arg(
         Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("tests/programs")
             .join(script),
     );
     let mut steps = 0..2 * faults;
     converse(
-        program.args(stage.ports().map(|port| port.to_string())),
+        binary.args(stage.ports().map(|port| port.to_string())),
         |line| {
             (line == "progress").then(|| {
                 match steps.next() {

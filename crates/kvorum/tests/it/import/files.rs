@@ -344,7 +344,7 @@ fn deadlines_of_fields_and_libraries_go_to_redis_and_valkey_and_come_back() {
     }
     (0..600).for_each(|_| drop(router.recv_response().expect("a reply")));
     let wanted = timed_hashes(stage.router.port);
-    for (program, server) in [(REDIS_8, "redis-7.4"), (VALKEY_9, "valkey-9")] {
+    for (binary, server) in [(REDIS_8, "redis-7.4"), (VALKEY_9, "valkey-9")] {
         let (dir, port) = (TempDir::new(), free_port(1));
         let path = dir.path().join("dump.rdb");
         let export = ["ctl", "export", "--from", &address, "--to", text(&path)];
@@ -352,7 +352,7 @@ fn deadlines_of_fields_and_libraries_go_to_redis_and_valkey_and_come_back() {
         let said = succeeds(&[&export[..], &["--for", "valkey-8"]].concat());
         assert!(said.contains("2 hashes lose the expiry"), "{said}");
         succeeds(&[&export[..], &["--for", server]].concat());
-        let _server = start_server(&dir, program, port, &["--dir", text(dir.path())]);
+        let _server = start_server(&dir, binary, port, &["--dir", text(dir.path())]);
         assert!(timed_hashes(port) == wanted, "{server}");
         for from in [text(&path), &format!("redis://127.0.0.1:{port}")] {
             ask::<()>(router, "DEL plain large");

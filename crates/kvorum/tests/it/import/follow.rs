@@ -184,10 +184,10 @@ fn under_load<T: Send>(port: u16, work: impl FnOnce(&dyn Fn()) -> T + Send) -> T
     })
 }
 
-fn follows_through_kills(program: &str, diskless: &str) {
+fn follows_through_kills(binary: &str, diskless: &str) {
     let (dir, port) = (TempDir::new(), free_port(1));
     let flags = [&SOURCE_FLAGS[..], &["--repl-diskless-sync", diskless]].concat();
-    let _source = start_server(&dir, program, port, &flags);
+    let _source = start_server(&dir, binary, port, &flags);
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     fill(&mut connect(port));
     fill_collections(&mut connect(port));
@@ -292,10 +292,10 @@ fn a_key_survives_that_was_prolonged_while_the_importer_was_away() {
 }
 
 /// The fields get their deadlines in the snapshot, in the stream, and while the importer is away.
-fn follows_hashes_whose_fields_expire(program: &str, is_killed: bool) {
+fn follows_hashes_whose_fields_expire(binary: &str, is_killed: bool) {
     let (dir, port) = (TempDir::new(), free_port(1));
     let flags = [&SOURCE_FLAGS[..], &["--repl-diskless-sync", "no"]].concat();
-    let (_source, nodes) = (start_server(&dir, program, port, &flags), one_node(&dir, 3));
+    let (_source, nodes) = (start_server(&dir, binary, port, &flags), one_node(&dir, 3));
     script(
         port,
         "HSETEX loaded EX 10 FIELDS 1 otp 1; EXPIRE loaded 900",
@@ -362,10 +362,10 @@ fn a_hash_keeps_its_deadline_if_its_fields_expire_between_two_importers() {
 #[test]
 #[ignore = "needs Redis"]
 fn the_source_never_counts_the_importer_as_a_copy_nor_fails_over_to_it() {
-    for program in ["redis-server", REDIS_8, VALKEY_9] {
+    for binary in ["redis-server", REDIS_8, VALKEY_9] {
         let (dirs, port) = ([TempDir::new(), TempDir::new()], free_port(2));
-        let _servers = [0, 1]
-            .map(|at| start_server(&dirs[usize::from(at)], program, port + at, &SOURCE_FLAGS));
+        let _servers =
+            [0, 1].map(|at| start_server(&dirs[usize::from(at)], binary, port + at, &SOURCE_FLAGS));
         let (nodes, source) = (one_node(&dirs[0], 1), &mut connect(port));
         let mut importer = Importer::start(&dirs[0], port, &nodes);
         // Before the first write too, when the source's offset is 0.
@@ -374,7 +374,7 @@ fn the_source_never_counts_the_importer_as_a_copy_nor_fails_over_to_it() {
             script(port, "FAILOVER TIMEOUT 300");
             wait_for_info(port, "INFO replication", "failover_state:no-failover");
             ask::<()>(source, "INCR n");
-            assert_eq!(ask::<u64>(source, "WAIT 1 500"), 0, "{program}");
+            assert_eq!(ask::<u64>(source, "WAIT 1 500"), 0, "{binary}");
         }
         script(port + 1, &format!("REPLICAOF 127.0.0.1 {port}"));
         wait_for_info(port + 1, "INFO replication", "master_link_status:up");

@@ -47,12 +47,12 @@ fn redis_and_valkey_follow_through_a_failover_and_a_move_and_end_equal() {
     fill(&mut connect(ports[0]));
     fill_pages(&mut connect(ports[0]));
     let replicas =
-        [(REDIS_8, &["--for", "redis-8.8"][..]), (VALKEY_9, &[])].map(|(program, flags)| {
+        [(REDIS_8, &["--for", "redis-8.8"][..]), (VALKEY_9, &[])].map(|(binary, flags)| {
             let (dir, port) = (TempDir::new(), free_port(1));
             let (serving, master) = serve(&dir, &nodes, flags);
             let server = start_server(
                 &dir,
-                program,
+                binary,
                 port,
                 &["--propagation-error-behavior", "panic"],
             );

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::clients::libraries::run;
-use crate::support::process::{TempDir, free_port, program, succeeds, wait_for};
+use crate::support::process::{TempDir, command_for, free_port, succeeds, wait_for};
 use crate::support::resp::{Reply, ok};
 use crate::support::retry::eventually;
 use crate::topology::cluster::Up;
@@ -141,7 +141,13 @@ fn assert_opens(version: &str, cases: &[Case], before_stop: impl FnOnce(&str)) {
     let (dir, port) = (TempDir::new(), free_port(4));
     let router = port + 3;
     let flags = ["--router-port", &router.to_string()];
-    let up = Up::launch_program(&mut program(&released(version), &[]), &dir, port, 1, &flags);
+    let up = Up::launch_binary(
+        &mut command_for(&released(version), &[]),
+        &dir,
+        port,
+        1,
+        &flags,
+    );
     wait_for("the release's level", || {
         let status = up.status(1)?.status?;
         status
@@ -220,7 +226,7 @@ fn assert_opens_and_restores(version: &str, cases: &[Case]) {
     let backups = dir.path().join("backups").display().to_string();
     assert_opens(version, cases, |http| {
         let backup = ["ctl", "--cluster", http, "backup", "--to", &backups];
-        run(&mut program(&released(version), &backup)).expect("a backup");
+        run(&mut command_for(&released(version), &backup)).expect("a backup");
     });
     let port = free_port(3);
     let _up = Up::launch(&dir, port, 3, &["--router-port=0"]);

@@ -12,7 +12,7 @@ use crate::operations::node_states::wait_for_status;
 use crate::requests::routers::Router;
 use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, cluster_with};
-use crate::support::process::{BUILT, TIMEOUT, TempDir, free_port, program, refused, wait_for};
+use crate::support::process::{BUILT, TIMEOUT, TempDir, command_for, free_port, refused, wait_for};
 use crate::support::resp::{ask, bulk, ok};
 use crate::support::retry::eventually;
 use crate::topology::moves::{ctl, orders, wait_until_settled};
@@ -25,10 +25,10 @@ pub(crate) fn start(dir: &TempDir, release: &str) -> [Node; 3] {
     let small = [("KVORUM_TEST_SEGMENT_BYTES", "262144")];
     let nodes = [0, 1, 2].map(|number| {
         let dir = dir.path().join(format!("node-{number}"));
-        Node::start_program(&old, dir, port + number, &[], &small)
+        Node::start_binary(&old, dir, port + number, &[], &small)
     });
     let all = nodes.each_ref().map(Node::http).join(",");
-    run(&mut program(&old, &["ctl", "init", "--nodes", &all])).expect("a cluster");
+    run(&mut command_for(&old, &["ctl", "init", "--nodes", &all])).expect("a cluster");
     nodes.iter().for_each(Node::wait_until_ready);
     wait_for("the release's level", || {
         (upgrade(&nodes, "status")["finished"] == true).then_some(())
@@ -83,7 +83,7 @@ fn a_held_upgrade_of_0_4_0_is_undone_under_load() {
 fn undo_held_upgrade(release: &str, level: u32) {
     let (dir, old) = (TempDir::new(), released(release));
     let mut nodes = start(&dir, release);
-    let router = Router::start_program(&old, &dir, &nodes, &[]);
+    let router = Router::start_binary(&old, &dir, &nodes, &[]);
     let manner = Manner {
         timeout: TIMEOUT,
         ..Manner::default()
@@ -119,7 +119,7 @@ fn undo_held_upgrade(release: &str, level: u32) {
         eventually(router.port, &["JSON.GET", "document"]),
         bulk("[1]")
     );
-    run(&mut program(
+    run(&mut command_for(
         &old,
         &["ctl", "backup", "verify", "--from", backups],
     ))
@@ -144,7 +144,7 @@ fn hold_by_order(release: &str, level: u32) {
     let restart = |nodes: &mut [Node]| {
         nodes.iter_mut().for_each(Node::kill);
         for node in nodes.iter_mut() {
-            node.program = BUILT.into();
+            node.binary = BUILT.into();
             node.restart();
         }
         nodes.iter().for_each(Node::wait_until_ready);

@@ -10,7 +10,7 @@ use crate::requests::routers::Router;
 use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, wait_for_newest_level};
 use crate::support::process::{
-    BUILT, TIMEOUT, TempDir, free_port, program, refused, succeeds, wait_for,
+    BUILT, TIMEOUT, TempDir, command_for, free_port, refused, succeeds, wait_for,
 };
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
 use crate::support::retry::eventually;
@@ -68,7 +68,7 @@ impl Prober {
     }
 }
 
-pub(super) fn replace(node: &mut Node, program: &Path, load: &Load) {
+pub(super) fn replace(node: &mut Node, binary: &Path, load: &Load) {
     let http = node.http();
     succeeds(&[
         "ctl",
@@ -82,7 +82,7 @@ pub(super) fn replace(node: &mut Node, program: &Path, load: &Load) {
     node.signal("-TERM");
     assert!(node.end().success(), "{}", node.said());
     load.wait_for_more(100);
-    node.program = program.to_owned();
+    node.binary = binary.to_owned();
     node.restart();
     node.wait_until_ready();
     load.wait_for_more(300);
@@ -240,17 +240,17 @@ fn start(dir: &TempDir, released: &Path) -> ([Node; 3], [Router; 3], Prober) {
     let port = free_port(3);
     let nodes = [0, 1, 2].map(|number| {
         let dir = dir.path().join(format!("node-{number}"));
-        Node::start_program(released, dir, port + number, &[], &[])
+        Node::start_binary(released, dir, port + number, &[], &[])
     });
     let all = nodes.each_ref().map(Node::http).join(",");
-    run(&mut program(
+    run(&mut command_for(
         released,
         &["ctl", "init", "--nodes", &all, "--shards", "3"],
     ))
     .expect("a cluster");
     nodes.iter().for_each(Node::wait_until_ready);
     let routers = [
-        Router::start_program(released, dir, &nodes, &[]),
+        Router::start_binary(released, dir, &nodes, &[]),
         Router::start(dir, &nodes, &[]),
         Router::start_without_secret(dir, &nodes),
     ];
@@ -301,7 +301,7 @@ fn upgrade_under_load(release: &str, order: &str) {
     let (dir, released, built) = (TempDir::new(), released(release), Path::new(BUILT));
     let (mut nodes, routers, mut prober) = start(&dir, &released);
     let secret = ["--secret-file", &nodes[0].secret_file()];
-    let trusted = Router::start_program(&released, &dir, &nodes, &secret);
+    let trusted = Router::start_binary(&released, &dir, &nodes, &secret);
     let ports = Vec::from_iter(routers.iter().chain([&trusted]).map(|router| router.port));
     let all_ports = [&ports[..], &nodes.each_ref().map(Node::redis_port)].concat();
     let assert_keys_span_shards = || {
@@ -416,11 +416,11 @@ fn nodes_of_0_1_0_are_upgraded_one_by_one_under_load() {
 /// The released program cannot join any more. It refuses an upgraded directory and leaves it as it is.
 fn assert_shut_out(dir: &TempDir, nodes: &mut [Node], released: PathBuf) {
     let join = ["--join", &nodes[1].http()];
-    let late = Node::start_program(&released, dir.path().join("late"), free_port(1), &join, &[]);
+    let late = Node::start_binary(&released, dir.path().join("late"), free_port(1), &join, &[]);
     wait_for("a refusal", || {
         late.said().contains("the cluster's version").then_some(())
     });
-    nodes[0].program = released;
+    nodes[0].binary = released;
     nodes[0].spawn();
     assert!(!nodes[0].end().success());
     assert!(
@@ -428,7 +428,7 @@ fn assert_shut_out(dir: &TempDir, nodes: &mut [Node], released: PathBuf) {
         "{}",
         nodes[0].said()
     );
-    nodes[0].program = BUILT.into();
+    nodes[0].binary = BUILT.into();
     nodes[0].restart();
     nodes[0].wait_until_ready();
     assert_equal_replicas(nodes);

@@ -13,7 +13,7 @@ use crate::resources::connections::everything_is_answered_after_the_end;
 use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, cluster, cluster_with, primary, signal, wait_for_one_state};
 use crate::support::process::{
-    BUILT, Running, TIMEOUT, TempDir, free_port, kvorum, program, refused, wait_for,
+    BUILT, Running, TIMEOUT, TempDir, command_for, free_port, kvorum, refused, wait_for,
 };
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::retry::eventually;
@@ -29,16 +29,16 @@ impl Router {
     /// Starts one with the cluster's secret in front of these nodes, and waits until it reaches them.
     pub(crate) fn start(dir: &TempDir, nodes: &[Node], more: &[&str]) -> Self {
         let secret = ["--secret-file", &nodes[0].secret_file()];
-        Self::start_program(Path::new(BUILT), dir, nodes, &[more, &secret].concat())
+        Self::start_binary(Path::new(BUILT), dir, nodes, &[more, &secret].concat())
     }
 
     /// The same without the secret: its links are answered in order.
     pub(crate) fn start_without_secret(dir: &TempDir, nodes: &[Node]) -> Self {
-        Self::start_program(Path::new(BUILT), dir, nodes, &[])
+        Self::start_binary(Path::new(BUILT), dir, nodes, &[])
     }
 
     /// Starts any version of the program and waits until it reaches the nodes.
-    pub(crate) fn start_program(path: &Path, dir: &TempDir, nodes: &[Node], more: &[&str]) -> Self {
+    pub(crate) fn start_binary(path: &Path, dir: &TempDir, nodes: &[Node], more: &[&str]) -> Self {
         let router = Self::launch(path, dir, nodes, more);
         router.wait_until_ready();
         router
@@ -56,7 +56,7 @@ impl Router {
         let addresses = nodes.iter().map(|node| format!("127.0.0.1:{}", node.port));
         let addresses: Vec<String> = addresses.collect();
         let log = fs::OpenOptions::new().create(true).append(true).open(log);
-        let child = program(path, &["router", "--listen", &format!("127.0.0.1:{port}")])
+        let child = command_for(path, &["router", "--listen", &format!("127.0.0.1:{port}")])
             .args(["--cluster", &addresses.join(",")])
             .args(more)
             .stdout(Stdio::null())
@@ -380,7 +380,7 @@ fn a_router_or_a_node_gives_the_password_and_asks_for_it() {
     let password = |_| vec!["--password".to_owned(), "a secret".to_owned()];
     let nodes = cluster_with(&dir, 2, password, &[]);
     let router = Router::start(&dir, &nodes, &["--password", "a secret"]);
-    let plain = Router::start_program(Path::new(BUILT), &dir, &nodes, &["--password", "a secret"]);
+    let plain = Router::start_binary(Path::new(BUILT), &dir, &nodes, &["--password", "a secret"]);
     for port in [
         router.port,
         plain.port,

@@ -38,7 +38,7 @@ fn restart_with_a_low_limit(dir: &TempDir, nodes: &mut [Node]) {
         r#"printf '#!/bin/sh\nulimit -Sn 1024\nexec "%s" "$@"\n' "$0" >"$1"; chmod +x "$1""#;
     run(Command::new("sh").args(["-ec", write, BUILT]).arg(&wrapper)).expect("written");
     for node in nodes {
-        node.program = wrapper.clone();
+        node.binary = wrapper.clone();
         node.restart();
         node.wait_until_ready();
     }

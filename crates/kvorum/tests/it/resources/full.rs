@@ -110,10 +110,10 @@ fn a_fourth_node_ends_oom_of_ordered_keys() {
 }
 
 /// Three nodes that run this program, made a cluster with so many shards.
-pub(super) fn three_nodes(dir: &TempDir, program: &str, shards: &str) -> Vec<Node> {
+pub(super) fn three_nodes(dir: &TempDir, binary: &str, shards: &str) -> Vec<Node> {
     let start = |port| {
-        Node::start_program(
-            program.as_ref(),
+        Node::start_binary(
+            binary.as_ref(),
             dir.path().join(format!("node-{port}")),
             port,
             &[],
@@ -240,12 +240,12 @@ fn with_all_disks_full_nodes_restart_elect_read_back_up_and_delete() {
 #[ignore = "needs root, to mount small file systems"]
 fn real_disks_fill_up_and_flushall_works_without_a_free_byte() {
     let dir = TempDir::new();
-    let program = wrapped(
+    let binary = wrapped(
         &dir,
         "unshare --mount sh",
         "mkdir \"$5\"; mount -t tmpfs -o size=400m none \"$5\"",
     );
-    let nodes = three_nodes(&dir, &program, "3");
+    let nodes = three_nodes(&dir, &binary, "3");
     let mut filler = Filler::new(&nodes[0], 512 << 10);
     filler.fill(&nodes[0], DISK_WORDS);
     back_up_and_delete_half(&dir, &nodes[0], &mut filler);

@@ -224,9 +224,9 @@ impl Limited {
         let groups = [ControlGroups::new(), ControlGroups::new()];
         let nodes = three_nodes(&dirs[0], &groups[0].program(&dirs[0], node_mib), "3");
         wait_for_status(&nodes[0].http(), &[ALL_WELL]);
-        let program = groups[1].program(&dirs[1], router_mib);
+        let binary = groups[1].program(&dirs[1], router_mib);
         let secret = ["--secret-file", &nodes[0].secret_file()];
-        let router = Router::start_program(program.as_ref(), &dirs[1], &nodes, &secret);
+        let router = Router::start_binary(binary.as_ref(), &dirs[1], &nodes, &secret);
         let mut client = Drain::connect(router.port);
         let load = ["FUNCTION", "LOAD", &fill_in(LIBRARY, 0, "")].map(String::from);
         assert_eq!(client.run(&[load.into()]).unwrap()[0].first_line, "$5");

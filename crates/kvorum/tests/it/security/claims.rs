@@ -7,7 +7,7 @@ use crate::clients::libraries::run;
 use crate::import::journal::source;
 use crate::releases::data::released;
 use crate::support::nodes::{Node, cluster, cluster_of};
-use crate::support::process::{BUILT, TempDir, program};
+use crate::support::process::{BUILT, TempDir, command_for};
 use crate::support::resp::Client;
 use crate::topology::moves::ctl;
 use crate::transactions::{self, connect};
@@ -86,7 +86,7 @@ fn copy_as_operator(binary: &Path) {
         configure(&nodes[0], "~* &* +@all");
     }
     let order = |nodes: &[Node], args: &[&str]| {
-        let mut command = program(binary, &[]);
+        let mut command = command_for(binary, &[]);
         command.args(ctl(nodes, args));
         run(command.envs([("KVORUM_USER", "operator"), ("KVORUM_PASSWORD", "pass")]))
             .expect("an order")

@@ -10,14 +10,16 @@ use kvorum_server::control::client::get;
 use kvorum_server::control::membership::init::InitState;
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
 
-use crate::support::process::{BUILT, Running, TempDir, free_port, program, succeeds, wait_for};
+use crate::support::process::{
+    BUILT, Running, TempDir, command_for, free_port, succeeds, wait_for,
+};
 
 /// A node, and how to start it again.
 pub(crate) struct Node {
     pub(crate) dir: PathBuf,
     pub(crate) port: u16,
     /// The version that its next start runs.
-    pub(crate) program: PathBuf,
+    pub(crate) binary: PathBuf,
     /// What its next start is given.
     pub(crate) arguments: Vec<String>,
     pub(crate) environment: Vec<(String, String)>,
@@ -36,11 +38,11 @@ impl Node {
         arguments: &[&str],
         environment: &[(&str, &str)],
     ) -> Self {
-        Self::start_program(Path::new(BUILT), dir, port, arguments, environment)
+        Self::start_binary(Path::new(BUILT), dir, port, arguments, environment)
     }
 
-    pub(crate) fn start_program(
-        program: &Path,
+    pub(crate) fn start_binary(
+        binary: &Path,
         dir: PathBuf,
         port: u16,
         arguments: &[&str],
@@ -50,7 +52,7 @@ impl Node {
         let mut node = Self {
             dir,
             port,
-            program: program.to_owned(),
+            binary: binary.to_owned(),
             arguments: arguments.iter().map(|&word| word.to_owned()).collect(),
             environment: environment.iter().map(owned).collect(),
             running: None,
@@ -102,7 +104,7 @@ impl Node {
             .expect("a log file");
         let listen = format!("127.0.0.1:{}", self.port);
         let environment = self.environment.iter().map(|(name, value)| (name, value));
-        let child = program(&self.program, &["node", "--listen", &listen, "--dir"])
+        let child = command_for(&self.binary, &["node", "--listen", &listen, "--dir"])
             .arg(&self.dir)
             .args(&self.arguments)
             .env("KVORUM_TEST_FAULTS", faults_of(&self.dir))

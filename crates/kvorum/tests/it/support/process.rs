@@ -81,14 +81,14 @@ const BLOCKS: u16 = 88;
 
 /// The program with these arguments and nothing of ours in its environment.
 pub(crate) fn kvorum(arguments: &[&str]) -> Command {
-    program(Path::new(BUILT), arguments)
+    command_for(Path::new(BUILT), arguments)
 }
 
 /// The program under test.
 pub(crate) const BUILT: &str = env!("CARGO_BIN_EXE_kvorum");
 
 /// The same for any version of the program.
-pub(crate) fn program(path: &Path, arguments: &[&str]) -> Command {
+pub(crate) fn command_for(path: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(path);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("KVORUM_")) {
         command.env_remove(name);

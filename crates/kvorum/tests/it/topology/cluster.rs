@@ -48,7 +48,7 @@ impl Up {
         nodes: u16,
         more: &[&str],
     ) -> Self {
-        Self::launch_program(
+        Self::launch_binary(
             kvorum(&[]).envs(environment.iter().copied()),
             dir,
             port,
@@ -58,8 +58,8 @@ impl Up {
     }
 
     /// The same with any version of the program.
-    pub(crate) fn launch_program(
-        program: &mut Command,
+    pub(crate) fn launch_binary(
+        binary: &mut Command,
         dir: &TempDir,
         port: u16,
         nodes: u16,
@@ -70,7 +70,7 @@ impl Up {
         let (port_text, nodes_text) = (port.to_string(), nodes.to_string());
         let data = dir.path().join("data");
         let arguments = ["up", "--port", &port_text, "--nodes", &nodes_text, "--dir"];
-        let child = program
+        let child = binary
             .args(arguments)
             .arg(data)
             .args(more)

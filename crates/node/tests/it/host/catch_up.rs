@@ -18,7 +18,7 @@ impl Bench {
     /// Three nodes with about 600 kB of data.
     fn filled(memory: Option<u64>) -> Self {
         let mut bench = Self::new();
-        (bench.program, bench.cache, bench.memory) = (LEVEL_MAX, 8 << 10, memory);
+        (bench.binary_level, bench.cache, bench.memory) = (LEVEL_MAX, 8 << 10, memory);
         bench.chunk_bytes = 16 << 10;
         bench.make(3);
         bench.tick(200);

@@ -10,7 +10,7 @@ const VALUE_BYTES: usize = 400_000;
 
 fn started(prepare: impl FnOnce(&mut Bench)) -> Bench {
     let mut bench = Bench::new();
-    bench.program = LEVEL_MAX;
+    bench.binary_level = LEVEL_MAX;
     prepare(&mut bench);
     bench.make(3);
     bench.tick(200);
@@ -149,7 +149,7 @@ fn a_snapshot_between_two_parts_has_the_earlier_ones() {
 #[test]
 fn a_large_write_is_refused_at_level_4_without_memory_or_with_short_arguments() {
     let args = ["HSET", "h", "f", &value()];
-    let old = &mut started(|bench| bench.program = 4);
+    let old = &mut started(|bench| bench.binary_level = 4);
     assert!(ask(old, &args).ends_with("more than one entry can hold"));
 
     let small = &mut started(|bench| bench.memory = Some(1 << 20));

@@ -5,7 +5,7 @@ use super::*;
 /// How many sets of fifty integers a node of this level takes before it is full.
 fn sets_that_fit(level: u16) -> usize {
     let mut bench = Bench::new();
-    (bench.program, bench.memory) = (level, Some(100_000));
+    (bench.binary_level, bench.memory) = (level, Some(100_000));
     bench.make(1);
     bench.tick(300);
     let members = Vec::from_iter((100_000..100_050).map(|number| number.to_string())).join(" ");

@@ -33,9 +33,9 @@ impl Bench {
         self.tick(300);
     }
 
-    fn restart(&mut self, id: NodeId, program: u16) {
+    fn restart(&mut self, id: NodeId, binary_level: u16) {
         self.stop(id, true);
-        self.program = program;
+        self.binary_level = binary_level;
         self.start(id);
     }
 
@@ -74,8 +74,8 @@ fn a_primary_admits_scripts_by_the_level_in_its_log() {
         }
         // The level is proposed, and before it commits the last node goes back to the older program.
         (bench.stalled, bench.cut) = (vec![NODES[1]], vec![(NODES[0], NODES[2])]);
-        for program in [LEVEL_MAX, 1] {
-            bench.restart(NODES[2], program);
+        for binary_level in [LEVEL_MAX, 1] {
+            bench.restart(NODES[2], binary_level);
             bench.tick(110);
         }
         let script = r#"EVAL "redis.call('SET', 'a', 1) return redis.call('INCR', 'b')" 1 a"#;
@@ -149,7 +149,7 @@ fn a_dead_node_of_a_retired_shard_holds_no_upgrade_up() {
         let shards = vec![ShardRef::Group(groups[0])];
         manager.apply(Command::Leave { shards });
 
-        (bench.program, bench.cut) = (LEVEL_MAX, NODES.map(|id| (id, dead)).into());
+        (bench.binary_level, bench.cut) = (LEVEL_MAX, NODES.map(|id| (id, dead)).into());
         bench.make(3);
         bench.tell(&manager);
         bench.tick(1100);
@@ -166,7 +166,7 @@ fn a_dead_node_of_a_retired_shard_holds_no_upgrade_up() {
 fn a_full_cache_evicts_right_after_a_restart() {
     let [right, wrong] = both_ways(bugs::ROOM_UNKNOWN_REFUSED, |mut bench| {
         bench.policies.default = "allkeys-lru".parse().expect("a policy");
-        (bench.program, bench.preferred) = (LEVEL_MAX, Some(NODES[0]));
+        (bench.binary_level, bench.preferred) = (LEVEL_MAX, Some(NODES[0]));
         bench.make(3);
         bench.tick(300);
         for number in 0..100 {
@@ -198,7 +198,7 @@ fn a_full_cache_evicts_right_after_a_restart() {
 fn primaries_that_disagree_on_the_coldest_keys_still_evict() {
     let keeps_limit = both_ways(bugs::STALLED_EVICTION_WAITS, |mut bench| {
         bench.policies.default = "allkeys-lru".parse().expect("a policy");
-        (bench.program, bench.memory) = (LEVEL_MAX, Some(100_000));
+        (bench.binary_level, bench.memory) = (LEVEL_MAX, Some(100_000));
         bench.second_shard = Some(slot_of(b"b"));
         bench.make(3);
         bench.tick(300);

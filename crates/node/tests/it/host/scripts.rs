@@ -21,7 +21,7 @@ impl Runner for Bench {
         match command.name.as_str() {
             "nodes" => self.make(command.number(0)?),
             "snapshot-after" => self.snapshot_after = command.number(0)?,
-            "program" => self.program = command.number(0)? as u16,
+            "program" => self.binary_level = command.number(0)? as u16,
             "cache" => self.cache = command.number(0)?,
             "tick" => self.tick(command.number(0)?),
             // NAME NODE LINE ...: inline requests, all in one read. A client called `replica-` and more

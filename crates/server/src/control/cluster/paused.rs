@@ -111,7 +111,7 @@ impl Shared {
                         "it is running the command: try again".to_owned(),
                     ));
                 }
-                self.shut_out_older_programs()?;
+                self.shut_out_older_binaries()?;
                 (Stage::Promised, None)
             }
             (Step::Skip, Some(Stage::Promised | Stage::Skipped)) => {
@@ -163,7 +163,7 @@ impl Shared {
 
     /// Marks the manifest so that older versions refuse the directory. They do not know the promise to skip a
     /// command, and would run it.
-    fn shut_out_older_programs(&self) -> Result<(), Failure> {
+    fn shut_out_older_binaries(&self) -> Result<(), Failure> {
         let manifest = self.manifest.get().ok_or_else(not_running)?;
         let mut manifest = manifest.lock().unwrap_or_else(PoisonError::into_inner);
         manifest

@@ -226,9 +226,10 @@ impl Host {
     fn raise_level(&self, state: &mut State, level: u32, cluster: &Cluster) {
         cluster.hit(Mark::LevelsRaised);
         let node = node_id(self.index);
-        let program = state.process.as_ref().map(|process| process.program);
-        if program.is_some_and(|program| level > program.into()) {
-            let text = format!("node {node} keeps data of level {level}, {program:?} is known");
+        let binary_level = state.process.as_ref().map(|process| process.binary_level);
+        if binary_level.is_some_and(|binary_level| level > binary_level.into()) {
+            let text =
+                format!("node {node} keeps data of level {level}, {binary_level:?} is known");
             cluster.fail("levels", text);
         }
         state.level = state.level.max(level);

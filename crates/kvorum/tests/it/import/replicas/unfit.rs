@@ -26,10 +26,10 @@ struct Pair {
 }
 
 impl Pair {
-    fn start(nodes: &[Node], flags: &[&str], program: &str, settings: &[&str]) -> Self {
+    fn start(nodes: &[Node], flags: &[&str], binary: &str, settings: &[&str]) -> Self {
         let (dir, port) = (TempDir::new(), free_port(1));
         let (serving, master) = serve(&dir, nodes, flags);
-        let server = start_server(&dir, program, port, settings);
+        let server = start_server(&dir, binary, port, settings);
         script(port, &format!("SET own 1; REPLICAOF 127.0.0.1 {master}"));
         Self {
             serving,
@@ -129,9 +129,9 @@ fn a_replica_that_drops_or_misplaces_writes_stops_the_export() {
     let dir = TempDir::new();
     let nodes = one_node(&dir, 2);
     let port = nodes[0].redis_port();
-    for program in [REDIS_72, REDIS_8, VALKEY_9] {
+    for binary in [REDIS_72, REDIS_8, VALKEY_9] {
         script(port, "FLUSHALL");
-        let start = |flags, settings| Pair::start(&nodes, flags, program, settings);
+        let start = |flags, settings| Pair::start(&nodes, flags, binary, settings);
         let pairs = [
             (start(&["--with-modules"], &[]), "JSON.SET"),
             (

@@ -108,7 +108,7 @@ fn follow_pause_and_upgrade(release: &str, level: u32) {
     let folder = &dir.path().join("backups");
     let nodes = source(&dir, 1, folder, &[]);
     let home = other_dir.path().join("node");
-    let mut standby = [Node::start_program(
+    let mut standby = [Node::start_binary(
         &released(release),
         home,
         free_port(1),
@@ -144,7 +144,7 @@ fn follow_pause_and_upgrade(release: &str, level: u32) {
     answer(&nodes[0], "INCR count");
     wait_for_mark(&standby, next_mark(&nodes));
     standby[0].kill();
-    standby[0].program = BUILT.into();
+    standby[0].binary = BUILT.into();
     standby[0].restart();
     answer(&nodes[0], "INCR count");
     wait_for_mark(&standby, next_mark(&nodes));
