@@ -140,7 +140,7 @@ impl<S: Store> Reading<'_, S> {
             return Ok(Vec::new());
         }
         let request = Request::with(self.key, |out| {
-            fields::put_expiry_query(self.key, args, out)
+            fields::put_expiry_query(self.key, args, out);
         });
         let reply = self
             .store

@@ -244,7 +244,7 @@ impl Target {
         })];
         if kind.has_expiries() {
             requests.push(Request::with(key, |out| {
-                fields::put_expiry_query(key, args, out)
+                fields::put_expiry_query(key, args, out);
             }));
         }
         let replies = self.query(&requests).await?;

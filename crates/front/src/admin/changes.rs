@@ -174,7 +174,7 @@ impl Changes {
             Some((_, change)) => cx.clients.reply_stored(request_id, &change.reply),
             None if catalog.is_empty() || needs_no_shard(sub_request) => {
                 (cx.clients).reply(request_id, |replies| {
-                    Outcome::Done(result).write_reply(replies)
+                    Outcome::Done(result).write_reply(replies);
                 });
             }
             None => fanout.install(cx, &sub_request.call(&sub_request.args), catalog, result),

@@ -231,7 +231,7 @@ impl Blocking {
                 self.wait_ends(cx, conn, |replies| reply_rows(&rows, replies));
             } else if let Some(reply) = own.iter().find(|reply| !is_nothing(reply)) {
                 self.wait_ends(cx, conn, |replies| {
-                    Outcome::Done(reply).write_reply(replies)
+                    Outcome::Done(reply).write_reply(replies);
                 });
             } else if is_unknown && wait.spec.is_write() {
                 cx.clients[conn]

@@ -66,7 +66,7 @@ impl Front {
             }
             Is::ClusterSlots | Is::ClusterNodes | Is::ViewRead if mode != PortMode::Redis => {
                 cx.clients.reply(request_id, |replies| {
-                    groups.answer(mode, command, args, replies)
+                    groups.answer(mode, command, args, replies);
                 });
             }
             _ => {

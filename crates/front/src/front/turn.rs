@@ -190,7 +190,7 @@ impl Front {
             Received::Nothing => return,
             Received::Outcome(ticket, outcome) => self.attempt_ended(ticket, &outcome),
             Received::Opened if link.index == SUBSCRIPTION_LINK => {
-                self.pubsub.resubscribe(&mut self.cx)
+                self.pubsub.resubscribe(&mut self.cx);
             }
             Received::Opened => self.cx.router.wake_all(),
             Received::Map { has_changed } => self.cx.router.follow_map(&self.cx.env, has_changed),
@@ -206,7 +206,7 @@ impl Front {
             Received::Changed(batch) => self.feeds.receive(&mut self.cx, batch),
             Received::Ranges(report) => self.cx.receive_ranges(report),
             Received::AboutClients(args) => {
-                self.client_commands().answer_node(link, args.as_args())
+                self.client_commands().answer_node(link, args.as_args());
             }
             Received::Called(line) => {
                 self.monitors

@@ -413,7 +413,7 @@ impl PubSub {
                 .pause
                 .receive_node_pause(from.node, ticks(), !from.is_current),
             LARGE_REQUEST if from.is_current => {
-                cx.env.pause.receive_node_pause(from.node, ticks(), true)
+                cx.env.pause.receive_node_pause(from.node, ticks(), true);
             }
             LEASED_COUNTS | COUNTS_ACKNOWLEDGED | WANTS_COUNTS | LARGE_REQUEST => {}
             _ if self.may_deliver() => self.deliver(cx, message),

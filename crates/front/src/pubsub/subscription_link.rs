@@ -106,7 +106,7 @@ impl PubSub {
             .filter(|pending| pending.seq == seq);
         for (message, pattern) in pending.iter().flat_map(|pending| &pending.messages) {
             cx.clients.notice(conn, |replies| {
-                message.write_reply(pattern.as_deref(), replies)
+                message.write_reply(pattern.as_deref(), replies);
             });
         }
     }

@@ -105,7 +105,7 @@ impl Clients {
             Ran::Begun(work) => self.long_reads.begin(to, work, front),
             Ran::TakenBack(TakenBack::Wants(wants)) => return Some(wants),
             Ran::TakenBack(TakenBack::NoRoom) => {
-                front.refuse(to, RequestRefusal::error(OUT_OF_MEMORY))
+                front.refuse(to, RequestRefusal::error(OUT_OF_MEMORY));
             }
             Ran::TakenBack(TakenBack::TooLarge) if spec.keys != Keys::Burst => {
                 front.refuse(to, RequestRefusal::TOO_LARGE);

@@ -282,7 +282,7 @@ impl Applying<'_> {
             (Executed::Closed, _) => to.iter().for_each(|to| {
                 self.clients
                     .front
-                    .refuse(*to, RequestRefusal::error(CLOSED))
+                    .refuse(*to, RequestRefusal::error(CLOSED));
             }),
             (Executed::ReceiptQuery(question), _) => self.answer_question(&question, to),
             (Executed::Evicted(keys), _) => self.out.counters.evicted_keys += keys,

@@ -109,7 +109,7 @@ impl<H: Host> Sockets<H> {
             socket.paused = false;
             match &mut socket.owner {
                 SocketOwner::Here(own) => {
-                    own.paused_reader.take().into_iter().for_each(Waker::wake)
+                    own.paused_reader.take().into_iter().for_each(Waker::wake);
                 }
                 SocketOwner::Thread(_) => self.io.resumed.push(conn),
             }

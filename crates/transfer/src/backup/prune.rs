@@ -79,7 +79,7 @@ impl Folder {
             let mut rdb_files = backup.rdb_files();
             rdb_files.try_for_each(|rdb_file| {
                 check(self, backup, rdb_file, |keys, bytes| {
-                    progress.add(keys, bytes)
+                    progress.add(keys, bytes);
                 })
             })
         });

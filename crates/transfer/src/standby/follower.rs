@@ -83,7 +83,7 @@ impl Follower {
                 Ok(()) | Err(Error::TakenOver) => sleep(POLL),
                 Err(error) => {
                     self.update_status(|status| {
-                        status.failure = Some(for_all_to_read(&error.to_string()))
+                        status.failure = Some(for_all_to_read(&error.to_string()));
                     });
                     self.update_status(|status| status.failures += 1);
                     sleep(if error.is_reply("OOM") {

@@ -311,7 +311,7 @@ impl Pipelines {
                         link.bursts.insert(request_id.seq, stamps);
                     }
                     (cx.clients).reply(request_id, |out| {
-                        burst::reply_answers(&answered, &note, out)
+                        burst::reply_answers(&answered, &note, out);
                     });
                 }
                 (Requester::ClusterClient(script), Ok(replies)) => {
@@ -346,7 +346,7 @@ impl Pipelines {
                 self.speculations.writers.note_reply(script);
             }
             self.answer_member(cx, &member, |replies| {
-                Outcome::Done(reply).write_reply(replies)
+                Outcome::Done(reply).write_reply(replies);
             });
         }
         self.note_progress(cx, id, cut.filter(|_| busy.is_none()));

@@ -133,7 +133,7 @@ impl Manager {
                 }
             }
             ManagerMessage::Answer { number, answer } => {
-                self.requests.answered(from, number, answer)
+                self.requests.answered(from, number, answer);
             }
             ManagerMessage::Report(report) => {
                 for node in &report.lost {

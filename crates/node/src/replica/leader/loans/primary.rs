@@ -136,7 +136,7 @@ impl<'a> Primary<'a> {
         }
         match note {
             LoanNote::Request(age, knows_sizes, wants) => {
-                self.receive_request(id, age, knows_sizes, wants)
+                self.receive_request(id, age, knows_sizes, wants);
             }
             LoanNote::Large(keys) => self.work.home.found_large(id, keys),
             LoanNote::NotHere => self.work.home.refused(id, home::Stage::NotHere),
