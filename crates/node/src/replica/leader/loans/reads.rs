@@ -242,9 +242,8 @@ impl LoanDriver {
             to.origin == Origin::SubRequest || waited_ticks >= LOCKED_AT_FOLLOWER_TICKS;
         if !at.is_primary && (needs_others || has_waited && read.upto.is_none()) {
             let primary = at.peers.primary_of(at.group);
-            clients
-                .front
-                .refuse(to, OrElse::ComeBack.redirect(&env.config, to, primary));
+            let redirect = OrElse::ComeBack.redirect(&env.config, to, primary);
+            clients.front.refuse(to, redirect);
         } else if needs_others {
             let wants = Arc::unwrap_or_clone(read.wants);
             if let Err(refusal) = self.send_through_log(request, wants, env) {
