@@ -412,12 +412,11 @@ pub(crate) fn scan(keyspace: &KeyAccess, args: Args<'_>, kind: Kind, replies: &m
         false => options.count.clamp(SMALL_ELEMENTS_MAX, SCAN_COUNT_MAX),
     };
     keyspace.meter().on_elements(examined.min(collection.len()));
-    let is_paged = is_listed
-        && !collection.is_small()
+    let is_paged = (is_listed || collection.is_small())
         && keyspace.follows(Rule::SmallScanPages)
         && !is_compact(collection);
     if is_paged {
-        // A listed collection is not stored in the order of its hashes, which the cursor needs.
+        // A small collection is not stored in the order of its hashes, which the cursor needs.
         let hashed = (collection.row().iter()).map(|one| (one.hash(keyspace.locator()), one));
         let mut rest: Vec<_> = hashed
             .filter(|(hash, _)| u64::from(*hash) >= cursor)
@@ -429,13 +428,18 @@ pub(crate) fn scan(keyspace: &KeyAccess, args: Args<'_>, kind: Kind, replies: &m
     walk(keyspace, collection, is_listed, cursor, options, replies);
 }
 
-/// Whether Redis would keep a listed collection that is not small in an encoding that it scans in one call.
+/// Whether Redis would keep a small or listed collection in an encoding that it scans in one call.
 fn is_compact(collection: CollectionRef<'_>) -> bool {
-    let is_short = |part: &[u8]| part.len() <= PACKED_ELEMENT_BYTES_MAX;
-    collection.row().iter().all(|one| match collection.kind() {
-        Kind::Set => one.name.integer().is_some(),
-        _ => is_short(&one.member()) && is_short(&one.value.bytes()),
-    })
+    let (row, is_short) = (collection.row(), |part: &[u8]| {
+        part.len() <= PACKED_ELEMENT_BYTES_MAX
+    });
+    match collection.kind() {
+        Kind::Hash => {
+            (row.iter()).all(|one| is_short(&one.member()) && is_short(&one.value.bytes()))
+        }
+        Kind::Set if row.iter().all(|one| one.name.integer().is_some()) => true,
+        _ => is_packed(collection),
+    }
 }
 
 struct Options<'a> {

@@ -1,4 +1,4 @@
-//! The sizes of the pages of SCAN, SSCAN and HSCAN.
+//! The sizes of the pages of SCAN and its relatives.
 
 use kvorum_kv::Keyspace;
 use kvorum_resp::answer::Elements;
@@ -80,6 +80,10 @@ fn collections_come_in_pages_from_the_size_at_which_they_do_in_redis() {
             200,
             &[100; 4],
         ),
+        (6, format!("HSET c {long}# v"), "HSCAN c", 72, &[100, 44]),
+        (6, format!("SADD c {long}#"), "SSCAN c", 72, &[50, 22]),
+        (6, format!("ZADD c # {long}#"), "ZSCAN c", 72, &[100, 44]),
+        (6, "ZADD c # word#".to_owned(), "ZSCAN c", 72, &[144]),
         (5, "SADD c word#".to_owned(), "SSCAN c", 200, &[200]),
     ] {
         let mut keyspace = keyspace_of_level(level, 1);
@@ -111,4 +115,21 @@ fn a_scan_misses_no_member_while_its_set_grows_or_shrinks_through_all_encodings(
         let found = pages.concat();
         assert!(lasting.iter().all(|member| found.contains(member)));
     }
+}
+
+#[test]
+fn a_cursor_of_a_small_sorted_set_stays_valid_when_the_set_grows() {
+    let (mut keyspace, long) = (keyspace_at(1), "v".repeat(65));
+    for number in 0..72 {
+        run(&mut keyspace, &format!("ZADD z {number} {long}{number}"));
+    }
+    let pairs: String = (0..500).map(|number| format!(" 1 other{number}")).collect();
+    let pages = scan(&mut keyspace, "ZSCAN z", "COUNT 30", |keyspace| {
+        run(keyspace, &format!("ZADD z{pairs}"));
+    });
+    let found = pages.concat();
+    let long_ones = found.chunks(2).filter(|pair| pair[0].starts_with(&long));
+    let mut scores = Vec::from_iter(long_ones.map(|pair| pair[1].parse::<u32>().unwrap()));
+    scores.sort_unstable();
+    assert_eq!(scores, Vec::from_iter(0..72));
 }
