@@ -270,7 +270,7 @@ fn each_database_has_its_own_keys_in_all_shards() {
     assert_eq!(left, [0, 0, 0].map(Reply::Integer));
 }
 
-fn wrong_requests_over_the_keyspace_get_redis_s_args() {
+fn wrong_requests_over_the_keyspace_get_redis_s_words() {
     let mut world = World::new(1, 3, 3);
     let conn = world.open(0);
     let error = |text: &str| Reply::Error(text.to_owned());
@@ -654,7 +654,7 @@ in_each_setup! {
     keys_of_several_slots_are_in_one_step_where_one_shard_has_all,
     a_read_over_slots_does_not_show_half_of_a_write,
     each_database_has_its_own_keys_in_all_shards,
-    wrong_requests_over_the_keyspace_get_redis_s_args,
+    wrong_requests_over_the_keyspace_get_redis_s_words,
     keys_of_several_slots_are_split_and_put_together,
     a_client_of_version_3_gets_that_version,
     a_sealed_slot_is_waited_for_alone_and_refused_in_the_end,

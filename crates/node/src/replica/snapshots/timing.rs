@@ -36,7 +36,7 @@ const OVERDUE_PER_RANK: u64 = 15;
 const BESIDE_MOVE: u64 = 66;
 const MOVE_TICKS: u64 = 500;
 /// The ticks between announcements of a running snapshot, and the start delay per rank of a replica.
-const ARG_TICKS: u64 = 20;
+const ANNOUNCE_TICKS: u64 = 20;
 /// After this many ticks without writes, a snapshot is taken early, to speed up a restart.
 const UNWRITTEN_TICKS: u64 = 3000;
 /// After `UNWRITTEN_TICKS` without writes, the log size that triggers a snapshot is divided by this.
@@ -53,7 +53,7 @@ pub(super) struct Timing {
     others_until_tick: u64,
     /// The tick since which a snapshot is due and no other replica writes one. Starts are staggered by rank.
     free_since_tick: Option<u64>,
-    next_arg_tick: u64,
+    next_announce_tick: u64,
     /// The work units of the entries applied since the last snapshot, which a restart would have to repeat.
     units: u64,
     /// The state's peak size since the last snapshot that was taken to free disk space.
@@ -119,7 +119,7 @@ impl Snapshots {
 
     /// Records that another node is writing a snapshot of this group.
     pub(crate) fn stored_elsewhere(&mut self, now_tick: u64) {
-        self.timing.others_until_tick = now_tick + 3 * ARG_TICKS;
+        self.timing.others_until_tick = now_tick + 3 * ANNOUNCE_TICKS;
     }
 
     pub(crate) fn is_due(
@@ -161,7 +161,7 @@ impl Snapshots {
         timing.free_since_tick = timing.free_since_tick.or(Some(now)).filter(|_| is_free);
         timing
             .free_since_tick
-            .is_some_and(|since| now >= since + rank * ARG_TICKS)
+            .is_some_and(|since| now >= since + rank * ANNOUNCE_TICKS)
             || may && due >= OVERDUE + rank * OVERDUE_PER_RANK
     }
 
@@ -180,8 +180,8 @@ impl Snapshots {
             return;
         }
         schedule.storing_until_tick = env.now_tick + 2;
-        if env.now_tick >= self.timing.next_arg_tick && raft.level() > LEVEL_FIRST {
-            self.timing.next_arg_tick = env.now_tick + ARG_TICKS;
+        if env.now_tick >= self.timing.next_announce_tick && raft.level() > LEVEL_FIRST {
+            self.timing.next_announce_tick = env.now_tick + ANNOUNCE_TICKS;
             for node in raft.membership().nodes.values() {
                 peers.send_unless_older(*node, PeerMessage::Storing(self.group));
             }
