@@ -97,7 +97,7 @@ pub enum Rule {
     IdleIndex,
     /// Approximate trimming of a stream removes groups of about 4 KiB, not always of 100 entries.
     TrimBySize,
-    /// SSCAN and HSCAN return pages from the size at which Redis does.
+    /// SSCAN, HSCAN and ZSCAN return pages from the size at which Redis does.
     SmallScanPages,
     /// KEYS, SCAN and RANDOMKEY in a script or transaction skip the slots without keys of their database.
     ListingSkipsSlots,

@@ -429,6 +429,11 @@ impl<'a> StreamRef<'a> {
         index_of(self.row, &[HEAD])
     }
 
+    /// Returns the encoded size of all entries, groups and pending entries.
+    pub fn bytes(self) -> u64 {
+        self.row.bytes()
+    }
+
     /// Returns true if the stream has no entries; it may still have groups.
     pub fn is_empty(self) -> bool {
         self.len() == 0

@@ -437,8 +437,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["xadd", "xtrim"],
-        "Trimming is one operation, however many entries it removes. `~` removes whole groups of \
-         100 entries or about 4 KiB, or all. With `DELREF` or `ACKED`, trimming stops after 200000 \
+        "Trimming is one operation, however many entries it removes. `~` removes what Redis would: \
+         100 entries or 4 KiB at a time. With `DELREF` or `ACKED`, trimming stops after 200000 \
          pending entries, divided by the number of groups.",
     ),
     (

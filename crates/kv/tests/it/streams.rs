@@ -482,3 +482,30 @@ fn xtrim_follows_the_size_of_entries_only_from_level_6() {
         );
     }
 }
+
+#[test]
+fn mixed_events_are_trimmed_at_the_same_lengths_as_in_redis() {
+    let events = [
+        "event added jobId # name test",
+        "event active jobId # prev waiting",
+        "event completed jobId # returnvalue null prev active",
+    ];
+    let mut keyspace = keyspace_at(0);
+    let lengths = Vec::from_iter((1..=600).map(|number: usize| {
+        let fields = events[number % 3].replace('#', &(number * 7).to_string());
+        let id = 1_700_000_000_000 + number * 37;
+        run(
+            &mut keyspace,
+            &format!("XADD {KEY} MAXLEN ~ 20 {id}-0 {fields}"),
+        );
+        run(&mut keyspace, &format!("XLEN {KEY}"))[1..]
+            .trim()
+            .parse::<u64>()
+            .unwrap()
+    }));
+    let peaks = lengths.windows(2).filter(|pair| pair[1] <= pair[0]);
+    assert_eq!(
+        Vec::from_iter(peaks.map(|pair| pair[0])),
+        [102, 102, 109, 109, 109, 109]
+    );
+}

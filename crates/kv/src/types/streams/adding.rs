@@ -6,6 +6,7 @@ use kvorum_resp::{ArgCursor, Args};
 
 use super::deleting::References;
 use super::ids::{number, parse_id};
+use super::nodes::{NODE_ENTRIES_MAX, in_whole_nodes};
 use super::producers::Sender;
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::types::collections::integer;
@@ -23,13 +24,8 @@ const TWO_SENDERS: Refusal = fixed("ERR syntax error, IDMP/IDMPAUTO specified mu
 const SENDER_WITH_ID: Refusal =
     fixed("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
 
-/// Approximate trimming removes whole groups of entries, as Redis removes whole nodes. A group has at most
-/// this many entries.
-const GROUP_ENTRIES: u64 = 100;
-/// The most bytes of a group's entries: Redis's `stream-node-max-bytes`, less the header of a node.
-const GROUP_BYTES: u64 = 4096 - 20;
 /// The default LIMIT of approximate trimming.
-const LIMIT: u64 = 100 * GROUP_ENTRIES;
+const LIMIT: u64 = 100 * NODE_ENTRIES_MAX;
 
 /// The id that XADD requests for its entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,7 +57,7 @@ pub(super) struct Options<'a> {
     kept: Option<Kept>,
     references: Option<References>,
     is_approximate: bool,
-    /// Whether [`GROUP_BYTES`] applies.
+    /// True if `~` stops where it does in Redis, and not always at a multiple of 100 entries.
     trims_by_size: bool,
     /// The most entries that approximate trimming removes; zero for no limit.
     limit: u64,
@@ -204,23 +200,11 @@ impl<'a> Options<'a> {
         if most == 0 || most == len || self.minded_references().is_some() {
             return most;
         }
-        let group = match self.trims_by_size {
-            true => group_len(stream, 0).min(group_len(stream, most - 1)),
-            false => GROUP_ENTRIES,
-        };
-        most - most % group
+        match self.trims_by_size {
+            true => in_whole_nodes(stream, most),
+            false => most - most % NODE_ENTRIES_MAX,
+        }
     }
-}
-
-/// The number of entries in a group, if all were as large as the entry at `index`.
-fn group_len(stream: StreamRef<'_>, index: u64) -> u64 {
-    let entry = stream.entry(index).expect("a surplus entry");
-    // Redis stores the field names once in a node. The id and the lengths take a few bytes.
-    let values = entry.fields().take(GROUP_BYTES as usize);
-    let bytes: u64 = values
-        .map(|(_, value)| value.bytes().len() as u64 + 2)
-        .sum();
-    (GROUP_BYTES / (bytes + 8)).clamp(1, GROUP_ENTRIES)
 }
 
 fn not_negative(text: &[u8], refusal: Refusal) -> Result<u64, Refusal> {

@@ -33,6 +33,7 @@ mod groups;
 mod idle;
 mod ids;
 mod info;
+mod nodes;
 mod producers;
 mod progress;
 mod ranges;

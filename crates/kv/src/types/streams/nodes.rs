@@ -1,0 +1,81 @@
+//! Finds where approximate trimming (`~`) stops.
+//!
+//! Redis stores a stream in nodes of about 4 KiB, and `~` removes only whole nodes. Programs and their tests
+//! count on the lengths that result. A stream here has no such nodes, but after each trim its first entry is
+//! the first of one. So the bounds of the next nodes follow from the sizes that the entries would have in
+//! Redis.
+
+use kvorum_keyspace::collection::Word;
+use kvorum_keyspace::collection::stream::{Entry, StreamRef};
+
+/// The most entries in a node: Redis's `stream-node-max-entries`.
+pub(super) const NODE_ENTRIES_MAX: u64 = 100;
+/// An entry that would fill a node to this size begins the next node: Redis's `stream-node-max-bytes`.
+const NODE_BYTES_MAX: u64 = 4096;
+/// The most entries whose sizes one command adds up. A larger surplus is trimmed by hundreds.
+const MEASURED_ENTRIES_MAX: u64 = 10_000;
+
+/// Returns the number of entries in the whole nodes among the first `surplus` entries, which are not all.
+pub(super) fn in_whole_nodes(stream: StreamRef<'_>, surplus: u64) -> u64 {
+    // Most commands end here, since their surplus is far from filling a node.
+    let is_short = (surplus + 2) * (stream.bytes() / stream.len()) < NODE_BYTES_MAX;
+    if surplus > MEASURED_ENTRIES_MAX || is_short && surplus < NODE_ENTRIES_MAX {
+        return surplus - surplus % NODE_ENTRIES_MAX;
+    }
+    let (mut start, mut first, mut bytes) = (0, None, 0);
+    for (index, entry) in (0..).zip(stream.entries(0..surplus + 1)) {
+        let text: u64 = fields(entry)
+            .map(|(name, value)| len(name) + len(value))
+            .sum();
+        if first.is_none() || index - start == NODE_ENTRIES_MAX || bytes + text >= NODE_BYTES_MAX {
+            // A node begins with a header, three counts, its first entry's field names, and an end mark.
+            let names: u64 = fields(entry).map(|(name, _)| stored_len(name)).sum();
+            (start, first, bytes) = (index, Some(entry), 15 + names);
+        }
+        bytes += stored_entry_len(entry, first.unwrap_or(entry));
+    }
+    start
+}
+
+/// Returns enough of an entry's fields to fill a node.
+fn fields(entry: Entry<'_>) -> impl Iterator<Item = (Word<'_>, Word<'_>)> {
+    entry.fields().take(NODE_BYTES_MAX as usize)
+}
+
+/// Returns an entry's size in a node. Its id is relative to the node's first entry, whose names it may share.
+fn stored_entry_len(entry: Entry<'_>, first: Entry<'_>) -> u64 {
+    let names = |entry| fields(entry).map(|(name, _)| name);
+    let own_names = match names(entry).eq(names(first)) {
+        true => 0,
+        false => 2 + names(entry).map(stored_len).sum::<u64>(),
+    };
+    let values: u64 = fields(entry).map(|(_, value)| stored_len(value)).sum();
+    let ms = entry.id.ms.wrapping_sub(first.id.ms);
+    let sequence = entry.id.sequence.wrapping_sub(first.id.sequence);
+    4 + integer_len(ms as i64) + integer_len(sequence as i64) + own_names + values
+}
+
+fn len(word: Word<'_>) -> u64 {
+    word.bytes().len() as u64
+}
+
+/// Returns the size of a field name or value in a listpack, the format of a node.
+fn stored_len(word: Word<'_>) -> u64 {
+    match (word.integer(), len(word)) {
+        (Some(integer), _) => integer_len(integer),
+        (None, len @ ..64) => len + 2,
+        (None, len @ ..126) => len + 3,
+        (None, len) => len + 4,
+    }
+}
+
+fn integer_len(integer: i64) -> u64 {
+    match integer {
+        0..128 => 2,
+        -4096..4096 => 3,
+        -32_768..32_768 => 4,
+        -8_388_608..8_388_608 => 5,
+        -2_147_483_648..2_147_483_648 => 6,
+        _ => 10,
+    }
+}
