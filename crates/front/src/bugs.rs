@@ -5,41 +5,41 @@ pub use kvorum_kv::bugs::*;
 kvorum_base::bugs! {
     /// The planted front-end bugs that the simulator must catch.
     OF_FRONT:
-    /// A client's requests queue by the slot of their key's range, and not by the key.
+    /// A client's requests are queued by the slot of their key's range, so a key that moves gets two queues.
     QUEUED_BY_RANGE = "queued-by-range",
     /// The commands of a connection keep their order only for each slot.
     PIPELINE_UNORDERED = "pipeline-unordered",
-    /// Reads over shards are answered even if a shard flags their keys as changed.
+    /// Multi-shard reads are answered even if a shard reports that their keys changed during the read.
     READS_UNCHECKED = "reads-unchecked",
-    /// A client joins a shared batch of reads (a flight) that was already sent.
+    /// A client joins a shared batch of reads that was already sent, so it can miss an acknowledged write.
     LATE_READER_JOINS = "late-reader-joins",
-    /// A part of a read batch is sent after the others are answered, with a newer point (log position).
+    /// A multi-shard read asks its shards in turn, and looks for changes only since it asked each one.
     POINT_REFRESHED = "point-refreshed",
     /// Reads look for changes after the primary's last log entry, instead of after an applied entry.
     POINT_UNCOMMITTED = "point-uncommitted",
     /// A pipeline's reads that follow a read of a changed key are answered instead of repeated.
     READS_PASS_FLAG = "reads-pass-flag",
-    /// A speculative run is answered even if its ReadIndex round finds changed keys.
+    /// A script that ran outside the Raft log is answered even if the keys that it read have changed.
     SPECULATION_UNCHECKED = "speculation-unchecked",
-    /// A speculative run is answered even if the keys that it fetched from other nodes have changed.
+    /// A script that ran outside the Raft log is answered even if its keys at other nodes have changed.
     FETCHES_UNCHECKED = "fetches-unchecked",
-    /// A speculative run that has read one shard is answered without a ReadIndex round.
+    /// A script that ran outside the Raft log and read one shard is answered without a ReadIndex round.
     ONE_SHARD_UNCONFIRMED = "one-shard-unconfirmed",
-    /// A second speculative run is answered without a ReadIndex round, although it read several shards.
+    /// A script that reran outside the Raft log and read several shards gets no new ReadIndex round.
     CURRENT_SHARDS_UNCONFIRMED = "current-shards-unconfirmed",
-    /// A long speculative run does not compare key versions with the views from before its round.
+    /// A long script that ran on snapshots is not checked for writes during its ReadIndex round.
     VIEWS_UNCOMPARED = "views-uncompared",
-    /// A link's poll (such as RPOP) that finds an element is logged without its receipt id.
+    /// A forwarded pop that finds an element is logged without the id that finds its reply after a failover.
     POLL_LOSES_ID = "poll-loses-id",
-    /// A blocking pop over shards trusts its probe, and does not check that the earlier lists are empty.
+    /// A blocking pop over several shards does not recheck that the lists before the chosen one are empty.
     POP_SKIPS_QUEUES = "pop-skips-queues",
     /// A woken client that does not take its element does not wake the next waiter.
     WAKE_NOT_PASSED_ON = "wake-not-passed-on",
     /// An element wakes all clients that wait for its key.
     PUSH_WAKES_ALL = "push-wakes-all",
-    /// A client that has probed a key stays in the wait queue of a node that no longer leads the key.
+    /// A client blocked on several slots stays in a key's wait queue at a node that is no longer primary.
     LOOK_OUTLIVES_LEAD = "look-outlives-lead",
-    /// The commands of a burst whose outcome is unknown are sent again.
+    /// A batch of pipelined commands whose outcome is unknown is sent again.
     UNKNOWN_BURST_REPEATED = "unknown-burst-repeated",
     /// A PUBLISH is sent before the earlier commands of its pipeline are done.
     MESSAGE_OVERTAKES = "message-overtakes",
@@ -49,7 +49,7 @@ kvorum_base::bugs! {
     CENSUS_GAP_IGNORED = "census-gap-ignored",
     /// A node filters messages by subscriber counts whose lease has expired.
     STALE_CENSUS_TRUSTED = "stale-census-trusted",
-    /// A front end requests a write's receipt from the slot's new owner, not from the original shard.
+    /// A front end asks the slot's new owner whether a write has run, not the shard that got the write.
     NEW_OWNER_ASKED = "new-owner-asked",
     /// A front end keeps waiting for a primary although another primary has a higher term.
     HIGHER_TERM_IGNORED = "higher-term-ignored",
@@ -57,19 +57,19 @@ kvorum_base::bugs! {
     INVALIDATION_OVERTAKES = "invalidation-overtakes",
     /// A front end that has missed changes sends its tracking clients no invalidation.
     FEED_GAP_IGNORED = "feed-gap-ignored",
-    /// A write does not stamp its slots, so a later local read can miss it.
+    /// A write does not record the time on its slots, so a later read from a local replica can miss it.
     WRITE_UNSTAMPED = "write-unstamped",
-    /// A script stamps only the keys that it declares.
+    /// A script makes local replicas catch up only for reads of its declared keys, not of all keys.
     UNDECLARED_UNSTAMPED = "undeclared-unstamped",
-    /// A read that another node has answered does not stamp its slots, so a local read can go back in time.
+    /// A read answered by another node does not record the time on its slots, so a local read can be older.
     REMOTE_READ_UNSTAMPED = "remote-read-unstamped",
-    /// A delivered pub/sub message stamps no slot, so a local read can miss the write that it announces.
+    /// A pub/sub message does not make local replicas catch up, so a read can miss the write it announces.
     MESSAGE_UNSTAMPED = "message-unstamped",
     /// Local reads keep using a ReadIndex round after a replica's slots, role or state have changed.
     ROUND_OUTLIVES_CHANGE = "round-outlives-change",
     /// A tracking client's reads are served as local reads, which may be stale.
     TRACKED_READS_LOCALLY = "tracked-reads-locally",
-    /// Reads that come over a link are served as local reads, which may be stale.
+    /// Reads forwarded by another front end are answered without a ReadIndex round, so they may be stale.
     LINK_READS_LOCALLY = "link-reads-locally",
 }
 
@@ -80,9 +80,9 @@ kvorum_base::bugs! {
     WRITE_OVERTAKES = "write-overtakes",
     /// A write that was handed to a socket is sent again when its link breaks.
     UNKNOWN_RESENT = "unknown-resent",
-    /// A sweep over the keyspace assumes that a node covered all slots that it was asked for.
+    /// A command on all keys (such as FLUSHALL) assumes that a node covered all slots that it was asked for.
     MOVING_SLOT_MISSED = "moving-slot-missed",
-    /// A sweep over an ordered database ignores the checksums (seams) that reveal missed or repeated keys.
+    /// A scan of a range-sharded database ignores the checksums that reveal missed or repeated keys.
     SEAMS_IGNORED = "seams-ignored",
     /// EXEC does not check the versions of the watched keys.
     WATCH_FORGOTTEN = "watch-forgotten",

@@ -14,7 +14,7 @@
 
 use kvorum_resp::Replies;
 
-/// A compare-and-swap of catalog rows, and the client's reply if the swap succeeds.
+/// A compare-and-swap of rows of the catalog (users, settings, indexes), and the reply if it succeeds.
 #[derive(Default, Debug)]
 pub(crate) struct Change {
     /// For each row: its name, its expected value and its new value.
@@ -30,7 +30,7 @@ impl Change {
             .push([[&[kind], name].concat(), before.to_vec(), after]);
     }
 
-    /// Sets the reply: a number, OK or an error. An error only compares the rows, since they may be outdated.
+    /// Sets the client's reply. Even an error waits for the comparison of the rows, which may be outdated.
     pub(crate) fn ended(mut self, done: Result<Option<i64>, Vec<u8>>) -> Self {
         let mut replies = Replies::stored(&mut self.reply);
         match done {

@@ -21,7 +21,6 @@ pub struct Config {
     pub password: Option<String>,
     /// The keys that authenticate links, the connections from front ends to nodes.
     pub links: LinkKeys,
-    /// The length of a tick, in milliseconds.
     pub tick_ms: u64,
     /// The request timeout, in ticks. After it a request is refused, or its outcome is reported as unknown.
     pub deadline_ticks: u64,
@@ -35,13 +34,14 @@ pub struct Config {
     pub incarnation: u64,
     /// Client ids start above this number, far from the ids of other processes.
     pub client_ids_above: u64,
-    /// Above these bytes of unanswered requests, each client gets only a small quota. `None` for no limit.
+    /// Once all clients' unanswered requests exceed this many bytes, each client gets only a small quota.
+    /// `None` for no limit.
     pub buffer_bytes: Option<usize>,
     /// The memory of the whole process, which bounds the size of a request; `None` if it is not known.
     pub memory_bytes: Option<u64>,
     /// The value of `--local-reads`: how stale a read may be in each database.
     pub staleness: Staleness,
-    /// The planted bug, if any, in a build for tests.
+    /// The deliberate bug, if any, that a test build enables to check that the tests catch it.
     pub planted: Planted,
 }
 
@@ -75,7 +75,7 @@ pub struct LinkKeys {
     pub other: Option<[u8; 32]>,
     /// Random bytes drawn at each start of a node, so that no challenge can be predicted or repeats.
     pub salt: [u8; 32],
-    /// True if a node refuses links that have only the password.
+    /// True if a node refuses routers and other nodes that know only the password, not the cluster's secret.
     pub need_secret: bool,
 }
 

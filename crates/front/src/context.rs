@@ -24,7 +24,6 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Sends a request to the owner of a slot.
     pub(crate) fn send(&mut self, call: &Call<'_>, slot: Slot, owner: Owner) {
         self.send_args(call, call.args.into(), slot, owner);
     }
@@ -52,7 +51,7 @@ impl Context {
         self.clients.retries_held = true;
     }
 
-    /// Sends a change of the catalog to the shard manager, even if it comes from a cluster client.
+    /// Sends a change of users, settings or indexes to the shard manager (the Raft group for metadata).
     pub(crate) fn send_to_manager(
         &mut self,
         request_id: RequestId,
@@ -74,7 +73,7 @@ impl Context {
             if matches!(owner, Owner::Speculation(..)) {
                 return self.router.push(request, self.env.now_tick);
             }
-            // The front end parses the replies for these owners itself, so they stay in RESP2.
+            // The front end parses the replies to these kinds of sub-requests itself, so they stay in RESP2.
             if !matches!(
                 owner,
                 Owner::Sweep | Owner::Search(_) | Owner::InOrder | Owner::Broadcast(_)
@@ -111,7 +110,8 @@ impl Context {
         }
     }
 
-    /// Stamps a finished sub-request's slots, so that later local reads cannot show an older state.
+    /// Records the current time on a finished sub-request's slots. Later reads of those slots from a local
+    /// replica then need a newer ReadIndex round, so they cannot show an older state.
     fn stamp(&mut self, request: &SubRequest) {
         let (spec, args) = (request.spec, request.args.as_args());
         let shows_keys = !matches!(
@@ -166,7 +166,7 @@ impl Context {
     }
 }
 
-/// Builds a request of the front end itself. It is routed as at a one-Redis port.
+/// Builds a request of the front end itself. It may go to any shard, as a standalone client's does.
 pub(crate) fn own_call(request_id: RequestId, argv: &ArgsBuf, deadline_tick: u64) -> Call<'_> {
     let args = argv.as_args();
     let spec = kvorum_kv::find(args).expect("a command of the table");

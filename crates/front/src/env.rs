@@ -26,7 +26,7 @@ pub(crate) struct Env {
     /// The last reply to TIME.
     pub(crate) reported_time: UnixMillis,
     pub(crate) process: Process,
-    /// The newest catalog received. The next three fields are derived from it.
+    /// The newest catalog (users, settings, indexes) received. The next three fields are derived from it.
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) tuning: Tuning,
     /// The current staleness bound of local reads, for each database.
@@ -36,9 +36,9 @@ pub(crate) struct Env {
     pub(crate) ranges: Arc<RangeTable>,
     /// True if the cluster is known not to support bursts (batches of pipelined commands) yet.
     pub(crate) is_upgrading: bool,
-    /// True if the cluster is known not to follow [`kvorum_kv::Rule::LargeValues`] yet.
+    /// True if the cluster is known not to support large values yet ([`kvorum_kv::Rule::LargeValues`]).
     pub(crate) lacks_large_values: bool,
-    /// A feature level that some shard has reached, so every node supports it. 0 while none is known.
+    /// The highest feature level that any shard has enabled, which every node supports; 0 if unknown.
     pub(crate) level: u32,
     /// The IP address of each named host to which this node has a peer link.
     pub(crate) peer_ips: BTreeMap<String, String>,
@@ -52,7 +52,7 @@ impl Env {
         self.config.own_address.is_none()
     }
 
-    /// Widens a wrapping 32-bit time of the shell's clock to 64 bits. It must not be before `self.now_us`.
+    /// Widens a wrapping 32-bit reading of the microsecond clock to 64 bits. It must not be before `now_us`.
     #[inline]
     pub(crate) fn widen_us(&self, now_us: u32) -> u64 {
         self.now_us + u64::from(now_us.wrapping_sub(self.now_us as u32))
@@ -62,7 +62,7 @@ impl Env {
         deadline_tick <= self.now_tick.saturating_sub(self.pause.ticks())
     }
 
-    /// Returns the milliseconds since `tick`, counted in ticks.
+    /// Returns the time since `tick` in milliseconds: the number of ticks times the length of one.
     pub(crate) fn ms_since(&self, tick: u64) -> u64 {
         (self.now_tick - tick) * self.config.tick_ms
     }

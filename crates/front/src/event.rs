@@ -6,14 +6,14 @@ use kvorum_base::{ConnId, UnixMillis};
 /// The kind of Redis server that a port presents to its clients.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum PortMode {
-    /// A node as a primary of a Redis Cluster. Cluster clients understand a port in one role only.
+    /// The node acts as a primary of a Redis Cluster. Each port has one role, since clients expect that.
     Primary,
-    /// A node as a replica of a Redis Cluster: clients only read.
+    /// The node acts as a replica of a Redis Cluster: clients only read.
     Replica,
     /// A single standalone Redis that serves every key, at a node or a router.
     #[default]
     Redis,
-    /// A Redis Sentinel, which directs clients to a one-Redis port.
+    /// A Redis Sentinel, which directs clients to a port that acts as a standalone Redis.
     Sentinel,
 }
 
@@ -50,7 +50,7 @@ pub enum Event<'a> {
     Ended { conn: ConnId },
     /// The bytes of one read from a client's socket. They may end in the middle of a request.
     Bytes { conn: ConnId, data: &'a [u8] },
-    /// A client's output, once blocked, has been written out whole.
+    /// A client's socket was full, and all its pending output has now been written.
     Drained { conn: ConnId },
     /// An outgoing connection to a node is established.
     LinkUp { link: LinkId },
@@ -62,7 +62,7 @@ pub enum Event<'a> {
     },
     /// The bytes of one read from a link's socket. They may end in the middle of a reply.
     LinkBytes { link: LinkId, data: &'a [u8] },
-    /// A link's output, once blocked, has been written out whole.
+    /// The socket to a node was full, and all its pending output has now been written.
     LinkDrained { link: LinkId },
     /// The result of [`Effect::ReadUsers`] or [`Effect::WriteUsers`].
     UsersFile {
@@ -72,22 +72,22 @@ pub enum Event<'a> {
     },
     /// One tick of time has passed.
     Tick,
-    /// The shell's monotonic clock in microseconds, which may wrap. It times commands and round trips. The
-    /// shell sends it after polling the sockets (before their data), and after writing a turn's replies.
+    /// The monotonic clock in microseconds, which may wrap. It times commands and round trips. The I/O loop
+    /// sends it after polling the sockets (before their data), and after writing a batch of replies.
     Moment(u32),
-    /// The monotonic clock of [`Event::Moment`] and the wall clock. The shell sends them at the start, in
-    /// each turn, and between reading a socket and handing in its bytes. No request may get a time from
+    /// The monotonic clock of [`Event::Moment`] and the wall clock. The I/O loop sends them at the start, in
+    /// each iteration, and between reading a socket and handing in its bytes. No request may get a time from
     /// before its arrival, and the process may have been busy or stopped since the last reading.
     Clocks(u32, UnixMillis),
-    /// Statistics of the process, for INFO. The shell sends them about once a second.
+    /// Statistics of the process, for INFO. The I/O loop sends them about once a second.
     Process(Process),
     /// Starts a graceful shutdown: finish open requests, accept no new ones, then emit [`Effect::Stop`].
     Shutdown,
-    /// The shell has no more ready events. The front end now emits the effects of this turn.
+    /// The I/O loop has no more ready events. The front end now emits the effects of this iteration.
     EndOfTurn,
 }
 
-/// An action for the I/O shell. The shell carries effects out in order.
+/// An action that the front end asks the I/O loop to perform. Effects are carried out in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
     /// The client has output: write it (`Front::output`).
@@ -117,9 +117,7 @@ pub enum Effect {
 /// Statistics of the operating system process, collected by the shell.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Process {
-    /// The process id.
     pub id: u32,
-    /// Resident memory, in bytes.
     pub memory_bytes: u64,
     /// CPU time in user mode, in microseconds.
     pub cpu_user_us: u64,
@@ -128,13 +126,10 @@ pub struct Process {
     pub machine_memory_bytes: u64,
     /// The limit on client connections.
     pub connections_max: u64,
-    /// The number of client connections refused.
     pub connections_refused: u64,
     /// Bytes written to clients.
     pub output_bytes: u64,
-    /// The number of reads from clients' sockets.
     pub reads: u64,
-    /// The number of writes to clients' sockets.
     pub writes: u64,
     /// The number of iterations of the event loop.
     pub turns: u64,

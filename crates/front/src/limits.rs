@@ -11,22 +11,23 @@ pub(crate) const ARGS_MAX: u32 = 8 << 20;
 /// holds about five copies of it for a moment.
 pub(crate) const VALUE_MEMORY_DIVISOR: u64 = 8;
 
-/// The process's memory divided by this caps the default `proto-max-bulk-len`, and all large requests.
+/// The process's memory divided by this caps both the default of `proto-max-bulk-len` and the total size of
+/// the large requests that are being received.
 pub(crate) const LARGE_REQUESTS_MEMORY_DIVISOR: u64 = 16;
 
 /// The most bytes of all large requests together, so that small ones still fit in [`REQUEST_BYTES_MAX`]. One
 /// large request may always proceed, and further ones wait.
 pub(crate) const LARGE_REQUESTS_BYTES_MAX: usize = REQUEST_BYTES_MAX / 2;
 
-/// The most unanswered requests of a one-Redis client. Beyond it the front end buffers the client's input and
-/// stops reading its connection, so TCP applies backpressure.
+/// The most unanswered requests of a non-cluster client. Beyond it the front end buffers the client's input
+/// and stops reading its connection, so TCP applies backpressure.
 pub const CLIENT_REQUESTS_MAX: u32 = 4096;
 
 /// The most bytes of one client's unanswered requests. Beyond it its connection is not read. A single request
 /// may be larger, and is then the only one.
 pub const CLIENT_REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// The most bytes of one client's unanswered requests while all clients exceed
+/// The most bytes of one client's unanswered requests while the total of all clients exceeds
 /// [`crate::Config::buffer_bytes`].
 pub(crate) const RATIONED_BYTES_MAX: usize = 32 << 10;
 
@@ -151,22 +152,22 @@ pub const CONNECTION_REQUESTS_MAX: u32 = 16 << 10;
 /// loses its position in the wait queue, so that it cannot hold up the others.
 pub const COMES_AGAIN_TICKS: u64 = 20;
 
-/// Ticks for which an element stays reserved for a client that is blocked on several shards, including the
-/// time of its pop. Then the next client is woken too.
+/// Ticks for which a list's or stream's element stays reserved for a woken client that is blocked on several
+/// shards, including the time of its pop. Then the next client is woken too.
 pub const OFFER_TICKS: u64 = 50;
 
-/// The extra waiters that are woken for each woken one that did not retry in time. So a hundred frozen
-/// workers delay a job by four timeouts, and not by a hundred.
+/// The number of extra blocked clients to wake for each woken one that did not retry in time. So a hundred
+/// frozen workers delay a job by four timeouts, and not by a hundred.
 pub(crate) const SPARE_WAKES_PER_LAPSE: u64 = 3;
 
-/// Ticks that blocking pops over shards wait for an earlier burst on their slots. Then they are sent anyway.
+/// The most ticks that a multi-shard blocking pop waits for an earlier batch of pops on the same slots.
 pub const SHARED_TRY_TICKS: u64 = 40;
 
-/// The most attempts of blocked clients in one burst over shards. The others go in the next burst.
+/// The most retries of blocked clients' commands in one multi-shard batch. The others go in the next batch.
 pub const SHARED_TRIES_MAX: usize = 256;
 
-/// After this many refused bursts, a blocked client's attempt goes as a plain request and gets its own error.
-/// The bursts have shrunk to single attempts by then.
+/// After this many refused batches, a blocked client's command is sent alone, and gets its own error. The
+/// batches have shrunk to single commands by then.
 pub const SHARED_TRIES_REFUSED_MAX: u32 = 6;
 
 /// The most bytes of a pub/sub message, including its channel. A longer one is refused, since each other node
@@ -205,26 +206,28 @@ const _: () = assert!(CLIENT_REQUEST_BYTES_MAX < REQUEST_BYTES_MAX);
 const _: () = assert!(LINK_DOUBT_TICKS < LINK_SILENCE_TICKS);
 
 /// How often a read over several slots is tried without locks while writes conflict with it. Then one shard
-/// locks and borrows its keys.
+/// locks the keys at the other shards, and runs the read through its log.
 pub const READ_TRIES_MAX: u8 = 3;
 
-/// The CPU budget of speculative runs in one turn, in units of about a nanosecond. Further runs wait a turn.
+/// The CPU time, in roughly nanoseconds, that one event-loop iteration spends on running scripts
+/// speculatively (outside the Raft log). Further scripts wait for the next iteration.
 pub(crate) const SPECULATION_UNITS_PER_TURN: u64 = 10_000_000;
 
-/// The most rounds in which a speculative run fetches keys from other nodes. It restarts after each round, so
-/// a longer chain of dependent keys goes through the log.
+/// How often a script that runs outside the Raft log may fetch keys from other nodes. It restarts after each
+/// fetch, so a longer chain of dependent keys goes through the log.
 pub(crate) const FETCH_ROUNDS_MAX: u8 = 64;
 
-/// The most long speculative runs at a time; each has a thread and views of all replicas. The others wait.
+/// The most long scripts that run outside the Raft log at once. Each needs a thread and replica snapshots.
 pub(crate) const LONG_SPECULATIONS_MAX: usize = 2;
 
-/// The most bytes of script text omitted from a link's unanswered requests, assuming that all are alike.
+/// Known script texts are omitted from requests to a node only while text size times unanswered requests
+/// stays within this limit, since the node expands all of them in memory.
 pub(crate) const LINK_SAVED_BYTES_MAX: usize = 8 << 20;
 
-/// The most scripts that are remembered as writing. A further one evicts an arbitrary other.
+/// The most scripts that are remembered as ones that write. A further one evicts an arbitrary other.
 pub(crate) const WRITERS_MAX: usize = 4096;
 
-/// The most calls of a script known to write that go straight to the log between two speculative runs.
+/// A script known to write goes straight to the Raft log at most this often before it is tried as a read.
 pub(crate) const WRITER_SKIPS_MAX: u8 = 100;
 
 /// The most bytes of one user's ACL rules, which each of its scripts carries. Beyond it SETUSER is refused.
@@ -244,100 +247,107 @@ pub const SETTING_SPREAD_TICKS: u64 = 20;
 /// The most entries of ACL LOG, unless `acllog-max-len` is set. The oldest entry is dropped first.
 pub const DENIALS_MAX: usize = 128;
 
-/// The default distance from a node's port for cluster clients up to its one-Redis port.
+/// The default offset from a node's port for cluster clients to its port that acts as a standalone Redis.
 pub const REDIS_PORT_OFFSET: u16 = 150;
 
 /// How often a pass over all keys (a sweep) restarts because keys have moved between slots meanwhile. Then
 /// the client gets TRYAGAIN.
 pub(crate) const SWEEP_TRIES_MAX: u32 = 16;
 
-/// The most commands of one client in a burst. The others go in the next burst.
+/// The most pipelined commands of one client in a burst (a batch). The others go in the next burst.
 pub const BURST_MEMBERS_MAX: usize = 2048;
 
-/// The most bytes of a burst, plus [`ARG_COST`] for each argument: a few milliseconds of a shard's work.
+/// The most bytes in a batch of commands, plus [`ARG_COST`] per argument: a few milliseconds of work.
 pub const BURST_COST_MAX: usize = 1 << 20;
 
-/// The highest cost of one command in a burst. A larger request is sent alone.
+/// The highest cost, in bytes, of one command in a batch of pipelined commands. A larger one is sent alone.
 pub const MEMBER_COST_MAX: usize = BURST_COST_MAX / 2;
 
 /// The cost of an argument in addition to its bytes: it may be a key, which is locked and looked up.
 pub const ARG_COST: usize = 64;
 
-/// After a refusal a pipeline's bursts grow by this factor from one command.
+/// After a refusal, a pipeline's batches restart at one command, and grow by this factor with each success.
 pub const BURST_GROWTH: usize = 4;
 
-/// The most runs of same-shard commands that a pipeline sends one after the other. More runs go as one burst
-/// with borrowed keys, which takes three round trips. A run takes two, unless its shard is led here.
+/// The most runs of same-shard commands that a pipeline sends one after the other, at two round trips each
+/// (fewer at a local primary). More runs go as one cross-shard batch, which takes three round trips.
 pub const STRETCHES_MAX: usize = 2;
 
-/// Under overload a shared burst is in flight for about this many ticks: less than a shard's retry interval.
+/// Under overload, batches of several clients' commands are throttled so that each is in flight for about
+/// this many ticks. That is less than a shard's retry interval.
 pub(crate) const BURST_WINDOW_TICKS: usize = 15;
 
-/// Ticks that clients wait for a shared burst in flight. Then their own burst is sent in parallel.
+/// The most ticks that clients wait for the multi-client batch in flight before their own batch is sent.
 pub const SHARED_BURST_TICKS: u64 = 3;
 
-/// The most bursts that one front end has in epochs (joint cross-shard batches). Further clients wait.
+/// The most batches that one front end has in flight to the shard that orders all cross-shard batches.
 pub(crate) const EPOCH_BURSTS_MAX: usize = 4;
 
-/// How often in a row a client's burst tries an epoch, a tick or more apart. This outlasts a move's seal.
+/// How often in a row, a tick or more apart, a client's batch is offered to the shard that orders cross-shard
+/// batches. The retries outlast the time for which a moving slot is frozen.
 pub(crate) const EPOCH_TRIES_MAX: u8 = 25;
 
-/// Ticks after a slot has lost its primary, during which bursts that need it wait instead of going alone.
+/// Ticks after a slot has lost its primary, during which cross-shard batches that need the slot wait for a
+/// new primary instead of being sent separately for each client.
 pub(crate) const POSTPONED_TICKS_MAX: u64 = 100;
 
-/// Ticks for which a front end avoids epochs, or shared bursts of scripts, after such a burst was refused.
+/// Ticks for which a front end stops merging commands with those of other front ends (epochs), or scripts
+/// with those of other clients, after such a merged batch was refused.
 pub(crate) const SHARING_PAUSE_TICKS: u64 = 100;
 
-/// The longest time for which a front end avoids epochs, if its bursts keep failing outside epochs too.
+/// The most ticks for which a front end stops merging its batches with those of other front ends (epochs), if
+/// its batches keep failing on their own too.
 pub(crate) const EPOCH_PAUSE_TICKS_MAX: u64 = 1_000;
 
-/// The most keys of one client's scripts that may share loans with other clients. Also the most keys of a
-/// command whose slots count towards placing slots together (bundles).
+/// The most keys that one client's scripts may have to join other clients' cross-shard batch. Also the most
+/// keys that a command may have to count as a reason for placing its slots in one shard.
 pub(crate) const SHARED_KEYS_MAX: usize = 32;
 
 /// A link counts as far if its round trips take this many microseconds. Epochs (joint cross-shard batches) do
 /// not overlap, so between distant nodes a front end's separate bursts are faster.
 pub(crate) const FAR_LINK_US: u64 = 1_500;
 
-/// The number of slow PINGs after which a link counts as far. The probe interval then grows by this factor.
+/// After this many slow PINGs a node counts as far away, and the PING interval grows by this factor.
 pub(crate) const FAR_PROBES: u32 = 20;
 
-/// Ticks between two probes of a link whose distance is not known.
+/// Ticks between two PINGs that measure whether a node is near or far away.
 pub(crate) const PROBE_TICKS: u64 = 5;
 
-/// A burst of scripts is contended if more than one in this many of its keys is used by several clients.
+/// A batch of scripts counts as contended if more than one in this many of its keys has several clients.
 pub(crate) const CONTENDED_SHARE_DIVISOR: usize = 16;
 
 /// The number of recent keys in which contention between scripts is measured, over several bursts if needed.
 pub(crate) const CONTENDED_KEYS_SEEN: usize = 64;
 
-/// Ticks after a contended burst of scripts for which later ones go to the shard that all front ends use.
+/// Ticks after clients' scripts contended for keys, during which batches of scripts all run at one agreed
+/// shard, so that they do not wait for each other's locks.
 pub(crate) const CONTENDED_TICKS: u64 = 200;
 
-/// A slot decides which shard runs a burst if more than one in this many of the burst's commands use it.
+/// A multi-shard batch runs at the shard of its most used slot, if over one in this many commands use it.
 pub const HOT_SHARE_DIVISOR: usize = 8;
 
-/// A command that timed out queued behind another gets this fraction (one in N) of the request timeout extra.
+/// Commands queued behind a timed-out command get the request timeout divided by this as extra time.
 pub const STALLED_GRACE_DIVISOR: u64 = 5;
 
 /// With `pipeline-order key`: the most single-slot commands that join the queue of an earlier multi-slot
 /// command. The next one waits for their replies, and is queued by key again.
 pub const MAIN_QUEUE_GUESTS_MAX: usize = 64;
 
-/// Ticks between two announcements that a busy node has paused deadlines. A shorter pause is not announced.
+/// Ticks between two announcements that a node is busy, so that others postpone request deadlines. A shorter
+/// busy period is not announced.
 pub(crate) const PAUSE_REPORT_TICKS: u64 = 20;
 
-/// Deadlines pause for at most this multiple of `request-work-limit`, or of its default if that is more.
+/// Busy shards postpone deadlines by at most this multiple of `request-work-limit` (or its default, if more).
 pub(crate) const PAUSE_WORK_LIMITS_MAX: u64 = 12;
 
-/// A request or a MULTI of this many bytes pauses all deadlines before it runs.
+/// A request or a MULTI of this many bytes may stall the node, so it postpones all request deadlines.
 pub(crate) const LARGE_REQUEST_BYTES: usize = 8 << 20;
 
 /// The ticks by which an incoming large request postpones all deadlines.
 pub(crate) const LARGE_REQUEST_TICKS: u64 = 400;
 
-/// Ticks between two pushes of the logs' last indexes to links. A replica that started from a snapshot can
-/// report the outcome only of writes that were sent with a later index.
+/// Ticks between two reports of the primaries' last log indexes to front ends. A write carries that index, so
+/// that a replica which started from a snapshot can tell whether it would know the write's outcome.
 pub(crate) const LED_INDEX_TICKS: u64 = 10;
 
 /// Ticks that a node waits for its routers to answer a command such as CLIENT LIST. A silent one is left out.
@@ -346,25 +356,26 @@ pub(crate) const RELAY_TICKS_MAX: u64 = BROADCAST_TICKS_MAX / 2;
 /// Milliseconds between two reports of subscriber counts to a node, if nothing changes.
 pub(crate) const SUBSCRIBER_COUNTS_HEARTBEAT_MS: u64 = 500;
 
-/// Milliseconds for which a subscriber report lets its receiver filter messages. One heartbeat may be late.
+/// Milliseconds for which a node may trust a peer's subscriber counts, and skip messages that have no
+/// subscriber there. This allows one heartbeat to be late.
 pub(crate) const SUBSCRIBER_COUNTS_LEASE_MS: u64 = 1_200;
 
-/// The most milliseconds that SUBSCRIBE waits for the other nodes: a lease, and the time that the last report
-/// may have travelled. A node that has been silent for that long is not waited for.
+/// The most milliseconds that SUBSCRIBE waits for the other nodes to learn of it: the validity of the last
+/// subscriber report, plus its travel time. A node that has been silent for that long is not waited for.
 pub const CONFIRMATION_MS_MAX: u64 = SUBSCRIBER_COUNTS_LEASE_MS + 300;
 
-/// Milliseconds without a report after which PUBLISH no longer counts a node's subscribers. Versions before
-/// level 4 report once a second.
+/// Milliseconds without a report after which PUBLISH no longer counts a node's subscribers. Binaries before
+/// feature level 4 report once a second.
 pub(crate) const SUBSCRIBER_COUNTS_FORGET_MS: u64 = 2_500;
 
 /// A message of at least this many bytes gets a frame of its own, which all its receivers share. Among other
 /// messages it might be copied for each of them.
 pub(crate) const SHARED_MESSAGE_BYTES_MIN: usize = 64 << 10;
 
-/// The work that a turn spends on new pub/sub messages, in compared bytes of patterns: a few milliseconds. It
-/// spends as much on queued messages, and on choosing nodes. Further messages wait.
+/// The work that one event-loop iteration spends on new pub/sub messages, in bytes compared with patterns: a
+/// few milliseconds. Queued messages and routing to nodes each get as much. Further messages wait.
 pub(crate) const MESSAGE_STEPS_PER_TURN: u64 = 1_000_000;
-/// The work of writing a message to one subscriber, in compared bytes of patterns.
+/// The cost of writing a message to one subscriber. One unit is the work of matching one byte of a pattern.
 pub(crate) const MESSAGE_STEPS_PER_RECEIVER: u64 = 20;
 /// Each this many bytes of a message count as one more unit of work for each subscriber.
 pub(crate) const MESSAGE_BYTES_PER_STEP: usize = 16;
@@ -373,7 +384,7 @@ pub(crate) const MESSAGE_BYTES_PER_STEP: usize = 16;
 pub(crate) const COPIED_OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// A shorter message is always copied: a reference to it would take almost as much memory.
 pub(crate) const COPIED_MESSAGE_BYTES_MAX: usize = 64;
-/// The most pub/sub messages that are sent to other nodes in one turn. Further ones wait.
+/// The most pub/sub messages that are sent to other nodes in one event-loop iteration. Further ones wait.
 pub(crate) const ROUTED_MESSAGES_PER_TURN: usize = 32 << 10;
 /// The most bytes of other nodes' messages that await delivery. Further ones are dropped, and that is logged.
 pub(crate) const MESSAGE_BACKLOG_BYTES_MAX: usize = 256 << 20;
@@ -392,7 +403,7 @@ pub(crate) const SUBSCRIBER_COUNTS_MESSAGE_BYTES: usize = 256 << 10;
 pub(crate) const SLOW_ARGUMENTS_MAX: usize = 32;
 /// The most bytes of an argument in the slow log, as in Redis. A note says how many are left out.
 pub(crate) const SLOW_ARGUMENT_BYTES_MAX: usize = 128;
-/// The most entries of SLOWLOG GET at a one-Redis port, since every process sends that many over a link.
+/// The most entries of SLOWLOG GET when it merges the logs of all processes, since each sends that many.
 pub(crate) const SLOW_ENTRIES_SHARED_MAX: usize = 1024;
 
 /// The most hot-key samples in one time window. The sampler then drops half of them, and halves its rate.
@@ -412,7 +423,7 @@ pub const TRACKED_KEY_BYTES: usize = 200;
 /// The overhead of one reader of a tracked key, counted towards [`TRACKED_BYTES_MAX`].
 pub const TRACKED_READER_BYTES: usize = 16;
 
-/// The most invalidations that a turn sends after a gap in a change feed: a few milliseconds of work.
+/// The most invalidations sent per event-loop iteration after key changes were missed: a few milliseconds.
 pub(crate) const SUSPECT_READERS_PER_TURN: usize = 8192;
 /// Ticks after which an invalidation is repeated if it directly followed the reply to a read of its key. Also
 /// the longest that an invalidation waits for the reply to the client's own write.
@@ -425,11 +436,13 @@ pub const PREFIXES_BYTES_MAX: usize = 64 << 10;
 
 /// Ticks between two renewals of the subscription to a shard's feed of changed keys.
 pub const FEED_RENEW_TICKS: u64 = 20;
-/// A change feed not renewed for this many ticks is broken. This bounds how stale a client's cache can be.
+/// Ticks without a renewal after which a shard's feed of changed keys counts as broken. This bounds how stale
+/// a tracking client's cache can be.
 pub const FEED_SILENCE_TICKS: u64 = 5 * FEED_RENEW_TICKS;
 /// Ticks after a subscriber's renewal for which a primary keeps sending it the changed keys.
 pub const FEED_LEASE_TICKS: u64 = 2 * FEED_SILENCE_TICKS;
-/// Ticks that a front end stays subscribed after its last tracking client left, so the next need not wait.
+/// Ticks that a front end keeps receiving changed keys after its last tracking client left, so that the next
+/// tracking client need not wait.
 pub const FEED_LINGER_TICKS: u64 = 500;
 /// If the keys that change in one turn have more bytes than this, the feed reports all keys as changed.
 pub const FEED_BATCH_BYTES_MAX: usize = 4 << 20;
@@ -452,7 +465,8 @@ pub const FLIGHT_LATE_US: u64 = 100_000;
 /// The shortest round trip is remembered for one to two windows of this many microseconds.
 pub const ROUND_TRIP_WINDOW_US: u64 = 5_000_000;
 
-/// Shared bursts may overlap if the quickest takes this many microseconds. Each costs a shard two entries.
+/// Multi-client batches may be in flight together only if the quickest round trip takes this many
+/// microseconds, since each batch costs a shard two log entries.
 pub const FAR_BURST_US: u64 = 3_000;
 
 /// The highest staleness that `local-reads` accepts, in milliseconds. ReadIndex rounds renew while reads
@@ -506,14 +520,14 @@ pub const HEADROOM_STEP_BYTES: u64 = 8 << 20;
 /// A MULTI may queue the free memory divided by this, since EXEC copies the commands twice.
 pub(crate) const QUEUE_COPIES: usize = 3;
 
-/// Ticks that large searches wait while other clients leave their replies unread. Then they are refused.
+/// Ticks that large searches wait for memory that other clients' unread replies fill. Then they are refused.
 pub(crate) const UNREAD_SEARCH_TICKS_MAX: u64 = 3_000;
 
 /// The error for a large read that is refused because unread replies fill the memory for large reads.
 pub const UNREAD_REPLIES: &str = "TRYAGAIN replies that clients have not read fill the memory for large \
     reads; nothing was read. See 'omem' in CLIENT LIST";
 
-/// The most keys in one DEL of FT.DROPINDEX DD. If a slot moves meanwhile, one loan must hold them all.
+/// The most keys in one DEL of FT.DROPINDEX DD. If a slot moves, they must fit one cross-shard transaction.
 pub(crate) const DELETE_KEYS_MAX: usize = 256;
 
 /// The most bytes of keys in one DEL of FT.DROPINDEX DD, unless a single key is longer.

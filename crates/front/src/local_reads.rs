@@ -39,16 +39,16 @@ use crate::event::PortMode;
 use crate::limits::OUTPUT_BYTES_PAUSE;
 use crate::request::Call;
 
-/// The facts about a client that decide whether it may read locally.
+/// The facts about a client that decide whether a local replica may answer it without a ReadIndex round.
 #[derive(Clone, Copy)]
 struct Reader {
     is_link: bool,
     is_tracking: bool,
-    /// True if the client's requests pass this front end's router, which stamps their slots when they end.
+    /// True if this front end routes the client's requests, and so knows when it last wrote to each slot.
     is_routed: bool,
 }
 
-/// Returns true if a local replica may answer this request. The module's table gives the reasons.
+/// Returns true if a local replica may answer this request without a ReadIndex round. See the module docs.
 #[inline]
 fn qualifies(clients: &Clients, client: &Client, reader: Reader, call: &Call<'_>) -> bool {
     let Call { spec, args, .. } = *call;
@@ -73,7 +73,7 @@ impl Reader {
         }
     }
 
-    /// Applies the planted bugs that mistake a link or a tracking client for a plain one-Redis client.
+    /// Applies the test-only bugs that mistake another front end or a tracking client for an ordinary client.
     #[inline]
     fn with_bugs(mut self, planted: Planted) -> Self {
         if planted.has(bugs::LINK_READS_LOCALLY) && self.is_link {

@@ -22,7 +22,7 @@ const ARG_BYTES_MAX: usize = 1024;
 #[derive(Default, Debug)]
 pub(crate) struct Monitors {
     clients: BTreeSet<ConnId>,
-    /// The links whose front ends have asked for the commands that their scripts call.
+    /// The connections of other front ends that want the commands that their scripts call, for MONITOR.
     links: BTreeSet<ConnId>,
 }
 
@@ -59,7 +59,8 @@ impl Monitors {
         }
     }
 
-    /// Sends a line to all monitors except its source `of`. Monitors at a one-Redis port see no link traffic.
+    /// Sends a line to all MONITOR clients except its source `of`. Those at a port that acts as a standalone
+    /// Redis see no commands that other front ends have forwarded.
     pub(crate) fn show(&self, cx: &mut Context, of: Option<ConnId>, line: &str) {
         let is_of_link = of.is_some_and(|conn| cx.clients.is_link(conn));
         for &conn in &self.clients {

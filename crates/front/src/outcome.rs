@@ -11,11 +11,11 @@ use crate::receipt::Leadership;
 
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 
-/// The error text of [`Reason::RunAt`], which the slot follows.
+/// The start of the error text of [`Reason::RunAt`]. The slot number is appended.
 pub(crate) const RUN_AT: &str =
     "TRYAGAIN nothing was done; this request is to run beside a large value in slot ";
 
-/// The error text of [`Reason::Misaddressed`], which the group, term and index follow.
+/// The start of the error text of [`Reason::Misaddressed`]. The group, term and index are appended.
 pub(crate) const MISADDRESSED: &str =
     "TRYAGAIN nothing was done; the shard, its term and its last index are ";
 
@@ -39,11 +39,11 @@ pub enum Reason {
     Moved(Slot, Box<str>),
     /// The request must be sent again, to run at the shard of this slot.
     RunAt(Slot),
-    /// The request's receipt id names the wrong group or term. Retry with this leadership, or without an id.
+    /// The write was addressed to the wrong Raft group or term. Retry with these, or without naming any.
     Misaddressed(Leadership),
     /// The request may succeed later, or at another node.
     Unavailable,
-    /// The keys lie in several slots, which this kind of client or the cluster's feature level forbids.
+    /// The keys lie in several slots, which this kind of client or a cluster not yet upgraded cannot use.
     CrossSlot,
     /// The request is too large to run atomically. Its parts may fit.
     TooLarge,
@@ -156,7 +156,6 @@ impl RequestRefusal {
         &self.reason
     }
 
-    /// Returns the error text for the client.
     #[must_use]
     pub fn text(&self) -> &[u8] {
         &self.text

@@ -13,10 +13,10 @@ use kvorum_base::NodeId;
 
 use crate::limits::{LARGE_REQUEST_TICKS, PAUSE_REPORT_TICKS};
 
-/// The ticks by which one busy node postpones deadlines.
+/// The ticks by which all request deadlines are postponed because one node is busy with a large request.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Stall {
-    /// The node's count of busy ticks.
+    /// A counter that rises with each tick in which the node is busy, and falls with each other tick.
     pub ticks: u64,
     /// The part of `ticks` that is due to an incoming large request, whose entry will stall followers too.
     pub large_request_ticks: u64,
@@ -60,7 +60,7 @@ impl Pause {
             false => self.own_ticks.saturating_sub(1),
         };
         self.contact_ticks = ticks_max.min(self.contact_ticks.saturating_sub(1));
-        // The large request's entry may not be logged yet, for example while it waits for borrowed keys.
+        // A large request may not be in the log yet, for example while it waits for other shards' keys.
         self.own_large_request_ticks = self
             .own_large_request_ticks
             .saturating_sub((!is_busy).into());

@@ -31,9 +31,8 @@ pub struct RangeNote {
     pub slot: Slot,
     /// The shard that served the range.
     pub group: GroupId,
-    /// The logged clock of that shard when it made the report.
+    /// The shard's clock, as recorded in its Raft log, when it made the report. The later report wins.
     pub clock: UnixMillis,
-    /// The number of keys in the range.
     pub keys: u64,
     /// The logical bytes of the range's keys.
     pub bytes: u64,
@@ -93,14 +92,14 @@ impl RangeNote {
 }
 
 impl RangeTable {
-    /// Returns a bitmask of the databases that are known to be ordered.
+    /// Returns a bitmask of the databases that are known to be ordered (sharded by key range, not by hash).
     #[inline]
     #[must_use]
     pub fn ordered(&self) -> u16 {
         self.ordered
     }
 
-    /// Returns true if the key is known to belong to an ordered database.
+    /// Returns true if the key is known to belong to an ordered database (one that is sharded by key range).
     #[inline]
     #[must_use]
     pub fn is_ordered(&self, name: &[u8]) -> bool {
@@ -155,7 +154,7 @@ impl RangeTable {
         self.notes.iter().flat_map(BTreeMap::values)
     }
 
-    /// Merges a report into the table, up to its first malformed note.
+    /// Merges a primary's encoded list of key ranges into the table, up to the first malformed entry.
     pub fn learn(&mut self, report: &[u8]) {
         let mut reader = Reader::new(report);
         while let Ok(note) = RangeNote::read(&mut reader) {
@@ -198,7 +197,7 @@ impl RangeTable {
     }
 }
 
-/// Returns the error for a cluster client that names a key of an ordered database. `port` is the node's.
+/// Returns the error for a cluster client that uses a range-sharded database. `port` is the node's port.
 #[must_use]
 pub fn not_for_cluster_clients(database: u8, port: u16) -> String {
     format!(

@@ -26,11 +26,10 @@ pub struct Leadership {
     pub index: Index,
 }
 
-/// A group that a node leads.
+/// A Raft group of which a node is the primary.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Led {
     pub leadership: Leadership,
-    /// The slots that the group serves.
     pub slots: Arc<SlotSet>,
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn pop_due<T: Ord>(
     schedule.pop_first()
 }
 
-/// Identifies a request: its connection, its sequence number there, and its stamp for the statistics.
+/// Identifies a request: its connection, its sequence number there, and its command and arrival time.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct RequestId {
     pub(crate) conn: ConnId,
@@ -99,7 +99,6 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Returns the same request with another deadline.
     pub(crate) fn until(mut self, deadline_tick: u64) -> Self {
         self.deadline_tick = deadline_tick;
         self
@@ -117,7 +116,7 @@ pub(crate) enum Cause {
     Users,
     /// Waits for the shards' feeds of changed keys to start. That wait has its own timeout.
     Feeds,
-    /// Waits for a turn that has time for another published message.
+    /// Waits for an event-loop iteration that has time for another published message.
     Messages,
     /// Waits for the end of CLIENT PAUSE.
     Pause,
@@ -138,9 +137,9 @@ pub enum Origin {
     /// From a cluster client. Its requests take effect in their order.
     #[default]
     Client,
-    /// Over a link that is answered in order. Its reads are run in their order.
+    /// From another front end, over a connection that is answered in order. Its reads run in their order.
     OrderedLink,
-    /// Over a link whose answers carry request numbers, and may come in any order.
+    /// From another front end, over a connection whose answers carry request numbers and come in any order.
     NumberedLink,
     /// From this front end's router, which keeps the order itself and retries after a refusal.
     SubRequest,
@@ -160,7 +159,7 @@ pub struct ReplyTo {
     /// The command and arrival time, for the statistics.
     pub stamp: Stamp,
     pub origin: Origin,
-    /// The slot of the request's keys, for a redirect. Admission fills it in.
+    /// The slot of the request's keys, for a redirect. It is filled in when the request is given to a shard.
     pub slot: Slot,
     /// True for a read that is ordered among the writes of its connection.
     pub is_read: bool,
@@ -180,7 +179,7 @@ impl ReplyTo {
         }
     }
 
-    /// Returns the placeholder for an internal step that a group logs among the commands of clients.
+    /// Returns a dummy address for an internal command that a Raft group logs among the clients' commands.
     #[must_use]
     pub fn nobody() -> Self {
         Self {

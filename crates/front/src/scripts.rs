@@ -88,7 +88,7 @@ impl Scripts {
         args: Args<'_>,
     ) -> Option<(&'static Spec, ArgsBuf)> {
         if let Keys::Wrapped { at } = spec.keys {
-            // A wrapper without a command, or around another wrapper, is refused later.
+            // A KVORUM.ONCE that wraps no command, or wraps another KVORUM.ONCE, is refused later.
             let wrapped = (args.len() > at).then(|| args.skip(at))?;
             let inner = table::of_request(wrapped).filter(|spec| spec.group == Group::Scripting);
             let (_, request) = self.spelled_out(inner?, wrapped)?;
@@ -153,7 +153,6 @@ fn lower_case(hash: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// Validates the arguments of SCRIPT FLUSH.
 pub(crate) fn check_flush(args: Args<'_>) -> Result<(), Vec<u8>> {
     match args.keyword(2).as_deref() {
         _ if args.len() > 3 => Err(wrong_subcommand(args).into()),

@@ -13,7 +13,6 @@ use crate::policy::pairs_by_database;
 pub struct Staleness([u32; DATABASES as usize]);
 
 impl Staleness {
-    /// Returns the staleness bound of a database, in milliseconds.
     #[must_use]
     #[inline]
     pub fn ms_of(&self, database: u8) -> u32 {

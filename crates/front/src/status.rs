@@ -6,20 +6,17 @@ pub use crate::backend::remote::NodeStatus;
 pub use crate::statistics::counters::Counters;
 pub use crate::statistics::{Class, CommandStatus, Powers};
 
-/// The status of a front end at one moment.
 #[derive(Clone, Default, Debug)]
 pub struct Status {
     /// The `run_id` of INFO: 40 hexadecimal digits.
     pub run_id: String,
     pub port: u16,
     pub uptime_ms: u64,
-    /// The number of connected clients.
     pub clients: u64,
     /// The number of client connections since the start.
     pub clients_opened: u64,
     /// The number of clients that were closed because they did not read the messages pushed to them.
     pub deaf: u64,
-    /// The number of error replies to clients.
     pub errors: u64,
     /// The statistics of each command that clients have sent, sorted by name.
     pub commands: Vec<CommandStatus>,
@@ -31,25 +28,21 @@ pub struct Status {
     pub waiters: u64,
     /// The number of requests that wait for a primary, for capacity, or for the end of CLIENT PAUSE.
     pub held: u64,
-    /// The routers connected here: the address of each one's HTTP interface, and its number of links.
+    /// The routers connected to this node: each one's HTTP address, and its number of connections.
     pub routers: Vec<(String, u64)>,
-    /// The number of connections that are links from other nodes.
+    /// The number of connections from the front ends of other nodes.
     pub node_links: u64,
-    /// Commands in the last full second.
     pub commands_per_second: u64,
     /// The numbers of channels, patterns and shard channels that have subscribers.
     pub listened: [u64; 3],
     /// The number of requests and sub-requests that are in flight or queued.
     pub requests: usize,
-    /// The bytes of the requests that are in flight or queued.
     pub request_bytes: usize,
-    /// The number of slots whose owner is known.
     pub slots_known: usize,
     /// True if a link to at least one node is up.
     pub connected: bool,
-    /// If no link is up: the reason for each node.
+    /// If no node is connected: why the connection to each one has failed.
     pub link_trouble: Option<String>,
-    /// The nodes that this front end knows.
     pub nodes: Vec<NodeStatus>,
     pub counters: Counters,
     pub process: Process,

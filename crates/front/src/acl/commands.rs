@@ -87,8 +87,8 @@ impl Acl {
         Ok(denial.map(|denial| denial.text(user.name(), true)))
     }
 
-    /// Generates a password for ACL GENPASS from MACs under the random salt. Link challenges are MACs of 8
-    /// bytes and these inputs are longer, so the two never coincide.
+    /// Generates a password for ACL GENPASS from MACs keyed with the random salt. Authentication challenges
+    /// use the same key on 8-byte inputs. These inputs are longer, so a challenge never reveals a password.
     fn draw_password(&mut self, cx: &Context, bits: usize) -> String {
         let mut digits = String::new();
         while 4 * digits.len() < bits {
@@ -100,7 +100,7 @@ impl Acl {
         digits
     }
 
-    /// Computes the catalog change for ACL SETUSER, DELUSER or LOAD. LOAD has the file as an extra argument.
+    /// Computes the change of the stored users for ACL SETUSER, DELUSER or LOAD, which carries the file.
     pub(crate) fn change_of_users(
         &self,
         cx: &Context,

@@ -50,7 +50,6 @@ struct Entry {
     last: UnixMillis,
 }
 
-/// The entries of ACL LOG, newest first.
 #[derive(Default, Debug)]
 pub(crate) struct Denials {
     entries: VecDeque<Entry>,

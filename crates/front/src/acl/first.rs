@@ -21,13 +21,13 @@ use crate::request::RequestId;
 use crate::router::table::SubRequest;
 use crate::users::{DEFAULT, file};
 
-/// The catalog row which records that the cluster has adopted its initial users.
+/// The key in the cluster's metadata which records that the cluster has adopted its initial users.
 const TAKEN_ROW: &[u8] = b"sfirst-users";
 
 /// The users of an ACL file, which a cluster adopts if it has never had any.
 #[derive(Debug)]
 pub struct FirstUsers {
-    /// For each row of the catalog: its name, its expected value and its new value.
+    /// For each metadata row to write: its name, its expected value and its new value.
     rows: Vec<[Vec<u8>; 3]>,
     closes_default: bool,
     is_on_its_way: bool,
@@ -96,7 +96,8 @@ impl Acl {
         }
     }
 
-    /// Sends the shard manager an empty change to fetch the catalog, or with `is_second` the initial users.
+    /// Sends the shard manager (the Raft group for metadata) the initial users if `is_second` is set, or else
+    /// an empty change, whose answer brings the current users.
     fn put_first_users(&mut self, cx: &mut Context, is_second: bool) {
         let Some(users) = &mut self.first_users else {
             return;
@@ -111,8 +112,8 @@ impl Acl {
         );
     }
 
-    /// Handles the end of an attempt to store the initial users. `was_put` is the shard manager's verdict, if
-    /// any; then its catalog has arrived too.
+    /// Handles the end of an attempt to store the initial users. `was_put` says whether the shard manager
+    /// (the Raft group for metadata) stored them; if it is `Some`, the current users have arrived too.
     pub(crate) fn first_users_answered(
         &mut self,
         cx: &mut Context,

@@ -64,7 +64,7 @@ impl Acl {
         (cx.router.remote.was_reached || !cx.env.is_router()).then_some(&self.users)
     }
 
-    /// Reloads the users from the current catalog.
+    /// Reloads the ACL users from the current catalog (the cluster's replicated metadata).
     pub(crate) fn follow_catalog(&mut self, cx: &mut Context) {
         let before = self.users.given_password();
         self.users = Arc::new(self.users.of(&cx.env.catalog));

@@ -38,9 +38,9 @@ const UNAWAITED_SEQ: u32 = u32::MAX;
 /// The changes of users, settings and indexes whose clients have no reply yet.
 #[derive(Default, Debug)]
 pub(crate) struct Changes {
-    /// The changes that were sent to the shard manager, each with its request.
+    /// The changes sent to the shard manager (the Raft group for metadata), each with the client's request.
     sent: BTreeMap<ConnId, (ArgsBuf, Change)>,
-    /// The committed changes that must reach all nodes first, each with the tick at which its reply is due.
+    /// The committed changes whose reply is delayed so that they reach all nodes, each with its due tick.
     spreading: VecDeque<(u64, RequestId, Change)>,
 }
 
@@ -79,7 +79,7 @@ impl Changes {
         Ok(())
     }
 
-    /// Continues ACL LOAD or SAVE after the shell has read the ACL file, or has written it (`Ok(None)`).
+    /// Continues ACL LOAD or SAVE after the I/O loop has read the ACL file, or has written it (`Ok(None)`).
     pub(crate) fn file_is_done(
         &mut self,
         cx: &mut Context,
@@ -101,7 +101,8 @@ impl Changes {
         }
     }
 
-    /// Computes the new rows from the local copy of the catalog, and sends them to the shard manager.
+    /// Computes a change of the catalog (users, settings, indexes) from the local copy, and sends it to the
+    /// shard manager, the Raft group that stores the catalog.
     fn send(
         &mut self,
         cx: &mut Context,
@@ -127,7 +128,8 @@ impl Changes {
         cx.send_to_manager(request_id, &argv, deadline_tick);
     }
 
-    /// Handles the shard manager's answer to a change. The caller has already adopted the catalog in it.
+    /// Handles the metadata group's answer to a change of users, settings or indexes. The caller has already
+    /// adopted the new metadata in that answer.
     pub(crate) fn answered(
         &mut self,
         cx: &mut Context,
@@ -145,7 +147,7 @@ impl Changes {
             return acl.first_users_answered(cx, sub_request, outcome, was_put);
         }
         let change = self.sent.remove(&request_id.conn);
-        // A generated PUT gets a syntax error only from an older node that does not know one of its rows.
+        // This front end built the request, so a syntax error means that the node is too old for a row in it.
         if change.is_some() && outcome.value() == Err(b"ERR syntax error") {
             return cx.clients.reply_error(request_id, OLD_MANAGER);
         }
@@ -193,7 +195,7 @@ impl Changes {
     }
 }
 
-/// Begins a change of the function libraries. The shard manager computes the new rows itself.
+/// Sends a change of the function libraries to the shard manager (the Raft group for metadata).
 pub(crate) fn change_libraries(cx: &mut Context, call: &Call<'_>) -> Ran {
     cx.clients.go_alone(call)?;
     let args = kvorum_kv::change_of_catalog(call.args, call.mode != PortMode::Redis);
@@ -201,7 +203,7 @@ pub(crate) fn change_libraries(cx: &mut Context, call: &Call<'_>) -> Ran {
     Ok(())
 }
 
-/// Runs CONFIG SET in a transaction, which cannot wait for the shard manager. Applications rely on setting
+/// Runs CONFIG SET inside MULTI, where it cannot wait for a commit. Applications rely on setting
 /// `notify-keyspace-events` there, so that one change is sent once, without waiting for the outcome.
 pub(crate) fn config_set_queued(
     cx: &mut Context,
@@ -225,7 +227,7 @@ pub(crate) fn config_set_queued(
     replay(&change.reply, replies);
 }
 
-/// Returns true if an FT.* command only changes the catalog. FT.DROPINDEX DD must first search for keys.
+/// Returns true if an FT.* command only changes index metadata. FT.DROPINDEX DD must first find its keys.
 pub(crate) fn changes_indexes(command: SearchCommand, args: Args<'_>) -> bool {
     use SearchCommand::{
         AliasAdd, AliasDel, AliasUpdate, Alter, Create, DictAdd, DictDel, DropIndex, SynUpdate,
@@ -252,7 +254,7 @@ pub(crate) fn flushes_indexes(cx: &Context, call: &Call<'_>) -> bool {
         && kvorum_kv::resolve(call.spec, call.args, &mut Vec::new()).is_ok()
 }
 
-/// Splits an answer of the shard manager into the result and the encoded catalog.
+/// Splits the metadata group's answer into the command's result and the encoded catalog (all metadata).
 pub(crate) fn read_answer<'a>(outcome: &'a Outcome<'_>) -> Option<(&'a [u8], &'a [u8])> {
     let mut elements = Elements::new(outcome.value().unwrap_or_default());
     elements.array()?;
@@ -265,7 +267,8 @@ fn has_missed_users(cx: &Context, change: &Change) -> bool {
     change.rests_on_all && !names.all(|name| name == DEFAULT || is_known(name))
 }
 
-/// Returns true for a PUT with no row that shards need. Shards get their rows even if the client is gone.
+/// Returns true if a metadata write changes no row of which the shards keep a copy. Other writes must be
+/// passed on to the shards even if the client has disconnected.
 fn needs_no_shard(request: &SubRequest) -> bool {
     let mut rows = request.args.as_args().iter().skip(2).step_by(3);
     kvorum_kv::is_put(request.spec) && !rows.any(is_of_shards)

@@ -70,7 +70,7 @@ impl ClientCommands<'_> {
         }
     }
 
-    /// Answers KVORUM.LINK CLIENTS, by which another front end runs a command on the clients here.
+    /// Answers KVORUM.LINK CLIENTS, by which another process runs a command such as CLIENT LIST here.
     pub(crate) fn answer_front_end(&mut self, call: &Call<'_>) {
         let command = call.args.skip(3);
         let rows = self.run_for_other(command);
@@ -80,7 +80,7 @@ impl ClientCommands<'_> {
         }
     }
 
-    /// Answers a command about clients that a node has pushed to this router. Its first argument is a number.
+    /// Answers a command such as CLIENT LIST that a node has pushed to this router, after a request number.
     pub(crate) fn answer_node(&mut self, link: LinkId, args: Args<'_>) {
         if args.len() > 1 {
             let rows = store(|replies| self.run_for_other(args.skip(1)).write_reply(replies));
@@ -90,7 +90,7 @@ impl ClientCommands<'_> {
         }
     }
 
-    /// Runs a command about clients for another process. The requester's own front end reports any error.
+    /// Runs a command such as CLIENT LIST for another process. Errors are left to that process to report.
     fn run_for_other(&mut self, command: Args<'_>) -> Rows {
         match kvorum_kv::find(command) {
             Ok(spec) if needs_routers(spec).is_some() => self

@@ -115,7 +115,7 @@ fn settings(cx: &Context, nodes: &Nodes<'_>, call: &Call<'_>) -> Settings {
     settings
 }
 
-/// Computes the catalog change for a CONFIG SET. It applies all of the given settings, or none.
+/// Computes the change of the stored settings for a CONFIG SET. It applies all given settings, or none.
 pub(super) fn change_of_settings(cx: &Context, acl: &Acl, args: Args<'_>) -> Change {
     let mut change = Change::default();
     match set_all(cx, acl, args, &mut change) {
@@ -144,7 +144,7 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
         let before = row_in(&cx.env.catalog, &name).unwrap_or_default();
         let mut put = |after| change.put(SETTING_ROW, name.as_bytes(), before, after);
         if name == NOTIFICATIONS && cx.env.is_upgrading {
-            // Applications set this at start-up, and an old shard manager may have no catalog.
+            // Ignore it during an upgrade: applications set it at start-up, and old nodes may not store it.
             continue;
         }
         if let Some(setting) = Setting::named(name.as_bytes()) {
@@ -176,7 +176,7 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
     Ok(())
 }
 
-/// Applies the settings of a new catalog, and logs each change for the operator.
+/// Applies the settings in newly received cluster metadata, and logs each change for the operator.
 pub(crate) fn follow_settings(cx: &mut Context, pubsub: &mut PubSub) {
     let tuning = Tuning::of(&cx.env.catalog);
     for (setting, name) in &SETTINGS {

@@ -27,7 +27,7 @@ use crate::pubsub::PubSub;
 use crate::scripts::Scripts;
 use crate::statistics::{self, Since};
 
-/// The INFO fields that a one-Redis port takes from the fullest node, which is the first to refuse writes.
+/// The fields that cluster-wide INFO takes from the fullest node, which is the first to refuse writes.
 const OF_FULLEST_NODE: [&str; 10] = [
     "used_memory",
     "used_memory_human",
@@ -51,7 +51,7 @@ pub(crate) struct Nodes<'a> {
 }
 
 impl Nodes<'_> {
-    /// Returns true if a port shows this section.
+    /// Returns true if INFO includes this section at this kind of port.
     pub(crate) fn shows(&self, section: &str, mode: PortMode) -> bool {
         match (section, mode) {
             ("Keyspace", PortMode::Redis) => self.keys().is_some(),
@@ -61,7 +61,7 @@ impl Nodes<'_> {
         }
     }
 
-    /// Appends the lines of a section: those of all nodes at a one-Redis port, and else of this node.
+    /// Appends an INFO section: for all nodes if the port acts as a standalone Redis, or else for this node.
     pub(crate) fn put(&self, section: &str, mode: PortMode, text: &mut String) {
         match section {
             _ if mode != PortMode::Redis => {
@@ -129,7 +129,7 @@ impl Nodes<'_> {
         self.fanout.findings(self.conn)?.keys.as_ref()
     }
 
-    /// Returns the lines of this process's node in a section; none at a router.
+    /// Returns an INFO section for this node alone; empty at a router, which has no data.
     fn own(&self, section: &str) -> String {
         let mut text = String::new();
         self.put(section, PortMode::Primary, &mut text);
@@ -157,7 +157,6 @@ impl Nodes<'_> {
     }
 }
 
-/// Returns the port to report to this client as the server's port.
 pub(super) fn port_for(env: &Env, client: &Client) -> u16 {
     let port = client.profile.local_address.rsplit(':').next();
     let port = port.filter(|_| client.profile.mode == PortMode::Redis);
@@ -226,7 +225,7 @@ pub(crate) fn put_process(cx: &Context, section: &str, client: &Client, text: &m
 
 pub(crate) fn put_memory(cx: &Context, scripts: &Scripts, text: &mut String) {
     let (process, peak) = (&cx.env.process, cx.env.rates.memory_bytes_peak);
-    // A one-Redis port may show the data of a node that is larger than this process.
+    // `used_memory` may be that of another, larger node, and the peak must not be below it.
     let peak = peak.max(number(text, "used_memory"));
     let rows = |kind| rows_of(cx.env.catalog.rows(), kind);
     let buffers = |of_links: bool| -> usize {
@@ -318,7 +317,7 @@ pub(crate) fn put_router(cx: &Context, pipelines: &Pipelines, text: &mut String)
         "requests_split": cx.env.counters.splits,
         "outcomes_unknown": cx.env.counters.unknown,
     );
-    // A MapReduce job finds the nodes by these lines, also the only node of a cluster.
+    // MapReduce jobs find the nodes by these lines, so list this node even if the cluster has no other.
     if let Some(address) = cx.router.remote.own_address() {
         info_lines!(text, "this_node": format!("address={address}"));
     }
@@ -344,7 +343,7 @@ pub(crate) fn memory_stats(
         ("keys.bytes-per-key", dataset / keys.max(1)),
         ("dataset.bytes", dataset),
     ];
-    // A one-Redis port stands for the whole cluster, so this node's key counts would mislead.
+    // This port presents the whole cluster as one Redis, so this node's key counts would mislead.
     let stats = match mode {
         PortMode::Redis => &stats[..2],
         _ => &stats[..],

@@ -44,19 +44,20 @@ pub struct Request<'a> {
     pub deadline_tick: u64,
 }
 
-/// A read that the front end would run at once, without asking other nodes.
+/// A read that the front end wants to answer from a local replica, without asking other nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalRead<'a> {
     pub spec: &'static Spec,
     /// The arguments, with each key qualified by its database.
     pub args: Args<'a>,
-    /// The greatest age of a usable ReadIndex round, in milliseconds. With 0 only a sole voter may answer.
+    /// The greatest age of a reusable ReadIndex round, in milliseconds. With 0, the replica may answer only
+    /// if it is the only voter of its Raft group.
     pub age_ms_max: u32,
     /// A usable ReadIndex round must have begun after this time of [`crate::Front::now_us`].
     pub stamp_us: u64,
     /// The monotonic clock in microseconds and the wall clock, both read after the request arrived.
     pub now: (u64, UnixMillis),
-    /// The table of key ranges on which `stamp_us` is based.
+    /// The table of key ranges at the time when `stamp_us` was computed.
     pub ranges: &'a RangeTable,
     /// The total bytes of replies so far: see [`crate::Front::reply_bytes`].
     pub reply_bytes: u64,
@@ -71,11 +72,11 @@ pub enum Admission {
     Answered(&'static [u8]),
     /// The request was refused, and did not happen.
     Refused(RequestRefusal),
-    /// The request cannot run yet. Holds the error text, and the tick of the group's last progress.
+    /// The request cannot run yet. Holds the error text, and the tick of its Raft group's last progress.
     Later(&'static str, u64),
     /// The request is about all keys and spans several groups, so it must be sent to each of these slots.
     Spread(Box<SlotSet>),
-    /// The cluster client's request did not run. Resubmit it when the connection has no other in flight.
+    /// The request did not run. Resubmit it once its connection has no other request in flight.
     Alone,
 }
 
@@ -90,7 +91,7 @@ pub struct Order {
 
 /// The Raft groups in this process. The default methods describe a router, which has none.
 pub trait Groups {
-    /// Returns true if a group that is led here serves the slot.
+    /// Returns true if this process is the primary of the Raft group that serves the slot.
     fn leads(&self, slot: Slot) -> bool;
 
     /// Returns true if a follower here serves the slot, and can answer a read sooner than its primary.
@@ -133,7 +134,8 @@ pub trait Groups {
         None
     }
 
-    /// Prepares the replicas for speculative runs. Returns the work after which a run must change threads.
+    /// Prepares the replicas for running scripts outside the Raft log. Returns the amount of work after which
+    /// such a script must move from the event loop to another thread.
     fn prepare_speculations(&mut self) -> u64 {
         0
     }
@@ -153,8 +155,8 @@ pub trait Groups {
         None
     }
 
-    /// Counts the work of a read that the front end has run on local replicas, as load of its keys.
-    /// `is_routed` is true if the read is for a one-Redis client of this process.
+    /// Adds the work of a read that ran on local replicas to the load statistics of its keys. `is_routed` is
+    /// true if the read is for a non-cluster client of this process.
     fn count_read(&mut self, _spec: &Spec, _args: Args<'_>, _is_routed: bool, _units: u64) {}
 
     /// Prefetches keys that local reads are about to ask for. It changes no result.
@@ -163,17 +165,17 @@ pub trait Groups {
     /// Submits a request to its group. A cluster client's request comes with its connection's `order`.
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission;
 
-    /// Returns how many elements a key has for blocked clients with this demand; `None` if not led here.
+    /// Returns how many elements of the demanded kind a key has; `None` if its primary is on another node.
     fn supply(&self, _key: &[u8], _demand: &Demand) -> Option<u64> {
         None
     }
 
-    /// Returns true if another thread holds this key, until [`crate::Front::keys_are_back`] is called.
+    /// Returns true if another thread is using this key's shard, until [`crate::Front::keys_are_back`].
     fn hides(&self, _key: &[u8]) -> bool {
         false
     }
 
-    /// Returns true if [`Self::answer`] can list keys now. If not, other threads hold them for a moment.
+    /// Returns true if [`Self::answer`] can list keys now; false while other threads use a shard's data.
     fn show_keys(&mut self) -> bool {
         true
     }

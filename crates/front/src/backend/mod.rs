@@ -26,11 +26,11 @@ pub(crate) enum Via {
 /// The best known identity of a key's shard. It only serves to group keys by shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Shard {
-    /// A node says that it leads this group.
+    /// The Raft group for which some node has reported to be primary.
     Led(GroupId),
     /// No primary is known, and this process has a replica at this index.
     Here(usize),
-    /// The first slot of the key's run in the slot map, if known. A shard may have several runs.
+    /// The first slot of the key's contiguous range in the slot map, if known. A shard may have several.
     Elsewhere(Option<u16>),
 }
 

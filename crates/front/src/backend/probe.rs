@@ -9,7 +9,7 @@
 use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;
 
-/// The result of a blocked client's probe of its keys in one shard.
+/// The result of a probe: a read that checks whether a blocked client's keys in one shard have an element.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Finding {
     /// All keys are empty, and the client is in their wait queues.
@@ -17,7 +17,7 @@ pub(crate) enum Finding {
     Nothing,
     /// All keys are empty, but the command has to run once: see [`kvorum_kv::Preview::must_run`].
     MustRun,
-    /// The key at this index has elements, but all are offered to other clients. The client is queued.
+    /// The key at this index has elements, but all are reserved for other clients. The client is queued.
     Taken(usize),
     /// The key at this index has an element for this client.
     Offer(usize),
@@ -62,7 +62,7 @@ impl Probe {
         }
     }
 
-    /// Parses the answer to a probe of `key_count` keys; `None` if the reply is no such answer.
+    /// Parses a primary's report on a blocked client's `key_count` keys; `None` for any other reply.
     pub(crate) fn parse(reply: &[u8], key_count: usize) -> Option<Self> {
         let index = |elements: &mut Elements<'_>| {
             let index = usize::try_from(elements.integer()?).ok()?;

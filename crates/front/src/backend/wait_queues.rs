@@ -36,12 +36,12 @@ use crate::request::{Call, Origin, ReplyTo, pop_due};
 /// Identifies a blocked client: a connection, and the number that the client has at its front end.
 pub(crate) type Waiter = (ConnId, u64);
 
-/// A woken waiter. One that came by a probe also gets the index of the key with its element, if any.
+/// A woken blocked client. If it waits for several slots, also the index of its key that has an element.
 pub(crate) type Wake = (Waiter, Option<usize>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// The waiter's attempt or probe is running, as the request with this number.
+    /// The blocked client's command, or a check of its keys, is running as the request with this number.
     Trying(u32),
     /// The waiter has found nothing, and waits for an element.
     Waiting,
@@ -58,7 +58,8 @@ struct Entry {
     /// The kind of element that the waiter wants from each key, in the order of the keys.
     demands: Vec<Demand>,
     state: State,
-    /// True if the waiter was queued by a probe. Its attempts then come under another number.
+    /// True if the client was queued by a read-only check of its keys (a probe), not by running its command.
+    /// The command itself then arrives under another waiter number.
     has_probed: bool,
     /// The index of the key that the waiter was woken for, and the number of elements that it claims there.
     claim: Option<(usize, u64)>,
@@ -75,7 +76,7 @@ impl Entry {
         self.blocked().keys().zip(&self.demands)
     }
 
-    /// Returns how many elements the waiter claims when woken. The cap keeps sums of claims from overflowing.
+    /// Returns how many elements are reserved for this client when it is woken, capped so that sums fit.
     fn claim_size(&self) -> u64 {
         self.blocked().count().min(u32::MAX.into())
     }
@@ -113,12 +114,12 @@ pub(crate) struct WaitQueues {
     entries: BTreeMap<Waiter, Entry>,
     last_rank: u64,
     queues: Queues,
-    /// The waiters whose attempt is running, by the connection and sequence number of that request.
+    /// The blocked clients whose command is running, by the connection and sequence number of that request.
     tries: BTreeMap<(ConnId, u32), Waiter>,
     /// The ticks at which woken waiters lose their positions. Some of them may have retried since.
     woken: BTreeSet<(u64, Waiter)>,
     ready_keys: BTreeSet<Vec<u8>>,
-    /// The keys that are signalled as ready, but that another thread holds just now.
+    /// The keys that may have new elements, but cannot be checked while another thread uses their shard.
     hidden: BTreeSet<Vec<u8>>,
     planted: Planted,
 }
@@ -218,7 +219,8 @@ impl WaitQueues {
         }
     }
 
-    /// Queues a waiter that probes its keys as request `seq`. Returns the arguments of that [`PROBE`].
+    /// Queues a blocked client, and returns the arguments of the [`PROBE`] (request `seq`) that checks
+    /// whether its keys have an element.
     pub(crate) fn begin_probe(&mut self, waiter: Waiter, seq: u32, call: &Call<'_>) -> ArgsBuf {
         self.enter(waiter, seq, call.spec, call.args);
         let entry = self.entries.get_mut(&waiter).expect("just queued");
@@ -228,7 +230,7 @@ impl WaitQueues {
             .collect()
     }
 
-    /// Runs a waiter's probe of its keys. Returns `None` if the waiter has left, or its first key has moved.
+    /// Checks whether a blocked client's keys have an element. `None` if it has left, or its first key moved.
     pub(crate) fn probe(
         &mut self,
         to: ReplyTo,
@@ -283,7 +285,7 @@ impl WaitQueues {
         }
     }
 
-    /// Returns the waiter whose attempt or probe this request is, if any.
+    /// Returns the blocked client, if any, for which this request runs the command or checks the keys.
     #[inline]
     pub(crate) fn trying(&self, to: ReplyTo) -> Option<Waiter> {
         if self.tries.is_empty() || to.origin == Origin::Client {
@@ -292,7 +294,7 @@ impl WaitQueues {
         self.tries.get(&(to.conn, to.seq)).copied()
     }
 
-    /// Handles the reply to a waiter's attempt: the waiter stays queued only if it found nothing.
+    /// Handles the reply to a blocked client's command: the client stays queued only if it found nothing.
     pub(crate) fn tried(&mut self, waiter: Waiter, stored: &[u8]) {
         let entry = &self.entries[&waiter];
         match kvorum_kv::go_on_waiting(entry.args.as_args(), stored) {
@@ -303,7 +305,7 @@ impl WaitQueues {
         self.wait_on(waiter);
     }
 
-    /// Handles a refused request. If it was a waiter's attempt, the waiter leaves the queues.
+    /// Handles a refused request. If it was a blocked client's command, that client leaves the wait queues.
     pub(crate) fn not_tried(&mut self, to: ReplyTo) {
         if let Some(waiter) = self.trying(to) {
             self.leave(waiter);
@@ -336,7 +338,7 @@ impl WaitQueues {
     /// Returns true if a waiter is queued and not woken. Also rechecks its keys, in case a wake-up was
     /// missed.
     pub(crate) fn still_waits(&mut self, waiter: Waiter) -> bool {
-        // A first-release router sends no registrations, so its waiter for several slots must retry.
+        // Routers of the first release queue a client at one shard only, so one on several slots must retry.
         let has_one_shard = |entry: &Entry| {
             entry.has_probed || slot_of_keys(keys_of(entry.spec, entry.args.as_args())).is_ok()
         };
@@ -366,7 +368,7 @@ impl WaitQueues {
         self.queues.contains_key(name)
     }
 
-    /// Queues a waiter without running its command, if its key is led here. Returns a null reply.
+    /// Queues a blocked client without running its command, if this node is the key's primary. Replies null.
     pub(crate) fn register(
         &mut self,
         waiter: Waiter,
@@ -402,7 +404,7 @@ impl WaitQueues {
         !self.ready_keys.is_empty()
     }
 
-    /// Wakes and returns the waiters that can be served now, or whose shard is now led elsewhere.
+    /// Wakes and returns the blocked clients that can be served now, or whose primary is now another node.
     pub(crate) fn take_woken(&mut self, env: &Env, groups: &dyn Groups) -> Vec<Wake> {
         self.hidden
             .extend(self.ready_keys.extract_if(.., |key| groups.hides(key)));
@@ -457,10 +459,11 @@ impl WaitQueues {
         chosen
     }
 
-    /// Returns the waiters that must retry at another primary, since this key is no longer led here.
+    /// Returns the blocked clients that must retry elsewhere, since this node is no longer the key's primary.
     fn to_send_away(&self, queue: &Queue, key: &[u8], env: &Env) -> Vec<Wake> {
         let must_go = |entry: &Entry| {
-            // A plain attempt depends only on its first key's slot. Separate registrations cover the others.
+            // Unless it was queued by a key check (a probe), a client must move only if its first key does.
+            // Its other keys have their own queue entries.
             let first = || entry.blocked().keys().next().unwrap_or_default();
             let must_go = entry.has_probed || env.ranges.stay_together(key, first());
             must_go && !(self.planted.has(bugs::LOOK_OUTLIVES_LEAD) && entry.has_probed)

@@ -74,7 +74,6 @@ impl End {
     }
 }
 
-/// All blocked clients of this front end.
 #[derive(Debug, Default)]
 pub(crate) struct Blocking {
     clients: BTreeMap<ConnId, Wait>,
@@ -88,7 +87,7 @@ pub(crate) struct Blocking {
     shared: SharedTries,
 }
 
-/// Returns the idle time after CLAIM in an XREADGROUP. A name that looks like the option only costs retries.
+/// Returns the idle time after CLAIM in an XREADGROUP. A key or group named "claim" only costs retries.
 ///
 /// A retry may be a write, so retries come a tenth of that time apart: one to ten in a second.
 fn claimed_idle_ms(spec: &Spec, args: Args<'_>) -> Option<u64> {
@@ -173,7 +172,7 @@ impl Blocking {
         Ok(())
     }
 
-    /// Sends a blocked client's next probe or attempt, unless an attempt is in flight.
+    /// Checks a blocked client's keys or retries its command, unless the command is already in flight.
     fn go_on(&mut self, cx: &mut Context, conn: ConnId) {
         let Some(wait) = self.clients.get_mut(&conn).filter(|wait| !wait.is_tried) else {
             return;
@@ -195,7 +194,7 @@ impl Blocking {
         number: u64,
         outcome: &Outcome<'_>,
     ) {
-        // An attempt that ran at another shard entered no wait queue; registrations cover all of its keys.
+        // A command that was sent on to another shard than its first key's has not entered a wait queue.
         let conn = sub_request.request_id.conn;
         let at = sub_request.via().filter(|_| sub_request.home.is_none());
         let Some(wait) = self.clients.get_mut(&conn) else {
@@ -221,7 +220,7 @@ impl Blocking {
         }
         cx.router.leave_queue(&cx.env, before, conn, number);
         if !is_nothing || at != Some(Via::Groups) {
-            // A local group may have queued the attempt and handed it back, before it went to another node.
+            // The client may still be in a local wait queue, if its command was first tried at this node.
             cx.router.wait_queues.leave((conn, number));
         }
         if is_nothing && !is_over && !probes {
@@ -229,7 +228,7 @@ impl Blocking {
         } else if is_nothing || was_not_tried && (is_over || sub_request.mode == PortMode::Redis) {
             self.try_failed(cx, conn);
         } else {
-            // A cluster client also gets a refusal, so that it retries at another node.
+            // A refusal is passed on to a cluster client too, so that it retries at another node.
             self.wait_ends(cx, conn, cx.clients.outcome_writer(outcome));
         }
     }
@@ -332,7 +331,7 @@ impl Blocking {
     pub(crate) fn tick_waits(&mut self, cx: &mut Context) {
         let now_tick = cx.env.now_tick;
         while let Some((_, conn)) = pop_due(&mut self.due, now_tick) {
-            // A client that was offered an element in time may finish its attempt.
+            // A client that was woken for an element before its timeout may still finish its pop.
             let wait = &self.clients[&conn];
             if !(wait.probes() && wait.is_tried) {
                 self.end_wait(cx, conn, End::TimeOver);
@@ -376,7 +375,7 @@ impl Blocking {
         }
     }
 
-    /// Returns true if a sub-request is an attempt or a probe that its blocked client no longer needs.
+    /// Returns true if a sub-request retries the command or checks the keys of a client that no longer waits.
     #[inline]
     pub(crate) fn is_needless(&self, conn: ConnId, owner: Owner) -> bool {
         match owner {
@@ -392,7 +391,6 @@ impl Blocking {
         wait.is_none_or(|wait| wait.end.is_some() && wait.nothing_tick.is_some())
     }
 
-    /// Returns the command on which a client is blocked.
     pub(crate) fn request_of(&self, conn: ConnId) -> Option<(&'static Spec, Args<'_>)> {
         let wait = self.clients.get(&conn)?;
         Some((wait.spec, wait.args.as_args()))
@@ -416,7 +414,7 @@ impl Blocking {
         keys.collect::<BTreeSet<_>>().len()
     }
 
-    /// Wakes the blocked clients that can be served now, and those whose shard is now led elsewhere.
+    /// Wakes the blocked clients that can be served now, and those whose primary is now another node.
     pub(crate) fn wake_waiters(&mut self, cx: &mut Context, groups: &dyn Groups) {
         if std::mem::take(&mut cx.router.routes_changed) {
             self.move_waits(cx);
@@ -436,14 +434,13 @@ impl Blocking {
         }
     }
 
-    /// [Kills](Self::kill) the clients that `is_meant` selects.
     pub(crate) fn kill_all(&mut self, cx: &mut Context, is_meant: impl Fn(&Client) -> bool) {
         for conn in cx.clients.select(is_meant) {
             self.kill(cx, conn);
         }
     }
 
-    /// Closes each one-Redis client once its pending requests are answered.
+    /// Closes each non-cluster client once its pending requests are answered.
     pub(crate) fn close_redis_clients(&mut self, cx: &mut Context) {
         for conn in cx.clients.select(Client::is_one_redis) {
             let client = cx.clients.touch(conn).expect("an open connection");

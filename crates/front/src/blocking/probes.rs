@@ -31,7 +31,7 @@ use crate::router::table::{Owner, SubRequest};
 /// A blocked client's progress at one shard. Key indexes refer to the whole command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// A probe must be sent.
+    /// The shard must be asked whether the client's keys have an element.
     Due,
     Probing,
     /// The client is in the primary's wait queues, and will be notified of an element.
@@ -47,7 +47,7 @@ enum Stage {
 pub(super) struct Part {
     /// The indexes of the keys in the command, ascending; never empty.
     pub(super) indexes: Vec<usize>,
-    /// The back end in whose wait queues this part is.
+    /// Where the client is queued for these keys: in this process, or at which other node.
     pub(super) at: Option<Via>,
     stage: Stage,
 }
@@ -56,8 +56,8 @@ pub(super) struct Part {
 pub(super) type Parts = BTreeMap<u64, Part>;
 
 impl Wait {
-    /// Returns the index of the first key for which a probe has found something, and whether the command
-    /// fails there. Returns `None` also while an unanswered probe could change that.
+    /// Returns the index of the first key that was found to have an element or to fail the command, and
+    /// whether it fails. Returns `None` also while a shard that has not answered yet could change that.
     fn first_finding(&self) -> Option<(usize, bool)> {
         let reads_all = self.blocked().reads_all_keys();
         let findings = self.parts.values().filter_map(|part| match part.stage {
@@ -65,7 +65,7 @@ impl Wait {
             Stage::Fails(index) => Some((index, true)),
             _ => None,
         });
-        // A reader of streams checks all keys before it reads any.
+        // XREAD and XREADGROUP validate all keys before they read any, so a failing key goes first.
         let (first, fails) = findings.min_by_key(|(index, fails)| (reads_all && !fails, *index))?;
         let mut open = self
             .parts
@@ -89,7 +89,7 @@ impl Wait {
         }
     }
 
-    /// Leaves all wait queues, except where the coming attempt uses an offered element.
+    /// Removes a blocked client from the wait queues of all shards but those it is about to take from.
     fn leave_other_queues(&mut self, cx: &mut Context, offered: usize) {
         let reads_all = self.blocked().reads_all_keys();
         for (number, part) in &mut self.parts {
@@ -127,7 +127,7 @@ impl Blocking {
             .insert(self.last_number, Part { indexes, at, stage });
     }
 
-    /// Takes the next step for an idle blocked client: a probe, an attempt, or the end of its wait.
+    /// Takes an idle blocked client's next step: checks its keys, runs its command, or ends its wait.
     pub(super) fn probe_or_try(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         if wait.parts.values().any(Part::is_due) {
@@ -147,7 +147,7 @@ impl Blocking {
         wait.tried_indexes = if fails && reads_all {
             first..first + 1
         } else if reads_all || end.is_some() && wait.has_run {
-            // Other clients may win every race, and only an attempt on all keys can end the wait then.
+            // Other clients may keep taking the elements. Only a run on all keys can justify a null reply.
             0..wait.blocked().keys().count()
         } else {
             0..first + 1
@@ -175,7 +175,7 @@ impl Blocking {
     ) {
         let (conn, at) = (sub_request.request_id.conn, sub_request.via());
         if at != Some(Via::Groups) {
-            // A local group may have queued the probe and handed it back, before it went to another node.
+            // The client may still be in a local wait queue, if its keys were first checked at this node.
             cx.router.wait_queues.leave((conn, number));
         }
         let wait = self.clients.get_mut(&conn);
@@ -200,7 +200,7 @@ impl Blocking {
 
     fn take_probe(&mut self, cx: &Context, conn: ConnId, number: u64, mut probe: Probe) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
-        // An offer to another client may expire. A client that cannot wait that long competes for it.
+        // An element reserved for another client may be released. A client about to time out competes for it.
         let is_hurried =
             wait.nothing_tick.is_none() && wait.end_at(cx.env.now_tick + OFFER_TICKS).is_some();
         let Part { indexes, stage, .. } = wait.parts.get_mut(&number).expect("a part that looks");
@@ -224,7 +224,7 @@ impl Blocking {
         }
     }
 
-    /// Falls back to [`super::registrations`] for a client, since a node of an older release has no probes.
+    /// Falls back to [`super::registrations`], since an older node cannot check keys without popping.
     fn stop_probing(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         for (number, part) in std::mem::take(&mut wait.parts) {
@@ -240,7 +240,7 @@ impl Part {
         self.stage == Stage::Due
     }
 
-    /// Handles a wake-up. `offer` indexes this part's key with an element; without it, a new probe is due.
+    /// Handles a wake-up. `offer` is the index of a key with an element; without it, all are rechecked.
     pub(super) fn wake(&mut self, via: Via, offer: Option<usize>) {
         if self.stage == Stage::Queued && self.at == Some(via) {
             let index = offer.and_then(|index| self.indexes.get(index));
@@ -248,7 +248,7 @@ impl Part {
         }
     }
 
-    /// Schedules a new probe, unless this part has found something or has a probe in flight.
+    /// Schedules a new check of this shard's keys, unless one is in flight or has found something.
     pub(super) fn probe_again(&mut self) {
         if self.stage == Stage::Queued {
             self.stage = Stage::Due;

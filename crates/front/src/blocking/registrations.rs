@@ -27,9 +27,9 @@ pub(super) struct Registration {
     args: ArgsBuf,
     /// True if this key is always in the same shard as the command's first key.
     is_with_first: bool,
-    /// The back end in whose wait queue the registration is.
+    /// Where this wait queue entry is: in this process, or at which other node.
     pub(super) at: Option<Via>,
-    /// True if the registration must be sent after the next attempt.
+    /// True if the client must be queued at this key after the next run of its command finds nothing.
     is_due: bool,
     is_on_its_way: bool,
 }
@@ -102,14 +102,13 @@ impl Blocking {
         let before =
             std::mem::replace(&mut registration.at, at).filter(|before| Some(*before) != at);
         cx.router.leave_queue(&cx.env, before, conn, number);
-        // A node of the first release replies an error, and needs no registration: its one shard has all
-        // keys.
+        // An error needs no retry: it comes from a node of the first release, whose one shard has all keys.
         if !outcome.is_definite() {
             self.registration_woken(cx, conn, number);
         }
     }
 
-    /// Retries a blocked command, because a registration's key has an element or the registration is lost.
+    /// Retries a blocked command, because one of its other keys has an element or lost its queue entry.
     pub(super) fn registration_woken(&mut self, cx: &mut Context, conn: ConnId, number: u64) {
         let registration = self.registration(conn, number);
         if let Some(registration) = registration.filter(|registration| !registration.is_on_its_way)

@@ -27,14 +27,13 @@ use crate::outcome::Outcome;
 use crate::request::Call;
 use crate::router::table::Owner;
 
-/// A blocked client's attempt that waits to be sent in a shared burst.
+/// A retry of a blocked client's multi-shard command, which waits to be batched with those of other clients.
 #[derive(Debug)]
 struct Try {
-    /// The blocked client's waiter number.
     number: u64,
-    /// Attempts share a burst only if this is equal: the protocol, and for pops the shard of the offered key.
+    /// Retries share a batch only if this is equal: the RESP version, and for pops the element's shard.
     route: (Version, Option<GroupId>),
-    /// The index of the key for which a primary has offered an element.
+    /// The index of the key that a primary has reported to have an element.
     offered: usize,
     slots: Vec<Slot>,
     cost: usize,
@@ -42,20 +41,20 @@ struct Try {
 
 #[derive(Debug)]
 struct Burst {
-    /// For each blocked client: its waiter number, and how many commands it has in the burst.
+    /// For each blocked client: its number in the wait queues, and how many commands it has in this batch.
     waits: Vec<(u64, usize)>,
     slots: SlotSet,
-    /// The tick until which other attempts on these slots wait for this burst.
+    /// The tick until which other blocked clients' retries on these slots wait for this batch.
     until_tick: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct SharedTries {
-    /// The attempts that wait for a burst, in order of arrival.
+    /// The retries of blocked commands that wait to be batched, in order of arrival.
     waiting: Vec<Try>,
-    /// The bursts in flight, by the waiter number of their first client.
+    /// The batches in flight, by the number that their first client has in the wait queues.
     sent: BTreeMap<u64, Burst>,
-    /// The most attempts in the next burst. It shrinks after a refusal, in case of too much work.
+    /// The most retries in the next batch. It shrinks after a refusal, in case the batch was too large.
     window: usize,
     /// True if a waiting attempt may have become ready to send.
     is_due: bool,
@@ -95,7 +94,7 @@ impl SharedTries {
         self.is_due = !self.waiting.is_empty();
     }
 
-    /// Takes the oldest attempt whose slots are free, and the later ones with the same route.
+    /// Takes the oldest retry whose slots no batch in flight uses, and the later ones that can join it.
     fn next_burst(&mut self, now_tick: u64) -> Option<Vec<Try>> {
         let ahead = self
             .sent
@@ -127,7 +126,7 @@ impl Blocking {
         self.shared.is_due
     }
 
-    /// Sends the blocked clients' attempts over shards that need not wait for a burst in flight.
+    /// Sends blocked clients' multi-shard retries in batches, unless a batch on their slots is in flight.
     pub(crate) fn send_shared_tries(&mut self, cx: &mut Context) {
         if !std::mem::take(&mut self.shared.is_due) {
             return;
@@ -211,7 +210,7 @@ impl Blocking {
             shared.window = burst.waits.len().div_ceil(BURST_GROWTH);
         }
         shared.is_due = true;
-        // A burst of one attempt cannot shrink, so it gets only one more chance as a burst.
+        // A refused batch is retried smaller. With one client it cannot shrink, so it is retried only once.
         let refusals = if burst.waits.len() == 1 {
             SHARED_TRIES_REFUSED_MAX / 2
         } else {
@@ -253,8 +252,8 @@ impl Blocking {
 type Rows<'a> = BTreeMap<usize, [&'a [u8]; 2]>;
 
 impl Wait {
-    /// Merges the shards' replies to an XREAD or XREADGROUP. If a stream has vanished since the probe, its
-    /// error is left to the next request, because the other shards have delivered their entries.
+    /// Merges the shards' replies to an XREAD or XREADGROUP. The error for a stream that has just vanished is
+    /// left to the client's next request, because the other shards have already delivered their entries.
     fn rows_in<'a>(&self, replies: &[&'a [u8]]) -> Rows<'a> {
         let mut rows = Rows::new();
         if !self.blocked().reads_all_keys() {

@@ -24,22 +24,23 @@ pub(super) struct Wait {
     pub(super) mode: PortMode,
     pub(super) spec: &'static Spec,
     pub(super) args: ArgsBuf,
-    /// The keys grouped by shard; empty unless the client [probes](super::probes) before each attempt.
+    /// The keys by shard; empty unless each shard is [checked](super::probes) before the command runs.
     pub(super) parts: Parts,
-    /// The indexes of the keys that the attempt after a probe includes.
+    /// The indexes of the keys that the next run of the command includes, once the shards were checked.
     pub(super) tried_indexes: Range<usize>,
-    /// True if an attempt has run and found nothing.
+    /// True if the blocking command has run at least once and found nothing.
     pub(super) has_run: bool,
-    /// The number of consecutive refused bursts that contained this client's attempt.
+    /// The number of consecutive refusals of batches that contained this client's command.
     pub(super) refusals: u32,
     pub(super) registrations: Registrations,
     pub(super) until_tick: u64,
     /// The interval of retries without a wake-up, in ticks; only for XREADGROUP with CLAIM.
     pub(super) again_ticks: Option<u64>,
     pub(super) is_tried: bool,
-    /// The back end in whose wait queues the client is.
+    /// Where the client is queued: in this process, or at which other node.
     pub(super) at: Option<Via>,
-    /// When a primary last found the keys empty, or was last polled. While `None`, no null reply is allowed.
+    /// The tick at which a primary last found the keys empty, or was last asked whether the client still
+    /// waits. While `None`, the client must not get a null reply.
     pub(super) nothing_tick: Option<u64>,
     /// If set, the wait ends for this reason when the current attempt finds nothing.
     pub(super) end: Option<End>,
@@ -79,7 +80,7 @@ impl Wait {
         !self.keys().all(stays_with_first)
     }
 
-    /// Returns true if the client cannot get a null reply yet: an attempt or its first probes are in flight.
+    /// Returns true if the client cannot get a null yet: its command or first key checks are in flight.
     pub(super) fn is_undecided(&self) -> bool {
         self.is_tried || self.probes() && self.nothing_tick.is_none()
     }
@@ -113,11 +114,11 @@ impl Wait {
         }
     }
 
-    /// Sends an attempt of the blocking command as a request of its own, outside any burst.
+    /// Sends the blocking command as a request of its own, not batched with those of other clients.
     pub(super) fn send_try(&mut self, cx: &mut Context) {
         let until_tick = match self.nothing_tick {
             None => u64::MAX,
-            // Offers go to the clients that have waited longest, so their attempts may outlast the timeout.
+            // The longest waiter gets an element first, so let its pop outlast the client's timeout.
             Some(_) if self.probes() => cx.env.now_tick + OFFER_TICKS,
             Some(_) => self.until_tick,
         };
@@ -136,7 +137,7 @@ impl Wait {
         }
     }
 
-    /// Returns each waiter number under which the client may be queued, with its back end.
+    /// Returns each number under which the client may be in wait queues, with the node that has them.
     pub(super) fn registrations(&self) -> impl Iterator<Item = (u64, Option<Via>)> {
         let parts = self.parts.iter().map(|(number, part)| (*number, part.at));
         let registrations = self

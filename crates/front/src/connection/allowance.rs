@@ -45,8 +45,8 @@ impl Clients {
         }
     }
 
-    /// Returns true if a large reply must be replaced by an error. A reply from another node cannot wait, so
-    /// unread replies may reach twice the budget. A fast read is exempt: it mostly shares its value's memory.
+    /// Returns true if a large reply must become an error. A reply from another node cannot wait, so unread
+    /// replies may reach twice their memory budget. `@fast` reads are exempt: they mostly copy nothing.
     #[inline]
     pub(super) fn refuses_large_reply(&self, request_id: RequestId) -> bool {
         !self.allowance.readers.is_empty()

@@ -21,7 +21,7 @@ const CHUNK_BYTES: usize = 64;
 pub(crate) struct Backlog {
     chunks: VecDeque<Bytes>,
     bytes: usize,
-    /// The bytes of this backlog that were processed in the current turn.
+    /// The bytes of this buffered input that were processed in the current event-loop iteration.
     run_bytes: usize,
     pub(crate) is_choked: bool,
 }
@@ -51,7 +51,7 @@ impl Backlog {
         }
     }
 
-    /// Returns the next chunk of input to run, unless the client has used up its quota for this turn.
+    /// Returns the next chunk of input to run, unless the client has used up this loop iteration's quota.
     pub(crate) fn peek(&self) -> Option<Bytes> {
         self.chunks
             .front()

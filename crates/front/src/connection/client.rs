@@ -34,7 +34,7 @@ pub(crate) const PROTECTED: &str = "DENIED kvorum is in protected mode: the user
     so only clients on the loopback interface may use it. Start this process with --password, or set one \
     from there with ACL SETUSER default >PASSWORD";
 
-/// One client, or the link of another front end.
+/// The state of one incoming connection: from a client, or from another router or node.
 #[derive(Default, Debug)]
 pub(crate) struct Client {
     pub(crate) profile: Profile,
@@ -49,15 +49,16 @@ pub(crate) struct Client {
     pub(crate) password_hash: Vec<u8>,
     pub(crate) certified: Option<String>,
 
-    /// The ACL LOAD or SAVE that waits for the shell to read or write the ACL file.
+    /// The ACL LOAD or SAVE that waits for the I/O loop to read or write the ACL file.
     pub(crate) at_file: Option<RequestId>,
-    /// True if the connection has requested a link challenge, which no router of the first release does.
+    /// True if the connection has requested a challenge to prove the cluster's secret. Routers of the first
+    /// release never do.
     pub(crate) is_challenged: bool,
-    /// The [`crate::Config::incarnation`] that a front end (0.3.0 or later) sent with its challenge request.
+    /// The random process id that another front end (0.3.0 or later) sent: [`crate::Config::incarnation`].
     pub(crate) incarnation: Option<u64>,
     /// The key with which the connection has proved the cluster's secret. It then has no user.
     pub(crate) link_key: Option<[u8; 32]>,
-    /// For a router's link: the port of the router's HTTP interface.
+    /// If the connection comes from a router: the port of that router's HTTP interface.
     pub(crate) router_http: Option<u16>,
     /// True for the dashboard's connection, which must not fill the slow log and the hot keys that it shows.
     pub(crate) is_internal: bool,
@@ -67,13 +68,13 @@ pub(crate) struct Client {
     pub(crate) is_routed: bool,
     /// The client's choice by KVORUM.ORDER, which overrides the setting `pipeline-order`.
     pub(crate) orders_by_key: Option<bool>,
-    /// For a link: the statistics stamps of the commands in each unanswered burst, by sequence number.
+    /// For another front end: the name and arrival time of each command in its unanswered batches.
     pub(crate) bursts: BTreeMap<u32, Vec<Stamp>>,
-    /// For a link: the receipt ids of its unanswered pops, kept in case a group hands one back for a retry.
+    /// For another front end: the ids under which replicas will store the replies to its unanswered pops.
+    /// They are kept in case a pop has to be retried.
     pub(crate) tries: BTreeMap<u32, ReceiptId>,
-    /// For a link: the script texts that it has carried, which later requests may omit.
+    /// For another front end: the script texts that it has sent here, which its later requests may omit.
     pub(crate) texts: Option<Box<KeptTexts>>,
-    /// The watched keys, each with its version at the time of WATCH.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
     /// The database of the last SELECT in the client's open transaction.
     pub(super) queued_database: Option<u8>,
@@ -94,7 +95,8 @@ pub(crate) struct Client {
 
     /// The bytes of the client's queued commands and sub-requests.
     pub(crate) request_bytes: usize,
-    /// True if the front end was over its [`crate::Config::buffer_bytes`] when it last read this client.
+    /// True if the client gets only a small quota, since all requests exceeded
+    /// [`crate::Config::buffer_bytes`].
     pub(crate) is_rationed: bool,
     /// True if the client's unfinished request is large, and waits for a [permit](super::large).
     pub(super) awaits_permit: bool,
@@ -128,22 +130,22 @@ impl Client {
         names.contains(&&self.profile.name[..]) && self.is_admin()
     }
 
-    /// Returns true if the connection is a link, or a front end in the handshake that opens one.
+    /// Returns true if the connection comes from another router or node, even one still in its handshake.
     pub(super) fn is_front_end(&self) -> bool {
         self.is_link() || self.incarnation.is_some() && self.is_admin()
     }
 
-    /// Returns true if the connection is a link from a front end of 0.3.0 or later.
+    /// Returns true if the connection comes from another router or node, of version 0.3.0 or later.
     pub(crate) fn is_current_link(&self) -> bool {
         self.is_link() && self.incarnation.is_some()
     }
 
-    /// Returns true for a link that receives outcomes as typed tags, and not only as error texts.
+    /// Returns true if this is a front end that is told explicitly whether a request was done or refused.
     pub(super) fn is_tagged(&self) -> bool {
         self.origin == Origin::NumberedLink && self.incarnation.is_some()
     }
 
-    /// Returns true if the client gets data without a new request: a link, a subscriber or a blocked client.
+    /// Returns true if the client gets data unasked: another front end, a subscriber or a blocked client.
     pub(crate) fn is_passive(&self) -> bool {
         let profile = &self.profile;
         self.is_link() || profile.is_listening() || profile.is_blocked
@@ -169,13 +171,12 @@ impl Client {
                     })
     }
 
-    /// Returns true if the client has exceeded its output limit. It is closed at the end of the turn, and
-    /// gets no further reply: a hundred kilobytes of requests can ask for gigabytes.
+    /// Returns true if the client has exceeded its output limit. It is closed at the end of this loop
+    /// iteration, and gets no further reply: a hundred kilobytes of requests can ask for gigabytes.
     pub(crate) fn is_overfull(&self) -> bool {
         self.is_deaf || self.connection.output_bytes() > OUTPUT_BYTES_MAX
     }
 
-    /// Returns the client's line in CLIENT LIST.
     pub(crate) fn line(&self, now_tick: u64) -> String {
         self.profile.line(self.connection.output_bytes(), now_tick)
     }
@@ -224,7 +225,7 @@ impl Client {
         self.connection.input_bytes() + self.backlog.bytes()
     }
 
-    /// Returns true if the shell should stop reading from this client (backpressure).
+    /// Returns true if the I/O loop should stop reading from this client (backpressure).
     pub(super) fn is_full(&self) -> bool {
         self.backlog.is_full() || self.is_busy() && !self.backlog.is_choked
     }
@@ -277,7 +278,7 @@ impl Client {
         self.restricted.as_ref()?.permissions.carried_by(spec, args)
     }
 
-    /// Returns true for an ordinary client of a one-Redis port, as opposed to another front end.
+    /// Returns true for a client (not another front end) at the port that acts as a standalone Redis.
     pub(crate) fn is_one_redis(&self) -> bool {
         self.profile.mode == PortMode::Redis && !self.is_front_end()
     }

@@ -12,7 +12,6 @@ use super::profile::Profile;
 use crate::outcome::SYNTAX;
 use crate::users::Users;
 
-/// Parses the mode of CLIENT REPLY; `None` if it is unknown.
 pub(crate) fn reply_mode(args: Args<'_>) -> Option<ReplyMode> {
     match &*Keyword::of(args.get(2)) {
         b"on" => Some(ReplyMode::On),
@@ -46,7 +45,6 @@ fn is_printable(text: &[u8]) -> bool {
     text.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }
 
-/// Validates a connection's name. `Err` is the error reply.
 pub(crate) fn check_name(name: &[u8]) -> Result<(), &'static str> {
     if is_printable(name) {
         Ok(())
@@ -101,7 +99,6 @@ fn filter<'a>(option: &[u8], value: &'a [u8], own: Option<ConnId>) -> Result<Fil
     })
 }
 
-/// Parses CLIENT LIST into a filter of clients.
 pub(crate) fn listed(own: Option<ConnId>, args: Args<'_>) -> Result<Filter<'_>, Vec<u8>> {
     match args.len() {
         2 => Ok(Box::new(|_| true)),

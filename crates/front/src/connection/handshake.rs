@@ -62,7 +62,6 @@ pub(crate) fn welcome(mode: PortMode, serial: u64, version: u8, replies: &mut Re
     replies.array(0);
 }
 
-/// Runs RESET: returns the connection to its initial state.
 pub(crate) fn reset(client: &mut Client, seq: u32, users: &Users) {
     client.log_out(users.default_user());
     client.is_readonly = false;

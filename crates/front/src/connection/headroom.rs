@@ -32,11 +32,11 @@ pub(crate) struct ReplyMemory {
     pub(crate) of_links: LinkHeadrooms,
     /// The clients whose output may hold more than [`HOLDER_BYTES_MIN`].
     holders: BTreeSet<ConnId>,
-    /// The memory of the output of all `holders`, cached for this turn.
+    /// The memory of the output of all `holders`, cached for this event-loop iteration.
     held: Cell<Option<usize>>,
-    /// The bytes of the long replies that are being read from links, or handed to their owners.
+    /// The bytes of the long replies that are being received from other nodes, or passed on to their clients.
     pub(crate) passing_bytes: usize,
-    /// The long reply that is being handed to its owner. Its client can take it without a copy.
+    /// The long reply that is being passed on right now. Its client can take it without a copy.
     pub(crate) passing: Bytes,
 }
 
@@ -53,7 +53,7 @@ impl Clients {
         free.max(memory.granted)
     }
 
-    /// Returns the size limit for data that will be copied once more. Unread replies do not lower it.
+    /// Returns half the free memory, ignoring unread replies: the size limit for data that is copied again.
     pub(crate) fn half_of_headroom(&self) -> usize {
         (self.memory.headroom).map_or(usize::MAX, |bytes| bytes / 2)
     }
@@ -109,7 +109,7 @@ impl Clients {
         (self.memory.headroom).is_some_and(|headroom| held > headroom.max(self.memory.granted))
     }
 
-    /// Drops the cached total of the clients' output, since the shell is about to write that output.
+    /// Drops the cached total of the clients' output, since the I/O loop is about to write that output.
     pub(super) fn recount_output(&mut self) {
         self.memory.held.set(None);
         if !self.memory.holders.is_empty() {
@@ -122,7 +122,7 @@ impl Clients {
         }
     }
 
-    /// Records the free memory of the front end behind a link; `None` if it has plenty or is gone.
+    /// Records the free memory that another front end has reported; `None` if it has plenty or is gone.
     pub(crate) fn set_link_headroom(&mut self, conn: ConnId, bytes: Option<u64>) {
         let all = &mut self.memory.of_links;
         match bytes {

@@ -59,7 +59,8 @@ impl Held {
     }
 }
 
-/// The state of CLIENT PAUSE. It holds this process's clients, but not links: theirs can use no other node.
+/// The state of CLIENT PAUSE. It pauses this process's own clients, but not the requests that other front
+/// ends forward, since those cannot go to another node.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Pause {
     until_tick: u64,
@@ -82,7 +83,7 @@ impl Pause {
             _ => spec.is_write(),
         };
         now_tick < self.until_tick
-            // These commands are exempt, since they open a link or end the pause.
+            // These commands are exempt, since they connect another front end or end the pause.
             && !spec.flags.has(Flags::NO_AUTH)
             && !matches!(spec.run, Run::Node(ClientSetname | ClientUnpause | Link))
             && (self.holds_reads || writes)
@@ -104,7 +105,7 @@ impl Clients {
     pub(crate) fn hold(&mut self, held: Held) {
         let RequestId { conn, seq, .. } = held.request_id;
         if let Some(client) = self.get_mut(conn) {
-            // Insert in order: a read that a group hands back may be older than the held requests.
+            // Insert in order: a read that a shard has returned unrun may be older than the waiting requests.
             let is_older = |other: &Held| is_before(other.request_id.seq, seq);
             let at = client.held.partition_point(is_older);
             client.held.insert(at, held);
@@ -125,7 +126,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Makes a PUBLISH wait for its connection's earlier requests. On a link, the sender has already done so.
+    /// Makes a PUBLISH wait for its connection's earlier requests, unless another front end already has.
     pub(crate) fn keep_message_behind(&self, request_id: RequestId) -> Ran {
         match self.is_link(request_id.conn) {
             true => Ok(()),
@@ -133,7 +134,7 @@ impl Clients {
         }
     }
 
-    /// Returns the number of requests that wait for a group or for the end of CLIENT PAUSE.
+    /// Returns the number of requests that wait for a Raft group or for the end of CLIENT PAUSE.
     pub(crate) fn held_count(&self) -> u64 {
         let held = self.iter().flat_map(|client| &client.held);
         held.filter(|held| matches!(held.cause, Cause::Group(_) | Cause::Pause))

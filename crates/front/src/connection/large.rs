@@ -26,7 +26,6 @@ const BY_MEMORY: &str =
     ". A node or router needs 8 times as much memory as a value has, whatever the setting";
 const _: () = assert!(VALUE_MEMORY_DIVISOR == 8, "the text says so");
 
-/// The clients that are permitted to send a large request, and those that wait for a permit.
 #[derive(Default, Debug)]
 pub(super) struct Permits {
     holders: Vec<ConnId>,

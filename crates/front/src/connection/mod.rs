@@ -42,7 +42,7 @@ use held::Pause;
 use profile::Profile;
 use replies::Answered;
 
-/// All client connections. The shell reuses connection indexes; an outdated `ConnId` finds no client.
+/// All client connections. Connection indexes are reused, but an outdated `ConnId` finds no client.
 #[derive(Default, Debug)]
 pub(crate) struct Clients {
     pub(crate) stamps: stamps::SlotStamps,
@@ -56,16 +56,16 @@ pub(crate) struct Clients {
     pub(crate) overfull: u64,
     /// The clients whose requests may have been answered since the last check for the slow log.
     flushed: Vec<ConnId>,
-    /// The clients to check at the end of the turn for output, backpressure or closing; each is listed once.
+    /// The clients to check for output, backpressure or closing when this loop iteration ends, each once.
     touched: Vec<ConnId>,
-    /// The clients that ended a turn under backpressure or with unparsed input, since the last tick.
+    /// The clients that were under backpressure or had unparsed input after a loop iteration in this tick.
     slowed: BTreeSet<ConnId>,
-    /// The clients with held requests, and (`retries_held`) whether those requests should be retried now.
+    /// The clients with requests that cannot run yet, and (`retries_held`) whether to retry those now.
     pub(crate) holding: BTreeSet<ConnId>,
     pub(crate) retries_held: bool,
     /// The clients that got a reply, and have further requests or input that waited for it.
     pub(crate) resumed: BTreeSet<ConnId>,
-    /// The connections that are links from other front ends.
+    /// The connections that come from other routers and nodes.
     pub(crate) links: BTreeSet<ConnId>,
     pub(crate) allowance: allowance::Allowance,
     pub(crate) memory: headroom::ReplyMemory,
@@ -113,7 +113,7 @@ impl Clients {
     }
 
     /// Records a request for the slow log and the hot keys. In `named` the keys are qualified by database. A
-    /// request on a link was already recorded by the front end that sent it.
+    /// forwarded request was already recorded by the front end that sent it.
     #[inline]
     pub(crate) fn observe(
         &mut self,
@@ -158,7 +158,7 @@ impl Clients {
         client.filter(|client| client.profile.conn == conn)
     }
 
-    /// Returns a client, and schedules it to be flushed at the end of this turn.
+    /// Returns a client, and schedules it to be flushed at the end of this event-loop iteration.
     #[inline]
     pub(crate) fn touch(&mut self, conn: ConnId) -> Option<&mut Client> {
         if !std::mem::replace(&mut self.get_mut(conn)?.is_touched, true) {
@@ -167,7 +167,7 @@ impl Clients {
         self.get_mut(conn)
     }
 
-    /// Moves a client to the front of this turn's flush order.
+    /// Makes a client the first to be flushed at the end of this event-loop iteration.
     pub(crate) fn flush_first(&mut self, conn: ConnId) {
         if let Some(at) = self.touched.iter().rposition(|touched| *touched == conn) {
             self.touched[..=at].rotate_right(1);
@@ -182,7 +182,7 @@ impl Clients {
         self.table.iter().filter_map(Option::as_deref)
     }
 
-    /// Returns the connections visible at this kind of port. A one-Redis port hides links between processes.
+    /// Returns the connections that CLIENT LIST shows. A standalone-style port hides routers and nodes.
     pub(crate) fn seen_at(&self, mode: PortMode) -> impl Iterator<Item = &Profile> {
         let is_seen = move |client: &&Client| mode != PortMode::Redis || !client.is_front_end();
         self.iter().filter(is_seen).map(|client| &client.profile)
@@ -194,7 +194,8 @@ impl Clients {
         self.notice_unstamped(conn, write);
     }
 
-    /// Like [`Self::notice`], but keeps local reads valid: a MONITOR line precedes its command's effect.
+    /// Like [`Self::notice`], but does not force later local reads to run a new ReadIndex round. That is for
+    /// MONITOR lines, which precede their command's effect anyway.
     pub(crate) fn notice_unstamped(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
         let (limits, is_full) = (self.output_limits, self.reply_room() == 0);
         let Some(client) = self.touch(conn).filter(|client| !client.is_deaf) else {
@@ -215,7 +216,7 @@ impl Clients {
         }
     }
 
-    /// Ends a turn: emits the effects that write, close, pause or resume each touched client.
+    /// Ends a loop iteration: emits the effects that write to, close, pause or resume the affected clients.
     pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
         self.recount_output();
         let normal = self.output_limits.normal;
@@ -255,9 +256,9 @@ impl Clients {
         self.touched = touched;
     }
 
-    /// Marks the clients whose replies are stuck as choked, and retries all held requests and buffered input.
+    /// Marks the clients that do not read their replies, and retries all waiting requests and buffered input.
     pub(crate) fn tick(&mut self) {
-        // Without this, requests would pile up for the slow log if the shell sent no `Moment` events.
+        // Otherwise requests would pile up for the slow log if no clock reading (`Event::Moment`) arrived.
         self.log_slow();
         self.forget_done_readers();
         self.statistics.hot.tick();
@@ -309,7 +310,7 @@ impl Clients {
         }
     }
 
-    /// Returns the links from routers that understand pushes.
+    /// Returns the connections from routers that are new enough to understand pushes.
     pub(crate) fn routers(&self) -> Vec<ConnId> {
         let routers = self
             .links
@@ -352,7 +353,6 @@ impl Clients {
         names.collect()
     }
 
-    /// Returns the connections of the clients that `is_meant` selects.
     pub(crate) fn select(&self, is_meant: impl Fn(&Client) -> bool) -> Vec<ConnId> {
         let meant = self.iter().filter(|client| is_meant(client));
         meant.map(|client| client.profile.conn).collect()

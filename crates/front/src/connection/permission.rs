@@ -30,7 +30,7 @@ fn is_api_request(args: Args<'_>) -> bool {
     args.len() == 3 && args.get(1).starts_with(b"/api/") && args.get(2) == b"HTTP/1.1"
 }
 
-/// Returns true if a request is a step of proving the secret, which any connection may try.
+/// Returns true if a request is a step of authenticating with the cluster's secret, which needs no login.
 pub(crate) fn proves_secret(spec: &Spec, args: Args<'_>) -> bool {
     spec.is(NodeCommand::Link)
         && matches!(
@@ -40,7 +40,8 @@ pub(crate) fn proves_secret(spec: &Spec, args: Args<'_>) -> bool {
 }
 
 impl Client {
-    /// Returns the port mode in which to serve a command. A node's port routes some commands as one Redis.
+    /// Returns the kind of Redis server to act as for a command. Even at the port for cluster clients, some
+    /// commands are routed to any shard, as for a standalone client.
     #[inline]
     pub(crate) fn mode_for(&self, env: &Env, spec: &Spec) -> PortMode {
         let is_of_keys = || {
@@ -62,8 +63,8 @@ impl Client {
         }
     }
 
-    /// Returns the error for data commands during a restore or in a closed cluster, so that no application
-    /// sees half of the data. A link's requests were checked by their own front end.
+    /// Returns the error for data commands during a restore or after the cluster was closed to clients, so
+    /// that none sees half of the data. Forwarded requests were checked by the front end that sent them.
     #[cold]
     pub(crate) fn refusal_while_loading(&self, env: &Env, spec: &Spec) -> Option<&'static [u8]> {
         let catalog = &env.catalog;
@@ -77,13 +78,13 @@ impl Client {
         } else if !catalog.is_closed() {
             return Some(LOADING);
         }
-        // A cluster that is closed for a switch to its standby has all data, so backups and exports continue.
+        // A cluster closed for a switch to its standby cluster has all data, so backups and exports go on.
         let is_refused =
             catalog.is_standby() || spec.group == Group::Search || standby::is_refused(spec, None);
         is_refused.then_some(standby::CLOSED.as_bytes())
     }
 
-    /// Returns the error for a cluster client's command that would address an ordered database by hash slots.
+    /// Returns the error for a cluster client's command on a database that is sharded by range, not by hash.
     #[cold]
     pub(crate) fn refusal_by_order(&self, env: &Env, spec: &Spec) -> Option<String> {
         let database = self.database();
@@ -136,7 +137,7 @@ impl Clients {
         let stamp = Stamp::default();
         let request_id = RequestId { conn, seq, stamp };
         if is_http(args.get(0)) {
-            // Only the earlier requests are answered.
+            // Close the connection after answering the earlier requests. This one gets no reply.
             self[conn].connection.close_before(seq);
         } else if is_api_request(args) && !env.is_router() {
             // `kvorum ctl` and `--join` parse the port from the end of this text.

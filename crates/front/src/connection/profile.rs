@@ -22,7 +22,6 @@ pub(crate) struct Profile {
     pub(crate) address: String,
     pub(crate) local_address: String,
     pub(crate) user: Vec<u8>,
-    /// The name from CLIENT SETNAME; empty if none.
     pub(crate) name: Vec<u8>,
     /// The client library's name and version, from CLIENT SETINFO.
     pub(crate) lib_name: Vec<u8>,
@@ -30,11 +29,8 @@ pub(crate) struct Profile {
     opened_tick: u64,
     /// The tick at which the client last sent something.
     pub(crate) active_tick: u64,
-    /// The last command, for CLIENT LIST.
     pub(crate) last_command: &'static str,
-    /// The selected database.
     pub(crate) database: u8,
-    /// The RESP version, for CLIENT LIST.
     pub(crate) protocol: u8,
     /// True while the client is blocked on keys, as by BLPOP.
     pub(crate) is_blocked: bool,
@@ -45,7 +41,6 @@ pub(crate) struct Profile {
 }
 
 impl Profile {
-    /// Creates the profile of a new connection.
     pub(crate) fn new(conn: ConnId, mode: PortMode, from: &str, to: &str, now_tick: u64) -> Self {
         Self {
             conn,
@@ -60,7 +55,6 @@ impl Profile {
         }
     }
 
-    /// Returns true if the client has any subscription.
     pub(crate) fn is_listening(&self) -> bool {
         self.listens != [0; 3]
     }
@@ -70,7 +64,6 @@ impl Profile {
         self.is_listening() && self.protocol == Version::Resp2.number()
     }
 
-    /// Returns the connection's age in whole seconds.
     pub(crate) fn age(&self, now_tick: u64) -> u64 {
         now_tick.saturating_sub(self.opened_tick) / TICKS_PER_SECOND
     }

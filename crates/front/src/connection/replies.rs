@@ -61,7 +61,8 @@ impl Clients {
         });
     }
 
-    /// Writes a reply into its connection. Returns its kind, and for a link's burst its commands' stamps.
+    /// Writes a reply into its connection. Returns the reply's kind and, for another front end's batch, the
+    /// name and arrival time of each command in it.
     #[inline]
     fn write_reply(
         &mut self,
@@ -132,7 +133,7 @@ impl Clients {
         self.reply(request_id, self.outcome_writer(outcome));
     }
 
-    /// Returns a function that writes `outcome` as a reply. It shares a long reply that is being passed on.
+    /// Returns a function that writes `outcome` as a reply. It avoids copying a long reply from another node.
     #[inline]
     pub(crate) fn outcome_writer<'a>(
         &self,
@@ -179,7 +180,7 @@ impl Clients {
         self.statistics.refused(request_id.stamp, args, &text);
     }
 
-    /// Pushes a type name and one value on a link, in RESP3, which even a RESP2 link can tell from a reply.
+    /// Pushes a type name and one value to another front end. The RESP3 push is recognizable even in RESP2.
     pub(crate) fn push_on_link(
         &mut self,
         conn: ConnId,
@@ -195,8 +196,8 @@ impl Clients {
         }
     }
 
-    /// Returns true if `to` is a link with too much unsent output for further replies. With more it would be
-    /// closed, which would affect all clients that share it.
+    /// Returns true if `to` is another front end with too much unsent output for further replies. With more,
+    /// its connection would be closed, which would affect all clients that share it.
     #[inline]
     pub(crate) fn is_choked(&self, to: ReplyTo) -> bool {
         matches!(to.origin, Origin::OrderedLink | Origin::NumberedLink)

@@ -8,16 +8,18 @@ use kvorum_base::slot::{SLOT_COUNT, slot_of};
 
 #[derive(Default, Debug)]
 pub(crate) struct SlotStamps {
-    /// Each slot's stamp, in microseconds of the shell's clock; empty while `local-reads` is off.
+    /// For each slot, the microsecond at which a client may last have seen a state newer than the local
+    /// replica's. Empty while `local-reads` is off.
     by_slot: Vec<u64>,
     of_all: u64,
     now_us: u64,
-    /// Set only by a planted bug.
+    /// True only under a deliberate bug that the tests must catch.
     pub(crate) ignores_messages: bool,
 }
 
 impl SlotStamps {
-    /// Turns stamping on or off. Earlier outcomes have left no stamps, so a switch stamps all slots.
+    /// Turns the recording of each slot's last use on or off. A switch marks all slots as just used, since
+    /// earlier uses were not recorded.
     pub(crate) fn switch(&mut self, is_on: bool) {
         if is_on != self.is_on() {
             self.by_slot = vec![0; if is_on { SLOT_COUNT.into() } else { 0 }];
@@ -46,7 +48,8 @@ impl SlotStamps {
         self.of_all = self.now_us;
     }
 
-    /// Stamps all slots when a message is delivered: the subscriber may reread the changed key, and cache it.
+    /// Makes all later local reads wait for a new ReadIndex round when a message is delivered: the subscriber
+    /// may reread the changed key, and cache it.
     #[inline]
     pub(crate) fn stamp_message(&mut self) {
         if !self.ignores_messages {
@@ -54,7 +57,8 @@ impl SlotStamps {
         }
     }
 
-    /// Returns the latest stamp of these keys' slots. A local read needs a ReadIndex round newer than that.
+    /// Returns the last time at which a client may have seen newer data in these keys' slots. A read from a
+    /// local replica needs a ReadIndex round that began later.
     #[inline]
     pub(crate) fn latest<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> u64 {
         let stamps = names.map(|name| self.by_slot[usize::from(slot_of(name).get())]);

@@ -12,12 +12,13 @@ use crate::limits::{TRACKED_KEY_BYTES, TRACKED_READER_BYTES};
 
 #[derive(Default, Debug)]
 pub(super) struct TrackedKeys {
-    /// The readers of each key. A closed one stays until the key goes, or a successor at its index reads it.
+    /// The clients that read each key. A closed one stays until the key is removed, or is read by a new
+    /// connection with the same index.
     readers: ByName<BTreeSet<ConnId>>,
     bytes: usize,
     /// The position of the last key that was evicted from the table, like a clock hand.
     hand: usize,
-    /// All possibly changed keys lie below this position. Removals only move keys down, so that holds.
+    /// The keys below this position in the table may have changed unnoticed. Removals only move keys down.
     suspect_count: usize,
 }
 
@@ -81,7 +82,7 @@ impl TrackedKeys {
         self.suspect_count > 0
     }
 
-    /// Returns the next key that may have changed during a gap in a feed. The caller must invalidate it.
+    /// Returns the next key that may have changed while notifications were lost. The caller invalidates it.
     pub(super) fn next_suspect(&mut self) -> Option<Name> {
         self.suspect_count = self.suspect_count.checked_sub(1)?;
         Some(self.readers.keys()[self.suspect_count].clone())

@@ -47,7 +47,7 @@ pub(crate) struct Tracked {
     clients: BTreeSet<ConnId>,
     broadcast: BTreeSet<ConnId>,
     table: TrackedKeys,
-    /// The keys whose reads were answered in this turn, by client.
+    /// The keys whose reads were answered in this event-loop iteration, by client.
     just_read: BTreeMap<ConnId, BTreeSet<Name>>,
     /// The invalidations that are due at each of the next ticks.
     delayed: [BTreeSet<(ConnId, Name, Delay)>; INVALIDATION_DELAY_TICKS],
@@ -67,7 +67,7 @@ enum Timing {
 enum Delay {
     /// The invalidation directly followed a read's reply, where some libraries lose it, so it is repeated.
     Repeat,
-    /// The reply to the client's write with this number brings the invalidation, unless it comes too late.
+    /// The invalidation goes with the reply to the client's write of this number, unless that reply is late.
     OwnWrite(u32),
 }
 
@@ -103,7 +103,6 @@ struct Unanswered {
     blocks: bool,
 }
 
-/// The author of a change to a tracked key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Writer {
     /// A client of this front end. `has_named` is true if its request listed every key that it could change.
@@ -136,7 +135,7 @@ impl Tracked {
 }
 
 impl Tracker {
-    /// Returns true if the client made this change itself, and needs no invalidation from the change feed.
+    /// Returns true if the client made this change itself, and so needs no separate invalidation.
     fn skips(&self, conn: ConnId, writer: Writer) -> bool {
         let Writer::Client {
             conn: author,
@@ -241,7 +240,7 @@ impl Clients {
         }
         self[conn].tracker = Some(tracker);
         if self.tracked.has_suspects() {
-            // Invalidate faster than clients add keys, so that repeated feed gaps starve no old key.
+            // Invalidate possibly changed keys faster than clients add keys, so that none waits for ever.
             self.invalidate_suspects(2 * keys().count());
         }
         let bytes_max = config.buffer_limit(TRACKED_BYTES_MAX);
@@ -274,10 +273,10 @@ impl Clients {
         }
     }
 
-    /// Sends the invalidations that wait behind unanswered requests now. They are repeated after the replies.
+    /// Sends the invalidations that are queued behind unanswered requests now, and again after the replies.
     pub(crate) fn send_overdue_invalidations(&mut self) {
         for conn in self.tracked.clients.clone() {
-            // Refusals and confirmations release replies without their invalidations.
+            // A refusal or a SUBSCRIBE confirmation may have let replies out without their invalidations.
             self.release_replies(conn);
             let tracker = self.tracker(conn).expect("a tracking client");
             if !std::mem::take(&mut tracker.may_be_overdue) {
@@ -418,7 +417,6 @@ impl Clients {
         Timing::Now
     }
 
-    /// Sends the invalidations that are due at this tick.
     pub(super) fn send_delayed_invalidations(&mut self) {
         let due = std::mem::take(&mut self.tracked.delayed[0]);
         self.tracked.delayed.rotate_left(1);
@@ -447,7 +445,7 @@ impl Clients {
         }
     }
 
-    /// Treats every tracked key as changed. The invalidations begin at the end of the turn.
+    /// Treats every tracked key as changed. The invalidations begin at the end of this loop iteration.
     pub(crate) fn invalidate_all(&mut self) {
         self.tracked.table.suspect_all();
         self.send_null(self.tracked.broadcast.clone());
@@ -469,7 +467,7 @@ impl Clients {
             {
                 read.invalidates_all = true;
                 tracker.writing.clear();
-                // The client caches the replies to earlier reads, whose keys are no longer in the table.
+                // The client may yet cache the replies to earlier reads, so invalidate its written keys too.
                 for request in tracker.unanswered.values_mut() {
                     request.changed.append(&mut request.written);
                 }

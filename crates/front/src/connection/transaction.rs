@@ -45,14 +45,11 @@ const NO_SEARCH: &str = "ERR Command not allowed inside a transaction: a search 
 /// The state of a connection's transaction, which EXEC takes.
 pub(crate) struct Queued {
     pub(crate) commands: kvorum_resp::Transaction,
-    /// The database of the last SELECT among the commands.
     pub(crate) database: Option<u8>,
-    /// The names of the watched keys, with their versions.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
 }
 
 impl Client {
-    /// Runs MULTI. `Err` is the error reply.
     pub(crate) fn begin_transaction(&mut self) -> Result<(), &'static str> {
         if !self.connection.begin_transaction() {
             return Err("ERR MULTI calls can not be nested");
@@ -130,7 +127,6 @@ impl Client {
         })
     }
 
-    /// Ends MULTI and WATCH.
     pub(crate) fn discard_transaction(&mut self) {
         self.connection.take_transaction();
         (self.watched, self.queued_database) = (Vec::new(), None);

@@ -220,7 +220,7 @@ impl Fanout {
         self.findings[&conn].awaited == 0
     }
 
-    /// Sends a command about clients to all nodes. One node, this one if possible, relays it to the routers.
+    /// Sends a command such as CLIENT LIST to all nodes. One node, preferably this, relays it to routers.
     fn request_rows(
         &mut self,
         cx: &mut Context,
@@ -290,7 +290,7 @@ impl Fanout {
         });
     }
 
-    /// Records the end of one query for a held request, and schedules that request to be retried.
+    /// Records the end of one query to other nodes, and schedules a retry of the request that waits for it.
     pub(super) fn found(
         &mut self,
         cx: &mut Context,

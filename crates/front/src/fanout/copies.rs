@@ -22,7 +22,6 @@ use crate::router::table::{Owner, SubRequest};
 const NOT_UPGRADED: &str = "ERR this command works here once all nodes run this version (see 'kvorum ctl \
     status'); every acknowledged write is already on the disks of a majority";
 
-/// The state of one WAIT or WAITAOF.
 #[derive(Debug)]
 pub(super) struct Copies {
     is_of_aof: bool,
@@ -35,7 +34,6 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    /// Parses WAIT or WAITAOF. `Err` is the error reply.
     fn of(args: Args<'_>, since_tick: u64) -> Result<Self, &'static str> {
         let is_of_aof = args.len() == 4;
         if is_of_aof {
@@ -66,7 +64,7 @@ impl Copies {
     }
 }
 
-/// Parses a shard's answer: its slots, its group and a log index, and how many extra disks have that index.
+/// Parses a shard's answer: its slots, its group, a log index, and how many followers have that on disk.
 fn parse(reply: &[u8]) -> Option<(SlotSet, [i64; 2], u64)> {
     let mut elements = Elements::new(reply);
     elements.array()?;
@@ -76,7 +74,7 @@ fn parse(reply: &[u8]) -> Option<(SlotSet, [i64; 2], u64)> {
     Some((slots, place, disks.saturating_sub(1)))
 }
 
-/// Asks a slot's owner how many disks have a log index, after a backoff if `waits` is above 0.
+/// Asks a slot's primary how many replicas have a log index on disk, after a backoff if `waits` is above 0.
 fn query(cx: &mut Context, call: &Call<'_>, slot: Slot, place: [i64; 2], waits: u32) {
     let [group, index] = place;
     let args: ArgsBuf = format!("KVORUM.LINK COPIES {slot} {group} {index}")

@@ -51,15 +51,13 @@ enum Part {
 pub(crate) struct Gather {
     spec: &'static Spec,
     goal: Goal,
-    /// The request as the client sent it.
     request: ArgsBuf,
     /// For each key, the index of its part.
     part_of_key: Vec<u32>,
     requests: Vec<(Slot, ArgsBuf)>,
-    /// The outcomes of the parts, with those of each phase appended.
+    /// The outcomes of the per-slot requests. Each further round of requests appends its own.
     parts: Vec<Part>,
     awaited: usize,
-    /// The bytes of the answers so far.
     bytes: usize,
 }
 
@@ -111,7 +109,7 @@ impl Gather {
         }
     }
 
-    /// Begins a phase, and returns the index of its first part.
+    /// Begins a round of one request per slot, and returns the index of its first outcome in `parts`.
     fn begin_phase(&mut self) -> usize {
         let first = self.parts.len();
         self.awaited = self.requests.len();
@@ -198,7 +196,7 @@ impl Fanout {
         self.gathers.open.insert(call.request_id.key(), gather);
     }
 
-    /// Continues once all parts of a phase have ended: starts the next phase, retries, or replies.
+    /// Continues once all slots have answered: sends the next round of requests, retries, or replies.
     fn go_on_gathering(&mut self, cx: &mut Context, last: &SubRequest, gather: Gather) {
         let call = last.call(&last.args);
         let is_done = gather

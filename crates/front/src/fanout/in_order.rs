@@ -53,7 +53,6 @@ impl InOrder {
 }
 
 impl Fanout {
-    /// Starts a KVORUM.RANGE request.
     pub(crate) fn read_in_order(&mut self, cx: &mut Context, call: &Call<'_>) -> Ran {
         match Query::parse(call.args.skip(1)) {
             Ok(query) => {

@@ -23,7 +23,7 @@ use crate::request::RequestId;
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Rows(pub(crate) BTreeMap<Vec<u8>, u64>);
 
-/// A command about clients that this node has relayed to the routers, with their answers so far.
+/// A command such as CLIENT LIST that this node has relayed to the routers, with their answers so far.
 #[derive(Debug)]
 struct Relay {
     /// The original request, from a client here or from another front end.
@@ -84,7 +84,8 @@ impl Rows {
 }
 
 impl Fanout {
-    /// Pushes a command to every router except the requester, which then gets their rows added to `rows`.
+    /// Pushes a command such as CLIENT LIST to every router except the requester. The requester later gets
+    /// `rows` plus the routers' results.
     pub(crate) fn relay(
         &mut self,
         cx: &mut Context,

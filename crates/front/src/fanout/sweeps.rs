@@ -40,7 +40,7 @@ const MALFORMED: &[u8] = b"ERR a node does not say which slots it covered, or ho
 const WALKING: &str = "TRYAGAIN ranges were split and moved each time that their keys were counted";
 const NO_RANGES: &str = "TRYAGAIN the ranges of this database are not known here yet";
 
-/// The operation that a sweep performs on all keys, with its partial result.
+/// The operation of a request on all keys (such as DBSIZE), with its partial result.
 #[derive(Debug)]
 enum Kind {
     Count,
@@ -56,15 +56,15 @@ enum Kind {
     Scan {
         cursor: u64,
     },
-    /// SCAN in an ordered database: the arguments before the slots, the keys with their cursors, and the
-    /// lowest next cursor of any shard.
+    /// SCAN in a database that is sharded by key range: the arguments that precede the slot list, the keys
+    /// with their cursors, and the lowest next cursor of any shard.
     Page {
         args: ArgsBuf,
         keys: Vec<(i64, Vec<u8>)>,
         next: Option<i64>,
     },
-    /// Installs a catalog at all shards, and then sends `reply`. A flush that dropped the indexes runs
-    /// instead.
+    /// Copies new metadata (the catalog) to all shards, and then sends `reply`. If the change came from a
+    /// flush that dropped the search indexes, the flush runs instead of the reply.
     Install {
         catalog: Vec<u8>,
         reply: Vec<u8>,
@@ -205,7 +205,7 @@ impl Sweep {
                 if is_between_shards {
                     *cursor = cursor_of(Slot(last + 1));
                 }
-                // If shards' slots alternate, continue with the next shard to save the client a call.
+                // This shard's slots are done. If the page is not full, go on to save the client a call.
                 if !(is_between_shards && has_time && self.count < wanted(self.args.as_args())) {
                     self.left = SlotSet::none();
                 }
@@ -214,7 +214,7 @@ impl Sweep {
         Some(())
     }
 
-    /// Discards the results so far, and restarts the sweep over all slots.
+    /// Discards the results so far, and starts again with all slots.
     fn begin_anew(&mut self) {
         (self.left, self.count, self.found) = (SlotSet::all(), 0, Vec::new());
         (self.seam, self.tries) = (0, self.tries + 1);
@@ -278,7 +278,7 @@ impl Fanout {
         self.begin_sweep(cx, call, Kind::Databases(BTreeMap::new()), SlotSet::all());
     }
 
-    /// Installs a catalog at all shards, and then sends the client `reply`.
+    /// Copies new metadata (the catalog) to all shards, and then sends the client `reply`.
     pub(crate) fn install(
         &mut self,
         cx: &mut Context,
@@ -330,7 +330,7 @@ impl Fanout {
         }
     }
 
-    /// Handles a shard's answer for some of a sweep's slots, and continues with the rest.
+    /// Handles a shard's answer to a request on all keys, and continues with the slots not covered yet.
     pub(crate) fn sweep_answered(
         &mut self,
         cx: &mut Context,
@@ -353,7 +353,8 @@ impl Fanout {
                 sweep.left.remove(slot);
             }
         }
-        // A cluster client's sweep covers only some shards, so its checksums need not add up to zero.
+        // Checksums that do not add up to zero reveal a missed or repeated key, but only if all shards were
+        // asked. A cluster client asks only some.
         let has_gap = sweep.left.is_empty() && sweep.seam != 0 && call.mode == PortMode::Redis;
         if has_gap && !cx.env.config.planted.has(bugs::SEAMS_IGNORED) {
             sweep.begin_anew();

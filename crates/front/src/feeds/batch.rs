@@ -13,12 +13,12 @@
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{ConnId, GroupId, Malformed, Reader};
 
-/// The only record of a batch with a flush.
+/// The sole record in a batch of changed keys if a database was flushed.
 pub(super) const FLUSHED: [u8; 1] = [0];
-/// The only record of a batch with too many keys to list.
+/// The sole record in a batch of changed keys if there were too many to list.
 pub(super) const UNLISTED: [u8; 2] = [0, 1];
 
-/// Identifies a batch in a change feed. Within one epoch a feed has one replica, term and set of slots.
+/// Identifies a batch in a shard's feed of changed keys. `epoch` changes with its replica, term or slots.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) struct FeedPosition {
     pub(super) group: GroupId,
@@ -26,7 +26,7 @@ pub(super) struct FeedPosition {
     pub(super) number: u64,
 }
 
-/// The author of a change: a write's receipt id, or a cluster client. The first number names a front end.
+/// Who changed a key: a write's unique id, or a cluster client. The first number identifies the front end.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) enum Author {
     #[default]

@@ -49,8 +49,8 @@ struct Feed {
 }
 
 impl Feeds {
-    /// Subscribes to the change feeds, or extends that. Returns true if a client can begin to track: all
-    /// shards have answered, or the wait for them has timed out.
+    /// Subscribes to all shards' feeds of changed keys, or extends that. Returns true if a client can begin
+    /// to track: all shards have answered, or the wait for them has timed out.
     fn want(&mut self, cx: &mut Context) -> bool {
         let now_tick = cx.env.now_tick;
         if std::mem::replace(&mut self.until_tick, now_tick + FEED_LINGER_TICKS) <= now_tick {
@@ -83,7 +83,8 @@ impl Feeds {
             .writers
             .retain(|_, (_, until_tick)| now_tick < *until_tick);
         let before = self.followed.len();
-        // A busy shard does not pause this deadline: a follower or another shard may serve changed keys.
+        // Unlike request deadlines, this one is not postponed for a busy shard: a follower or another shard
+        // may serve changed keys meanwhile.
         self.followed
             .retain(|_, feed| now_tick < feed.renewed_tick + FEED_SILENCE_TICKS);
         if self.followed.len() < before
@@ -180,7 +181,8 @@ impl Feeds {
         cx.clients.invalidate(changes.collect());
     }
 
-    /// Returns true if CLIENT TRACKING must wait for the change feeds. A later start would flush its cache.
+    /// Returns true if CLIENT TRACKING ON must wait until all shards report their changed keys. Starting
+    /// earlier would soon flush the client's cache.
     pub(crate) fn delays_tracking(&mut self, cx: &mut Context, call: &Call<'_>) -> bool {
         call.args.get(2).eq_ignore_ascii_case(b"on") && !cx.env.is_upgrading && !self.want(cx)
     }

@@ -19,7 +19,7 @@ use crate::request::{Origin, ReplyTo};
 
 #[derive(Clone, Copy, Default, Debug)]
 pub struct ChangedBy {
-    /// The request's receipt id, if it has one.
+    /// The request's unique id, under which replicas store its reply, if it has one.
     pub id: Option<ReceiptId>,
     /// The request's return address, if its sender waits at this node.
     pub to: Option<ReplyTo>,
@@ -36,9 +36,10 @@ pub(crate) struct Sources {
 #[derive(Default, Debug)]
 struct Source {
     position: FeedPosition,
-    /// The term and slots of this epoch. Slots are compared by pointer, so one that left and returned counts.
+    /// The term and slots for which the feed began. Slots are compared by pointer, so that a slot which left
+    /// and returned counts as a change.
     basis: Option<(Term, Arc<SlotSet>)>,
-    /// The subscribed links (`None` for this front end), each with the tick at which it expires.
+    /// The subscribed front ends (`None` for this one), each with the tick at which its subscription expires.
     subscribers: BTreeMap<Option<ConnId>, u64>,
     records: Vec<u8>,
 }
@@ -112,7 +113,7 @@ impl Sources {
         }
     }
 
-    /// Pushes this turn's batches of changed keys to the links, and returns those for this front end itself.
+    /// Pushes this loop iteration's changed keys to other front ends, and returns the batches for this one.
     ///
     /// They are sent before the replies to the writes. Otherwise a client that reads a key right after its
     /// write would often get an invalidation for that same write.

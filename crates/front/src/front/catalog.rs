@@ -41,7 +41,7 @@ impl Front {
         let has_other_settings = differs(SETTING_ROW) || role(&before) != role(catalog);
         if has_other_users {
             self.acl.follow_catalog(&mut self.cx);
-            // A catalog's version is at least the time of its change, so compare it with the start time.
+            // The version is a timestamp, so it shows whether the users changed before this process started.
             let up_ms = self.cx.env.now_tick * self.cx.env.config.tick_ms;
             self.follow_users(
                 before.version() == 0 && catalog.version() + up_ms < self.cx.env.wall.get(),
@@ -116,9 +116,9 @@ impl Front {
         self.blocking.kill(&mut self.cx, conn);
     }
 
-    /// Rotates the secret: authenticates with `key`, and also accepts `other`. Links with neither are closed.
+    /// Rotates the cluster's secret: uses `key`, also accepts `other`, and closes connections with neither.
     ///
-    /// Closing a link leaves its writes in doubt. So an open link proves the new secret without reconnecting.
+    /// Closing a connection leaves its writes in doubt, so open ones prove the new secret in place.
     pub fn change_link_keys(&mut self, key: [u8; 32], other: Option<[u8; 32]>) {
         (self.cx.env.config.links.key, self.cx.env.config.links.other) = (Some(key), other);
         let is_ended = |proved| proved != key && Some(proved) != other;
@@ -163,7 +163,6 @@ mod tests {
         router
     }
 
-    /// Sends requests, and returns all replies so far.
     fn send(router: &mut RouterCore, requests: &str) -> String {
         let (conn, data) = (ConnId::default(), requests.as_bytes());
         for event in [Event::Bytes { conn, data }, Event::EndOfTurn] {

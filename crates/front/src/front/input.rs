@@ -98,7 +98,7 @@ impl Front {
         data
     }
 
-    /// Restores the script texts that a link's request has omitted, and runs the request.
+    /// Restores the script texts that another front end has omitted from a request, and runs the request.
     fn expand(&mut self, conn: ConnId, request: &Request<'_>, groups: &mut dyn Groups) {
         let (client, seq) = (&mut self.cx.clients[conn], request.seq);
         match texts::expand(request.args.get(1), client.texts.get_or_insert_default()) {
@@ -110,13 +110,14 @@ impl Front {
         }
     }
 
-    /// Prepares for a large request, of which `bytes` have arrived: requests a permit and pauses deadlines.
+    /// Prepares for a large request, of which `bytes` have arrived: asks for permission to buffer the rest,
+    /// and postpones all request deadlines.
     #[cold]
     fn expect_large(&mut self, conn: ConnId, bytes: usize) {
         let (env, clients) = (&mut self.cx.env, &mut self.cx.clients);
         if bytes > VALUE_BYTES_MAX && !env.lacks_large_values {
             match clients.is_link(conn) {
-                // The request's deadline is running at the sender, however slow the link is, so pause it.
+                // The sender's deadline for this request runs however slow the network is, so postpone it.
                 true => env.pause.note_busy(),
                 false => clients.request_permit(env, conn),
             }
@@ -160,7 +161,7 @@ impl Front {
             return self.cx.clients.refuse(request_id, args, text.as_bytes());
         }
         client.profile.last_command = spec.name;
-        // A link's keys are already qualified with their database.
+        // Keys that come from another front end are already qualified with their database.
         let named = match client.is_link() {
             true => Ok(None),
             false => kvorum_kv::named(spec, args, client.database()),
@@ -233,7 +234,7 @@ impl Front {
         Ok(())
     }
 
-    /// Retries a client's held requests, and then runs its buffered input. Unless `all` is set, it retries
+    /// Retries a client's waiting requests, and then runs its buffered input. Unless `all` is set, it retries
     /// only the requests that were waiting for a reply.
     pub(super) fn resume(&mut self, conn: ConnId, all: bool, groups: &mut dyn Groups) {
         let is_due = |cause| all || matches!(cause, Cause::Earlier | Cause::Broadcast);
@@ -258,7 +259,7 @@ impl Front {
         self.run_backlog(conn, groups);
     }
 
-    /// Runs a held request, or refuses it at its deadline. Returns the request if it must wait longer.
+    /// Retries a waiting request, or refuses it at its deadline. Returns the request if it must wait longer.
     fn try_held(&mut self, mut held: Held, groups: &mut dyn Groups) -> Option<Held> {
         let (env, client) = (&self.cx.env, &self.cx.clients[held.request_id.conn]);
         held.renew_deadline(env);

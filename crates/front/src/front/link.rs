@@ -153,7 +153,7 @@ impl Front {
         }
     }
 
-    /// Runs a burst (a batch of pipelined commands) that has come over a link.
+    /// Runs a burst (a batch of pipelined commands) that another front end has sent.
     fn serve_burst(
         &mut self,
         call: &Call<'_>,
@@ -178,7 +178,7 @@ impl Front {
         self.run_members(&call, specs.take(count), members.take(count), groups);
     }
 
-    /// Runs KVORUM.LINK EPOCH: a burst that another front end has already split by shard.
+    /// Runs KVORUM.LINK EPOCH: a batch of commands that another front end has already split by shard.
     fn serve_epoch(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
         if !epoch::is_well_formed(call.args) {
             return self
@@ -190,7 +190,7 @@ impl Front {
         self.run_members(&call.with_args(&EPOCH, call.args), specs, members, groups);
     }
 
-    /// Runs a validated burst. Each of its commands counts in the statistics, and appears in MONITOR.
+    /// Runs a validated batch of commands. Each of them counts in the statistics, and appears in MONITOR.
     fn run_members<'a>(
         &mut self,
         call: &Call<'a>,

@@ -99,7 +99,7 @@ impl Front {
                 replies.ok();
             }
             Is::Routed => {
-                // Only tools send KVORUM.ROUTED. They load keys in bulk, so order by key is enough.
+                // Only bulk-loading tools send KVORUM.ROUTED, and they need an order only for each key.
                 (client.is_routed, client.orders_by_key) = (true, Some(true));
                 replies.integer(env.ranges.ordered().into());
             }
@@ -158,7 +158,7 @@ impl Front {
 
     fn answer_as_one_redis(&self, command: Is, replies: &mut Replies<'_>) {
         match command {
-            // A Sentinel client checks the role when it connects, and then asks for another master.
+            // Claim to be a replica while cut off, so that a Sentinel client asks for another master.
             Is::Role if self.is_cut_off() => {
                 replies.array(5);
                 replies.texts(&["slave", "?"]);
@@ -196,7 +196,7 @@ impl Front {
                 "Router" => info::put_router(cx, &self.pipelines, &mut text),
                 _ => info::put_process(cx, section, client, &mut text),
             }
-            // A link gets raw counters, since its own front end subtracts its own last CONFIG RESETSTAT.
+            // Another front end gets raw counters, since it subtracts the values at its own last RESETSTAT.
             match section == "Stats" && !client.is_link() {
                 true => cx.clients.statistics.since_reset(&text, mode),
                 false => text,
@@ -205,7 +205,6 @@ impl Front {
         texts.collect::<Vec<_>>().join("\r\n")
     }
 
-    /// Runs CONFIG RESETSTAT.
     fn reset_statistics(&mut self, conn: ConnId, groups: &dyn Groups, replies: &mut Replies<'_>) {
         let texts = [PortMode::Primary, PortMode::Redis].map(|mode| {
             let mut text = String::new();

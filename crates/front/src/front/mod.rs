@@ -88,7 +88,6 @@ pub struct Front {
     scratch: Scratch,
     /// True if no further input of the client is known to follow the request that is being handled.
     is_last_input: bool,
-    /// The tick at which the shutdown began.
     stopping: Option<u64>,
 }
 
@@ -117,13 +116,12 @@ impl Front {
         front
     }
 
-    /// Returns true if the front end is finishing its last requests.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.stopping.is_some()
     }
 
-    /// Drains the effects that the shell must carry out, in order.
+    /// Drains the actions that the I/O loop must carry out, in order.
     pub fn effects(&mut self) -> impl Iterator<Item = Effect> {
         self.cx.env.effects.drain(..)
     }
@@ -133,7 +131,7 @@ impl Front {
         Some(self.cx.clients.get_mut(conn)?.connection.output())
     }
 
-    /// Returns the unsent output of a link; `None` if it has ended.
+    /// Returns the unsent output of a connection to a node; `None` if that connection has ended.
     pub fn link_output(&mut self, link: LinkId) -> Option<&mut OutBuf> {
         self.cx.router.remote.link(link).map(|link| &mut link.out)
     }
@@ -144,7 +142,7 @@ impl Front {
         self.cx.router.remote.failed_links()
     }
 
-    /// Returns the newest catalog that the front end has received.
+    /// Returns the newest catalog (users, settings, indexes) that the front end has received.
     #[must_use]
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.cx.env.catalog
@@ -212,19 +210,18 @@ impl Front {
         }
     }
 
-    /// Returns the counters since the start.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.cx.env.counters
     }
 
-    /// Returns the number of requests that wait for a group or for the end of CLIENT PAUSE.
+    /// Returns the number of requests that wait for a Raft group or for the end of CLIENT PAUSE.
     #[must_use]
     pub fn held(&self) -> u64 {
         self.cx.clients.held_count()
     }
 
-    /// Describes the routers and nodes whose links have proved another secret than the present one.
+    /// Describes the connected routers and nodes that authenticated with another than the current secret.
     #[must_use]
     pub fn links_of_other_secret(&self) -> Vec<String> {
         (self.cx.clients).links_without_key(self.cx.env.config.links.key)

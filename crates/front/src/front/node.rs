@@ -30,25 +30,25 @@ impl Front {
         std::mem::take(&mut self.cx.clients.statistics.latency)
     }
 
-    /// Returns the shell's monotonic clock, in microseconds. Use it only for timing, never for results.
+    /// Returns the monotonic clock, in microseconds. Use it only for timing, never for results.
     #[must_use]
     pub fn now_us(&self) -> u64 {
         self.cx.env.now_us
     }
 
-    /// Returns the shell's monotonic clock at the last [`crate::Event::Clocks`], in microseconds.
+    /// Returns the monotonic clock at the last [`crate::Event::Clocks`], in microseconds.
     #[must_use]
     pub fn clocks_us(&self) -> u64 {
         self.cx.env.clocks_us
     }
 
-    /// Returns true if [`Self::advance`] would try held requests again.
+    /// Returns true if [`Self::advance`] would retry requests that could not run earlier.
     #[must_use]
     pub fn retries_held(&self) -> bool {
         self.cx.clients.retries_held
     }
 
-    /// Returns true if the cluster supports bursts, which keep a pipeline's order across shards.
+    /// Returns true if the cluster supports bursts: batches that keep a pipeline's order across shards.
     #[must_use]
     pub fn has_bursts(&self) -> bool {
         !self.cx.env.is_upgrading
@@ -60,7 +60,7 @@ impl Front {
         self.cx.clients.get(to.conn).is_none()
     }
 
-    /// Returns the total bytes of replies so far. Copying them uses up part of a turn's time.
+    /// Returns the total bytes of replies so far. Copying them uses up a loop iteration's time budget.
     #[must_use]
     #[inline]
     pub fn reply_bytes(&self) -> u64 {
@@ -88,7 +88,7 @@ impl Front {
         (self.cx.clients.reply_room() as u64).max(HEADROOM_BYTES_MIN)
     }
 
-    /// Returns the free memory of each linked front end that has reported being short of it.
+    /// Returns the free memory of each connected front end that has reported being short of it.
     #[must_use]
     pub fn link_headrooms(&self) -> &LinkHeadrooms {
         &self.cx.clients.memory.of_links
@@ -111,21 +111,19 @@ impl Front {
             .saturating_sub(clients.allowance.search_bytes) as u64
     }
 
-    /// Returns true if the request came over a link that has too much unsent output for further replies.
+    /// Returns true if the request came from a front end that has too much unsent output for more replies.
     #[must_use]
     #[inline]
     pub fn is_choked(&self, to: ReplyTo) -> bool {
         self.cx.clients.is_choked(to)
     }
 
-    /// Returns true if any client waits for a key here.
     #[must_use]
     #[inline]
     pub fn has_waiters(&self) -> bool {
         !self.cx.router.wait_queues.is_empty()
     }
 
-    /// Returns true if a client waits for this key here.
     #[must_use]
     pub fn is_awaited(&self, name: &[u8]) -> bool {
         self.cx.router.wait_queues.has_queue(name)
@@ -142,7 +140,7 @@ impl Front {
         }
     }
 
-    /// Rechecks the keys of blocked clients, after another thread has handed a keyspace back.
+    /// Rechecks the keys of blocked clients, after another thread has finished using a shard's data.
     pub fn keys_are_back(&mut self) {
         self.cx.router.wait_queues.signal_hidden_ready();
     }
@@ -159,18 +157,17 @@ impl Front {
         }
     }
 
-    /// Ends a turn of pub/sub: returns the messages for the other nodes, and confirms the subscriptions that
-    /// those nodes have acknowledged. `peers` are all other nodes, in the order of their ids.
+    /// Returns this loop iteration's pub/sub messages for the other nodes, and confirms the subscriptions
+    /// that those nodes have acknowledged. `peers` are all other nodes, in the order of their ids.
     pub fn take_deliveries(&mut self, peers: impl Iterator<Item = Peer>) -> Vec<Delivery> {
         self.pubsub.take_deliveries(&mut self.cx, peers)
     }
 
-    /// Returns the number of messages published here since the last call.
     pub fn take_published_count(&mut self) -> u64 {
         self.pubsub.take_published_count()
     }
 
-    /// Handles a broken link to another node: its subscriber counts are no longer used to filter messages.
+    /// Handles a broken connection to a node: it now gets all pub/sub messages, whatever its subscribers.
     pub fn peer_reset(&mut self, node: NodeId) {
         self.pubsub.peer_reset(node);
     }
@@ -187,7 +184,6 @@ impl Front {
         self.pubsub.wants_key_events(&self.cx)
     }
 
-    /// Publishes keyspace notifications.
     pub fn publish_key_events(&mut self, events: Vec<KeyEvent>) {
         self.pubsub.publish_key_events(&mut self.cx, events);
     }
@@ -219,7 +215,7 @@ impl Front {
         });
     }
 
-    /// Returns true if any front end follows the changes of this group here.
+    /// Returns true if any front end subscribes here to this Raft group's changed keys, for client tracking.
     #[must_use]
     #[inline]
     pub fn has_feed(&self, group: GroupId) -> bool {
@@ -231,7 +227,7 @@ impl Front {
         self.sources.add(&self.cx.env, group, changes, by);
     }
 
-    /// Records that a shard of this node is busy in the coming tick, so that deadlines pause.
+    /// Records that a shard of this node is busy in the coming tick, so that request deadlines are postponed.
     pub fn note_busy(&mut self) {
         self.cx.env.pause.note_busy();
     }
@@ -248,13 +244,13 @@ impl Front {
         self.cx.env.pause.own().ticks
     }
 
-    /// Returns the other nodes that have announced a pause which is not over.
+    /// Returns the other nodes that have announced that they are busy, and for how long.
     #[must_use]
     pub fn stalls(&self) -> &BTreeMap<NodeId, Stall> {
         self.cx.env.pause.of_nodes()
     }
 
-    /// Updates the groups that this node leads, and reports them to the linked front ends.
+    /// Updates the Raft groups that this node leads, and reports them to the connected front ends.
     pub fn set_led(&mut self, led: Vec<Led>) {
         self.links.set_led(&mut self.cx, led);
     }
@@ -290,12 +286,12 @@ impl Front {
         self.cx.router.remote.ips.get(host).map(String::as_str)
     }
 
-    /// Records the highest feature level that any shard is known to have reached.
+    /// Records the highest feature level that any shard is known to have enabled.
     pub fn set_level(&mut self, level: u32) {
         links::set_level(&mut self.cx, level);
     }
 
-    /// Closes the routers' subscription links, since this node is cut off and misses messages.
+    /// Closes the routers' pub/sub connections, since this node is cut off and misses messages.
     pub fn close_listening_links(&mut self) {
         for conn in self.cx.clients.routers() {
             if self.cx.clients[conn].profile.is_listening() {
@@ -304,7 +300,6 @@ impl Front {
         }
     }
 
-    /// Prepares for the clients of a Sentinel port.
     pub fn open_sentinel(&mut self, config: SentinelConfig) {
         self.sentinel = Some(Sentinel::new(config));
     }

@@ -28,7 +28,7 @@ const UNREAD: RequestRefusal =
     RequestRefusal::unavailable("TRYAGAIN the primary or the slot has changed; nothing was read");
 
 impl Front {
-    /// Answers a request that a group runs. `write` makes the change, so it runs even for a closed client.
+    /// Answers a request that a shard runs. `write` also executes it, so it runs even for a closed client.
     #[inline]
     pub fn answer(&mut self, to: ReplyTo, write: impl FnOnce(&mut Replies<'_>)) {
         if self.cx.router.wait_queues.trying(to).is_none() {
@@ -52,7 +52,7 @@ impl Front {
         self.pass_on(to, write);
     }
 
-    /// Answers a blocked client's probe of its keys ([`kvorum_kv::PROBE`]) from this keyspace.
+    /// Answers a [`kvorum_kv::PROBE`]: a read that checks whether a blocked client's keys have an element.
     pub fn answer_probe(&mut self, to: ReplyTo, keyspace: &Keyspace) {
         let now_tick = self.cx.env.now_tick;
         match self.cx.router.wait_queues.probe(to, keyspace, now_tick) {
@@ -61,7 +61,8 @@ impl Front {
         }
     }
 
-    /// Runs [`kvorum_kv::speculation::CONFIRM`]: checks speculative reads after a ReadIndex round.
+    /// Runs [`kvorum_kv::speculation::CONFIRM`]: after a ReadIndex round, checks that the keys which a script
+    /// has read outside the Raft log are unchanged.
     pub fn confirm(&mut self, to: ReplyTo, replica: Replica<'_>) {
         if let Some((ticket, _)) = self.cx.router.take_attempt(to.seq) {
             let request = self.cx.router.finish(ticket);
@@ -73,24 +74,24 @@ impl Front {
         }
     }
 
-    /// Takes the long speculative runs, which the node must hand to other threads.
+    /// Takes the long scripts and transactions that the node must run on other threads, outside the Raft log.
     pub fn take_long_speculations(&mut self) -> Vec<LongSpeculation> {
         self.pipelines.take_long_speculations()
     }
 
-    /// Returns true while another thread has a long speculative run.
+    /// Returns true while another thread runs a long script or transaction outside the Raft log.
     #[must_use]
     pub fn has_long_speculations(&self) -> bool {
         self.pipelines.has_long_speculations()
     }
 
-    /// Handles a long speculative run that its thread has finished.
+    /// Handles a long script or transaction that another thread has finished running outside the Raft log.
     pub fn end_long_speculation(&mut self, run: LongSpeculation, groups: &mut dyn Groups) {
         (self.pipelines).end_long_speculation(&mut self.cx, run, groups);
         self.settle();
     }
 
-    /// Delivers a group's reply: straight into the connection if possible, or else to its owner.
+    /// Delivers a shard's reply: straight to the client if possible, or else to the component that asked.
     #[inline]
     fn pass_on(&mut self, to: ReplyTo, write: impl FnOnce(&mut Replies<'_>)) {
         let request_id = match to.origin {
@@ -170,7 +171,7 @@ impl Front {
         self.settle();
     }
 
-    /// Requeues a request that a group hands back without having run it. It arrived at `since_tick`.
+    /// Requeues a request that a Raft group returns without having run it. It arrived at `since_tick`.
     pub fn give_back(&mut self, to: ReplyTo, spec: &'static Spec, args: Args<'_>, since_tick: u64) {
         if to.origin == Origin::SubRequest {
             self.cx.router.given_back(&mut self.cx.env, to.seq);
@@ -198,8 +199,8 @@ impl Front {
         }
     }
 
-    /// Hands the new replies and outcomes to the parts that wait for them. That must happen before a client's
-    /// next request runs, since the client may count on all effects of its last reply.
+    /// Hands new replies and outcomes to the components that wait for them. That must happen before a
+    /// client's next request runs, since the client may count on all effects of its last reply.
     #[inline]
     pub(super) fn settle(&mut self) {
         loop {

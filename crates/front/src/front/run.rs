@@ -51,7 +51,8 @@ impl Front {
             return Err(Cause::Pause);
         }
         if self.pubsub.withholds_for(&self.cx, request_id.conn) {
-            // Only subscriptions may pass: whoever saw another command's effect might publish too early.
+            // Until a SUBSCRIBE is confirmed, only further subscription commands may run. A client that saw
+            // another command's effect might publish before the subscription works.
             Kind::of(spec.name.as_bytes()).ok_or(Cause::Earlier)?;
         } else if !(spec.is_of_shards() || spec.is_message() || may_overtake(spec))
             && (call.mode == PortMode::Redis || clients[request_id.conn].is_routed)
@@ -66,7 +67,8 @@ impl Front {
         let (request_id, spec, args) = (call.request_id, call.spec, call.args);
         self.check_turn(call)?;
         match spec.run {
-            // An older shard would report the option as a syntax error. Level 1 may just be a new cluster.
+            // An older shard would call the option a syntax error. Feature level 1 is exempt, since a new
+            // cluster may just not have raised it yet.
             Run::Read(_)
                 if self.cx.env.level > 1 && !spec.knows_options(self.cx.env.level, args) =>
             {
@@ -168,7 +170,8 @@ impl Front {
         }
     }
 
-    /// Tries a cluster client's lone script as a read. Pipelined ones share a log entry, which is faster.
+    /// Tries to run a cluster client's script as a read, outside the Raft log, unless it is pipelined.
+    /// Pipelined scripts share a log entry, which is faster.
     #[inline]
     fn speculates_for_cluster_client(&mut self, call: &Call<'_>, groups: &dyn Groups) -> bool {
         (call.spec.script.is_some() || call.spec.keys == Keys::Transaction)
@@ -191,8 +194,8 @@ impl Front {
             }
         }
         let waiting = self.pipelines.all_bytes(&self.cx);
-        // Each request is copied for its shard. A lone request has already passed the size limits, and small
-        // ones must not be blocked by large ones.
+        // Routing copies each request, so refuse large ones once those in flight take half the free memory. A
+        // lone request has already passed the size limits, and small ones must not be blocked by large ones.
         let room = self.cx.clients.half_of_headroom();
         let bytes = args.payload_bytes();
         if waiting + bytes > REQUEST_BYTES_MAX || waiting > room && bytes >= SHARED_BYTES_MIN {
@@ -217,8 +220,8 @@ impl Front {
         self.settle();
     }
 
-    /// Sends one command outside a burst. One over several slots goes to the shard of its first key, which
-    /// borrows the other keys, unless it is a read that can be split.
+    /// Sends one command unbatched. One over several slots goes to the shard of its first key, which locks
+    /// and fetches the other keys, unless it is a read that can be split.
     fn send_alone(&mut self, mut member: Member) {
         let call @ Call { spec, args, .. } = member.call();
         let owner = if spec.is_message() {
@@ -242,12 +245,12 @@ impl Front {
         self.cx.send_request(request);
     }
 
-    /// Submits the request of a cluster client or a link to the groups in this process.
+    /// Submits the request of a cluster client or another front end to the Raft groups in this process.
     #[inline]
     pub(super) fn submit(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let origin = self.cx.clients[call.request_id.conn].origin;
         let to = ReplyTo::new(call.request_id, origin);
-        // Keep the receipt id: a pop first runs as a read, and is handed back if it finds an element.
+        // Keep the request's id: a pop first runs as a read, and reruns as a write if it finds an element.
         if let Some(id) = call.receipt
             && Poll::at_primary(call.spec, call.args).is_some()
             && !self.cx.env.config.planted.has(bugs::POLL_LOSES_ID)
@@ -264,7 +267,8 @@ impl Front {
             Admission::Later(_, tick) if origin == Origin::Client => {
                 return Err(Cause::Group(tick));
             }
-            // Never hold a link's request: many clients share the link, and their front end keeps the order.
+            // Refuse a forwarded request instead of delaying it: many clients share that connection, and
+            // their own front end keeps their order.
             Admission::Later(text, _) => self.refuse(to, RequestRefusal::unavailable(text)),
             Admission::Alone => {
                 self.cx.clients.go_alone(call)?;
@@ -367,7 +371,7 @@ fn may_overtake(spec: &Spec) -> bool {
     )
 }
 
-/// Validates a one-Redis client's keyless request. Commands on slots or views are refused at this port.
+/// Validates a non-cluster client's keyless request, and refuses internal commands on slots or snapshots.
 fn check_keyless(spec: &'static Spec, args: Args<'_>) -> Result<(), Vec<u8>> {
     // A node of the first release does not check all of a transaction.
     Operation::parse(spec, args)?;

@@ -199,7 +199,8 @@ impl Front {
         if rest.answers().is_some() {
             self.cx.clients.keep_message_behind(call.request_id)?;
         }
-        // A link's write is never held. It needs no throttling, since a congested primary applies nothing.
+        // A write from another front end is never delayed here. It needs no throttling, since a primary with
+        // a backlog of messages applies no entries.
         if rest.answers().is_some() || !self.cx.clients.is_link(call.request_id.conn) {
             self.pubsub.admit_message(&self.cx, call)?;
         }

@@ -94,7 +94,7 @@ impl Front {
             || self.cx.router.has_work()
     }
 
-    /// Returns true if [`Self::flush`] has left messages, invalidations or speculations for the next turn.
+    /// Returns true if [`Self::flush`] has left messages, invalidations or scripts for the next iteration.
     #[must_use]
     pub fn has_backlog(&self) -> bool {
         self.pubsub.has_backlog()
@@ -102,7 +102,7 @@ impl Front {
             || self.cx.clients.tracked.has_suspects()
     }
 
-    /// Returns true if primaries should apply nothing in this turn, since earlier messages still wait.
+    /// Returns true if primaries should apply no entries for now, since pub/sub messages await delivery.
     #[must_use]
     pub fn is_congested(&self) -> bool {
         self.pubsub.is_congested()
@@ -217,7 +217,7 @@ impl Front {
         self.settle();
     }
 
-    /// Ends a turn: emits one write effect for each socket that has output.
+    /// Ends an event-loop iteration: emits one write effect for each socket that has output.
     pub fn flush(&mut self) {
         for batch in self.sources.flush(&mut self.cx) {
             self.feeds.receive(&mut self.cx, &batch);
@@ -288,7 +288,7 @@ impl Front {
         self.cx.router.wait_queues.closed(conn);
     }
 
-    /// Begins a shutdown. One-Redis clients are answered and closed, so that they go to another address.
+    /// Begins a shutdown. Non-cluster clients are answered and closed, so that they go to another address.
     /// Cluster clients stay, and are redirected.
     fn shut_down(&mut self) {
         self.stopping.get_or_insert(self.cx.env.now_tick);
@@ -296,7 +296,7 @@ impl Front {
         self.blocking.close_redis_clients(&mut self.cx);
     }
 
-    /// Returns true if all one-Redis clients are closed, and no sub-request is in flight.
+    /// Returns true if all non-cluster clients are closed, and no request to a shard is in flight.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.cx.router.len() == 0
@@ -315,7 +315,7 @@ impl Front {
         }
     }
 
-    /// Fails all requests that are held or in flight, since the node is shutting down.
+    /// Fails all requests that are waiting or in flight, since the node is shutting down.
     pub fn give_up_all(&mut self) {
         self.changes.answer_spread(&mut self.cx.clients, u64::MAX);
         self.pubsub.confirm_all(&mut self.cx);

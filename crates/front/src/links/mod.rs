@@ -21,12 +21,13 @@ use crate::receipt::Led;
 
 #[derive(Default, Debug)]
 pub(crate) struct Links {
-    /// True if the log of a group that is led here has grown since the last push to the links.
+    /// True if the log of a Raft group that this node leads has grown since the last report to front ends.
     has_unreported_index: bool,
 }
 
 impl Links {
-    /// Records the groups led here. Links get new terms or slots immediately, and log indexes periodically.
+    /// Records the Raft groups that this node leads. Connected front ends get new terms or slots immediately,
+    /// and log indexes periodically.
     pub(crate) fn set_led(&mut self, cx: &mut Context, led: Vec<Led>) {
         self.has_unreported_index |= cx.router.remote.own_led.as_ref() != Some(&led);
         let is_news = cx.router.follow_own_lead(&cx.env, led);
@@ -91,8 +92,8 @@ pub(crate) fn set_level(cx: &mut Context, level: u32) {
     }
 }
 
-/// Counts a tick of the [pause](crate::pause) of deadlines, and reports it to routers when that is due.
-/// Returns this node's own busy count if the other nodes must be notified too.
+/// Updates how long this node has been [busy](crate::pause), which postpones request deadlines, and reports
+/// it to routers when due. Returns that time if the other nodes must be notified too.
 pub(crate) fn tick_pause(cx: &mut Context) -> Option<Stall> {
     let Context { env, clients, .. } = cx;
     let work_ms = (env.catalog.limits().work_ms).max(RequestLimits::default().work_ms);
@@ -120,8 +121,8 @@ fn push_to_routers(cx: &mut Context, push: fn(&mut Context, ConnId)) {
     }
 }
 
-/// Sends the cluster's state to a router's new link, before the link carries a request. A catalog without
-/// rows is sent too: the router may know rows that were removed while it had no link.
+/// Sends the cluster's state to a newly connected router, before any request. Empty metadata is sent too: the
+/// router may know users or settings that were removed while it was disconnected.
 fn brief(cx: &mut Context, conn: ConnId) {
     if cx.env.catalog.version() > 0 {
         push_catalog(cx, conn);
@@ -145,7 +146,7 @@ fn push_led(cx: &mut Context, conn: ConnId, has_slots: bool) {
     }
 }
 
-/// Records the IP address of a peer's host while a link to it is up, and pushes a new one to all links.
+/// Records the IP address of a peer's host while it is connected, and pushes a new one to all front ends.
 pub(crate) fn note_peer(cx: &mut Context, host: &str, ip: Option<String>) {
     let Some(ip) = ip else {
         cx.env.peer_ips.remove(host);

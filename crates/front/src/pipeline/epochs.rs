@@ -21,13 +21,15 @@ use crate::limits::{EPOCH_PAUSE_TICKS_MAX, SHARED_KEYS_MAX, SHARING_PAUSE_TICKS}
 #[derive(Default, Debug)]
 pub(super) struct Epochs {
     paused_until_tick: u64,
-    /// The length of the last pause of epochs, and whether bursts also failed outside epochs during it.
+    /// How long this front end last avoided epochs (joint cross-shard batches of all front ends), and whether
+    /// its own batches failed during that time too.
     pause_ticks: u64,
     has_failed_alone: bool,
 }
 
 impl Epochs {
-    /// Returns a slot of the shard that runs epochs; `None` if this front end should not use epochs now.
+    /// Returns a slot of the shard that runs the cross-shard batches of all front ends together (in epochs);
+    /// `None` if this front end should not send its batches there now.
     pub(super) fn home(&self, cx: &Context) -> Option<Slot> {
         let is_on = Rule::Epochs.holds_at(cx.env.level)
             && cx.env.now_tick >= self.paused_until_tick
@@ -35,7 +37,8 @@ impl Epochs {
         cx.router.remote.slot_of_first_group().filter(|_| is_on)
     }
 
-    /// Stops using epochs after repeated refusals. The pause doubles if this front end is the likely cause.
+    /// Stops joining other front ends' batches for a while, after repeated refusals. The pause doubles if
+    /// this front end is the likely cause.
     pub(super) fn pause(&mut self, env: &Env) {
         if env.now_tick >= self.paused_until_tick {
             self.pause_ticks = match std::mem::take(&mut self.has_failed_alone) {
@@ -46,13 +49,14 @@ impl Epochs {
         }
     }
 
-    /// Records that a burst was refused outside an epoch too, so its own commands are the likely cause.
+    /// Records that a batch was refused even without other front ends' commands, so its own are the cause.
     pub(super) fn note_own_failure(&mut self, env: &Env) {
         self.has_failed_alone |= env.now_tick < self.paused_until_tick;
     }
 }
 
-/// Builds the epoch request for the shard of `home`, and the record of how each command was split by shard.
+/// Splits commands by shard into a request for the coordinating shard, that of the slot `home`. Also returns
+/// how each command was split.
 pub(super) fn request_of<'a>(
     members: impl Iterator<Item = &'a Member>,
     home: Slot,
@@ -67,7 +71,8 @@ pub(super) fn request_of<'a>(
             }
             epoch::put_fragment(&mut parts[at], fragment, member.spec, args);
         });
-        // The home parses no keys, so list the slots used together. It counts them to colocate slots.
+        // The coordinating shard parses no keys, so list the slots that each command uses together. It counts
+        // them, so that such slots can be moved into one shard.
         let spots = split.spots(split.len() - 1..split.len());
         if (2..=SHARED_KEYS_MAX).contains(&spots.len()) {
             put_varint(&mut meetings, 2 * spots.len() as u64);

@@ -18,16 +18,18 @@ use crate::limits::{
 
 #[derive(Default, Debug)]
 pub(super) struct Contention {
-    /// The checksums of recent keys, with their clients. It spans bursts, since slow bursts are small.
+    /// The checksums of recently used keys, with their clients. It covers several batches, since slow batches
+    /// are too small to show contention.
     recent: Vec<(u32, QueueId)>,
     until_tick: u64,
-    /// The last key seen in the shard that all front ends use. It routes even bursts without a key there.
+    /// The last key seen in the shard where all front ends run contended batches. It serves to address that
+    /// shard, even for a batch that has no key there.
     home: Option<Vec<u8>>,
 }
 
 impl Contention {
-    /// Records the keys of a shared burst. While clients contend for many of them, returns a key in the shard
-    /// where all front ends run such bursts.
+    /// Records the keys of a multi-client batch. While clients contend for many of them, returns a key in the
+    /// one shard where all front ends run such batches.
     pub(super) fn common_home<'a>(
         &mut self,
         mut keys: impl Iterator<Item = (&'a [u8], QueueId)> + Clone,
@@ -56,8 +58,8 @@ impl Contention {
     }
 }
 
-/// Picks the key whose shard runs a burst: one of the most used slot, which is then never locked. If no slot
-/// stands out, it prefers one that is led here, which saves a network hop.
+/// Picks the key whose shard coordinates a multi-shard batch: one of the most used slot, which then needs no
+/// lock. If no slot stands out, it prefers one whose primary is here, which saves a network hop.
 pub(super) fn own_home<'a>(
     members: impl Iterator<Item = &'a Member>,
     cx: &Context,

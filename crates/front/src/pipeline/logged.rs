@@ -44,19 +44,19 @@ const UNREAD: RequestRefusal = RequestRefusal::unavailable(
     "TRYAGAIN the reply was lost with that of a later write; nothing was changed",
 );
 
-/// Replaces a reply missing from an epoch's answer. No node omits one, but a front end must not rely on that.
+/// Replaces a reply missing from a multi-shard batch's answer. No node should omit one, but check anyway.
 const FRAGMENT_LOST: &[u8] = b"-UNKNOWN it may or may not have happened: its reply is missing\r\n";
 
-/// Clients share a burst only if this is equal: their RESP version and the kind of burst.
+/// Clients share a batch of commands only if this is equal: their RESP version and the kind of batch.
 type Route = (Version, Sharing);
 
-/// A burst in flight.
+/// A batch of pipelined commands in flight.
 #[derive(Debug)]
 struct Sent {
     ids: Vec<QueueId>,
-    /// The route and the cost in bytes, if several clients may share the burst.
+    /// The kind of batch and its cost in bytes, if several clients may share it.
     shared: Option<(Route, usize)>,
-    /// How the commands were split by shard, if the burst went to an epoch.
+    /// How the commands were split by shard, if this front end split them before sending.
     split: Option<Split>,
 }
 
@@ -64,19 +64,19 @@ struct Sent {
 pub(super) struct Bursts {
     sent: BTreeMap<u64, Sent>,
     last_number: u64,
-    /// The clients that wait for the next shared burst.
+    /// The clients that wait for the next multi-client batch, by kind of batch.
     waiting: BTreeMap<Route, Vec<QueueId>>,
-    /// For each route: the burst in flight that its clients wait for, and the tick at which they stop.
+    /// For each kind of batch: the one in flight that new clients wait for, and the tick when they stop.
     ahead: BTreeMap<Route, (u64, u64)>,
     pacer: Pacer<FAR_BURST_US>,
     windows: BTreeMap<Route, Window>,
     epochs: Epochs,
-    /// True if an epoch was refused in this tick. The retry waits for the next tick.
+    /// True if a joint batch of all front ends (an epoch) was refused in this tick. Retries wait a tick.
     was_epoch_refused: bool,
     contention: Contention,
-    /// Until this tick scripts share no burst, since one of them may be too long for it.
+    /// Until this tick, scripts of different clients are not batched together, since one may run too long.
     scripts_alone_until_tick: u64,
-    /// The queues that [plan again](Sharing::Later) at the next tick, and the tick at which postponing ends.
+    /// The queues that [wait for a primary](Sharing::Later) until the next tick, and when such waiting ends.
     postponed: Vec<QueueId>,
     postpones_until_tick: u64,
 }
@@ -97,15 +97,15 @@ impl Bursts {
 
     pub(super) fn outlook(&self, env: &Env) -> Outlook {
         Outlook {
-            // In an older version, one full shard would fail the scripts of all clients in the burst.
+            // In an older version, one shard without free space would fail all clients' scripts in the batch.
             shares_scripts: env.now_tick >= self.scripts_alone_until_tick
                 && Rule::Epochs.holds_at(env.level),
             was_all_led: env.now_tick < self.postpones_until_tick,
         }
     }
 
-    /// Makes a route's next clients wait for the bursts just sent. The shard that runs epochs batches bursts
-    /// itself, so several may be in flight to it.
+    /// Makes further clients wait for the batches of this kind that were just sent. With `is_epoch` several
+    /// may be in flight, since the shard that receives them merges batches itself.
     fn wait_behind_last(&mut self, route: Route, is_epoch: bool, env: &Env) {
         let mut in_epochs = (self.sent.iter().rev()).filter(|(_, sent)| sent.split.is_some());
         let ahead = match is_epoch {
@@ -125,7 +125,7 @@ impl Bursts {
         }
     }
 
-    /// Removes a finished burst, and uses its outcome to pace the next ones.
+    /// Removes a finished batch of commands, and uses its outcome to pace the next ones.
     fn end(&mut self, number: u64, outcome: &Outcome<'_>, env: &Env) -> Sent {
         let sent = self.sent.remove(&number).expect("a burst that was sent");
         self.ahead.retain(|_, (ahead, _)| *ahead != number);
@@ -165,7 +165,7 @@ impl Pipelines {
         }
     }
 
-    /// Sends a queue's first `count` commands as a burst, or queues them to share one with other clients.
+    /// Sends a queue's first `count` commands as a batch, or queues them to share one with other clients.
     pub(super) fn log_burst(
         &mut self,
         cx: &mut Context,
@@ -197,7 +197,7 @@ impl Pipelines {
         }
     }
 
-    /// Sends one burst, of the clients that have waited longest.
+    /// Sends one batch with the commands of the clients that have waited longest.
     fn send_shared_burst(
         &mut self,
         cx: &mut Context,
@@ -223,7 +223,7 @@ impl Pipelines {
         self.send_burst(cx, waiting, Some((route, cost)), epoch_home, groups);
     }
 
-    /// Returns the commands that wait for a shared burst to their own queues.
+    /// Returns the commands that wait for a multi-client batch to their own connections' queues.
     pub(super) fn recall_shared_bursts(&mut self) {
         let waiting = std::mem::take(&mut self.bursts.waiting).into_values();
         for id in waiting.flatten().chain(self.bursts.postponed.drain(..)) {
@@ -311,7 +311,7 @@ impl Pipelines {
         }
     }
 
-    /// Distributes a burst's replies to its clients. If it was cut short, only the first commands have run.
+    /// Distributes a batch's replies to its clients. If it was cut short, only the first commands have run.
     fn answer_clients(&mut self, cx: &mut Context, ids: &[QueueId], replies: Vec<&[u8]>) {
         let mut replies = replies.into_iter();
         for id in ids {
@@ -325,7 +325,8 @@ impl Pipelines {
         }
     }
 
-    /// Merges and distributes the replies of an epoch, which has run every command at every shard.
+    /// Merges the shards' replies to a batch that was split by shard, and answers its clients. Such a batch
+    /// always runs completely.
     fn answer_epoch(
         &mut self,
         cx: &mut Context,
@@ -354,18 +355,18 @@ impl Pipelines {
         }
     }
 
-    /// Lets a queue continue after its burst has run. With `cut`, only that many of its commands ran.
+    /// Lets a queue continue after its batch has run. With `cut`, only that many of its commands ran.
     fn go_on(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
         self.queues[id].conflicts = 0;
         match cut {
-            // Other clients have exhausted the burst's limits, and could do so every time. Go alone next.
+            // Other clients used up the batch's limits, and could every time, so send the next command alone.
             Some(0) => self.queues[id].window = 0,
             _ => self.note_progress(cx, id, cut),
         }
         self.queues.end_flight(id);
     }
 
-    /// Ends a burst with an unknown outcome. Only reads after its last write are safe to retry.
+    /// Ends a batch of commands with an unknown outcome. Only reads after its last write are safe to retry.
     fn answer_in_doubt(&mut self, cx: &mut Context, id: QueueId, text: &[u8]) {
         let mut writes = self.queues[id]
             .burst()
@@ -384,7 +385,7 @@ impl Pipelines {
         });
     }
 
-    /// Calls `answer` for a client's commands in a burst until it returns `None`, and then returns the
+    /// Calls `answer` for a client's commands in a batch until it returns `None`, and then returns the
     /// position of that command. The PUBLISH commands between them stay queued, and are sent next.
     fn answer_burst(
         &mut self,

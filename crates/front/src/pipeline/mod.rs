@@ -92,7 +92,7 @@ impl Pipelines {
             deadline_tick,
             ..
         } = *call;
-        // NOLOOP needs the author of each change, and a change feed cannot name a command inside a burst.
+        // NOLOOP needs the author of each change, which shards cannot report for a command inside a batch.
         let needs_author = spec.is_write()
             && cx.clients[request_id.conn]
                 .tracker
@@ -150,7 +150,7 @@ impl Pipelines {
         Ok(self.queues.assign(conn, slot, scope))
     }
 
-    /// Sends bursts for the idle queues. Stops at the first command that must go alone, and returns it.
+    /// Sends a batch for each idle queue. Stops at the first command that must go alone, and returns it.
     pub(crate) fn send_bursts(&mut self, cx: &mut Context, groups: &dyn Groups) -> Option<Member> {
         while let Some(id) = self.queues.next_due() {
             self.refuse_stalled(cx, id, groups);
@@ -290,7 +290,6 @@ impl Pipelines {
         self.queues.maybe_remove(id);
     }
 
-    /// Answers a command that has left its queue, and releases its bytes.
     fn answer_member(
         &mut self,
         cx: &mut Context,
@@ -317,7 +316,6 @@ impl Pipelines {
         self.speculations.end_turn();
     }
 
-    /// Returns true if speculations wait for the next turn.
     pub(crate) fn has_backlog(&self) -> bool {
         self.speculations.has_backlog()
     }
@@ -351,7 +349,7 @@ impl Pipelines {
     /// Returns the number of requests that are queued here or in flight in the router.
     pub(crate) fn all_requests(&self, cx: &Context) -> usize {
         let queues = self.queues.ids().map(|id| &self.queues[id]);
-        // A burst counts as a sub-request, in place of its first command.
+        // A batch in flight already counts once in the router, so leave out its first command.
         let queued = queues.map(|queue| queue.members.len() - queue.in_flight().min(1));
         cx.router.len() + queued.sum::<usize>()
     }

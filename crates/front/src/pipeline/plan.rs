@@ -22,10 +22,10 @@ pub(super) enum Plan {
     Logged(usize, Option<Sharing>),
 }
 
-/// The kinds of bursts over shards that clients share.
+/// The kinds of multi-shard batches (bursts) that several clients can share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Sharing {
-    /// Commands that each shard can run on its own keys, such as SET or MSET. They go in an epoch.
+    /// Commands such as SET or MSET, of which each shard can run its part. All front ends batch them jointly.
     Epoch,
     /// Other commands, including transactions.
     Commands,
@@ -35,16 +35,16 @@ pub(super) enum Sharing {
     Later,
 }
 
-/// Recent history that limits how the next burst is planned.
+/// Recent history that limits how the next batch of commands is planned.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outlook {
-    /// True unless a shared burst of scripts was refused recently.
+    /// True unless a batch with several clients' scripts was refused recently.
     pub(super) shares_scripts: bool,
     /// True if all slots had a primary a moment ago, so that one without is likely to get one soon.
     pub(super) was_all_led: bool,
 }
 
-/// A summary of the first commands of a queue, as a candidate for one burst.
+/// A summary of the first commands of a queue, as a candidate for one batch.
 #[derive(Clone, Copy, Default)]
 struct Prefix {
     /// The number of commands, including any PUBLISH between them.
@@ -73,7 +73,8 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Ou
         return alone();
     }
     let (stretch, all) = prefixes(queue, cx, groups);
-    // Retry without the log: a first conflict may only be due to an outdated point (reference entry).
+    // Retry a conflicting read outside the Raft log first: it may only have been checked for changes since
+    // too old a log index.
     let may_read = |prefix: Prefix| {
         !prefix.needs_log && (prefix.stretches == 1 || queue.conflicts <= READ_TRIES_MAX)
     };
@@ -98,7 +99,7 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Ou
     }
 }
 
-/// Decides which kind of shared burst these commands over shards may join; `None` if they must go alone.
+/// Decides which kind of multi-client batch these multi-shard commands may join; `None` for no sharing.
 fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> Option<Sharing> {
     let members = || (queue.members.range(..prefix.len)).filter(|member| member.role.is_some());
     let keys = || members().flat_map(Member::keys);
@@ -122,7 +123,8 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
         epoch::may_join(member.spec, member.args.as_args(), role)
             || cx.env.config.planted.has(bugs::EPOCH_TRIES_WATCH) && !splits(member)
     };
-    // Ordered keys join no epoch, since a shard counts the load of its ranges when it admits a request.
+    // Keys that are sharded by range stay out of the joint batches of all front ends (epochs), since those
+    // bypass the counting of each range's load.
     let is_ordered = ranges.ordered() != 0 && keys().any(|name| ranges.is_ordered(name));
     match !prefix.needs_values && !is_ordered && members().all(may_join) {
         true => Some(Sharing::Epoch),
@@ -130,7 +132,7 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
     }
 }
 
-/// Returns two candidates for a burst: the queue's first run of same-shard commands, and all that fits.
+/// Returns two candidates for a batch: the queue's first run of same-shard commands, and all that fits.
 fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix) {
     let (mut stretch, mut all) = (Prefix::default(), Prefix::default());
     let (mut cost, mut last, mut passes_message, mut has_messages) = (0, None, false, false);
@@ -143,7 +145,7 @@ fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix
             continue;
         };
         cost += member.cost();
-        // PUBLISH, transactions and scripts emit messages at different moments, so a burst cannot mix them.
+        // PUBLISH, transactions and scripts emit messages at different moments, so a batch cannot mix them.
         let reorders = match role {
             Role::Finding => {
                 passes_message || has_messages || member.has_messages && all.finds_keys

@@ -17,17 +17,17 @@ pub(crate) struct Member {
     pub(super) request_id: RequestId,
     pub(crate) spec: &'static Spec,
     pub(crate) args: ArgsBuf,
-    /// How the command uses its keys; `None` if it must go alone, outside a burst. Bursts skip over PUBLISH.
+    /// How the command uses its keys; `None` if it cannot be batched. A batch skips over a PUBLISH.
     pub(super) role: Option<Role>,
     pub(super) prospect: Prospect,
-    /// The undeclared keys that a speculative run of this script has used.
+    /// The undeclared keys that this script used in a trial run outside the Raft log.
     pub(super) learnt: Option<Box<ArgsBuf>>,
     /// True for a transaction with PUBLISH commands, whose messages are sent with its reply.
     pub(super) has_messages: bool,
     pub(super) deadline_tick: u64,
 }
 
-/// Returns the cost of a request in a burst, in bytes. A script's text is sent only once, and is not counted.
+/// Returns the cost of a request in a batch, in bytes. A script's text is sent only once, and is not counted.
 pub(super) fn cost_of(spec: &Spec, args: Args<'_>) -> usize {
     let text_bytes = if has_text(spec) { args.get(1).len() } else { 0 };
     args.payload_bytes() - text_bytes + args.len() * ARG_COST
@@ -68,7 +68,7 @@ pub(super) enum Flight {
         shard: Shard,
         deadline_tick: u64,
     },
-    /// A burst of this many commands, which are still at the front of the queue.
+    /// A batch of this many commands, which are still at the front of the queue.
     Burst(usize),
 }
 
@@ -77,17 +77,17 @@ pub(super) struct Queue {
     pub(super) members: VecDeque<Member>,
     pub(super) version: Version,
     pub(super) flight: Flight,
-    /// The most commands in the next burst. With 0 the first command goes alone.
+    /// The most commands in the next batch. With 0 the first command goes alone.
     pub(super) window: usize,
     /// The number of consecutive reads over shards that have conflicted with a write.
     pub(super) conflicts: u8,
-    /// The number of consecutive epochs that have refused this queue's burst.
+    /// How often in a row this queue's batch was refused as part of a joint batch of all front ends.
     pub(super) refusals: u8,
     /// True if the next reads go without those of other clients, so that they can wait for a lock.
     pub(super) reads_alone: bool,
-    /// True if any command so far might run speculatively, outside the log.
+    /// True if any command so far might be tried as a read, outside the Raft log.
     pub(super) has_candidates: bool,
-    /// The number of consecutive commands in this main queue that could have used a per-key queue.
+    /// The number of consecutive commands in this connection-wide queue that needed only per-key order.
     guests: usize,
     /// The extended deadline of all commands. Waiting behind commands that make progress does not count.
     until_tick: u64,
@@ -114,14 +114,13 @@ impl Queue {
         }
     }
 
-    /// Returns true if a main queue accepts the next command. It accepts some that could use a per-key queue,
-    /// since each switch between the kinds of queue costs a commit.
+    /// Returns true if a connection-wide queue accepts the next command. It accepts some that could use a
+    /// per-key queue, since each switch between the kinds of queue waits for a commit.
     pub(super) fn takes(&mut self, goes_by_key: bool, fits_burst: bool) -> bool {
         self.guests = if goes_by_key { self.guests + 1 } else { 0 };
         !goes_by_key || fits_burst && self.guests <= MAIN_QUEUE_GUESTS_MAX
     }
 
-    /// Returns the deadline of the first command.
     pub(super) fn deadline_tick(&self) -> u64 {
         self.members[0].deadline_tick.max(self.until_tick)
     }
@@ -131,7 +130,7 @@ impl Queue {
         self.until_tick = self.until_tick.max(until_tick);
     }
 
-    /// Returns how many commands at the front are in the current burst, or were skipped by it.
+    /// Returns how many commands at the front are in the batch in flight, or were skipped by it.
     pub(super) fn in_flight(&self) -> usize {
         match self.flight {
             Flight::Burst(count) => count,
@@ -139,7 +138,6 @@ impl Queue {
         }
     }
 
-    /// Returns the commands of the burst in flight.
     pub(super) fn burst(&self) -> impl Iterator<Item = &Member> + Clone {
         self.members
             .range(..self.in_flight())
@@ -150,7 +148,7 @@ impl Queue {
         self.members.split_off(self.in_flight())
     }
 
-    /// Records progress and grows the burst size. After a `cut` it grows from the number that ran.
+    /// Records progress, and grows the batch size. If only `cut` commands ran, it grows from that number.
     pub(super) fn progress(&mut self, until_tick: Option<u64>, cut: Option<usize>) {
         (self.until_tick, self.stalls) = (until_tick.unwrap_or(self.until_tick), 0);
         (self.reads_alone, self.refusals) = (false, 0);

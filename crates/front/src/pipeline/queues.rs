@@ -46,7 +46,6 @@ pub(super) struct Queues {
     places: Vec<BTreeMap<QueueId, Box<Queue>>>,
     by_key: BTreeMap<ConnId, ByKey>,
     due: VecDeque<QueueId>,
-    /// The bytes of all queued commands.
     bytes: usize,
 }
 
@@ -59,7 +58,7 @@ impl Queues {
         self.by_key.contains_key(&conn)
     }
 
-    /// Returns the queue for a connection's command on `slot`. A slot without one is assigned `first`.
+    /// Returns the queue for a connection's command on `slot`. A slot that has no queue yet gets `first`.
     pub(super) fn assign(&mut self, conn: ConnId, slot: Slot, first: Scope) -> Scope {
         *self
             .by_key

@@ -40,7 +40,7 @@ use crate::router::table::{Owner, Replica, SubRequest};
 /// The request to one shard, and its answer.
 #[derive(Default, Debug)]
 struct Part {
-    /// The request, until it is sent to fetch the values.
+    /// The request to this shard; `None` once it was sent to read the values.
     request: Option<Builder>,
     /// The indexes of the clients (`readers`) that wait for this part.
     readers: Vec<usize>,
@@ -136,7 +136,7 @@ impl Reading {
                 None,
             ),
             (None, Some((flags, point))) if self.has_points => (flags.to_vec(), Some(point)),
-            // An older node that does not support points has run nothing.
+            // An older node cannot check for changes since a log index, and has run none of the reads.
             (None, None) if self.has_points => return None,
             (None, _) => (answers.versions.to_vec(), None),
         };
@@ -144,7 +144,7 @@ impl Reading {
         point.map(Point::decode)
     }
 
-    /// Returns a shard's reply and change flag for a key. `at` is the command's index in its client's burst.
+    /// Returns a shard's reply for a key, and whether the key has changed. `at` is the command's index.
     fn fragment(&self, spot: Spot, at: usize) -> Result<(&[u8], Flag), Halt> {
         let (part, fragment) = (&self.parts[spot.part as usize], spot.fragment as usize);
         let replies = part.replies.as_ref().ok_or(Halt::Refused)?.as_args();
@@ -179,7 +179,7 @@ impl Pipelines {
         }
     }
 
-    /// Implements a planted bug: gives a client the replies of an earlier one with the same reads.
+    /// Implements a test-only bug: gives a client the replies of an earlier one with the same reads.
     fn join_late(&mut self, id: QueueId) -> bool {
         let args = |id: QueueId| self.queues[id].burst().map(|member| member.args.as_args());
         for reading in self.readings.all.values_mut() {
@@ -215,7 +215,7 @@ impl Pipelines {
         }
     }
 
-    /// Returns how many of these clients fit into one burst, and that burst's cost.
+    /// Returns how many of these clients fit into one batch, and that batch's cost in bytes.
     pub(super) fn fitting(&self, ids: &[QueueId]) -> (usize, usize) {
         let (mut count, mut cost) = (0, 0);
         for id in ids {
@@ -366,7 +366,7 @@ impl Pipelines {
         let queue = &mut self.queues[id];
         let (conflicts, was_alone) = (queue.conflicts, queue.reads_alone);
         match halt {
-            // Other clients may have exhausted the reply's limit, and could do so every time. Go alone next.
+            // Other clients may have used up the reply's size limit, and could every time, so retry unshared.
             Some(Halt::Refused | Halt::Missing(_)) if reading.readers.len() > 1 => {
                 queue.reads_alone = true;
             }
@@ -388,7 +388,7 @@ impl Pipelines {
         self.queues.end_flight(id);
     }
 
-    /// Answers a client's reads in order, until one has a changed key or no reply (step 3 above).
+    /// Answers a client's reads in order, up to one whose key changed during the read or that has no reply.
     fn answer_reads(
         &mut self,
         cx: &mut Context,

@@ -27,7 +27,7 @@ pub(super) struct Part {
     pub(super) len: u32,
 }
 
-/// The position of a key after a burst was split by shard.
+/// Where a key went when a batch of commands was split into one part for each shard.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Spot {
     pub(super) slot: Slot,
@@ -64,7 +64,6 @@ impl Split {
         }
     }
 
-    /// Returns the number of commands.
     pub(super) fn len(&self) -> usize {
         self.ends.len()
     }
@@ -99,7 +98,7 @@ impl Split {
         let spots = &self.spots[start..];
         let step = match member.spec.keys {
             Keys::Range { step, .. } if !is_whole(spots) && merge_of(member.spec).is_some() => step,
-            // Send it whole. If the map has changed since planning, the shard finds a foreign key.
+            // Send the command unsplit. If a slot has just moved, the shard notices the foreign key.
             _ => {
                 let first = spots[0];
                 self.parts

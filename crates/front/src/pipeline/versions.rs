@@ -12,7 +12,7 @@ use crate::backend::local::Groups;
 
 const VERSION_BYTES: usize = size_of::<u64>();
 
-/// Returns the keys' versions from local replicas, by shard (step 1); `None` unless each shard has one here.
+/// Returns the keys' versions before a read, by shard; `None` unless each shard has a replica here.
 pub(super) fn of_local_replicas<'a>(
     split: &Split,
     keys: impl Iterator<Item = &'a [u8]>,
@@ -31,7 +31,7 @@ pub(super) fn of_local_replicas<'a>(
     (parts.map(|(part, names)| groups.versions(part.slot, &names))).collect()
 }
 
-/// Compares the versions before and after a shard's reads (step 3), and returns a change flag for each read.
+/// Compares the keys' versions before and after a shard's reads, and returns a change flag for each read.
 pub(super) fn compare(split: &Split, part: usize, before: &[u8], after: &[u8]) -> Vec<u8> {
     let mut flags = vec![Flag::Unchanged as u8; split.parts[part].len as usize];
     let (mut before, mut after) = (before.chunks(VERSION_BYTES), after.chunks(VERSION_BYTES));

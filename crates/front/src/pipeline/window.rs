@@ -14,11 +14,11 @@ use crate::limits::{BURST_COST_MAX, BURST_WINDOW_TICKS};
 #[derive(Debug)]
 pub(super) struct Window {
     cost_in_flight: usize,
-    /// The cost of the recently answered bursts. It decays with each tick.
+    /// The size in bytes of the recently answered batches. It decays with each tick.
     cost_answered: usize,
-    /// The time of the last answer plus the request timeout. Waiting behind progress uses up no deadline.
+    /// The time of the last answer plus the request timeout. Waiting clients do not time out before it.
     deadline_tick: u64,
-    /// True after `deadline_tick`: the shards are down rather than busy, so all clients go and get errors.
+    /// True after `deadline_tick`: the shards are down, not busy, so all waiting commands are sent and fail.
     is_stalled: bool,
 }
 
@@ -36,7 +36,7 @@ impl Window {
         self.cost_in_flight < self.cost_answered.max(BURST_COST_MAX / 2) || self.is_stalled
     }
 
-    /// Returns the extended deadline for waiting clients, if any burst was answered lately.
+    /// Returns the extended deadline for waiting clients, if any batch was answered lately.
     pub(super) fn renewed_deadline(&self) -> Option<u64> {
         (self.cost_answered > 0).then_some(self.deadline_tick)
     }
@@ -45,7 +45,7 @@ impl Window {
         self.cost_in_flight += cost;
     }
 
-    /// Records the end of a burst. If it ran, `next_deadline` is the deadline of a request that begins now.
+    /// Records the end of a batch. If it ran, `next_deadline` is the deadline of a request that begins now.
     pub(super) fn ended(&mut self, cost: usize, next_deadline: Option<u64>) {
         self.cost_in_flight -= cost;
         if let Some(tick) = next_deadline {
@@ -54,7 +54,7 @@ impl Window {
         }
     }
 
-    /// Decays the answered cost by one tick. Returns true if the window is still in use.
+    /// Decays the size of recently answered batches by one tick. Returns true if the window is still in use.
     pub(super) fn tick(&mut self, has_passed: impl Fn(u64) -> bool) -> bool {
         self.cost_answered -= self.cost_answered.div_ceil(BURST_WINDOW_TICKS);
         self.is_stalled = has_passed(self.deadline_tick);
@@ -68,8 +68,8 @@ mod tests {
 
     use super::*;
 
-    /// Simulates 1,000 ticks of endless demand, and returns the bursts in flight at the end and the total
-    /// answered. Shards serve one burst at a time, and the network adds its ticks.
+    /// Simulates 1,000 ticks of endless demand, and returns the batches in flight at the end and the total
+    /// answered. Shards serve one batch at a time, and the network adds its ticks.
     fn run(service_ticks: u64, network_ticks: u64) -> (usize, u64) {
         let (mut window, mut ends, mut answered) = (Window::new(500), VecDeque::new(), 0);
         for now in 0..1000 {

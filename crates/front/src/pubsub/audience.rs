@@ -15,8 +15,8 @@ use crate::limits::{
     MESSAGE_STEPS_PER_RECEIVER,
 };
 
-/// Sends a message to these subscribers. Returns the work, in the units of a turn's budget. `receivers`
-/// counts the message's receivers over all channels and patterns.
+/// Sends a message to these subscribers. Returns the work done, which counts against the event loop's budget.
+/// `receivers` counts the message's receivers over all channels and patterns.
 pub(super) fn notify(
     cx: &mut Context,
     message: &Message,

@@ -16,9 +16,8 @@ use crate::limits::MESSAGE_BACKLOG_BYTES_MAX;
 pub(super) struct Backlog {
     own: VecDeque<Message>,
     from_peers: VecDeque<Message>,
-    /// The bytes of the messages in `from_peers`.
     bytes: usize,
-    /// The two queues take turns, so that a flood from other nodes does not stop the writes here.
+    /// Own and other nodes' messages alternate, so that a flood from other nodes does not stall writes here.
     is_turn_of_peers: bool,
     /// True if a message was dropped since `from_peers` was last empty.
     has_dropped: bool,

@@ -22,7 +22,7 @@ use crate::request::RequestId;
 enum Reply {
     /// The connection withholds the reply to the request of this number.
     Withheld(u32),
-    /// The encoded pushes for a link.
+    /// The encoded confirmations for a router, which gets them as pushes.
     Pushes(OutBuf),
 }
 
@@ -45,7 +45,8 @@ impl Confirmations {
         self.waiting.is_empty()
     }
 
-    /// Builds a SUBSCRIBE confirmation, and withholds it until the peers have acknowledged report `epoch`.
+    /// Builds a SUBSCRIBE confirmation, and withholds it until the other nodes have acknowledged the batch of
+    /// subscriptions numbered `epoch`.
     pub(super) fn withhold(
         &mut self,
         cx: &mut Context,
@@ -76,7 +77,8 @@ impl Confirmations {
         });
     }
 
-    /// Sends the SUBSCRIBE confirmations up to the acknowledged `epoch`, and those older than any lease.
+    /// Sends the SUBSCRIBE confirmations up to the acknowledged batch `epoch`, and those that have waited so
+    /// long that no node still trusts the older subscriber counts.
     pub(super) fn release(&mut self, cx: &mut Context, epoch: u64) {
         while let Some(first) = self.waiting.front()
             && (first.epoch <= epoch || cx.env.ms_since(first.since_tick) >= CONFIRMATION_MS_MAX)

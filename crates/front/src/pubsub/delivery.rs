@@ -24,8 +24,8 @@ pub struct Peer {
 pub struct Delivery {
     pub to: Vec<NodeId>,
     pub messages: Vec<Message>,
-    /// True if the messages may be dropped on a congested link. Other deliveries are a few bytes, and may
-    /// join the turn's frame for the node, after the droppable ones.
+    /// True if the messages may be dropped on a congested connection. Other deliveries are a few bytes, and
+    /// may be appended to the frame that carries the droppable ones to the node.
     pub may_be_dropped: bool,
 }
 
@@ -40,7 +40,7 @@ impl Delivery {
     }
 }
 
-/// Routes the first messages to the nodes that need them, as many as a turn has time for. Returns how many.
+/// Routes the first messages to the nodes that need them, within a time budget. Returns how many.
 pub(super) fn route(
     env: &Env,
     subscriber_counts: &SubscriberCounts,

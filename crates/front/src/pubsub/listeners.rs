@@ -17,7 +17,6 @@ use crate::settings::notifications::Notifications;
 /// The memory overhead of one subscribed channel or pattern, including its index entries.
 const NAME_BYTES: usize = 100;
 
-/// The kind of a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     Channel,
@@ -73,7 +72,6 @@ impl Message {
         }
     }
 
-    /// Creates a message from the arguments of PUBLISH or SPUBLISH.
     #[must_use]
     pub fn of(args: Args<'_>) -> Self {
         Self {
@@ -113,7 +111,6 @@ pub enum Weight {
     Counted,
 }
 
-/// All subscriptions in this process.
 #[derive(Default, Debug)]
 pub struct Listeners {
     /// For each channel or pattern: the subscribed connections, and how many clients each represents.
@@ -121,7 +118,6 @@ pub struct Listeners {
     clients: BTreeMap<ConnId, Listener>,
 }
 
-/// The subscriptions of one client.
 #[derive(Default, Clone, Debug)]
 struct Listener {
     names: [BTreeSet<Vec<u8>>; 3],
@@ -135,7 +131,6 @@ impl Listeners {
         self.clients.is_empty()
     }
 
-    /// Returns true if any client subscribes to keyspace notifications.
     pub(crate) fn wants_key_events(&self) -> bool {
         self.names.has_key_events()
     }
@@ -157,7 +152,6 @@ impl Listeners {
         })
     }
 
-    /// Returns all channels and patterns that have a subscriber.
     pub(crate) fn all(&self) -> Vec<(Kind, Vec<u8>)> {
         with_kinds(Kind::ALL.map(|kind| self.names[kind].keys()))
     }
@@ -263,13 +257,11 @@ impl Listeners {
         names
     }
 
-    /// Returns all subscriptions of a client.
     pub(crate) fn names_of(&self, conn: ConnId) -> Vec<(Kind, Vec<u8>)> {
         let names = self.clients.get(&conn).map(|one| one.names.each_ref());
         names.map_or(Vec::new(), |names| with_kinds(names.map(BTreeSet::iter)))
     }
 
-    /// Removes all subscriptions of a client, and returns them.
     pub(crate) fn leave(&mut self, conn: ConnId) -> Vec<(Kind, Vec<u8>)> {
         let left = self.names_of(conn);
         for (kind, name) in &left {

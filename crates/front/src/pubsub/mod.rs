@@ -75,7 +75,7 @@ const SCRIPTS_FLUSHED: &[u8] = b"__kvorum__:scripts-flushed";
 const SENTINEL_HELLO: &[u8] = b"__kvorum__:sentinel";
 const COUNTS: &[u8] = b"__kvorum__:listeners";
 const WANTS_COUNTS: &[u8] = b"__kvorum__:wants-listeners";
-/// The internal channels of level 4 and later. Older versions would treat them as ordinary client channels.
+/// The internal channels added in feature level 4. Older nodes would treat them as client channels.
 const LEASED_COUNTS: &[u8] = b"__kvorum__:leased-listeners";
 const COUNTS_ACKNOWLEDGED: &[u8] = b"__kvorum__:knows-listeners";
 const LARGE_REQUEST: &[u8] = b"__kvorum__:large-request";
@@ -101,22 +101,22 @@ pub(crate) struct PubSub {
     confirmations: Confirmations,
     /// The messages of the transactions in flight. They are published if their transaction runs.
     unsent: BTreeMap<(ConnId, u32), Vec<Message>>,
-    /// Internal messages for the other nodes. They overtake `unrouted`.
+    /// Internal messages for the other nodes. They are sent before the clients' messages in `unrouted`.
     for_peers: Vec<Message>,
     /// Published messages that have not left for the other nodes.
     unrouted: VecDeque<Message>,
-    /// True if the last turn ran out of time before it had routed all messages to other nodes.
+    /// True if the last loop iteration ran out of time before it had routed all messages to other nodes.
     has_routing_left: bool,
     backlog: Backlog,
     /// The work of all writes to subscribers, in the unit of [`MESSAGE_STEPS_PER_TURN`].
     delivery_steps: u64,
-    /// The value of [`Self::steps`] when this turn began.
+    /// The value of [`Self::steps`] when this event-loop iteration began.
     turn_start_steps: u64,
-    /// True if messages published at this node were left undelivered at the end of the last turn.
+    /// True if messages published at this node were left undelivered by the last event-loop iteration.
     is_congested: bool,
-    /// True if a PUBLISH waits for the next turn that is not congested.
+    /// True if a PUBLISH waits until the backlog of undelivered messages is gone.
     has_held_publisher: bool,
-    /// Acknowledgements of subscriber reports, and requests for full lists, to send at the end of the turn.
+    /// Acknowledgements of other nodes' subscriber counts, and requests for their full lists, yet to be sent.
     answers: Vec<Delivery>,
     published_count: u64,
     /// The tick until which another node wants keyspace notifications.
@@ -124,7 +124,7 @@ pub(crate) struct PubSub {
 }
 
 impl PubSub {
-    /// Holds a PUBLISH for which this turn has no time. One that has waited goes ahead of new ones.
+    /// Delays a PUBLISH if this loop iteration has no time for it. One that has waited goes before new ones.
     pub(crate) fn admit_message(&mut self, cx: &Context, call: &Call<'_>) -> Ran {
         if cx.env.is_router() || !self.is_congested && (call.was_held || self.has_time()) {
             return Ok(());
@@ -178,7 +178,7 @@ impl PubSub {
     ) -> Ran {
         let (RequestId { conn, seq, stamp }, args) = (call.request_id, call.args);
         let limit = cx.env.config.subscription_limit();
-        // A link is exempt from the limit, since a router subscribes for many clients.
+        // Routers are exempt from the limit, since each subscribes for many clients.
         if begins && !cx.clients.is_link(conn) && self.listeners.bytes_with(conn, args) > limit {
             let text = format!(
                 "ERR a client listens to at most {limit} bytes of names: use more connections or a pattern"
@@ -236,12 +236,10 @@ impl PubSub {
         !self.confirmations.is_empty() && cx.clients[conn].withheld_count > 0
     }
 
-    /// Sends all pending SUBSCRIBE confirmations, since the node is shutting down.
     pub(crate) fn confirm_all(&mut self, cx: &mut Context) {
         self.confirmations.release(cx, u64::MAX);
     }
 
-    /// Removes all subscriptions of a client.
     pub(crate) fn stop_listening(&mut self, cx: &mut Context, conn: ConnId) {
         let left = self.listeners.leave(conn);
         match cx.env.is_router() {
@@ -276,7 +274,7 @@ impl PubSub {
         }
     }
 
-    /// Delivers a turn's share of the backlog, and begins the budget of the next turn.
+    /// Delivers queued messages for one time budget, and starts the next loop iteration's budget.
     pub(crate) fn end_turn(&mut self, cx: &mut Context) {
         self.turn_start_steps = self.steps();
         while self.has_time()
@@ -319,7 +317,7 @@ impl PubSub {
         }
     }
 
-    /// Returns this turn's messages for the other nodes. See [`crate::Front::take_deliveries`].
+    /// Returns the pending messages for the other nodes. See [`crate::Front::take_deliveries`].
     pub(crate) fn take_deliveries(
         &mut self,
         cx: &mut Context,
@@ -421,8 +419,8 @@ impl PubSub {
         }
     }
 
-    /// Applies a node's subscriber report; a malformed one counts as lost. The acknowledgement holds the
-    /// sender's incarnation and the epoch, 8 bytes each.
+    /// Applies a node's report of subscriber counts; a malformed one counts as lost. The acknowledgement
+    /// holds that node's random process id and the number of its batch of subscriptions, 8 bytes each.
     fn receive_report(&mut self, env: &Env, from: NodeId, report: &[u8], has_lease: bool) {
         if let Ok(Some((incarnation, epoch))) =
             self.subscriber_counts.receive(env, from, report, has_lease)

@@ -51,7 +51,7 @@ impl<T: Default> Names<T> {
         }
     }
 
-    /// Returns true if keyspace events may reach one of the names.
+    /// Returns true if keyspace notifications may match one of these channels or patterns.
     pub(super) fn has_key_events(&self) -> bool {
         let has_prefix = |kind: Kind| {
             let from = (Bound::Included(KEY_EVENT_PREFIX), Bound::Unbounded);
@@ -109,7 +109,6 @@ impl<T: Default> Names<T> {
 }
 
 impl<K> Names<BTreeMap<K, u64>> {
-    /// Returns the number of subscribers that a PUBLISH or SPUBLISH reaches.
     pub(super) fn receivers(&self, args: Args<'_>) -> u64 {
         let counts = self.reached_by_request(args).flat_map(BTreeMap::values);
         counts.sum()

@@ -18,7 +18,6 @@ use kvorum_base::{Malformed, Reader};
 
 use super::listeners::Kind;
 
-/// The header of a report of subscriber counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {
     pub(super) incarnation: u64,

@@ -29,10 +29,10 @@ use crate::limits::SUBSCRIBER_COUNTS_MESSAGE_BYTES;
 /// The state of the subscriber reports to one node.
 #[derive(Default, Debug)]
 struct Stream {
-    /// The number of the last report.
     number: u64,
     listing: Listing,
-    /// The last batch of subscriptions (epoch) that the node has acknowledged; `None` while it gets no lease.
+    /// The last batch of subscriptions that the node has acknowledged; `None` if it gets no permission
+    /// (lease) to skip messages without a subscriber here.
     acknowledged: Option<u64>,
 }
 
@@ -87,7 +87,8 @@ impl Reporter {
         }
     }
 
-    /// Returns the last batch of subscriptions that all lease holders have acknowledged; `None` if none.
+    /// Returns the last batch of subscriptions acknowledged by all nodes that filter messages by this node's
+    /// subscriber counts; `None` if no node does.
     pub(super) fn acknowledged_epoch(&self) -> Option<u64> {
         let streams = self.streams.values();
         streams.filter_map(|stream| stream.acknowledged).min()
@@ -123,12 +124,12 @@ impl Reporter {
                 .then(|| stream.continue_list(listeners))
                 .flatten();
             let mut bodies: Vec<&[u8]> = listed.iter().chain(&changes).map(Vec::as_slice).collect();
-            // Send an empty heartbeat report. Without a lease, silence already means no subscribers.
+            // Send an empty heartbeat report. For older peers, silence already means no subscribers.
             if bodies.is_empty() && is_heartbeat_due && (peer.is_current || had_listeners) {
                 bodies.push(&[]);
             }
             let messages = stream.number_reports(env, &bodies, is_first, self.epoch);
-            // A node before level 3 would pass reports on to its clients.
+            // A node before feature level 3 would deliver these internal reports to its clients.
             if !messages.is_empty() && (peer.is_current || !env.is_upgrading) {
                 out.push(Delivery {
                     to: vec![peer.node],
@@ -139,7 +140,7 @@ impl Reporter {
         }
     }
 
-    /// Keeps exactly one stream of reports for each peer, with a lease if the peer is alive and up to date.
+    /// Keeps one stream of subscriber reports for each peer. Only live, upgraded peers may filter by them.
     fn follow_peers(&mut self, peers: &[Peer]) {
         if !self.streams.keys().eq(peers.iter().map(|peer| &peer.node)) {
             let stream = |peer: &Peer| {
@@ -151,7 +152,8 @@ impl Reporter {
             self.streams = peers.iter().map(stream).collect();
         }
         for (peer, stream) in peers.iter().zip(self.streams.values_mut()) {
-            // A new lease needs no ack of earlier epochs: it arrives after them, or after a detected gap.
+            // A peer that starts filtering need not acknowledge earlier subscriptions: it has either received
+            // them, or detected the gap.
             let acknowledged = stream.acknowledged.unwrap_or(self.epoch);
             stream.acknowledged = peer.is_current.then_some(acknowledged);
         }
@@ -177,7 +179,8 @@ impl Stream {
         Some(counts)
     }
 
-    /// Wraps each body in a numbered report. The last requests an ack of `epoch`, unless that has arrived.
+    /// Wraps each body in a numbered report. The last one asks the peer to acknowledge the batch of
+    /// subscriptions `epoch`, unless it already has.
     fn number_reports(
         &mut self,
         env: &Env,

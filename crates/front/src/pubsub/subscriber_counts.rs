@@ -32,7 +32,7 @@ struct Source {
     name_count: usize,
     /// True if no report was lost since the last full list.
     is_gapless: bool,
-    /// True if the last report had a lease, and its counts were complete.
+    /// True if the node's last report was complete, and allowed skipping messages without a subscriber there.
     has_lease: bool,
     contact_tick: u64,
     contact_us: u64,
@@ -73,9 +73,10 @@ pub(super) struct SubscriberCounts {
 }
 
 impl SubscriberCounts {
-    /// Applies a node's subscriber report. Returns the sender's incarnation and the epoch to ack, if any.
+    /// Applies a node's report of subscriber counts. Returns the sender's random process id and the batch of
+    /// subscriptions to acknowledge, if any.
     ///
-    /// An epoch is acknowledged even after a lost report, since the sender then gets all messages anyway.
+    /// A batch is acknowledged even after a lost report, since the sender then gets all messages anyway.
     pub(super) fn receive(
         &mut self,
         env: &Env,
@@ -138,7 +139,7 @@ impl SubscriberCounts {
         });
     }
 
-    /// Returns the nodes from which a report was lost, each with its incarnation.
+    /// Returns the nodes from which a subscriber report was lost, each with its random process id.
     pub(super) fn gaps(&self) -> impl Iterator<Item = (NodeId, u64)> {
         let broken = self.sources.iter().filter(|(_, source)| !source.is_gapless);
         broken.map(|(node, source)| (*node, source.incarnation))

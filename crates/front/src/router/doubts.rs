@@ -36,7 +36,8 @@ pub(super) fn args_of(question: &Question) -> ArgsBuf {
 }
 
 impl Router {
-    /// Records the group and term that an attempt goes to. Returns the receipt id to send, if it is a write.
+    /// Records the Raft group and term that an attempt goes to. For a write, returns the id under which
+    /// replicas will store its reply.
     #[inline]
     pub(super) fn address(&mut self, env: &Env, id: Id, via: Via) -> Option<ReceiptId> {
         let request = &mut self.table[id];
@@ -63,7 +64,7 @@ impl Router {
         if request.class != Class::Write || request_id.is_some() {
             return None;
         }
-        // An id with term 0 runs nowhere, and the primary's refusal returns the right term.
+        // If the term is unknown, send term 0: the write then cannot run, and the refusal names the term.
         let has_id = led.is_some() && (to.is_some() || correction.is_none() && !env.is_upgrading);
         if has_id && matches!(request.owner, Owner::Wait(_)) {
             // The client's timeout must not end an attempt that may have popped an element.
@@ -96,7 +97,8 @@ impl Router {
         Some(node)
     }
 
-    /// Abandons an attempt that a node may have got: retries it, queries its receipt, or ends it as unknown.
+    /// Abandons an attempt that a node may have received: retries it, asks the shard whether it has run, or
+    /// ends it with an unknown outcome.
     pub(super) fn doubt(&mut self, env: &Env, id: Id) {
         let request = &mut self.table[id];
         let mut is_lost = false;
@@ -105,7 +107,7 @@ impl Router {
             (Class::Once, _) => request.is_in_doubt = true,
             (Class::Message, _) => return self.end(id, NO_RECEIVERS),
             (Class::Write, Some(_)) => request.is_in_doubt = !request.is_harmless(),
-            // Without a receipt nobody can tell whether the write has run, so it must not be sent again.
+            // No reply is stored for this write, so nobody can tell whether it ran. Never send it again.
             (Class::Write, None) => is_lost = true,
         }
         if is_lost && !env.config.planted.has(bugs::UNKNOWN_RESENT) {
@@ -132,7 +134,7 @@ impl Router {
         }
     }
 
-    /// Returns a write's outcome, if `answer` is the shard's verdict on the query for its receipt.
+    /// Returns a write's outcome, if `answer` is the shard's verdict on whether that write has run.
     pub(crate) fn verdict_in<'a>(
         &mut self,
         env: &mut Env,

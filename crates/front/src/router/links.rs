@@ -54,7 +54,6 @@ impl Router {
         self.routes_changed = true;
     }
 
-    /// Ends a link from this side.
     pub(crate) fn hang_up(&mut self, env: &mut Env, index: u32, reason: &str) {
         let id = self.remote[index].id;
         env.effects.push(Effect::HangUp(id));

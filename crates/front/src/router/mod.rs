@@ -34,14 +34,14 @@ pub(crate) struct Router {
     table: Table,
     /// The unanswered attempts that were submitted to the groups in this process.
     at_groups: Numbered<Ticket>,
-    /// The sub-requests that the router has ended itself, whose owners have yet to get the outcome.
+    /// The sub-requests that the router has ended itself, whose outcome has yet to be passed on.
     ended: VecDeque<(SubRequest, Outcome<'static>)>,
     /// True if a link has ended or a key has moved since the blocked clients were last rerouted.
     pub(crate) routes_changed: bool,
-    /// A scratch buffer for the encoded receipt id of the write that is being sent.
+    /// A scratch buffer for the encoded unique id of the write that is being sent.
     id_bytes: Vec<u8>,
-    /// The tracking client of each recent write, by group and receipt number, and the tick until which it is
-    /// kept. `None` for a blocking command, whose client must get its invalidations from the change feed.
+    /// The tracking client of each recent write, by Raft group and write number, and the tick until which it
+    /// is kept. `None` for a blocking command, whose client must be sent invalidations for its own write too.
     pub(crate) writers: BTreeMap<(GroupId, u64), (Option<ConnId>, u64)>,
     pub(crate) remote: Remote,
     pub(crate) wait_queues: WaitQueues,
@@ -95,7 +95,6 @@ impl Router {
         self.table.has_due() || self.routes_changed || self.wait_queues.has_ready_keys()
     }
 
-    /// Returns the number of unfinished sub-requests.
     pub(crate) fn len(&self) -> usize {
         self.table.len()
     }

@@ -24,7 +24,7 @@ const UNANSWERED: Outcome<'_> = Outcome::Unknown(
 );
 
 impl Router {
-    /// Takes the attempt that a local group has ended. `None` if its sub-request has ended or was resent.
+    /// Takes the attempt that a local Raft group has answered. `None` if its sub-request ended or was resent.
     #[inline]
     pub(crate) fn take_attempt(&mut self, number: u32) -> Option<(Ticket, &SubRequest)> {
         let ticket = self
@@ -34,7 +34,7 @@ impl Router {
         Some((ticket, self.table.holder(ticket)?))
     }
 
-    /// Removes and returns the sub-request of a valid ticket, which a local group is about to run.
+    /// Removes and returns the sub-request that a local Raft group is about to run. The ticket must be valid.
     #[inline]
     pub(crate) fn finish(&mut self, ticket: Ticket) -> SubRequest {
         self.table.remove(ticket.id)
@@ -116,12 +116,12 @@ impl Router {
         self.remote.want_map();
         let request = &mut self.table[id];
         if burst::is_any(request.spec) && !request.is_in_doubt || request.is_for_round() {
-            // Do not retry a whole burst: only its commands that need this shard should wait.
+            // Do not retry a whole batch: only its commands that need this shard should wait.
             return self.end(id, refusal);
         }
         request.refusal = Some(refusal.into());
         if let Owner::Manager(node) = &mut request.owner {
-            // That node may be gone, and any other can redirect to the shard manager's new primary.
+            // That node may be gone, and any other can redirect to the metadata group's new primary.
             *node = None;
         }
         if env.has_passed(request.last_tick()) {
@@ -131,8 +131,8 @@ impl Router {
         env.counters.parked += 1;
     }
 
-    /// Times out overdue sub-requests. One that a back end has gets a grace period. A local group always ends
-    /// the requests that it has accepted, so a cluster client waits for that without limit.
+    /// Times out overdue sub-requests. One that was already sent gets a grace period. A local Raft group
+    /// always ends the requests that it has accepted, so a cluster client waits for that without limit.
     pub(super) fn give_up_overdue(&mut self, env: &mut Env) {
         let overdue = self.table.select(|request| match request.is_handed() {
             true if kvorum_kv::search::is_shard_search(request.spec) => {

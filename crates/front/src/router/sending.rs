@@ -63,7 +63,7 @@ impl Router {
         }
     }
 
-    /// Picks the local groups or a link for a sub-request. `Err` says why no back end is available now.
+    /// Picks the local Raft groups or a connection to a node for a sub-request. `Err` says why none will do.
     fn back_end_for(&mut self, env: &mut Env, id: Id, groups: &dyn Groups) -> Result<Via, String> {
         let (request, now_tick) = (&mut self.table[id], env.now_tick);
         request.range = env.ranges.range_of(request.spec, request.args.as_args());
@@ -263,7 +263,7 @@ impl Router {
         }
     }
 
-    /// Removes a blocked client from the wait queues of a back end.
+    /// Removes a blocked client from the wait queues of this process or of another node.
     pub(crate) fn leave_queue(&mut self, env: &Env, at: Option<Via>, conn: ConnId, number: u64) {
         match at {
             Some(Via::Link(link)) if let Some(link) = self.remote.touch_if_up(link) => {

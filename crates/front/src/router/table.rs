@@ -23,7 +23,7 @@ pub(super) type Id = u32;
 pub(crate) enum Class {
     /// Send it again, since it is idempotent.
     Read,
-    /// Send it again, since its session lets the shard detect a duplicate.
+    /// Send it again, since its client session and sequence number let the shard detect a duplicate.
     Once,
     /// Query its shard for the receipt, the stored reply. Without a receipt, report an unknown outcome.
     Write,
@@ -41,7 +41,7 @@ pub(crate) enum Replica {
     Follower,
 }
 
-/// The receiver of a sub-request's outcome.
+/// The component or client that gets a sub-request's outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Owner {
     Client,
@@ -60,25 +60,25 @@ pub(crate) enum Owner {
     Copies,
     /// A KVORUM.RANGE request.
     InOrder,
-    /// A change of the catalog, and the node that was named as the shard manager's primary.
+    /// A metadata change, and the node that was named as primary of the Raft group for metadata.
     Manager(Option<NodeAt>),
     /// A query to all nodes; this sub-request goes to the given node.
     Broadcast(NodeAt),
-    /// An attempt of the blocked client with this waiter number.
+    /// A run of the blocking command of the client with this number in the wait queues.
     Wait(u64),
     /// A blocked client's entry in the wait queue of a key outside its first key's slot, by waiter number.
     Registration(u64),
-    /// A blocked client's probe of its keys in one shard, by waiter number.
+    /// A check whether a blocked client's keys in one shard have an element, by its wait queue number.
     Probe(u64),
-    /// The blocked clients whose attempts are in the burst with this number.
+    /// The blocked clients whose commands are retried in the batch with this number.
     Tries(u64),
     /// A request over several slots that was sent whole, and is split if it cannot run atomically.
     Whole,
-    /// The pipelines whose commands are in the burst with this number.
+    /// The pipelines whose commands are in the batch with this number.
     Burst(u64),
     /// A batch of reads: its number, and the index of this shard's part.
     Reads(u64, u32),
-    /// A speculation: its number, and the index of this sub-request in its round.
+    /// A script that runs outside the Raft log: its number, and the index of this sub-request among its own.
     Speculation(u64, u32),
     Nobody,
 }
@@ -86,7 +86,7 @@ pub(crate) enum Owner {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
     Due,
-    /// At a back end: handed over (`is_handed`), or still queued for its link.
+    /// Handed to a local Raft group or a node's connection (`is_handed`), or still queued for the latter.
     Sent {
         via: Via,
         is_handed: bool,
@@ -95,8 +95,8 @@ pub(super) enum Stage {
     Parked(u64),
 }
 
-/// A unit of work for one shard: a burst, a request, or a part of one. It owns a copy of its arguments, since
-/// it may have to be sent again.
+/// A unit of work for one shard: a batch of commands, a request, or a part of one. It owns a copy of its
+/// arguments, since it may have to be sent again.
 #[derive(Debug)]
 pub(crate) struct SubRequest {
     pub(crate) request_id: RequestId,
@@ -104,7 +104,7 @@ pub(crate) struct SubRequest {
     pub(crate) slot: Slot,
     /// The slot whose shard must run the request instead: see [`crate::Reason::RunAt`].
     pub(crate) home: Option<Slot>,
-    /// In an ordered database: the slot of the key's range, as of the last attempt.
+    /// If the database is sharded by key range: the slot of the key's range, as of the last attempt.
     pub(super) range: Option<Slot>,
     pub(crate) owner: Owner,
     pub(crate) spec: &'static Spec,
@@ -140,7 +140,6 @@ pub(crate) struct SubRequest {
 }
 
 impl SubRequest {
-    /// Creates a sub-request of `call` with these arguments.
     pub(crate) fn new(call: &Call<'_>, args: ArgsBuf, slot: Slot, owner: Owner) -> Self {
         let class = match call.spec.keys {
             Keys::Wrapped { .. } => Class::Once,
@@ -183,7 +182,6 @@ impl SubRequest {
         }
     }
 
-    /// Returns this sub-request as a call with these arguments.
     pub(crate) fn call<'a>(&self, args: &'a ArgsBuf) -> Call<'a> {
         Call {
             request_id: self.request_id,
@@ -208,13 +206,13 @@ impl SubRequest {
         std::ptr::eq(self.spec, &raw const kvorum_kv::speculation::CONFIRM)
     }
 
-    /// Returns the receipt query to send instead of this write, if an earlier attempt may have run.
+    /// Returns the query whether this write has run, to send in its place if an earlier attempt may have.
     #[inline]
     pub(crate) fn open_question(&self) -> Option<&Question> {
         self.question.as_ref().filter(|_| self.is_in_doubt)
     }
 
-    /// Returns true if the last attempt can change nothing: a read, or a write whose receipt id has no term.
+    /// Returns true if the last attempt can change nothing: a read, or a write addressed to term 0.
     pub(super) fn is_harmless(&self) -> bool {
         self.class == Class::Read
             || self
@@ -242,14 +240,14 @@ impl SubRequest {
     }
 }
 
-/// Consecutive receipt numbers from `oldest` on, each with whether its write may still be queried.
+/// Consecutive write numbers from `oldest` on, each with whether its stored reply may still be asked for.
 #[derive(Debug, Default)]
 struct OpenNumbers {
     oldest: u64,
     are_open: VecDeque<bool>,
 }
 
-/// All unfinished sub-requests. Invariant: each is ready to send, backing off (parked), or at a back end.
+/// All unfinished sub-requests. Invariant: each is ready to send, backing off, or sent.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     entries: Vec<Option<SubRequest>>,
@@ -257,7 +255,7 @@ pub(super) struct Table {
     due: VecDeque<Id>,
     parked: BTreeSet<(u64, Id)>,
     attempts: u64,
-    /// For each group, the numbers of the receipts that may still be asked for.
+    /// For each Raft group, the numbers of the writes whose stored replies may still be asked for.
     receipts: BTreeMap<GroupId, OpenNumbers>,
     bytes: usize,
 }
@@ -284,7 +282,7 @@ impl Table {
         std::iter::from_fn(|| self.due.pop_front()).find(is_due)
     }
 
-    /// Marks a sub-request as sent to a back end, and returns the ticket of this new attempt.
+    /// Marks a sub-request as sent, and returns the ticket that identifies this new attempt.
     pub(super) fn attempt(&mut self, id: Id, via: Via) -> Ticket {
         self.attempts += 1;
         let (attempt, is_handed) = (self.attempts, via == Via::Groups);
@@ -292,7 +290,7 @@ impl Table {
         Ticket { id, attempt }
     }
 
-    /// Allocates a new receipt id for the next attempt of a write.
+    /// Allocates the id under which replicas will store the reply to the next attempt of a write.
     pub(super) fn open_receipt(&mut self, id: Id, sender: u64, to: Leadership) -> ReceiptId {
         let (group, term, behind) = (to.group, to.term, to.index);
         let OpenNumbers { oldest, are_open } = self.receipts.entry(group).or_default();
@@ -311,7 +309,7 @@ impl Table {
         receipt
     }
 
-    /// Releases the receipt id of a sub-request's last attempt, so that replicas may drop the stored reply.
+    /// Releases the id of a write's last attempt, so that replicas may drop the reply stored under it.
     pub(super) fn close_receipt(&mut self, id: Id) {
         if let Some(Question { id: receipt, .. }) = self[id].question.take()
             && let Some(OpenNumbers { oldest, are_open }) = self.receipts.get_mut(&receipt.group)

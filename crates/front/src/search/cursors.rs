@@ -31,12 +31,12 @@ pub(super) struct Cursors {
 #[derive(Debug)]
 struct Open {
     cursor: Cursor,
-    /// The definition without its synonyms, whose memory no limit of cursors counts.
+    /// The index definition, without its synonyms, since the cursors' memory limit would not count those.
     index: Arc<Definition>,
     end_tick: u64,
     /// The search that opened it, which each batch repeats.
     request: ArgsBuf,
-    /// The number of READs so far. Only the latest may bring a batch.
+    /// The number of FT.CURSOR READs so far. Rows that were fetched for an earlier one are ignored.
     reads: u64,
 }
 
@@ -200,7 +200,6 @@ fn end_tick(cx: &Context, cursor: &Cursor) -> u64 {
     cx.env.now_tick + cursor.max_idle_ms().div_ceil(cx.env.config.tick_ms)
 }
 
-/// Returns the memory limit for the rows of all cursors.
 fn bytes_max(cx: &Context) -> usize {
     CURSORS_BYTES_MAX.min(cx.clients.half_of_headroom())
 }

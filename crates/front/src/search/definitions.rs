@@ -28,8 +28,8 @@ pub(super) fn text_of(error: &Error) -> Vec<u8> {
     bare.unwrap_or(error.text()).into()
 }
 
-/// Returns the error for an unknown index. Libraries look for either text of Redis, and match FT.DROPINDEX's
-/// whole.
+/// Returns the error for an unknown index. Client libraries look for one of Redis' two wordings, so it has
+/// both. For FT.DROPINDEX they compare the whole text, so it has only one.
 pub(super) fn unknown(spec: &Spec, name: &[u8]) -> Vec<u8> {
     if matches!(spec.run, Run::Node(NodeCommand::Search(Is::DropIndex))) {
         return "Unknown Index name".into();
@@ -58,7 +58,7 @@ pub(super) fn check_permissions(
     }
 }
 
-/// Computes the catalog change of an FT.* command, or of a flush.
+/// Computes the change of the stored index metadata for an FT.* command, or for a flush.
 pub(crate) fn change(catalog: &Catalog, client: &Client, request: Request<'_>) -> Change {
     let mut change = Change::default();
     match request.0.run {
@@ -115,7 +115,7 @@ impl<'a> Draft<'a> {
     fn run(&mut self) -> Done {
         let (spec, args) = self.request;
         let Run::Node(NodeCommand::Search(command)) = spec.run else {
-            // A change without any row would answer the flush instead of running it.
+            // Include a dummy row: after a change without rows the flush would be answered, but never run.
             self.read(b"");
             self.rows
                 .extend(rows::all(self.catalog).map(|(name, _)| (name, Vec::new())));

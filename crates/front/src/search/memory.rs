@@ -14,7 +14,7 @@ use crate::limits::{SEARCH_BYTES_MAX, SMALL_READ_BYTES, UNREAD_REPLIES, UNREAD_S
 pub(super) struct Memory {
     /// The bytes of each large search that runs, by the number of its attempt.
     large: BTreeMap<u64, usize>,
-    /// The tick since which unread replies have filled the allowance.
+    /// The tick since which unread replies have filled the memory budget of large reads.
     full_since_tick: Option<u64>,
     /// The searches that wait for memory, each with an estimate of its bytes.
     waiting: VecDeque<(Order, usize)>,

@@ -55,11 +55,11 @@ pub(crate) struct Searches {
     /// The running searches, by attempt number. A reply to an earlier attempt finds no entry.
     running: BTreeMap<u64, Search>,
     attempts: u64,
-    /// A partition of all slots. One shard has covered each part in a recent search.
+    /// The slots grouped by the shard that answered for them in a recent search.
     division: Vec<SlotSet>,
-    /// Attempts up to this one began with an earlier division, and must not bring it back.
+    /// Attempts up to this number began before `division` was last reset, and must not overwrite it.
     divided_after: u64,
-    /// Parsed definitions by their rows.
+    /// A cache of parsed index definitions, by their encoded form.
     parsed: BTreeMap<Vec<u8>, Arc<Definition>>,
     cursors: Cursors,
     memory: Memory,
@@ -75,7 +75,7 @@ struct Order {
     since_tick: u64,
     restarts: u32,
     refill: Option<Refill>,
-    /// Whether FT.DROPINDEX is past its first page.
+    /// True once FT.DROPINDEX DD has deleted its first page of documents.
     is_long_drop: bool,
 }
 
@@ -83,13 +83,13 @@ struct Order {
 struct Search {
     order: Order,
     number: u64,
-    /// The catalog that this attempt was planned with.
+    /// The cluster metadata, with the index definitions, that this attempt was planned with.
     catalog: Arc<Catalog>,
     stage: Stage,
     /// The number of unanswered sub-requests.
     open: usize,
-    /// The slots that this phase's replies have covered. `seam` is not 0 if a key changed its range
-    /// meanwhile.
+    /// The slots that this phase's replies have covered. The checksum `seam` is not 0 if a key has moved to
+    /// another key range meanwhile.
     covered: Vec<SlotSet>,
     seam: i64,
     /// The keys that FT.DROPINDEX has found at each shard.
@@ -98,10 +98,10 @@ struct Search {
 
 #[derive(Debug)]
 enum Stage {
-    /// The client gets this stored reply, unless a shard has a newer catalog.
+    /// The client gets this stored reply, unless a shard has newer index definitions.
     Confirming(Vec<u8>),
     Searching(Box<Coordinator>, Arc<Definition>),
-    /// FT.ADD or FT.DEL sends this write to the owner of the slot, unless a shard has a newer catalog.
+    /// FT.ADD or FT.DEL sends this write to the slot's owner, unless a shard has newer index definitions.
     Writing(ArgsBuf, Slot),
     /// FT.DROPINDEX with DD deletes a page of documents at each shard.
     Deleting {
@@ -269,7 +269,7 @@ impl Searches {
         self.parsed.get(row).cloned()
     }
 
-    /// Handles a sub-request's outcome. Returns a shard's newer catalog, with which the search must restart.
+    /// Handles a shard's answer. Returns its index metadata if newer, with which the search must restart.
     pub(crate) fn answered(
         &mut self,
         cx: &mut Context,
@@ -280,7 +280,7 @@ impl Searches {
         let search = self.running.get_mut(&number)?;
         let request_id = search.order.request_id;
         let mut taken = search.take(cx, request, outcome);
-        // The reply is a copy of the rows.
+        // Building the reply copies the rows, so they may take only half of the free memory.
         if search.memory_bytes() > cx.clients.half_of_headroom() {
             taken = Err(NO_MEMORY.into());
         }
@@ -347,7 +347,7 @@ impl Searches {
                         .iter()
                         .for_each(|slots| search.query(cx, slots)),
                     Next::Done(_) if search.order.command == Is::DropIndex => search.delete(cx),
-                    // The shards have confirmed the index, but not the dictionaries.
+                    // The shards have confirmed that the index is current, but not that the dictionaries are.
                     Next::Done(answer) if search.order.command == Is::Spellcheck => {
                         search.stage = confirming(|replies| answer.reply(replies));
                         search.query(cx, &SlotSet::of_runs([(0, 0)]));
@@ -437,7 +437,8 @@ fn writing(write: ArgsBuf, args: Args<'_>) -> Done<Stage> {
     Ok(Stage::Writing(named.unwrap_or(write), slot))
 }
 
-/// Refuses a command or an option that the cluster's level lacks. Level 1 may be that of a new cluster.
+/// Refuses a command or an option that the cluster's feature level lacks. Level 1 is exempt, since a new
+/// cluster may just not have raised it yet.
 pub(crate) fn check_level(cx: &Context, is_known: bool) -> Done {
     match is_known || cx.env.level <= 1 {
         true => Ok(()),
@@ -446,7 +447,7 @@ pub(crate) fn check_level(cx: &Context, is_known: bool) -> Done {
 }
 
 impl Order {
-    /// Returns the call for a sub-request, which has its own deadline and is routed as at a one-Redis port.
+    /// Returns the call for a sub-request of this search. It has its own deadline, and may go to any shard.
     fn call(&self, cx: &Context) -> Call<'_> {
         Call::new(
             self.request_id,
@@ -498,7 +499,7 @@ impl Search {
         self.send_for(cx, question.args().iter().collect(), slots);
     }
 
-    /// Deletes the found keys. Each DEL has the keys of one shard, so it needs no loan unless a slot moved.
+    /// Deletes the found keys. Each DEL has the keys of one shard, so it spans shards only if a slot moved.
     fn delete(&mut self, cx: &mut Context) {
         let found = std::mem::take(&mut self.found);
         for keys in &found {
@@ -515,7 +516,7 @@ impl Search {
         };
     }
 
-    /// Merges a shard's reply, and retries the slots that it has not covered. Returns its catalog if newer.
+    /// Merges a shard's reply, and retries the slots it has not covered. Returns its index metadata if newer.
     fn take(
         &mut self,
         cx: &mut Context,
@@ -531,7 +532,7 @@ impl Search {
             }
             return Ok(None);
         };
-        // After the catalog is installed, the request is retried for all its slots.
+        // Any other request has only installed index metadata, so all its slots are searched again.
         if is_shard_search(request.spec) {
             let covered = Covered::read(reply).filter(|covered| !covered.slots.is_empty());
             let mut covered = covered.ok_or(MALFORMED)?;

@@ -28,15 +28,13 @@ pub(crate) const SWITCH_MASTER: &str = "+switch-master";
 
 type Endpoint = (String, u16);
 
-/// The settings of a node's Sentinel port.
 #[derive(Clone, Debug)]
 pub struct SentinelConfig {
     /// The master name that clients ask for.
     pub name: String,
     pub node: NodeId,
-    /// The address of this node's one-Redis port.
+    /// The address of this node's port that presents the whole cluster as a standalone Redis.
     pub redis: Endpoint,
-    /// The address of this node's Sentinel port.
     pub sentinel: Endpoint,
 }
 
@@ -108,8 +106,8 @@ pub(crate) struct Sentinel {
     connected_at_ms: u64,
 }
 
-/// How long a hello stays valid. A live node without hellos was restarted without a Sentinel port. Congested
-/// links drop hellos, so this is much longer than the timeout of a silent node.
+/// How long a Sentinel's hello stays valid. A live node that sends none was restarted without a Sentinel
+/// port. Congested connections drop hellos, so this is much longer than the timeout of a silent node.
 const HELLO_KEEP_MS: u64 = 10_000;
 
 /// A node counts towards a majority if it was heard within `down_after_ms` divided by this.
@@ -202,7 +200,8 @@ impl Sentinel {
             .retain(|node, _| self.seen.silent_ms.contains_key(node));
         for (node, (hello, heard_ms)) in &mut self.others {
             if self.seen.silent_ms[node] > self.seen.down_after_ms {
-                // After its link heals, other frames precede its hello. Until then it opposes a switch.
+                // A node that returns counts as alive before its hello arrives. Until then, assume that it
+                // votes for the current master.
                 (hello.healthy_since_ms, hello.vote) = (None, Some(self.master.node));
                 *heard_ms = now_ms;
             } else if now_ms.saturating_sub(*heard_ms) > HELLO_KEEP_MS {
@@ -241,8 +240,8 @@ impl Sentinel {
             .then_some(&self.own)
     }
 
-    /// Returns true if this node has been cut off for so long that the others name another master. A client
-    /// that asked them earlier would be sent back here, and rueidis then waits for its unanswered writes.
+    /// Returns true if this node has been cut off for so long that the others name another master. Until then
+    /// they would send a client back here, and the rueidis library would hang on its unanswered writes.
     pub(crate) fn is_given_up(&self) -> bool {
         self.seen_at_ms.saturating_sub(self.connected_at_ms) > self.seen.down_after_ms / 2
     }

@@ -28,7 +28,7 @@ pub(crate) const LOCAL_READS: &str = "local-reads";
 pub(crate) const BULK_LEN: &str = "proto-max-bulk-len";
 pub(crate) const POLICY: &str = "maxmemory-policy";
 pub(crate) const DATABASE_POLICIES: &str = "maxmemory-db-policies";
-/// The settings whose flags only the nodes have, so that CONFIG GET must query them.
+/// The settings whose command-line defaults only the nodes know, so that CONFIG GET must query the nodes.
 pub(crate) const OF_NODES: [&str; 3] = ["maxmemory", POLICY, DATABASE_POLICIES];
 
 /// The value that resets a setting to each process's own file or flags.
@@ -37,7 +37,6 @@ pub(crate) const UNSET: &str = "default";
 /// A setting that CONFIG SET changes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Setting {
-    /// The most entries of ACL LOG.
     AclLogMaxLen,
     /// The bytes a second that a node's background work always gets, even if client latency suffers.
     BackgroundBandwidthMin,
@@ -71,7 +70,6 @@ pub enum Setting {
     ProtoMaxBulkLen,
     /// The latency in microseconds from which a request enters the slow log; negative for never.
     SlowlogLogSlowerThan,
-    /// The most entries of SLOWLOG.
     SlowlogMaxLen,
     /// The most bytes a second for a node's snapshots.
     SnapshotBandwidth,
@@ -135,7 +133,7 @@ impl Setting {
         })
     }
 
-    /// Encodes a CONFIG SET value as a catalog row; empty for `default`. `Err` says why it is invalid.
+    /// Encodes a CONFIG SET value for storage; empty for `default`. `Err` says why it is invalid.
     pub(crate) fn row_of(self, value: &[u8]) -> Result<Vec<u8>, String> {
         if value.eq_ignore_ascii_case(UNSET.as_bytes()) {
             return Ok(Vec::new());
@@ -149,7 +147,6 @@ impl Setting {
         }
     }
 
-    /// Formats a value for CONFIG GET.
     pub(crate) fn text(self, value: i64) -> String {
         match self {
             Self::PipelineOrder => PIPELINE_ORDERS[value as usize].to_owned(),
@@ -196,7 +193,8 @@ impl Tuning {
         });
         let mut values: BTreeMap<_, _> = values.collect();
         if catalog.is_standby() {
-            // A standby only copies its source's evictions. With the same limit, a full cache would stop it.
+            // A standby cluster only copies its source's evictions. A memory limit of its own would stop the
+            // copying once the source is full.
             let unset = [
                 Setting::MaxMemory,
                 Setting::Policy,
@@ -240,7 +238,7 @@ pub(crate) fn row_in<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a [u8]> {
     rows.find_map(|(known, value)| (known == name.as_bytes()).then_some(value))
 }
 
-/// Encodes `local-reads` as a catalog row; empty for `default`. "Off" is stored too, to override the flag.
+/// Encodes `local-reads` for storage; empty for `default`. "Off" is stored too, to override the flag.
 pub(crate) fn row_of_staleness(value: &[u8]) -> Result<Vec<u8>, String> {
     if value.eq_ignore_ascii_case(UNSET.as_bytes()) {
         return Ok(Vec::new());
@@ -273,7 +271,7 @@ fn parse_size(text: &[u8]) -> Option<i64> {
         .checked_mul(factor)
 }
 
-/// Returns true if CONFIG SET must delay its reply until all nodes have this row, as later requests need it.
+/// Returns true if CONFIG SET must delay its reply until all nodes have this setting, for later requests.
 pub(crate) fn must_spread([row, before, after]: &[Vec<u8>; 3]) -> bool {
     let is_row_of = |name: &str| row.strip_prefix(&[SETTING_ROW]) == Some(name.as_bytes());
     ["maxmemory", BULK_LEN, LOCAL_READS]
@@ -282,7 +280,7 @@ pub(crate) fn must_spread([row, before, after]: &[Vec<u8>; 3]) -> bool {
         || is_row_of(NOTIFICATIONS) && before != after
 }
 
-/// Returns true if applying log entries depends on this catalog row, so that every shard needs a copy.
+/// Returns true if applying log entries depends on this metadata row, so that every shard needs a copy.
 pub(crate) fn is_of_shards(row: &[u8]) -> bool {
     let names = [
         POLICY,

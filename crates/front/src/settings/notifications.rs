@@ -4,8 +4,8 @@
 
 use std::fmt::{self, Write};
 
-/// The letters of the setting, in the order in which Redis prints them. Stored rows have their positions as
-/// bits, so new letters go to the end.
+/// The letters of `notify-keyspace-events`, in the order in which Redis prints them. The setting is stored as
+/// one bit per position, so new letters go to the end.
 const LETTERS: &[u8] = b"g$lshzxetdnocKEm";
 /// The bits of the event classes that the letter `A` stands for.
 const ALL_CLASSES: u16 = (1 << 10) - 1;

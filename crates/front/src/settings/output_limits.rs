@@ -12,7 +12,6 @@ use crate::limits::LISTENER_BYTES_MAX;
 pub(crate) struct OutputLimit {
     hard_bytes: usize,
     soft_bytes: usize,
-    /// How long the output may stay above the soft limit.
     pub(crate) soft_seconds: usize,
 }
 

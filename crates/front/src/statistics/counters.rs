@@ -5,11 +5,9 @@ use crate::event::Process;
 /// A front end's counters since its start.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Counters {
-    /// The number of requests from clients.
     pub commands: u64,
-    /// The number of writes from one-Redis clients, which this front end routes.
+    /// The number of writes from non-cluster clients, which this front end routes to their shards.
     pub routed_writes: u64,
-    /// The bytes received from clients.
     pub input_bytes: u64,
     /// The number of sub-requests sent to other nodes, counting each retry.
     pub sent: u64,
@@ -21,15 +19,14 @@ pub struct Counters {
     pub speculations_confirmed: u64,
     /// The number of requests answered by speculative runs in this process, for clients of any front end.
     pub speculated_reads: u64,
-    /// The number of speculations that fell back to the log.
+    /// The number of requests that were tried as reads, but had to go through the Raft log after all.
     pub speculations_given_up: u64,
-    /// The number of speculative runs here whose keys changed before they were confirmed.
+    /// The number of runs outside the Raft log whose keys changed before their reads were validated.
     pub speculation_conflicts: u64,
-    /// The number of speculative runs that had to fetch keys from other nodes.
+    /// The number of runs outside the Raft log that had to fetch keys from other nodes.
     pub speculation_fetches: u64,
-    /// The number of speculative runs on other threads.
+    /// The number of runs outside the Raft log that were so long that they needed another thread.
     pub long_speculations: u64,
-    /// The number of MOVED redirects followed.
     pub redirects: u64,
     /// The number of backoffs of requests, after a refusal or because a node could not be reached.
     pub parked: u64,
@@ -41,7 +38,7 @@ pub struct Counters {
     pub unknown: u64,
     /// The number of sub-requests that were refused at their deadline.
     pub timeouts: u64,
-    /// The number of writes whose reply was lost, and whose shard then answered the query for their receipt.
+    /// The number of writes whose reply was lost, and whose shard could then say whether they had run.
     pub receipts: u64,
     /// The number of slot maps received (replies to CLUSTER SLOTS).
     pub maps: u64,

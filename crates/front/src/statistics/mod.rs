@@ -29,7 +29,7 @@ use pending::Pending;
 use reset::Baseline;
 use slow::SlowLog;
 
-/// The most runs of equal commands buffered in a turn. Beyond it they go into the histograms early.
+/// The most runs of equal commands buffered in one loop iteration. Then they go into the histograms early.
 const ROWS_MAX: usize = 4096;
 
 /// The most unknown error codes that are counted by name, as in Redis. Scripts can invent any code.
@@ -50,7 +50,6 @@ pub struct Powers {
     /// Bucket `i` counts the values of at most `2^i` and more than half of that. The last bucket also counts
     /// all larger values.
     pub counts: [u64; Self::BUCKETS],
-    /// The sum of all recorded values.
     pub sum: u64,
 }
 
@@ -58,20 +57,17 @@ impl Powers {
     /// The number of buckets. They reach 16 million, which is 16 seconds in microseconds.
     pub const BUCKETS: usize = 25;
 
-    /// Records `times` occurrences of a value.
     pub fn note(&mut self, number: u64, times: u64) {
         let bucket = (u64::BITS - number.saturating_sub(1).leading_zeros()) as usize;
         self.counts[bucket.min(Self::BUCKETS - 1)] += times;
         self.sum += number * times;
     }
 
-    /// Returns the number of recorded values.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// Merges another histogram into this one.
     pub fn add(&mut self, other: &Self) {
         for (count, more) in self.counts.iter_mut().zip(other.counts) {
             *count += more;
@@ -122,7 +118,6 @@ impl Class {
     }
 }
 
-/// The statistics of one command.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct CommandStatus {
     /// The command's name in lower case; "other" for unknown commands.
@@ -136,7 +131,6 @@ pub struct CommandStatus {
     pub failed: u64,
     /// The number of calls with too few or too many arguments. They also count as refusals of "other".
     pub malformed: u64,
-    /// The number of calls whose outcome was unknown.
     pub unknown: u64,
     /// The latency histogram of the successful calls, in microseconds.
     pub took_us: Powers,
@@ -152,7 +146,7 @@ pub(crate) struct Statistics {
     refusals: [u64; Reason::ALL.len()],
     /// The number of error replies of [`Reason::Other`], by error code.
     codes: BTreeMap<String, u64>,
-    /// The commands completed since the last clock reading, run-length encoded as (stamp, count).
+    /// The commands completed since the last clock reading, as (command and arrival time, count).
     rows: Vec<(Stamp, u64)>,
     /// The count and total latency of recent commands. See [`crate::Front::take_latency`].
     pub(crate) latency: (u64, u64),
@@ -170,7 +164,7 @@ pub(crate) enum Since {
 }
 
 impl Statistics {
-    /// Takes a reading of the shell's clock, and records the latency of the newly completed commands.
+    /// Takes a reading of the monotonic clock, and records the latency of the newly completed commands.
     pub(crate) fn moment(&mut self, now_us: u32) {
         self.now_us = now_us;
         self.settle();
@@ -212,7 +206,6 @@ impl Statistics {
         });
     }
 
-    /// Counts an answered request.
     #[inline]
     pub(crate) fn answered(&mut self, stamp: Stamp, outcome: ReplyKind) {
         if let ReplyKind::Error(reason) = outcome {
@@ -264,7 +257,6 @@ impl Statistics {
         }
     }
 
-    /// Appends the lines of INFO's section "errorstats".
     pub(crate) fn put_errorstats(&self, text: &mut String) {
         for (code, count) in self.errors_by_code() {
             if let count @ 1.. =
@@ -300,7 +292,6 @@ impl Statistics {
         }
     }
 
-    /// Returns the number of error replies since the start.
     pub(crate) fn errors(&self) -> u64 {
         self.refusals.iter().sum()
     }
@@ -312,8 +303,8 @@ impl Statistics {
         all.filter(|(_, count)| *count > 0).collect()
     }
 
-    /// Returns the statistics of the commands that clients have sent, sorted by name, without the current
-    /// turn. Subcommands that are not about keys are added up under their command.
+    /// Returns the statistics of the commands that clients have sent, sorted by name, up to the last clock
+    /// reading. Subcommands that are not about keys are added up under their command.
     pub(crate) fn commands(&self, since: Since) -> Vec<CommandStatus> {
         let mut commands = self.named_by(reported_name, since);
         commands.dedup_by(|other, sum| {
@@ -377,7 +368,6 @@ fn counted(commands: &mut Vec<Option<Box<CommandStatus>>>, stamp: Stamp) -> &mut
     commands[usize::from(stamp.command)].get_or_insert_default()
 }
 
-/// Appends the lines of INFO's section "commandstats".
 pub(crate) fn put_commandstats(commands: &[CommandStatus], text: &mut String) {
     for command in commands {
         let calls = command.done + command.failed + command.unknown;
@@ -394,7 +384,6 @@ pub(crate) fn put_commandstats(commands: &[CommandStatus], text: &mut String) {
     }
 }
 
-/// Appends the lines of INFO's section "latencystats".
 pub(crate) fn put_latencystats(commands: &[CommandStatus], text: &mut String) {
     for command in commands.iter().filter(|command| command.done > 0) {
         let [p50, p99, p999] = [500, 990, 999].map(|part| command.took_us.quantile(part));

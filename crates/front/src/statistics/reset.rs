@@ -25,12 +25,12 @@ const COUNTERS: [&str; 9] = [
 pub(super) struct Baseline {
     pub(super) commands: Vec<Option<Box<CommandStatus>>>,
     pub(super) errors: BTreeMap<String, u64>,
-    /// The section "Stats" for cluster clients, and for one-Redis clients.
+    /// The text of INFO's section "Stats" for cluster clients, and for non-cluster clients.
     stats: [String; 2],
 }
 
 impl Statistics {
-    /// Saves the current counters as the baseline. `stats` is INFO "Stats" for cluster and one-Redis clients.
+    /// Saves the current counters as the baseline. `stats` is INFO "Stats" for cluster and other clients.
     pub(crate) fn reset(&mut self, stats: [String; 2]) {
         self.settle();
         self.baseline = Baseline {

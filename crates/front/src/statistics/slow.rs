@@ -109,7 +109,7 @@ impl SlowLog {
         Ok(entries.chain(counts).collect())
     }
 
-    /// Answers a subcommand from the rows of all processes.
+    /// Answers a SLOWLOG subcommand from the merged results of all nodes and routers.
     pub(crate) fn write_reply(
         &self,
         command: SlowCommand,

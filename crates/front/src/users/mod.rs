@@ -24,27 +24,27 @@ pub(crate) const DEFAULT: &[u8] = b"default";
 /// All users of a cluster, as one process knows them.
 #[derive(Clone, Default, Debug)]
 pub struct Users {
-    /// The users of the catalog by name, each with its encoded row.
+    /// The users that the cluster has stored, by name, each with its encoded form.
     stored: BTreeMap<Vec<u8>, (Vec<u8>, Arc<User>)>,
     /// The user `default` according to this process's settings.
     given: Arc<User>,
-    /// The effective user `default`, from the settings and the catalog.
+    /// The effective user `default`, from this process's settings and the cluster's stored users.
     default: Arc<User>,
 }
 
-/// How the catalog's user `default` affects the password that this process was started with.
+/// How the cluster's stored user `default` affects the password that this process was started with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum GivenPassword {
-    /// The password applies, since the catalog has no row for `default`.
+    /// The password applies, since the cluster has not stored a user `default`.
     Holds,
-    /// The password still applies, although the catalog's row says `nopass`.
+    /// The password still applies, although the stored user has `nopass`.
     OverridesNopass,
-    /// The password no longer applies: the row has its own passwords, or is switched off.
+    /// The password no longer applies: the stored user has its own passwords, or is switched off.
     Replaced,
 }
 
 impl GivenPassword {
-    /// Returns the warning to log if the catalog conflicts with the process's configured password.
+    /// Returns the warning to log if the stored user conflicts with the process's configured password.
     pub(crate) fn conflict(self) -> Option<&'static str> {
         match self {
             Self::Holds => None,
@@ -73,7 +73,7 @@ impl Users {
         }
     }
 
-    /// Returns the users of a new catalog. Unchanged users are reused, and not parsed again.
+    /// Returns the users in newly received cluster metadata. Unchanged users are reused, not parsed again.
     #[must_use]
     pub fn of(&self, catalog: &Catalog) -> Self {
         let stored = rows_of(catalog.rows(), USER_ROW).map(|(name, row)| {
@@ -130,7 +130,6 @@ impl Users {
         !self.stored.is_empty()
     }
 
-    /// Returns all users, sorted by name.
     pub(crate) fn all(&self) -> Vec<&User> {
         let stored = self.stored.values().map(|(_, user)| &**user);
         let mut all: Vec<&User> = stored.filter(|user| user.name() != DEFAULT).collect();
@@ -139,7 +138,6 @@ impl Users {
         all
     }
 
-    /// Returns true if a user can log in with this password.
     #[must_use]
     pub fn admits(&self, name: &[u8], password: &[u8]) -> bool {
         self.get(name).is_some_and(|user| user.admits(password))

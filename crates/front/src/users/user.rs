@@ -99,7 +99,7 @@ impl User {
         }
     }
 
-    /// Decodes a user from its catalog row. Rules about commands that only a later version has are skipped.
+    /// Decodes a user from its stored form. Rules about commands that only a later version has are skipped.
     pub(crate) fn of_row(name: &[u8], row: &[u8]) -> Self {
         let (mut user, mut reader) = (Self::new(name), Reader::new(row));
         user.made_ms = reader.varint("time").unwrap_or(0);
@@ -113,7 +113,6 @@ impl User {
         &self.permissions.user
     }
 
-    /// Returns true if a client that gives this password is logged in.
     pub(crate) fn admits(&self, password: &[u8]) -> bool {
         self.admits_hash(&hash_of(password))
     }

@@ -29,7 +29,7 @@ impl Distance {
 }
 
 impl Remote {
-    /// Returns true if any node is far from this process.
+    /// Returns true if the round trip from this process to any node is long.
     pub(crate) fn has_far_node(&self) -> bool {
         self.main_links().any(|link| link.distance.is_far())
     }

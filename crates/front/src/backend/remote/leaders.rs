@@ -94,19 +94,19 @@ impl Remote {
             .get_or_init(|| Shards::of(self.all_led().collect()))
     }
 
-    /// Invalidates the cached group of each slot, after a node's report has changed or its link has ended.
+    /// Drops the cached slot-to-group table, after a node has reported other primaries or has disconnected.
     pub(crate) fn forget_shards(&mut self) {
         self.shards.take();
     }
 
-    /// Returns the last log entry of a slot's primary, which a planted bug mistakes for an applied entry.
+    /// Returns the last log entry of a slot's primary, which a test-only bug mistakes for an applied entry.
     pub(crate) fn end_of_log(&self, slot: Slot) -> Option<Point> {
         let led = self.all_led().find(|led| led.slots.contains(slot))?;
         let Leadership { group, term, index } = led.leadership;
         Some(Point { group, term, index })
     }
 
-    /// Returns the groups that a back end leads; `None` if it has not reported them.
+    /// Returns the Raft groups that this process or a connected node leads; `None` if it has not said.
     pub(crate) fn led_at(&self, via: Via) -> Option<&[Led]> {
         match via {
             Via::Groups => self.own_led.as_deref(),

@@ -52,7 +52,7 @@ impl Remote {
         link.put_text(&args, Awaited::Challenge, env.now_tick);
     }
 
-    /// Sends HELLO and CLIENT SETNAME on a new link. A first-release node requires the password for that.
+    /// Sends HELLO and CLIENT SETNAME to a newly connected node. kvorum's first release needs the password.
     fn introduce(&mut self, env: &Env, index: u32, gives_password: bool) {
         let name = if env.is_router() {
             "kvorum-router"
@@ -69,7 +69,7 @@ impl Remote {
         link.put_text(&["CLIENT", "SETNAME", name], Awaited::Nobody, env.now_tick);
     }
 
-    /// Answers the node's challenge to prove the secret. A first-release node checks only the password.
+    /// Answers a node's challenge with proof of the cluster's secret. The first release has no challenge.
     fn open(&mut self, env: &Env, index: u32, challenge: Option<&[u8]>) {
         let port = env.is_router().then(|| env.config.http_port.to_string());
         // A router may get the new secret before the nodes do, so alternate keys after each failure.
@@ -80,7 +80,7 @@ impl Remote {
             .or(keys.key);
         let provable = key.zip(challenge);
         let proof = provable.map(|(key, challenge)| proof(&key, challenge));
-        // Subscriptions are answered by pushes, which have no numbers.
+        // Only subscriptions get no request numbers, since they are answered by pushes.
         let is_numbered = proof.is_some() && index != SUBSCRIPTION_LINK;
         let mut args: Vec<&[u8]> = match &proof {
             Some(proof) if is_numbered => vec![b"KVORUM.LINK", b"NUMBERED", proof],
@@ -96,7 +96,7 @@ impl Remote {
         link.put(args.into_iter(), awaited, env.now_tick);
     }
 
-    /// Re-authenticates with the current secret each open link that has proved another one.
+    /// After a rotation of the cluster's secret, re-authenticates each open connection with the new one.
     pub(crate) fn renew_links(&mut self, env: &Env) {
         let Some(key) = env.config.links.key else {
             return;
@@ -117,7 +117,7 @@ impl Remote {
         }
     }
 
-    /// Handles a broken link. Returns the tickets of its requests, each with whether it was fully sent.
+    /// Handles a broken connection to a node. Returns its open requests, each with whether it was fully sent.
     pub(crate) fn link_down(
         &mut self,
         env: &mut Env,
@@ -227,7 +227,6 @@ impl Remote {
         Ok(())
     }
 
-    /// Handles a push from a node.
     fn pushed<'a>(&mut self, env: &mut Env, index: u32, push: &'a [u8]) -> Option<Received<'a>> {
         let mut elements = Elements::new(push);
         elements.array()?;

@@ -59,7 +59,7 @@ pub(crate) enum Awaited {
     Opening {
         is_numbered: bool,
     },
-    /// The proof of a new secret, numbered by the link's count of such proofs.
+    /// A re-authentication with a new cluster secret, numbered among those on this connection.
     Renewal(u32),
     Map,
     /// The cluster's time, which was requested at this microsecond of the monotonic clock.
@@ -89,14 +89,14 @@ pub(crate) struct Link {
     pub(super) is_numbered: bool,
     pub(super) takes_bursts: bool,
     pub(super) takes_large_values: bool,
-    /// The cluster's feature level, as this link's node has reported it to a router.
+    /// The cluster's feature level, as the connected node has reported it to this router.
     pub(super) level: u32,
     pub(super) distance: Distance,
     /// The groups that this link's node leads; `None` for a node before 0.3.0.
     pub(crate) led: Option<Vec<Led>>,
-    /// The node's error for the password. The secret may still open the link.
+    /// The error with which the node refused the password. Proving the cluster's secret may still succeed.
     pub(super) login_error: Option<String>,
-    /// The node's challenge. Below it: the key that the node has accepted, and the last key offered.
+    /// The node's authentication challenge. `key` is the key that it accepted, `offered` the last one tried.
     pub(super) challenge: Vec<u8>,
     pub(super) key: Option<[u8; 32]>,
     pub(super) offered: Option<[u8; 32]>,
@@ -107,7 +107,7 @@ pub(crate) struct Link {
     pub(super) pushes_calls: Option<bool>,
     /// The free memory for replies that was last reported to the node.
     pub(super) reported_headroom: Option<usize>,
-    /// The outcome tag that applies to the next answer; `None` if the link has no tags.
+    /// The node's note on whether the next answer is done, refused or unknown; `None` if it sends no notes.
     pub(super) tag: Option<Tag>,
     pub(crate) reader: ReplyReader,
     /// The script texts that were already sent on this link.
@@ -218,7 +218,7 @@ impl Link {
         }
     }
 
-    /// Reports this process's free memory for replies to the node, if it has changed; `None` for enough.
+    /// Reports this process's free memory for replies to the node, if it changed; `None` means plenty.
     pub(crate) fn report_headroom(&mut self, bytes: Option<usize>, now_tick: u64) {
         if std::mem::replace(&mut self.reported_headroom, bytes) != bytes {
             let bytes = bytes.map(|bytes| bytes.to_string()).unwrap_or_default();

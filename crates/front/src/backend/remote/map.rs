@@ -25,7 +25,6 @@ pub(crate) struct Map {
     redirect_ticks: Vec<u64>,
     /// The addresses of the replicas for each run of slots, from the last CLUSTER SLOTS.
     pub(super) replicas: BTreeMap<(u16, u16), Vec<NodeAt>>,
-    /// Counts the changes of owner.
     pub(crate) changes: u64,
 }
 
@@ -45,7 +44,6 @@ impl Map {
         self.owners[usize::from(slot.get())]
     }
 
-    /// Records a redirect, which says that `node` serves `slot`.
     pub(crate) fn redirected(&mut self, slot: Slot, node: NodeAt, now_tick: u64) {
         let at = usize::from(slot.get());
         self.changes += u64::from(self.owners[at].replace(node) != Some(node));
@@ -61,7 +59,6 @@ impl Map {
         }
     }
 
-    /// Returns the replicas of a slot.
     pub(crate) fn replicas(&self, slot: Slot) -> &[NodeAt] {
         match self.replicas.range(..=(slot.get(), u16::MAX)).next_back() {
             Some(((_, last), nodes)) if slot.get() <= *last => nodes,
@@ -75,7 +72,6 @@ impl Map {
         (slot.get() <= *last).then_some(*first)
     }
 
-    /// Returns the number of slots whose owner is known.
     pub(crate) fn known(&self) -> usize {
         self.owners.iter().flatten().count()
     }

@@ -42,11 +42,12 @@ use link::{Awaited, Link, State, Way};
 use map::{Map, NodeAt, parse_slots};
 use time::TimeBounds;
 
-/// The index of the link on which a router subscribes. After it, each node has a link per `Way` and protocol.
+/// The index of the connection on which a router subscribes to pub/sub. The higher indexes belong to the
+/// nodes, each of which has one connection per `Way` (class of requests) and RESP version.
 pub(crate) const SUBSCRIPTION_LINK: u32 = 0;
 const LINKS_PER_NODE: u32 = 6;
 
-/// A node has one link for each way and protocol version.
+/// A front end has one connection to each node for each class of requests and RESP version.
 pub(crate) type LinkKind = (Way, Version);
 /// The kind of link that is always kept open to each node, and that carries only quick requests.
 const MAIN: LinkKind = (Way::Quick, Version::Resp2);
@@ -56,7 +57,7 @@ struct Node {
     address: String,
     /// True for a replica port or a former member. The front end connects to it only when a request needs it.
     is_optional: bool,
-    /// True for a seed address that the cluster does not list, though it may know the node by another.
+    /// True for a seed address that is not in the cluster's member list. It may be another name of a member.
     is_alias: bool,
 }
 
@@ -64,7 +65,6 @@ struct Node {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeStatus {
     pub address: String,
-    /// The number of links to the node that are up.
     pub links_up: usize,
     /// The number of unanswered requests on those links.
     pub unanswered: usize,
@@ -78,17 +78,17 @@ pub(crate) struct Remote {
     pub(crate) own: Option<NodeAt>,
     /// The groups that this process's node leads, once it has reported them.
     pub(crate) own_led: Option<Vec<Led>>,
-    /// True once links are needed. A node connects to no other before its first one-Redis client.
+    /// True once a non-cluster client has needed routing. Until then a node's front end connects to no other.
     pub(crate) are_needed: bool,
     /// True once any link has been up. A router has then received the ACL users.
     pub(crate) was_reached: bool,
-    /// True if the catalog has replaced the password that this process was started with.
+    /// True if an ACL change has replaced the password that this process was started with.
     pub(crate) is_password_outdated: bool,
     /// True while a MONITOR client needs the commands that scripts call.
     pub(crate) wants_calls: bool,
     /// This process's free memory for replies, if it is so low that the nodes must know it.
     pub(crate) headroom: Option<usize>,
-    /// The IP address at which some node last had a link to each host. DNS may still have an older one.
+    /// For each host name, the IP address at which some node last reached it. DNS may have an older one.
     pub(crate) ips: BTreeMap<String, String>,
     links: Vec<Link>,
     /// The pending connection attempts, and (`touched`) the links that may have output.
@@ -97,7 +97,8 @@ pub(crate) struct Remote {
     pub(crate) map: Map,
     /// A cache of the group of each slot, built on demand from the groups that the nodes lead.
     shards: OnceCell<Shards>,
-    /// The applied entry in each shard's last reply. Cleared if a link breaks: a new cluster reuses ids.
+    /// The last applied log entry that each shard has reported. It is cleared when a connection breaks, since
+    /// a rebuilt cluster would reuse the group ids.
     pub(crate) points: BTreeMap<Shard, Point>,
     pub(crate) time: TimeBounds,
     /// When the slot map was last requested, and the link on which that request is unanswered.
@@ -189,19 +190,18 @@ impl Remote {
         self.nodes[usize::from(link.node.0)].is_optional
     }
 
-    /// Returns the main link to each other node.
+    /// Returns the always-open connection for quick requests to each other node.
     fn main_links(&self) -> impl Iterator<Item = &Link> {
         let links = self.links.iter().skip(1).step_by(LINKS_PER_NODE as usize);
         links.filter(|link| !self.is_optional(link) && Some(link.node) != self.own)
     }
 
-    /// Returns the link with this id, unless it has ended.
     pub(crate) fn link(&mut self, id: LinkId) -> Option<&mut Link> {
         let link = self.links.get_mut(id.index as usize);
         link.filter(|link| link.id == id && link.state != State::Down)
     }
 
-    /// Returns a link, and schedules its output to be written at the end of this turn.
+    /// Returns a connection to a node, and schedules its output for the end of this event-loop iteration.
     pub(crate) fn touch(&mut self, index: u32) -> &mut Link {
         if !std::mem::replace(&mut self[index].is_touched, true) {
             self.touched.push(index);
@@ -300,7 +300,6 @@ impl Remote {
         usable.nth(self.replica_turn.checked_rem(usable.clone().count())?)
     }
 
-    /// Returns the indexes of all links.
     pub(crate) fn indexes(&self) -> std::ops::Range<u32> {
         0..self.links.len() as u32
     }
@@ -316,7 +315,7 @@ impl Remote {
         self.maybe_request_map(env);
     }
 
-    /// Returns true if a link is up and leads to the owner of a slot.
+    /// Returns true if this connection is up, and its node owns the slot.
     pub(crate) fn serves(&self, id: LinkId, slot: Slot) -> bool {
         let link = &self[id.index];
         link.id == id && link.is_up() && self.map.owner(slot) == Some(link.node)

@@ -15,7 +15,7 @@ use crate::limits::{ARG_COST, LINK_SAVED_BYTES_MAX};
 
 pub(crate) const SHORT: &[u8] = b"KVORUM.SHORT";
 
-/// The original arguments of a shortened request.
+/// The restored arguments of a request that was sent without the script texts that its receiver has.
 #[derive(Default)]
 pub(crate) struct OriginalArgs {
     blocks: Vec<u8>,
@@ -65,7 +65,7 @@ pub(crate) fn shorten<'a>(
     Some(short)
 }
 
-/// Restores the original arguments from their short form. There is always at least one.
+/// Restores a request's arguments (at least one), filling in the script texts that the sender omitted.
 pub(crate) fn expand(short: &[u8], kept: &mut KeptTexts) -> Result<OriginalArgs, Malformed> {
     let OriginalArgs {
         mut blocks,

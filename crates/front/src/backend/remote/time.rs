@@ -41,8 +41,8 @@ impl TimeBounds {
         }
     }
 
-    /// Returns true if the wall clock has stepped lately. The nodes' clocks may have stepped too, or the
-    /// machine was suspended, so the bounds should be renewed. Call it at every tick.
+    /// Returns true if the wall clock has jumped lately. The nodes' clocks may have jumped too, or the
+    /// machine was suspended, so the cluster's time should be requested again. Call it at every tick.
     pub(super) fn has_stepped(&mut self, env: &Env) -> bool {
         let offset_ms = env.wall.get().saturating_sub(env.clocks_us / 1000);
         let before_ms = std::mem::replace(&mut self.wall_offset_ms, offset_ms);

@@ -46,7 +46,8 @@ use crate::limits::REPLY_BYTES_MAX;
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::receipt::{Leadership, Led};
 
-/// Push types: a blocked client should retry; a script has called a command; the next answer has this tag.
+/// Push types, in order: a blocked client should retry; a script has called a command (for MONITOR); the next
+/// answer has this kind of outcome (done, refused or unknown).
 pub(crate) const READY: &[u8] = b"kvorum.ready";
 pub(crate) const CALLED: &[u8] = b"kvorum.called";
 pub(crate) const OUTCOME: &[u8] = b"kvorum.outcome";
@@ -56,8 +57,8 @@ pub(crate) const OFFER: &[u8] = b"kvorum.offer";
 pub(crate) const CHANGED: &[u8] = b"kvorum.changed";
 /// A push with the groups that the node leads: see [`put_led`].
 pub(crate) const LEADS: &[u8] = b"kvorum.leads";
-/// The pushes to routers, in order: the addresses of all nodes; a command about clients; the catalog; the key
-/// ranges; the pause of deadlines; support for bursts, and for large values; the feature level.
+/// The pushes to routers, in order: all nodes' addresses; a command such as CLIENT LIST; the metadata; the
+/// key ranges; a delay of deadlines; support for batches, and for large values; the feature level.
 pub(crate) const MEMBERS: &[u8] = b"kvorum.members";
 pub(crate) const CLIENTS: &[u8] = b"kvorum.clients";
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
@@ -71,7 +72,8 @@ pub(crate) const LEVEL: &[u8] = b"kvorum.level";
 /// before 0.6.0 ignore it.
 pub(crate) const HOSTS: &[u8] = b"kvorum.hosts";
 
-/// An outcome without its text: a byte for the kind, then a slot (2 bytes) and a text if it has them.
+/// Whether a request was done, refused or left unknown. Encoded as a byte for the kind, then a slot (2 bytes)
+/// and a text if the kind has them.
 #[derive(Clone, Default, Debug)]
 pub(crate) enum Tag {
     #[default]
@@ -155,7 +157,7 @@ pub(crate) fn read_slots(elements: &mut Elements<'_>) -> Option<SlotSet> {
     Some(slots)
 }
 
-/// Writes the leadership and the slots of each group. If only indexes are new, a null stands for the slots.
+/// Writes each Raft group that a node leads: id, term, last index, and slots (null unless `has_slots`).
 pub(crate) fn put_led(all: &[Led], has_slots: bool, replies: &mut Replies<'_>) {
     replies.array(2 * all.len());
     for led in all {

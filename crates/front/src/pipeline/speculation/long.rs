@@ -26,19 +26,19 @@ use crate::ranges::RangeTable;
 
 #[derive(Default, Debug)]
 pub(super) struct LongRuns {
-    /// The speculations that hold views, each with whether it is running on another thread.
+    /// The long scripts that hold snapshots of the replicas, each with whether a thread is running it.
     active: BTreeMap<u64, bool>,
-    /// The speculations that wait for a thread, or for replicas whose keyspace another thread holds.
+    /// The long scripts that wait for a thread, or for replicas whose data another thread is using.
     waiting: VecDeque<u64>,
     /// The runs that the node has yet to hand to other threads.
     jobs: Vec<LongSpeculation>,
 }
 
-/// Frozen views of the local replicas, from before and after a ReadIndex round.
+/// Copy-on-write snapshots of the local replicas, from before and after a ReadIndex round.
 #[derive(Default, Debug)]
 pub(super) struct Views {
     before: BTreeMap<GroupId, Keyspace>,
-    /// Each replica's view, whether the replica is primary, and the earliest expiry time of its keys.
+    /// Each replica's snapshot, whether the replica is primary, and the earliest expiry time of its keys.
     after: BTreeMap<GroupId, (Keyspace, bool, Option<UnixMillis>)>,
     ranges: Arc<RangeTable>,
 }
@@ -50,7 +50,7 @@ pub struct LongSpeculation {
     requests: Requests,
     fetched: Fetched,
     views: Views,
-    /// The finished run, and whether the keys that it read are unchanged between the two views.
+    /// The finished run, and whether the keys that it read stayed unchanged during the ReadIndex round.
     result: Option<(Run, bool)>,
 }
 
@@ -87,7 +87,7 @@ impl Replicas for Views {
 }
 
 impl LongSpeculation {
-    /// Runs the requests, for as long as the limits allow, and frees the views. Call it off the event loop.
+    /// Runs the requests within the work limits, and frees the snapshots. Call it off the event loop.
     pub fn run(&mut self) {
         let views = std::mem::take(&mut self.views);
         let run = (self.requests).run(&mut None, &views, &self.fetched, Pace::Long);
@@ -104,7 +104,7 @@ impl LongSpeculation {
 }
 
 impl Speculations {
-    /// Takes a view of each local replica and starts its ReadIndex round (step 1), or queues the speculation.
+    /// Snapshots each local replica for a long script and starts a ReadIndex round, or makes the script wait.
     pub(super) fn freeze(&mut self, cx: &mut Context, number: u64, groups: &mut dyn Groups) {
         if self.long.active.len() >= LONG_SPECULATIONS_MAX || !groups.show_keys() {
             return self.long.waiting.push_back(number);
@@ -138,7 +138,7 @@ impl Speculations {
         self.long.active.insert(number, false);
     }
 
-    /// Queues a speculation to run on another thread, on the views from after its round (step 3).
+    /// Queues a long script to run on another thread, on the snapshots from after its ReadIndex round.
     pub(super) fn start_long_run(&mut self, cx: &mut Context, number: u64, views: Views) {
         let one = self.all.get_mut(&number).expect("a speculation that asked");
         cx.env.counters.long_speculations += 1;
@@ -208,7 +208,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns true if a long run on `a` and `b` in two shards holds, when `written` is set in its round.
+    /// Returns true if a long read of `a` and `b` in two shards is accepted, although the key `written` is
+    /// set during its ReadIndex round.
     fn holds(written: &str, planted: Planted) -> bool {
         let mut views = Views::default();
         for (group, key) in [(GroupId(1), "a"), (GroupId(2), "b")] {

@@ -83,7 +83,7 @@ struct Speculation {
     request_id: RequestId,
     deadline_tick: u64,
     requests: Requests,
-    /// The replies that the last round fetched from other nodes.
+    /// The replies to the commands on other nodes' keys, as last fetched from those nodes.
     fetched: Fetched,
     /// The local replicas that had a ReadIndex round after the requests arrived, with their applied indexes.
     current: Vec<(GroupId, Index)>,
@@ -91,26 +91,26 @@ struct Speculation {
     rounds: u8,
     is_long: bool,
     round: Round,
-    /// The bytes of its buffered replies, which count in [`Speculations::bytes`].
+    /// The bytes of this request's buffered replies, which count in [`Speculations::bytes`].
     bytes: usize,
 }
 
-/// The sub-requests that a speculative run waits for: ReadIndex rounds, and reads at other nodes.
+/// The answers that a script running outside the Raft log waits for: ReadIndex rounds and remote reads.
 #[derive(Default, Debug)]
 struct Round {
     awaited: usize,
-    /// The speculative run that this round confirms, if any.
+    /// The finished run of the script whose reads these answers will confirm, if any.
     run: Option<Run>,
     has_conflict: bool,
-    /// The reads in each burst sent to other nodes, and (`fetched`) the replies so far.
+    /// The reads in each batch sent to other nodes, and (`fetched`) the replies so far.
     fetches: Vec<Vec<Fetch>>,
     fetched: Fetched,
     fetched_bytes: usize,
-    /// The replicas' views, if this round precedes a long run on another thread.
+    /// Snapshots of the replicas, if the script is long and will run on another thread.
     views: Option<Views>,
 }
 
-/// The result of a speculation: the replies to its first requests, or why it falls back to the log.
+/// The result of running requests outside the Raft log: the first replies, or why the log is needed.
 type Ending = Result<Vec<Vec<u8>>, GivenUp>;
 
 #[derive(Default, Debug)]
@@ -124,13 +124,13 @@ pub(super) struct Speculations {
     shared: SharedRounds,
     writers: Writers,
     blank: Option<Box<Keyspace>>,
-    /// The work of this turn's speculative runs, in units of about a nanosecond.
+    /// The work of the scripts run outside the Raft log in this loop iteration, in roughly nanoseconds.
     units: u64,
     /// The bytes of the replies that wait for a ReadIndex round to confirm them.
     bytes: usize,
 }
 
-/// The current state of this process's replicas, as opposed to frozen views.
+/// The current state of this process's replicas, as opposed to snapshots of them.
 struct Live<'a>(&'a dyn Groups, &'a Context);
 
 impl Replicas for Live<'_> {
@@ -179,7 +179,7 @@ impl Speculations {
         (process << 32 ^ cx.env.wall.get() << 16).wrapping_add(self.last_number)
     }
 
-    /// Returns true if a speculation is ready to run, and this turn has time for it.
+    /// Returns true if a request is ready to run outside the Raft log, and this loop iteration has time.
     pub(super) fn has_work(&self) -> bool {
         self.has_backlog() && self.units < SPECULATION_UNITS_PER_TURN
     }
@@ -196,7 +196,7 @@ impl Speculations {
         self.units = 0;
     }
 
-    /// Runs ready speculations on the local replicas (step 1), as many as the turn has time for.
+    /// Runs ready requests on the local replicas, outside the Raft log, as far as the time budget allows.
     fn run_due(&mut self, cx: &mut Context, groups: &mut dyn Groups) {
         debug_assert!(
             self.shared.is_closed(),
@@ -228,7 +228,8 @@ impl Speculations {
         self.shared.close();
     }
 
-    /// Picks the step after a run: fetch, confirm, reply or fall back. `is_confirmed`: it needs no round.
+    /// Decides what follows a run outside the Raft log: fetching keys, validating its reads, replying, or
+    /// using the log after all. `is_confirmed` means that its reads need no validation.
     fn judge(
         &mut self,
         cx: &mut Context,
@@ -255,7 +256,7 @@ impl Speculations {
                         continue;
                     }
                     one.request_round(cx, number, index, reads.slot);
-                    // Share only a live client's request: the router drops a closed client's reads.
+                    // Share this ReadIndex request only if its client is connected, or else it is dropped.
                     if cx.clients.get(one.request_id.conn).is_some() {
                         self.shared.open(reads.group, waiter);
                     }
@@ -274,7 +275,7 @@ impl Speculations {
         }
     }
 
-    /// Checks a run's reads against a local replica that a ReadIndex round has just proved current (step 2).
+    /// Checks that the keys read by a run are unchanged in a replica that has just had a ReadIndex round.
     fn confirm(&mut self, cx: &mut Context, waiter: Waiter, replica: Replica<'_>) {
         let (number, index) = waiter;
         let Some(one) = self.all.get_mut(&number) else {
@@ -300,7 +301,7 @@ impl Speculations {
         let Some(one) = self.all.get_mut(&number) else {
             return;
         };
-        // An unavailable shard is not the script's fault, so it counts as no strike.
+        // An unavailable shard is not the script's fault, so the script may still skip the log next time.
         let is_passing = outcome.reason() == Some(&Reason::Unavailable);
         let fits = |reply: &&[u8]| cx.clients.may_gather(self.bytes + reply.len());
         let (reply, failure) = (
@@ -329,7 +330,7 @@ impl Speculations {
         self.count_answer(cx, number);
     }
 
-    /// Counts one answer of a round. After the last one, replies (step 3) or runs the request again.
+    /// Counts an awaited ReadIndex or remote answer. After the last, replies or runs the request again.
     fn count_answer(&mut self, cx: &mut Context, number: u64) {
         let one = self.all.get_mut(&number).expect("a speculation that asked");
         one.round.awaited -= 1;
@@ -384,7 +385,7 @@ impl Speculations {
 }
 
 impl Speculation {
-    /// Counts the work of a speculative run as load on the first request's keys, for the balancer.
+    /// Counts the work of a run outside the Raft log as load on the first request's keys, for rebalancing.
     fn count_work(&self, run: &Run, groups: &mut dyn Groups) {
         let (spec, args) = &self.requests.all[0];
         let is_routed = matches!(self.asker, Requester::Queue(_));
@@ -411,7 +412,8 @@ impl Speculation {
             })
     }
 
-    /// Sends all remote commands of a run, not only the new ones, so that each shard is read at one moment.
+    /// Sends other nodes all of a run's commands on their keys, including those fetched before, so that each
+    /// shard is read at one moment.
     fn fetch(&mut self, cx: &mut Context, number: u64, run: &Run, groups: &dyn Groups) {
         if run.reads.remote.is_empty() {
             return;
@@ -441,7 +443,7 @@ impl Speculation {
         }
     }
 
-    /// Forwards the requests to a node with a replica of the first key, which speculates instead.
+    /// Forwards the requests to a node with a replica of the first key, to run there outside the Raft log.
     fn forward(&mut self, cx: &mut Context, number: u64) {
         let home = self.requests.first_key();
         let (mut builder, slot) = (Builder::new(&TRIED, home), slot_of(home));
@@ -462,7 +464,7 @@ impl Speculation {
         cx.send_request(request);
     }
 
-    /// Builds a sub-request, and counts it among the answers that the current round awaits.
+    /// Builds a sub-request, and counts it among the answers that this run waits for.
     fn sub_request(
         &mut self,
         number: u64,

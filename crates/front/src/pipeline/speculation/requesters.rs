@@ -34,13 +34,13 @@ use crate::pipeline::{Pipelines, shard_of};
 use crate::request::Call;
 use crate::statistics::Stamp;
 
-/// An empty script. Its declared keys make a burst borrow the keys that a speculative run has discovered.
+/// An empty script. Declaring keys on it makes a batch lock and fetch the next script's undeclared keys.
 const BORROWS: &str = "-- borrows the keys of the next script";
 
 #[derive(Debug)]
 pub(super) enum Requester {
     Queue(QueueId),
-    /// A link, with the statistics stamp of each command.
+    /// Another front end, with the name and arrival time of each command for the statistics.
     Link(Vec<Stamp>),
     ClusterClient(Fingerprint),
 }
@@ -52,14 +52,15 @@ pub(crate) enum Prospect {
     None,
     /// A plain read, which may join the speculative run of other commands.
     Read,
-    /// A read that does not split by key, such as SINTER. It is a candidate if its keys span shards.
+    /// A read that does not split by key, such as SINTER. It runs speculatively if its keys span shards.
     Combining,
-    /// A poll: a write such as RPOP. It is a candidate unless a local replica has one of its source keys.
+    /// A write such as RPOP that changes nothing if its keys are missing. It is tried as a read, unless a
+    /// local replica has one of those keys.
     Poll,
     Candidate(Fingerprint),
 }
 
-/// The details of a speculation that falls back to the log.
+/// The details of a request that was tried as a read, but must go through the Raft log after all.
 #[derive(Default, Debug)]
 pub(super) struct GivenUp {
     pub(super) blames_script: bool,
@@ -100,7 +101,7 @@ impl GivenUp {
     }
 }
 
-/// Parses the result of a speculation that another node has run.
+/// Parses the result of requests that another node has tried to run as reads, outside the Raft log.
 pub(super) fn read_ending(Answers { replies, versions }: Answers<'_>) -> Ending {
     if !replies.is_empty() {
         return Ok(replies.into_iter().map(<[u8]>::to_vec).collect());
@@ -165,7 +166,7 @@ impl Pipelines {
         true
     }
 
-    /// Starts a speculation for the commands of a validated KVORUM.LINK TRY from another front end.
+    /// Starts running the commands of another front end's validated KVORUM.LINK TRY outside the Raft log.
     pub(crate) fn speculate_for_link(&mut self, cx: &Context, call: &Call<'_>, stamps: Vec<Stamp>) {
         let members = burst::members(call.args);
         let requests = Requests {
@@ -185,7 +186,7 @@ impl Pipelines {
             .begin(Requester::Link(stamps), request_id, deadline_tick, requests);
     }
 
-    /// Runs a cluster client's script or transaction speculatively, if that is promising. Returns true if so.
+    /// Tries a cluster client's script or transaction as a read, if that is promising. Returns true if so.
     pub(crate) fn maybe_speculate_for_cluster_client(
         &mut self,
         cx: &mut Context,
@@ -224,7 +225,7 @@ impl Pipelines {
         true
     }
 
-    /// Runs the ready speculations. Under MONITOR they fall back to the log, since it would show every rerun.
+    /// Runs ready requests outside the Raft log. Under MONITOR they use the log, or each rerun would show.
     pub(crate) fn speculate(
         &mut self,
         cx: &mut Context,
@@ -335,7 +336,7 @@ impl Pipelines {
     fn answer_flight(&mut self, cx: &mut Context, id: QueueId, replies: &[Vec<u8>]) {
         let count = self.queues[id].in_flight();
         let cut = Some(replies.len()).filter(|ran| *ran < count);
-        // A pop that found an element is a strike, or a busy worker would waste a run in each pipeline.
+        // A pop that found an element counts as a failed try, or a busy worker would waste one per pipeline.
         let busy = cut.and_then(|ran| self.queues[id].members[ran].give_up_poll());
         if let Some(poll) = busy {
             self.speculations.writers.note_strike(poll);
@@ -353,7 +354,7 @@ impl Pipelines {
         self.queues.end_flight(id);
     }
 
-    /// Falls back to the log: the queue plans its next burst again, without speculating on the first command.
+    /// Falls back to the Raft log: the queue plans again, and no longer tries its first command as a read.
     fn leave_to_log(&mut self, id: QueueId, given_up: GivenUp) {
         let count = self.queues[id].in_flight();
         let mut flight = self.queues[id].members.range_mut(..count);
@@ -376,8 +377,8 @@ impl Pipelines {
 }
 
 impl Member {
-    /// Decides from the location of its keys whether this command should speculate. A lone pop on one shard
-    /// is left to its primary, which can see directly whether there is an element.
+    /// Decides from the location of its keys whether to try this command outside the Raft log. A lone pop on
+    /// one shard is left to its primary, which can see directly whether there is an element.
     fn settle_prospect(&mut self, is_lone: bool, cx: &Context, groups: &dyn Groups) {
         let spans = |names: &mut dyn Iterator<Item = &[u8]>| {
             let mut shards = names.map(|name| shard_of(cx, name, groups));
@@ -401,14 +402,14 @@ impl Member {
         };
     }
 
-    /// Makes a pop go to the log instead of speculating. Returns its fingerprint; `None` if it is no pop.
+    /// Sends a pop through the Raft log instead of trying it as a read. Returns its hash; `None` for no pop.
     fn give_up_poll(&mut self) -> Option<Fingerprint> {
         Poll::of(self.spec, self.args.as_args())?;
         self.prospect = Prospect::None;
         Some(fingerprint(&self.call()))
     }
 
-    /// Returns true if a speculative run found undeclared keys in other shards. Otherwise forgets those keys.
+    /// Returns true if this script's trial run used undeclared keys in other shards. Otherwise forgets them.
     pub(crate) fn must_borrow(&mut self, cx: &Context, groups: &dyn Groups) -> bool {
         let Some(learnt) = self.learnt.take() else {
             return false;
@@ -420,7 +421,7 @@ impl Member {
         must_borrow
     }
 
-    /// Returns an empty script to precede this command, so that its undeclared keys are borrowed together.
+    /// Returns an empty script that declares this command's undeclared keys, so that all are locked at once.
     pub(crate) fn borrowing(&self) -> Option<(&'static Spec, ArgsBuf)> {
         let names = self.learnt.as_ref()?.as_args();
         let args = names.behind(&["EVAL_RO", BORROWS, &names.len().to_string()]);

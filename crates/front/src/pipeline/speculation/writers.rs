@@ -13,17 +13,17 @@ use kvorum_kv::{Keys, Transaction, keys_of, without_permissions};
 use crate::limits::{WRITER_SKIPS_MAX, WRITERS_MAX};
 use crate::request::Call;
 
-/// With this many failed speculations (strikes), a script goes straight to the log.
+/// After this many failed tries to run a script as a read (strikes), it goes straight to the Raft log.
 const STRIKES_TO_SKIP: u8 = 3;
 
-/// A hash that identifies a script or a function. Other requests hash their connection and pop command, whose
-/// keys may never repeat, or else their first key. A collision only costs time.
+/// A hash that identifies a script or a function. For a pop, whose keys may never repeat, it covers the
+/// connection and the command; for other requests, the first key. A collision only costs time.
 pub(super) type Fingerprint = u32;
 
 #[derive(Clone, Copy, Default, Debug)]
 struct Record {
     strikes: u8,
-    /// The number of calls that go straight to the log before the next speculative run.
+    /// The number of calls that go straight to the Raft log before the script is tried as a read again.
     skips: u8,
 }
 
@@ -62,7 +62,7 @@ impl Record {
 }
 
 impl Writers {
-    /// Returns true if a script should speculate now. A doubtful one gets only one trial run at a time.
+    /// Returns true if a script should be tried as a read now. One that often writes gets one try at a time.
     pub(super) fn admits(&mut self, script: Fingerprint) -> bool {
         let Some(record) = self.records.get_mut(&script) else {
             return true;
