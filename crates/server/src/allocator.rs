@@ -36,21 +36,23 @@ use fragmentation::{Fragmentation, Sample};
 
 /// `mi_option_purge_delay` of `mimalloc.h`, which the bindings do not name.
 const PURGE_DELAY: mi_option_t = 15;
-/// The delay before mimalloc purges freed memory: a day. With "never", it would also refuse explicit purges.
+/// The delay before mimalloc returns freed memory to the system: a day. With the setting "never", mimalloc
+/// would also ignore explicit requests to return it.
 const PURGE_DELAY_MS: c_long = 86_400_000;
 /// The mimalloc option `mi_option_arena_max_object_size`, which the bindings do not name.
 const ARENA_OBJECT_MAX: mi_option_t = 45;
 /// Larger blocks get their own mapping, which returns to the system when they are freed. So a long reply that
 /// reserves more than it fills does not pin freed memory.
 const ARENA_OBJECT_KIB_MAX: c_long = 64 << 10;
-/// The overhead is the minimum over the last one or two periods of this length, which hides short peaks.
+/// The memory overhead (resident bytes that are not data) is its minimum over the last one or two periods of
+/// this length, which hides short peaks.
 const OVERHEAD_SECONDS: u32 = 5;
-/// Added to the measured overhead: for the binary's code, the kernel's buffers, and freed memory that has not
-/// been returned to the system yet.
+/// Added to the measured memory overhead, to cover the binary's code, the kernel's buffers, and freed memory
+/// that has not been returned to the system yet.
 const RESERVE_BYTES: u64 = 64 << 20;
 /// A process with less memory disables huge pages, which would cost it about 60 MiB.
 const HUGE_PAGES_BYTES_MIN: u64 = 1 << 30;
-/// A busy process may keep 1.5 times its data, plus recent log entries, plus this for views and buffers.
+/// A busy process may keep 1.5 times its data, plus recent log entries, plus this for snapshots and buffers.
 const SLACK_BYTES: u64 = 192 << 20;
 /// A second with fewer commands counts as quiet. Not zero, since monitoring and health checks never stop.
 const BUSY_COMMANDS: u64 = 100;
@@ -78,8 +80,8 @@ struct Demand {
     state_bytes: u64,
     state_bytes_max: Option<u64>,
     compactions: Compactions,
-    /// Set by the thread when the clients pause. Only the event loop can release its own empty pages, and
-    /// mimalloc keeps one of up to 4 MiB for each size.
+    /// Set by the memory thread when clients go quiet, so that the event loop releases its empty mimalloc
+    /// pages. No other thread can do that, and mimalloc keeps a page of up to 4 MiB for each size class.
     is_release_due: bool,
 }
 
@@ -172,8 +174,8 @@ impl Allocator {
             compactions,
             is_release_due: false,
         };
-        // A page whose blocks were partly freed by other threads stays with this thread until it collects.
-        // That must happen before the gain of a compaction is measured.
+        // An allocator page whose blocks other threads have freed stays with this thread until it calls
+        // `collect`. Call it now, before the memory thread measures how much the compaction has freed.
         if lock(&self.0).compactions != compactions {
             collect(false);
         }
@@ -192,8 +194,9 @@ pub(crate) fn choose_page_size(nodes_here: u32) {
     }
 }
 
-/// Returns freed memory to the system before a long step, which may use all the headroom. The step's large
-/// blocks cannot reuse that memory, and in a small process they grow faster than the memory thread polls.
+/// Returns freed memory to the system before a long command runs on another thread, where it may use all free
+/// memory. Its large allocations cannot reuse the freed blocks, and in a small process they grow faster than
+/// the memory thread polls.
 pub(crate) fn prepare_for_long_step(available: u64) {
     if available.saturating_sub(usage::now().memory_bytes) < OUTRUN_BYTES {
         collect(true);
@@ -254,7 +257,7 @@ impl Overhead {
         self.current = Some(self.current.map_or(bytes, |least| least.min(bytes)));
     }
 
-    /// Ends the current second, and returns the overhead in bytes.
+    /// Closes the current second's measurement, and returns the resident bytes that are not data.
     fn end_second(&mut self) -> u64 {
         let least = self.before.into_iter().chain(self.current).min();
         self.seconds += 1;
@@ -266,8 +269,8 @@ impl Overhead {
 }
 
 impl Demand {
-    /// Returns the allowance for views and buffers: at most a quarter of the data limit, since a small
-    /// machine has only twice that limit for the whole process (`memory.rs`).
+    /// Returns the memory allowed for copy-on-write snapshots and buffers: at most a quarter of the data
+    /// limit, since a small machine has only twice that limit for the whole process (`memory.rs`).
     fn slack_bytes(&self) -> u64 {
         SLACK_BYTES.min(self.state_bytes_max.unwrap_or(u64::MAX) / 4)
     }
@@ -278,7 +281,7 @@ impl Policy {
         REST_SECONDS - self.seconds_until_rest < PAUSE_SECONDS
     }
 
-    /// Returns true if the last second was the first quiet one.
+    /// Returns true if the last second was the first with hardly any commands.
     fn begins_pause(&self) -> bool {
         self.quiet_seconds == 1
     }

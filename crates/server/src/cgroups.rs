@@ -6,7 +6,6 @@
 use std::fs;
 use std::path::Path;
 
-/// Reads a file, if it is there.
 type Read<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
 /// Returns the memory limit in bytes; `None` without a limit. `memory.high` counts too: above it the kernel

@@ -194,8 +194,8 @@ impl Settings {
         self.sentinel.as_ref().map(|port| port.listen)
     }
 
-    /// Returns the address to announce to clients for the one-Redis or Sentinel port that is bound to
-    /// `bound`.
+    /// Returns the address to announce to clients for the port that is bound to `bound`: the Sentinel port,
+    /// or the port that serves the whole cluster as a single Redis.
     pub(crate) fn address_of(&self, bound: SocketAddr) -> String {
         let is_beside = bound.ip() == self.listen.ip() || bound.ip().is_unspecified();
         match self.advertised.client.rsplit_once(':') {
@@ -239,7 +239,7 @@ pub struct Advertised {
 }
 
 impl Advertised {
-    /// Returns the addresses for clients, readers, peers and HTTP.
+    /// Returns the node's four addresses: for clients, for replica reads, for peers and for HTTP.
     #[must_use]
     pub fn all(&self) -> [&str; 4] {
         [&self.client, &self.replica, &self.peer, &self.http]

@@ -33,14 +33,13 @@ pub(crate) const CHALLENGE: [(HeaderName, &str); 1] = [(
     "Basic realm=\"kvorum\", charset=\"UTF-8\"",
 )];
 
-/// Replaces the secrets that this process proves and accepts.
+/// Replaces the cluster secrets that this process authenticates with and accepts.
 pub fn set_secrets(secrets: Secrets) {
     let mut present = lock(&SECRETS);
     kvorum_client::credentials::set_secret(secrets.current.clone());
     *present = Some(Arc::new(secrets));
 }
 
-/// Returns the secrets of this process, if it has any.
 pub fn secrets() -> Option<Arc<Secrets>> {
     lock(&SECRETS).clone()
 }
@@ -94,7 +93,7 @@ fn may_read(headers: &HeaderMap, path: &str) -> bool {
     proves_secret(headers, path) || users().is_some_and(|users| users.may_watch(&user, &password))
 }
 
-/// Returns the users, once the event loop knows them.
+/// Returns the ACL users, once the event loop knows them.
 pub(crate) fn users() -> Option<Arc<Users>> {
     lock(&USERS).clone()
 }

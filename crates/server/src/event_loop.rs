@@ -43,7 +43,6 @@ use crate::step_threads::StepThreads;
 /// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why an event loop ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum End {
     /// A shutdown was requested, and the node has transferred its primaries.
@@ -52,36 +51,28 @@ pub enum End {
     Broken(String),
 }
 
-/// The parts that an event loop starts with.
 pub struct Parts {
     pub started: Started,
     pub disk: Disk,
     /// The receiver of messages from other threads.
     pub mail: Receiver<Mail>,
-    /// The sending side of `mail`.
     pub mailbox: Mailbox,
     /// Notified by the mailbox when a message arrives.
     pub mail_wake: Arc<Notify>,
-    /// The memory that the process may have.
+    /// The memory that the process may use, in bytes.
     pub available_bytes: u64,
     pub metrics: Arc<Metrics>,
-    /// The listener for cluster clients.
     pub clients: Bound,
-    /// The listener for clients that read from replicas.
     pub replicas: Bound,
-    /// The listener of the one-Redis port, which serves the whole cluster as a single Redis.
+    /// The listener of the port that serves the whole cluster as a single Redis.
     pub redis: Option<Bound>,
-    /// The listener for clients in Sentinel mode.
     pub sentinel: Option<Bound>,
-    /// The listener for the other nodes.
     pub peers: Bound,
-    /// How clients are served.
     pub sockets: Options,
     /// The ids and secrets with which this node authenticates to its peers.
     pub identity: Identity,
-    /// All other nodes.
     pub members: Vec<PeerAddress>,
-    /// The callback that publishes the core's status to the control thread, once a second.
+    /// The callback that publishes the node's status to the control thread, once a second.
     pub publish: Box<dyn Fn(&Node)>,
     /// The callback that delivers the shard manager's answers to the control thread.
     pub managed: Box<dyn Fn(u64, Answer)>,
@@ -90,16 +81,16 @@ pub struct Parts {
 /// One event loop, shared by its tasks on its one thread.
 pub(crate) struct EventLoop {
     core: RefCell<Core>,
-    /// Wakes the driver.
+    /// Wakes the driver, the task that runs each iteration of the loop.
     wakeup: Rc<Wakeup>,
     metrics: Arc<Metrics>,
 }
 
 /// The state that the event loop's tasks share; one task uses it at a time.
 pub(crate) struct Core {
-    /// The node, with its clients and the links of its front end.
+    /// The node's state machine, with its client sockets and its connections for forwarding requests.
     pub(crate) sockets: Sockets<Node>,
-    /// The task that accepts connections on the one-Redis port.
+    /// The task that accepts connections on the port that serves the whole cluster as a single Redis.
     redis_listener: Option<AbortHandle>,
     pub(crate) peers: Peers,
     pub(crate) mesh: Mesh,
@@ -109,14 +100,14 @@ pub(crate) struct Core {
     disk: Disk,
     steps: StepThreads,
     cpu: Cpu,
-    /// The snapshot files to remove once the log has started.
+    /// Old snapshot files, to be removed once the log has finished its startup writes.
     stale_snapshots: Vec<(GroupId, u64)>,
     mail: Receiver<Mail>,
-    /// The control thread's inspections. They wait until no keyspace is away on another thread.
+    /// The control thread's queries of the node's state. They wait until no other thread is using a keyspace.
     inspections: Vec<Inspection>,
-    /// True if the core needs another `EndOfTurn` in this turn.
+    /// True if the node needs another `EndOfTurn` event in this iteration of the loop.
     ends_again: bool,
-    /// True if the core has more work than fits into one turn.
+    /// True if the node has more work than fits into one iteration of the loop.
     goes_on: bool,
     synced_in_turn: bool,
     published: Instant,
@@ -139,7 +130,8 @@ pub fn run(parts: Parts) -> io::Result<End> {
         let end = run_driver(async move { driven.drive().await }).await?;
         io::Result::Ok((end, event_loop))
     });
-    // Tasks own sockets. Close them only now, so that no peer sees a close before the outcome is known.
+    // Dropping the tasks closes their sockets. Do it only now, so that no peer sees a close before this
+    // process knows how the loop has ended.
     runtime.shutdown_background();
     let (end, event_loop) = end?;
     let core = &mut *event_loop.core();
@@ -151,7 +143,6 @@ pub fn run(parts: Parts) -> io::Result<End> {
 }
 
 impl EventLoop {
-    /// Starts listening, dialling and ticking.
     fn start(parts: Parts) -> io::Result<Rc<Self>> {
         let (node, effects) = (parts.started.node, parts.started.effects);
         let steps = StepThreads::new(parts.sockets.threads, parts.available_bytes, parts.mailbox);
@@ -213,7 +204,7 @@ impl EventLoop {
         &self.metrics
     }
 
-    /// Runs the driver task: one turn for each wake-up, until the loop ends.
+    /// Runs one iteration of the event loop for each wake-up, until the loop ends.
     async fn drive(self: &Rc<Self>) -> End {
         loop {
             self.wakeup.wait().await;
@@ -221,9 +212,9 @@ impl EventLoop {
                 return end;
             }
             if std::mem::take(&mut self.core().goes_on) {
-                // Yield first, or a pending wake-up would start the next turn immediately. No socket would be
-                // read and no tick would come until all work is done, and a primary with much to apply would
-                // be deposed.
+                // Yield first, or a pending wake-up would start the next iteration immediately. No socket
+                // would be read and no timer would fire until all work is done, and a primary with much to
+                // apply would be deposed.
                 tokio::task::yield_now().await;
                 self.wakeup.notify();
             }
@@ -231,7 +222,7 @@ impl EventLoop {
     }
 }
 
-/// Wakes the driver whenever another thread sends a message.
+/// Wakes the event loop's main task whenever another thread sends a message.
 async fn relay(event_loop: Rc<EventLoop>, mail_wake: Arc<Notify>) {
     loop {
         mail_wake.notified().await;
@@ -252,7 +243,7 @@ impl Host for Node {
 
     #[inline]
     fn receive(&mut self, event: front::Event<'_>, effects: &mut Vec<Effect>) {
-        // Ticks and clocks go to the whole node, not only to its front end.
+        // Timer and clock events go to the whole node, not only to the part that serves clients.
         let event = match event {
             front::Event::Tick => Event::Tick,
             front::Event::Clocks(now_us, wall) => Event::Clocks(now_us, wall),
@@ -267,12 +258,12 @@ impl Host for Node {
 }
 
 impl Core {
-    /// Passes an event to the node. Only the driver calls this, so no wake-up is needed.
+    /// Passes an event to the node. Only the loop's main task calls this, so that task needs no wake-up.
     fn hand_in(&mut self, event: Event<'_>) {
         self.sockets.host.step(event, &mut self.sockets.effects);
     }
 
-    /// Passes an event to the node, and wakes the driver.
+    /// Passes an event to the node, and wakes the loop's main task to carry out the effects.
     pub(crate) fn step(&mut self, event: Event<'_>) {
         self.hand_in(event);
         self.sockets.wakeup.notify();
@@ -297,7 +288,7 @@ impl Core {
         })
     }
 
-    /// Runs one turn. Returns `Some` if the event loop must end.
+    /// Runs one iteration of the event loop. Returns `Some` if the loop must end.
     fn turn(&mut self, event_loop: &Rc<EventLoop>) -> Option<End> {
         self.synced_in_turn = false;
         self.sockets.begin_turn();
@@ -422,10 +413,10 @@ impl Core {
         }
     }
 
-    /// Carries out the effects in order. Returns true if that caused new events, which need another
-    /// `EndOfTurn`.
+    /// Performs the I/O that the node has requested, in order. Returns true if that caused new events, after
+    /// which the node needs another `EndOfTurn` event.
     fn carry_out_all(&mut self, event_loop: &Rc<EventLoop>) -> bool {
-        // Only a sync releases the replies to writes, so a reply in a turn without a sync is for a read.
+        // Writes are answered only after a sync, so any reply in an iteration without one is for a read.
         let answers = self
             .sockets
             .effects
@@ -545,8 +536,8 @@ impl Core {
         self.status_wanted.get_or_insert_with(Instant::now);
     }
 
-    /// Publishes the status if it was requested. Waits up to a tick for a half-applied entry, so that the
-    /// status has the state hashes.
+    /// Publishes the status if it was requested. If a log entry is half applied, waits up to a tick (10 ms)
+    /// for its end, since the status has no state hashes until then.
     fn maybe_publish(&mut self) {
         let node = &self.sockets.host;
         let is_due = |since: &mut Instant| !node.is_within_entry() || since.elapsed() >= TICK;
@@ -555,7 +546,7 @@ impl Core {
         }
     }
 
-    /// Passes the process's usage to the core, and publishes the core's status to the other threads.
+    /// Passes the process's resource usage to the node, and publishes the node's status to other threads.
     fn publish(&mut self) {
         self.published = Instant::now();
         let (links, waiting) = self.peers.links_and_bytes();

@@ -41,12 +41,12 @@ use kvorum_secret::{Secret, from_hex, random, random_id, to_hex};
 pub const MANIFEST_FILE: &str = "MANIFEST";
 /// The newest manifest format that this binary reads.
 const FORMAT: u32 = format_of(LEVEL_MAX as u32);
-/// The oldest manifest format, for directories whose data has the first level.
+/// The oldest manifest format, for directories whose data has the first feature level.
 const FORMAT_FIRST: u32 = 3;
 const TITLE: &str = "kvorum manifest ";
 const CHECKSUM: &str = "crc32c ";
 
-/// Returns the format for a directory with data of this level.
+/// Returns the manifest format for a directory whose data has this feature level.
 const fn format_of(level: u32) -> u32 {
     FORMAT_FIRST + level - LEVEL_FIRST
 }
@@ -56,21 +56,21 @@ const fn format_of(level: u32) -> u32 {
 pub struct Plan {
     /// The cluster's id. It is random, so it also identifies the attempt to create the cluster.
     pub cluster: u64,
-    /// The id, for peers and operators, of a copy that became a separate cluster. Its logs keep `cluster`.
+    /// If this cluster was split off as a copy of another: its new id, which peers and operators see. Its
+    /// logs keep the original's id, `cluster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<u64>,
     /// The key of the keyspace's hash, in hexadecimal digits.
     pub hash_key: String,
     pub members: Vec<PlannedNode>,
-    /// The replicas of its shard manager.
     pub manager: Vec<PlannedReplica>,
     /// Its shards; each is one group.
     pub shards: Vec<PlannedShard>,
     /// True if the cluster was created with `--shards auto`. The shard manager has the current setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub grows: bool,
-    /// True if the limits on moves and new replicas start out per node, as from 0.4.0 on. A replica of the
-    /// shard manager may apply its log from the start, so the first settings must never change.
+    /// True if the limits on concurrent slot moves and new replicas initially count per node, as from 0.4.0
+    /// on. This is recorded because a shard manager replica may replay its log from the initial settings.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub limits_per_node: bool,
     /// Whether it balances by load from the start, as from 0.5.0 on.
@@ -82,13 +82,11 @@ pub struct Plan {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PlannedNode {
     pub node: u64,
-    /// The number of its data directory, drawn at random: another directory is never this node.
+    /// The random id of the node's data directory. A process with another directory is never this node.
     pub directory: u64,
-    /// The node's advertised addresses.
     pub addresses: Advertised,
 }
 
-/// One shard of a plan.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PlannedShard {
     /// The group's id, from 1.
@@ -98,12 +96,10 @@ pub struct PlannedShard {
     pub preferred: Option<u64>,
 }
 
-/// One replica of a shard.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PlannedReplica {
     /// The replica's id, which is unique in the cluster.
     pub replica: u64,
-    /// The node that hosts the replica.
     pub node: u64,
 }
 
@@ -144,7 +140,7 @@ impl Shape {
     }
 
     /// Places the shard manager's replicas: three, or five to survive two failures. Chooses three if five
-    /// would put a majority into a zone or host and three would not.
+    /// would put a majority into a single zone or host and three would not.
     fn manager(self, ring: &Ring<'_>) -> Vec<PlannedReplica> {
         let vital = |count| {
             let chosen = founding::far_apart(ring.to_vec(), count);
@@ -216,8 +212,8 @@ impl Plan {
             .map(|node| node.to_cluster().unwrap_or_default())
             .collect();
         let ring = founding::far_apart((1..).zip(&places).collect(), places.len());
-        // All founders must begin with the same state. One that names no host may run a version before 0.5.0,
-        // which would drop the names from the plan. The others then announce theirs once they have started.
+        // All first nodes must begin with the same state. A node without a host name may run a version before
+        // 0.5.0, which would drop all host names from the plan. So omit them: nodes report theirs later.
         if nodes.iter().any(|node| node.host.is_none()) {
             for node in &mut nodes {
                 node.host = None;
@@ -374,7 +370,7 @@ pub fn split_address(text: &str) -> Result<(&str, u16), String> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// The node has agreed to the plan, and waits for the commit.
+    /// The node has agreed to the plan for a new cluster, and waits for the commit.
     Prepared,
     /// The node takes part in the cluster.
     Started,
@@ -384,8 +380,8 @@ pub enum State {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Manifest {
     pub state: State,
-    /// True once the log exists: if it is missing later, the node has lost its promises. Set after the log's
-    /// first sync and before any vote or acknowledgement.
+    /// True once the log exists: if the log is missing later, the node has lost its votes and entries. Set
+    /// after the log's first sync and before any vote or acknowledgement.
     pub log_begun: bool,
     /// This node's id in the plan.
     pub node: u64,
@@ -393,13 +389,13 @@ pub struct Manifest {
     pub log_salt: u64,
     /// The cluster's secret, 64 hexadecimal digits.
     pub secret: String,
-    /// The highest level of any data in the directory.
+    /// The highest feature level of any data in the directory.
     #[serde(default = "level_first", skip_serializing_if = "is_level_first")]
     pub level: u32,
     pub plan: Plan,
 }
 
-/// Returns the default level for a file or message without one: its sender knew only the first level.
+/// Returns the feature level to assume for a file or message without one: its writer knew only the first.
 pub(crate) fn level_first() -> u32 {
     LEVEL_FIRST
 }
@@ -416,7 +412,6 @@ pub struct KeptManifest {
 }
 
 impl KeptManifest {
-    /// Wraps the manifest that was loaded from `dir`.
     #[must_use]
     pub fn new(dir: &Path, manifest: Manifest) -> Self {
         Self {
@@ -433,7 +428,8 @@ impl KeptManifest {
         self.change(|manifest| manifest.log_begun = true)
     }
 
-    /// Records durably that the directory may hold data of this level. Call it before writing such data.
+    /// Records durably that the directory may hold data of this feature level. Call it before writing such
+    /// data.
     pub fn level_is_raised(&mut self, level: u32) -> io::Result<()> {
         if self.manifest.level >= level {
             return Ok(());
@@ -484,14 +480,13 @@ impl Manifest {
             .map_err(|reason| format!("{}: {reason}", path.display()))
     }
 
-    /// Writes the manifest durably.
     pub fn store(&self, dir: &Path) -> io::Result<()> {
         replace_file(&dir.join(MANIFEST_FILE), &self.encode())
     }
 
     #[must_use]
     pub fn secret(&self) -> Secret {
-        // Checked when it was read or made.
+        // The secret was validated when the manifest was read or created.
         Secret::from_hex(&self.secret).expect("a manifest's secret has 64 hexadecimal digits")
     }
 
@@ -688,7 +683,7 @@ mod tests {
 
     #[test]
     fn a_new_cluster_survives_the_loss_of_any_of_three_hosts() {
-        // A dash is a node without a name for its host. Each host has its own address.
+        // Each letter is a node's host; a dash is a node without a host name. Each host has its own address.
         for (hosts, managers) in [("xxyyzz", 5), ("xxxyz", 3), ("xxxxyy-", 5)] {
             let node = |(port, host): (u16, char)| Advertised {
                 host: (host != '-').then(|| host.to_string()),

@@ -12,7 +12,6 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use crate::config::{LogFormat, LogLevel};
 
-/// The capacity of the queue of log lines.
 const QUEUE_LINES: usize = 4096;
 
 static DROPPED: AtomicU64 = AtomicU64::new(0);
@@ -96,7 +95,6 @@ fn write_lines(lines: &Receiver<Line>) {
     }
 }
 
-/// Makes one [`LineWriter`] for each line.
 #[derive(Debug)]
 struct Writer {
     queue: SyncSender<Line>,

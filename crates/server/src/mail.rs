@@ -16,11 +16,9 @@ const MAILBOX_LEN: usize = 4096;
 
 #[derive(Debug)]
 pub enum Mail {
-    /// From the disk threads.
     Disk(DiskReport),
-    /// A step that finished on another thread, with that thread's number if it takes further steps.
+    /// Commands that another thread has finished applying, with that thread's number if it takes more work.
     LongStep(Box<kvorum_node::LongStep>, Option<usize>),
-    /// From an operator.
     Control(Control),
     /// Publish the status now instead of at the next second.
     Publish,
@@ -32,7 +30,6 @@ pub enum Mail {
     MemoryOverhead(u64),
     /// Redis commands that the control thread wants run.
     Pipeline(Pipeline),
-    /// From the control thread.
     Inspect(Inspection),
 }
 
@@ -80,14 +77,13 @@ pub enum DiskReport {
     StateLoaded {
         group: GroupId,
         result: Box<Result<Loaded, String>>,
-        /// Files that are of no use once the log has started.
+        /// Old snapshot files, to be removed once the log has finished its startup writes.
         stale_snapshots: Vec<(GroupId, u64)>,
     },
     /// A write or a sync of the log failed. The process must end.
     Failed(String),
 }
 
-/// The sending side; cheap to copy.
 #[derive(Clone, Debug)]
 pub struct Mailbox {
     queue: SyncSender<Mail>,

@@ -9,8 +9,8 @@ use kvorum_node::limits::BUFFER_DIVISOR;
 
 use crate::{cgroups, usage};
 
-/// The limit is rounded to a multiple of this. A node announces each change of its limit, and a machine's
-/// memory differs by a few kilobytes from start to start.
+/// The default memory limit is rounded to a multiple of this. A machine's memory differs by a few kilobytes
+/// from boot to boot, and a node reports each change of its limit to the shard manager.
 const STEP_BYTES: u64 = 64 << 20;
 
 /// The memory that a small node needs besides its data: the binary, buffers, and one log segment at a start.
@@ -27,7 +27,7 @@ pub(crate) fn share(nodes_here: u32) -> Option<u64> {
     Some(part(available()?, nodes_here))
 }
 
-/// Returns the memory for the whole process of one of `nodes_here` nodes, with a floor for idle ones.
+/// Returns the memory for one whole process, if `nodes_here` nodes share the machine. Each gets a minimum.
 pub(crate) fn of_process(nodes_here: u32) -> u64 {
     available().map_or(u64::MAX, |bytes| {
         (bytes / u64::from(nodes_here)).max(bytes.min(2 * BASE_BYTES))

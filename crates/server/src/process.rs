@@ -94,8 +94,8 @@ pub(crate) fn run_logged(
     end.map_or_else(|error| refuse(&error), |()| ExitCode::SUCCESS)
 }
 
-/// Makes a panic in any thread or task abort the process. A runtime that caught a task's panic would go on
-/// with a core that stopped between two statements, and which then votes and acknowledges.
+/// Makes a panic in any thread or task abort the process. If the runtime caught it, the node would go on
+/// voting and acknowledging with a half-updated state.
 ///
 /// The exception is work that runs [contained](containment). Its panic is logged, and becomes a fault.
 fn die_of_panics() {
@@ -184,7 +184,7 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
         .recv()
         .map_err(|_| "the control thread has ended".to_owned())?;
     if manifest.as_ref() != Some(&member) {
-        // A new node has its cluster's secret only now.
+        // A new node learns its cluster's secret only when it joins, which it has just done.
         credentials::set_secrets(Secrets::load(&shared.dir, &member)?);
     }
     backups::start(&shared)?;
@@ -200,7 +200,7 @@ struct Ports {
     clients: Bound,
     replicas: Bound,
     peers: Bound,
-    /// The one-Redis port, if the operator chose its address.
+    /// The port that serves the whole cluster as a single Redis, if the operator chose its address.
     redis: Option<Bound>,
     sentinel: Option<Bound>,
 }
@@ -375,7 +375,7 @@ fn run_event_loop(
     run(parts).map_err(|error| format!("cannot start the node's event loop: {error}"))
 }
 
-/// Publishes the event loop's status, with the sections that come from the catalog and from other threads.
+/// Publishes the node's status, after adding the parts from the replicated settings and from other threads.
 fn publish(node: &Node, status: NodeStatus, presence: &Presence, shared: &Shared) {
     standby::observe(node.catalog(), shared);
     let status = NodeStatus {
@@ -464,7 +464,7 @@ fn recover(
     Ok((started, disk))
 }
 
-/// Binds the one-Redis port, if the node has one, and records its address for the status.
+/// Binds the port that serves the cluster as a single Redis, if any, and records its address for the status.
 fn take_redis_port(
     shared: &Shared,
     nodes: &BTreeMap<u64, Advertised>,

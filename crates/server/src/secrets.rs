@@ -29,7 +29,7 @@ pub const SECRET_FILE: &str = "SECRET";
 /// The secret with which a process authenticates itself, and the secrets that it accepts from others.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Secrets {
-    /// The secret that the process proves to others.
+    /// The secret with which the process authenticates itself to others.
     pub current: Secret,
     /// A second secret that the process accepts during a rotation.
     pub other: Option<Secret>,
@@ -41,9 +41,9 @@ pub struct Secrets {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Step {
-    /// The new secret is accepted too.
+    /// The process accepts the new secret too, but still authenticates itself with the old one.
     Accept,
-    /// The new secret is proved.
+    /// The process authenticates itself with the new secret, and still accepts the old one.
     Prove,
     /// The old secret is retired.
     End,

@@ -5,7 +5,6 @@ use std::io::Read;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, channel};
 
-/// All sources of shutdown requests.
 #[derive(Debug)]
 pub(crate) struct Signals {
     terminate: Signal,

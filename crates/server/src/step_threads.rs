@@ -14,13 +14,13 @@ use kvorum_node::LongStep;
 use crate::allocator::prepare_for_long_step;
 use crate::mail::{Mail, Mailbox};
 
-/// The threads of one node. Each starts when it is first needed.
+/// The threads that apply commands outside the event loop. Each starts when it is first needed.
 #[derive(Debug)]
 pub(crate) struct StepThreads {
     threads: Vec<Sender<Box<LongStep>>>,
     threads_max: usize,
     idle: Vec<usize>,
-    /// The parallel steps that wait for a thread: at most one for each shard.
+    /// The batches of commands that wait for a thread: at most one for each shard.
     waiting: VecDeque<Box<LongStep>>,
     mailbox: Mailbox,
     /// The memory that the process may have.
@@ -39,7 +39,7 @@ impl StepThreads {
         }
     }
 
-    /// Runs a step on another thread. The step comes back as [`Mail::LongStep`].
+    /// Applies a batch of commands on another thread. The batch comes back as [`Mail::LongStep`].
     pub(crate) fn run(&mut self, step: Box<LongStep>) -> io::Result<()> {
         if !step.is_parallel() {
             return self.spawn("long-step".to_owned(), None, [step]);
@@ -54,7 +54,7 @@ impl StepThreads {
         Ok(())
     }
 
-    /// Marks a thread as idle after it has returned its step, and hands out a waiting step.
+    /// Marks a thread as idle after it has returned its batch of commands, and hands out a waiting batch.
     pub(crate) fn finished(&mut self, thread: Option<usize>) {
         self.idle.extend(thread);
         self.maybe_hand_out();

@@ -13,7 +13,6 @@ const MICROSECONDS_PER_TICK: u64 = 1_000_000 / TICKS_PER_SECOND;
 /// Memory and CPU time of this process.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Usage {
-    /// Resident memory.
     pub(crate) memory_bytes: u64,
     /// The resident memory that no file backs, and that the kernel therefore cannot drop.
     pub(crate) anonymous_bytes: u64,
@@ -56,7 +55,6 @@ pub(crate) fn times() -> Times {
     }
 }
 
-/// Returns the current memory and CPU usage.
 pub(crate) fn now() -> Usage {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();

@@ -44,7 +44,6 @@ use crate::sockets::accept::{
 /// The limits on the resources that untrusted HTTP clients can use.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
-    /// The maximum number of concurrent connections.
     connections: usize,
     /// The maximum number of requests in progress, including event streams; fewer than `connections`.
     requests: usize,
@@ -114,7 +113,6 @@ struct Visit {
     task: JoinHandle<()>,
 }
 
-/// Accepts and serves connections for ever.
 async fn serve(listener: TcpListener, pages: Router, limits: Limits) -> ! {
     let requests = Arc::new(Semaphore::new(limits.requests));
     let mut visits: Vec<Visit> = Vec::new();
@@ -186,7 +184,7 @@ async fn attend(stream: TcpStream, pages: Router, mut visitor: Visitor) {
     let _ = served.await;
 }
 
-/// Answers a request once all of it has arrived: until then the connection still waits.
+/// Answers a request once its body has arrived. Until then the connection counts as idle, and may be evicted.
 async fn answer(
     pages: Router,
     visitor: Visitor,

@@ -15,8 +15,8 @@ use kvorum_node::Compactions;
 const BASE_BYTES: u64 = 64 << 20;
 /// A change in the process's size counts as noise if it is below this, or below a 16th of the data.
 const CHANGE_BYTES_MIN: u64 = 16 << 20;
-/// How long the process must stay too large before a compaction pass. Each retry adds a second, so a pass
-/// follows within a minute of the end of a view that was held for 20 minutes.
+/// How long the process must use too much memory before its data is compacted. Each retry waits a second
+/// longer, so even after a snapshot has blocked compaction for 20 minutes, the next try is within a minute.
 const WAIT_SECONDS: u32 = 3;
 
 /// The process's memory at one moment.
@@ -24,22 +24,23 @@ const WAIT_SECONDS: u32 = 3;
 pub(super) struct Sample {
     pub(super) resident_bytes: u64,
     pub(super) state_bytes: u64,
-    /// The extra memory that a busy process may use for views and buffers.
+    /// The extra memory that a busy process may use for copy-on-write snapshots and buffers.
     pub(super) slack_bytes: u64,
     pub(super) compactions: Compactions,
 }
 
 #[derive(Default, Debug)]
 pub(super) struct Fragmentation {
-    /// The sample at which the running pass began.
+    /// The memory figures at the start of the running compaction.
     began: Option<Sample>,
     /// The excess memory that compaction is known not to reduce.
     futile_bytes: u64,
     /// For how many seconds in a row the process has been too large.
     excess_seconds: u32,
-    /// How many partial passes in a row have gained nothing.
+    /// How many compactions in a row have freed nothing after skipping data that snapshots shared.
     retries: u32,
-    /// The size to which new huge pages could inflate the process again; 0 once that size is acceptable.
+    /// The resident size before compaction, to which huge pages could inflate the process again; 0 once the
+    /// data has grown enough to justify that size.
     spread_bytes: u64,
 }
 
@@ -96,7 +97,7 @@ impl Fragmentation {
 
     fn end_pass(&mut self, began: Sample, now: Sample) {
         self.began = None;
-        // After a partial pass, the excess may have been a view and not fragmentation.
+        // If the compaction skipped data shared with a snapshot, that snapshot may explain the excess.
         if !now.compactions.was_partial {
             self.spread_bytes = self.spread_bytes.max(began.resident_bytes);
         }
@@ -105,7 +106,7 @@ impl Fragmentation {
         } else if now.compactions.was_partial {
             self.retries += 1;
         } else {
-            // Keys that were removed during the pass may have left new holes behind it.
+            // Use the excess at the start: keys deleted during the compaction may have left new holes.
             self.futile_bytes = began.excess_bytes();
         }
     }
@@ -115,7 +116,7 @@ impl Fragmentation {
 mod tests {
     use super::*;
 
-    /// A quiet node with 100 MiB of data, whose passes take a second.
+    /// A simulated idle node with 100 MiB of data, whose compactions take a second.
     #[derive(Default)]
     struct Node {
         policy: Fragmentation,
@@ -124,8 +125,8 @@ mod tests {
     }
 
     impl Node {
-        /// Returns the seconds of an hour in which passes begin. Each halves the process, down to
-        /// `least_mib`.
+        /// Simulates an hour, and returns the seconds at which compactions begin. Each compaction halves the
+        /// process's memory, down to `least_mib`.
         fn passes(&mut self, resident_mib: u64, least_mib: u64) -> Vec<u32> {
             self.resident_mib = resident_mib;
             Vec::from_iter((1..=3600).filter(|_| {

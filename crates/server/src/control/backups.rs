@@ -29,19 +29,22 @@ use crate::control::http::auth::unix_ms;
 const POLL: Duration = Duration::from_millis(250);
 /// A backup that failed is tried again after this time at the latest.
 const RETRY: Duration = Duration::from_secs(60);
-/// The first pause between two tries to replace a missing base or backup. It doubles with each failure.
+/// The first pause between two tries to replace a backup that is missing or unusable. It doubles with each
+/// failure.
 const REPAIR_PAUSE_MIN: Duration = Duration::from_secs(2);
-/// The shortest pause between two audits of the backup location. It grows with the number of an audit's
-/// requests, since an object store bills each one.
+/// The shortest pause between two checks that the backup files still exist. The pause grows with the number
+/// of requests that a check makes, since an object store bills each one.
 const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(5);
 const AUDIT_PAUSE_PER_REQUEST: Duration = Duration::from_secs(2);
 /// The largest difference that is expected between correct clocks.
 const CLOCK_SLACK_MS: u64 = 10_000;
-/// A schedule with a longer interval keeps no views pinned between backups, and so makes only full backups.
+/// If backups are further apart than this, all are full backups: a differential one would need the shards to
+/// keep their previous snapshot in memory for too long.
 const HELD_INTERVAL_MAX: Duration = Duration::from_secs(30 * 60);
-/// For how long a schedule waits for a shard without a primary.
+/// How long a scheduled backup waits for a shard that has no primary.
 const WAIT: Duration = Duration::from_secs(60);
-/// The time that the journal gets to compare the views of slots that have moved.
+/// The time that the journal (the change log for point-in-time recovery) gets to read a removed shard's last
+/// snapshot.
 const VIEW_READ_TIME: Duration = Duration::from_secs(15);
 
 /// Where and how often the cluster makes backups.
@@ -71,11 +74,12 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// Returns the section, or `None` if no backup is scheduled and none was attempted, and in a standby.
+    /// Returns the backup status; `None` if no backup is scheduled or was attempted, and in a standby
+    /// cluster.
     #[must_use]
     pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
         let (mut record, schedule) = (Record::of(catalog), shared.settings.backups.as_ref());
-        // An attempt that did not reach the cluster could not record its failure in the catalog.
+        // A backup that could not reach the cluster could not record its failure there.
         let good_ms = record.last.as_ref().map(|last| last.moment_ms);
         let good_ms = good_ms.filter(|ms| !is_in_future(*ms, unix_ms()));
         let own = lock(&shared.backup_failure).clone();
@@ -97,15 +101,17 @@ impl Schedule {
         self.every.as_millis() as u64
     }
 
-    /// Returns how long a removed shard waits for the journal to read its last view.
+    /// Returns how long a removed shard stays, so that the journal (the backup change log) can read its last
+    /// snapshot.
     pub(crate) fn view_wait_ms(&self) -> u64 {
         (self.journal_every).map_or(0, |every| {
             (every + VIEW_READ_TIME).min(WAIT).as_millis() as u64
         })
     }
 
-    /// Returns the backup on which a restore from this schedule's location builds. With a journal that is the
-    /// last base backup, even if an operator has made other backups since.
+    /// Returns the backup from which a restore at this schedule's location would start. With a journal (a
+    /// change log for point-in-time recovery), that is the journal's base backup, even if newer backups
+    /// exist.
     fn last_of<'a>(&self, record: &'a Record) -> Option<&'a Good> {
         let last = match self.journal_every {
             Some(_) => record.base.as_ref(),
@@ -142,7 +148,7 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
 }
 
 fn follow(shared: &Shared, schedule: &Schedule) {
-    // An attempt's outcome may never reach the catalog, so this node also keeps its own pauses.
+    // The cluster may never record a backup's outcome, so this node also times the pauses itself.
     let (mut scheduled_pause, mut repair_pause) = (Duration::ZERO, Duration::ZERO);
     let (mut ended, mut audit_due) = (Instant::now(), Instant::now() + AUDIT_PAUSE_MIN);
     let mut has_loss = false;
@@ -192,7 +198,7 @@ fn follow(shared: &Shared, schedule: &Schedule) {
     }
 }
 
-/// Checks that the backup location still has the last backup and its journal batches, and reports any loss.
+/// Checks that the last backup and the change log after it are still stored, and reports missing files.
 fn audit(shared: &Shared, schedule: &Schedule, record: &Record) -> Audit {
     let Some(last) = schedule.last_of(record) else {
         return Audit::default();

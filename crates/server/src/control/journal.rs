@@ -21,19 +21,19 @@ use crate::control::http::auth::unix_ms;
 /// How often a node checks whether it leads the shard manager.
 const POLL: Duration = Duration::from_millis(250);
 
-/// The journal section of a status.
+/// The part of a node's status about the journal, the change log for point-in-time recovery.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Journal {
-    /// The status of this node's journal producer.
+    /// The status of the thread that writes the journal on this node.
     #[serde(flatten)]
     pub producer: journal::Status,
-    /// The age of the journal's newest durable mark, which is the latest moment that can be restored.
+    /// The age of the latest moment that can be restored from the journal.
     pub age_ms: Option<u64>,
 }
 
 impl Journal {
-    /// Returns the section, or `None` without `--journal-every`, and in a standby.
+    /// Returns the journal's status; `None` without `--journal-every`, and in a standby cluster.
     #[must_use]
     pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
         let producer = shared.producer.as_ref().filter(|_| !catalog.is_standby())?;
@@ -48,7 +48,8 @@ pub(super) fn age_of(moment_ms: Option<u64>) -> Option<u64> {
     moment_ms.map(|ms| unix_ms().saturating_sub(ms))
 }
 
-/// Creates the node's journal producer, if `--journal-every` is set.
+/// Creates the writer of the journal (the change log for point-in-time recovery), if `--journal-every` is
+/// set.
 pub(super) fn producer(settings: &Settings) -> Option<Arc<Producer>> {
     let schedule = settings.backups.as_ref()?;
     let every = schedule.journal_every?;
@@ -57,7 +58,7 @@ pub(super) fn producer(settings: &Settings) -> Option<Arc<Producer>> {
     Some(Arc::new(producer))
 }
 
-/// Starts the journal producer's thread, if `--journal-every` is set.
+/// Starts the thread that writes the journal, if `--journal-every` is set.
 pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     let Some(producer) = shared.producer.clone() else {
         return Ok(());
@@ -67,7 +68,8 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     })
 }
 
-/// Returns the producer's duty, or `None` unless this node leads the shard manager outside a standby.
+/// Returns the inputs for writing the journal; `None` if this node does not lead the shard manager, or the
+/// cluster is a standby.
 fn duty(shared: &Shared) -> Option<Duty> {
     let status = shared
         .managing()

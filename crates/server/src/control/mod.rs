@@ -63,11 +63,10 @@ const STATUS_POLLS: u32 = 50;
 pub struct Shared {
     pub settings: Settings,
     pub metrics: Arc<Metrics>,
-    /// The data directory.
     pub dir: PathBuf,
-    /// The address of the one-Redis port, once the node has it.
+    /// The address of the port that serves the whole cluster as a single Redis, once it is bound.
     pub(crate) redis: OnceLock<String>,
-    /// Locked for the whole of an order about a paused replica.
+    /// The commands that have crashed this node. Locked for the whole of a request to retry or skip one.
     pub(crate) crashes: tokio::sync::Mutex<crate::crashes::Records>,
     /// The manifest of the running node.
     pub(crate) manifest: OnceLock<Arc<Mutex<crate::identity::KeptManifest>>>,
@@ -103,7 +102,7 @@ pub struct Shared {
     stop: Mutex<StopState>,
 }
 
-/// Orders to the shard manager that wait for their answers.
+/// Admin requests to the shard manager that wait for their answers.
 #[derive(Debug, Default)]
 struct Orders {
     next: u64,
@@ -116,12 +115,11 @@ struct StopState {
     mailbox: Option<Mailbox>,
 }
 
-/// The node's initialisation phase.
 #[derive(Clone, Debug)]
 pub enum Phase {
     /// A new node that belongs to no cluster.
     Uninitialised,
-    /// The node has agreed to a plan and waits for the decision.
+    /// The node has agreed to the plan for a new cluster, and waits for the commit.
     Prepared(Manifest),
     /// The node is a member of a cluster.
     Started(Manifest),
@@ -197,7 +195,7 @@ impl Shared {
         }
     }
 
-    /// Returns the secrets that this node proves and accepts; a new node may have none.
+    /// Returns the cluster secrets that this node authenticates with and accepts; a new node may have none.
     pub(crate) fn secrets(&self) -> Option<Arc<Secrets>> {
         let first = match self.phase() {
             Phase::Uninitialised => self.settings.secret.clone(),
@@ -223,8 +221,8 @@ impl Shared {
         lock(&self.published).clone()
     }
 
-    /// Returns the last published status, if this node leads the shard manager at a level that supports
-    /// backup marks.
+    /// Returns the last published status, if this node leads the shard manager and the cluster's feature
+    /// level supports consistent backups.
     fn managing(&self) -> Option<Arc<NodeStatus>> {
         let (_, status) = self.published()?;
         let manager = status.manager.as_ref()?;
@@ -236,8 +234,8 @@ impl Shared {
         self.status_not_older(STATUS_AGE).await
     }
 
-    /// Like [`Self::status_now`], but waits for a status from after this call. A caller thus sees the effect
-    /// of an order at the node that has just executed it.
+    /// Like [`Self::status_now`], but waits for a status from after this call. So the caller sees the effect
+    /// of an admin request that this node has just executed.
     pub async fn status_from_now(&self) -> Option<(Instant, Arc<NodeStatus>)> {
         self.status_not_older(Duration::ZERO).await
     }
@@ -301,7 +299,6 @@ enum Asked {
     Passed,
     /// No event loop runs, so there are no primaries to transfer.
     NothingRuns,
-    /// Shutdown was already requested.
     Again,
 }
 

@@ -20,25 +20,26 @@ use sha2::{Digest, Sha256};
 use super::journal::{age_of, spawn};
 use super::{Shared, lock};
 
-/// How long the follower pauses after `ctl` changes the catalog's closed row to take over the checkpoint.
+/// How long a standby pauses its replication after `kvorum ctl` has taken control of it.
 const YIELD: Duration = Duration::from_secs(3);
-/// The pause between two tests of `backup-to` doubles up to this, or up to a sixth of it while they fail.
+/// The pause between two test writes to the backup location doubles up to this; a sixth of it while they
+/// fail.
 const TEST_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// The key of the catalog row that `CONFIG SET maxmemory` writes.
+/// The key under which `CONFIG SET maxmemory` is stored in the cluster's replicated settings.
 const MAX_MEMORY_ROW: &[u8] = b"smaxmemory";
 
-/// The standby section of a status.
+/// The part of a node's status that exists if its cluster is a standby of another cluster.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Standby {
-    /// The follower's status, at the node that runs it.
+    /// The status of the replication from the source cluster, at the node that runs it.
     #[serde(flatten)]
     pub follower: standby::Status,
-    /// The age of the state that a promotion would give now.
+    /// The age of the data that the standby would serve if it were promoted now.
     pub lag_ms: Option<u64>,
     /// This node's memory limit after a promotion; 0 for no limit. Version 0.4.0 does not report it.
     pub memory_max_bytes: Option<u64>,
-    /// Why this node could not write to its `backup-to` at the last test.
+    /// Why this node's last test write to its backup location (`backup-to`) failed.
     pub backup_failure: Option<String>,
 }
 
@@ -56,14 +57,14 @@ pub(crate) enum Role {
 #[derive(Default, Debug)]
 pub(crate) struct Observed {
     pub(crate) role: Role,
-    /// The catalog's `first_session` when the role began. A promotion raises it.
+    /// The catalog's `first_session` when the role began. Only used to detect a promotion, which raises it.
     first_session: u64,
     is_paused: bool,
     backup_failure: Option<String>,
 }
 
 impl Standby {
-    /// Returns the section, or `None` if the cluster is no standby.
+    /// Returns the standby status, or `None` if the cluster is no standby.
     #[must_use]
     pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
         let follower = catalog
@@ -73,7 +74,7 @@ impl Standby {
         let row = catalog.rows().get(MAX_MEMORY_ROW);
         let set_bytes = row.and_then(|row| str::from_utf8(row).ok()?.parse().ok());
         Some(Self {
-            // A mark in the future has no age.
+            // The source's clock may be ahead, so the lag is at least the time since the last progress.
             lag_ms: age_of(follower.moment_ms).map(|ms| ms.max(shared.follower.unchanged_ms())),
             follower,
             memory_max_bytes: Some(set_bytes.or(shared.settings.max_memory).unwrap_or(0)),
@@ -95,9 +96,9 @@ impl Role {
         }
     }
 
-    /// Returns why `/readyz` with this query fails although the process is healthy. Rollouts pass with
-    /// `allow=closed`, and with `allow=spare`, which the manifests of 0.4.0 use. `require=open` overrides
-    /// both.
+    /// Returns why `/readyz` with this query string fails although the process is healthy. A rolling update
+    /// passes with `allow=closed`, or with `allow=spare` as in the Kubernetes manifests of 0.4.0.
+    /// `require=open` overrides both.
     pub(crate) fn refusal(self, query: Option<&str>) -> Option<&'static str> {
         let has = |wanted| query.is_some_and(|query| query.split('&').any(|pair| pair == wanted));
         match self {
@@ -114,7 +115,7 @@ impl Role {
     }
 }
 
-/// Notes and logs a change of the cluster's role, and a pause of this node's follower.
+/// Records and logs when the cluster opens, closes or becomes a standby, and when its replication pauses.
 pub fn observe(catalog: &Catalog, shared: &Shared) {
     let (role, follower) = (Role::of(catalog), shared.follower.status());
     let mut seen = lock(&shared.observed);
@@ -149,7 +150,7 @@ pub fn observe(catalog: &Catalog, shared: &Shared) {
     };
 }
 
-/// Returns the value of the row that closes the cluster to its clients.
+/// Returns the replicated setting that closes the cluster to its clients, if it is set.
 #[must_use]
 pub fn closed_row(catalog: &Catalog) -> Option<String> {
     (catalog.rows().get(CLOSED_ROW)).map(|row| String::from_utf8_lossy(row).into_owned())
@@ -164,8 +165,8 @@ pub fn password_hash(shared: &Shared) -> String {
     })
 }
 
-/// Starts the standby's follower and the write test of `backup-to`. Each has its own thread, since it may
-/// hang on an unreachable store.
+/// Starts a standby's replication, and its test writes to the backup location. Each has its own thread, since
+/// it may hang on an unreachable object store.
 pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     if shared.settings.backups.is_some() {
         spawn("kvorum-place", shared, test_location)?;
@@ -187,7 +188,7 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     })
 }
 
-/// Tests `backup-to` again and again while the cluster is a standby.
+/// Keeps testing that the backup location is writable, for as long as the cluster is a standby.
 fn test_location(shared: &Shared, connector: &Connector) {
     let is_standby = || lock(&shared.observed).role == Role::Standby;
     let mut pause = Duration::from_millis(500);

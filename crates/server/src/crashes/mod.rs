@@ -39,25 +39,23 @@ use notes::{LastNote, Notes};
 /// The file of a data directory with its [`Record`]s, as a JSON array. Most directories have none.
 const FILE: &str = "crashes.json";
 
-/// This many entries beyond the recovered log are watched too: an entry can crash a node before it is logged.
+/// The crash detection also records the commands of this many entries after the end of the recovered log: an
+/// entry can crash a node before the node has logged it.
 const ENTRIES_BEYOND: u64 = 64;
 
-/// A command during which a node has crashed.
+/// A Redis command during which a node has crashed.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Crash {
-    /// The group whose log has the command.
     pub shard: u64,
     /// The index of the command's log entry.
     pub entry: u64,
-    /// The term of that entry.
     pub term: u64,
-    /// See [`SocketOwner::offset`].
+    /// The command's offset in the entry's payload.
     pub offset: u32,
     /// The command's name and first keys, as printable text.
     pub command: String,
     /// True if this kind of command may be skipped.
     pub skippable: bool,
-    /// True if the crash was a panic.
     pub panicked: bool,
 }
 
@@ -65,7 +63,7 @@ pub struct Crash {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// The replica runs the command, and pauses after one more crash.
+    /// The command has crashed the node once. The replica runs it again, and pauses if it crashes again.
     Suspect,
     /// The replica waits for the operator, or for a snapshot from a primary.
     Paused,
@@ -75,7 +73,7 @@ pub enum Stage {
     Skipped,
 }
 
-/// One replica's decision about one command.
+/// One replica's decision about a command that has crashed its node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Record {
     #[serde(flatten)]
@@ -158,7 +156,7 @@ impl Records {
         });
     }
 
-    /// Updates a group's records from its recovered log, and from the note that the previous process left.
+    /// Updates a group's crash records from its recovered log, and from the previous process's last note.
     fn follow(&mut self, group: GroupId, found: &RecoveredGroup, note: &LastNote) {
         let earlier = match note {
             LastNote::Within(crash) => self.stage_of(crash.position()),
@@ -175,7 +173,8 @@ impl Records {
                 _ if crash.shard != group.get() => true,
                 _ if *replica != found.replica.get() => false,
                 Stage::Suspect => *note == LastNote::Replaying || found.commit.get() < crash.entry,
-                // Keep it even after a snapshot covers it: the log's record of that may not be synced.
+                // Keep a promise even if a snapshot covers the entry: the log may not have synced that
+                // snapshot yet.
                 Stage::Promised => true,
                 Stage::Paused => found.snapshot.index.get() < crash.entry,
             },
@@ -187,7 +186,7 @@ impl Records {
     }
 }
 
-/// Works out where the previous process crashed, and starts recording commands for this one.
+/// Works out in which command the previous process crashed, and starts noting this process's commands.
 pub(crate) fn begin(
     dir: &Path,
     recovered: Option<&Recovered>,
@@ -197,7 +196,8 @@ pub(crate) fn begin(
     for (group, found) in recovered.iter().flat_map(|recovered| &recovered.groups) {
         let note = notes::read(dir, *group);
         records.follow(*group, found, &note);
-        // Entries up to the commit index were applied before. Recording them all would slow every restart.
+        // Note only commands after the commit index, unless the replay crashed: noting all would slow
+        // restarts.
         let first = if note == LastNote::Replaying {
             Index::ZERO
         } else {

@@ -24,7 +24,7 @@ use crate::disk::private_file;
 const FOLDER: &str = "applying";
 const PANIC_FILE: &str = "panic";
 
-/// A note shows this many keys of a command, each truncated to `SHOWN_KEY_BYTES`.
+/// The note of a running command shows this many of its keys, each truncated to `SHOWN_KEY_BYTES`.
 const SHOWN_KEYS: usize = 5;
 const SHOWN_KEY_BYTES: usize = 200;
 
@@ -37,9 +37,8 @@ thread_local! {
 /// What the previous process was doing in a group when it ended.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum LastNote {
-    /// The process shut down cleanly.
     Stopped,
-    /// The process crashed before the first watched entry.
+    /// The process crashed while it replayed committed entries, whose commands it does not record.
     Replaying,
     /// The process crashed in this command.
     Within(Crash),
@@ -47,11 +46,11 @@ pub(super) enum LastNote {
     Unknown,
 }
 
-/// The files of the watched groups.
+/// The files, one for each Raft group, in which the running command is noted in case it crashes the process.
 #[derive(Debug)]
 pub(super) struct Notes {
     files: BTreeMap<GroupId, File>,
-    /// The positions of the commands whose notes include their name and keys.
+    /// The log positions of commands suspected of a crash. Their notes also have the command's name and keys.
     suspects: Vec<LogPosition>,
 }
 
@@ -82,7 +81,7 @@ pub(crate) fn note_panic() {
     }
 }
 
-/// Removes the notes. Call it when the node ends without a crash.
+/// Removes the files that note the running commands. Call it when the node ends without a crash.
 pub(crate) fn remove(dir: &Path) {
     let _ = fs::remove_dir_all(dir.join(FOLDER));
 }

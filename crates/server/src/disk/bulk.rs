@@ -42,16 +42,15 @@ use crate::threads::spawn;
 
 pub const SNAPSHOT_DIR: &str = "snapshots";
 
-/// For pacing, reading this many bytes back counts as writing one.
+/// For rate limiting, this many bytes read from a snapshot file count as one byte written.
 const READ_PER_WRITTEN: u64 = 4;
 
-/// A snapshot to store.
 #[derive(Debug)]
 struct Job {
     group: GroupId,
     number: u64,
     writer: Box<SnapshotWriter>,
-    /// Cancels the job when its `Arc` is dropped, so that an abandoned view does not pin memory for minutes.
+    /// The job is cancelled when this `Arc` is dropped, so that an unwanted snapshot does not pin memory.
     wanted: Weak<()>,
 }
 
@@ -114,7 +113,6 @@ impl Bulk {
         })
     }
 
-    /// Returns true if a snapshot is being written now.
     #[must_use]
     pub fn is_writing(&self) -> bool {
         self.worker.writing.load(Ordering::Relaxed) > 0
@@ -200,13 +198,11 @@ fn start_removals(
     Ok(removals)
 }
 
-/// Returns the path of a snapshot's file.
 #[must_use]
 pub fn path_of(dir: &Path, group: GroupId, number: u64) -> PathBuf {
     dir.join(format!("group-{group}-snapshot-{number}"))
 }
 
-/// Returns the snapshots in the directory.
 pub fn list(dir: &Path) -> io::Result<Vec<(GroupId, u64)>> {
     make_dir(dir)?;
     let mut found = Vec::new();
@@ -223,7 +219,7 @@ pub fn list(dir: &Path) -> io::Result<Vec<(GroupId, u64)>> {
     Ok(found)
 }
 
-/// Returns the size of a group's largest snapshot file. If the newest is a patch, that is its base.
+/// Returns the size of a group's largest snapshot file: the full one, if the newest is incremental.
 pub(super) fn bytes_of(dir: &Path, group: GroupId) -> u64 {
     let all = list(dir).unwrap_or_default().into_iter();
     all.filter(|(of, _)| *of == group)
@@ -335,7 +331,8 @@ impl Worker {
         }));
     }
 
-    /// Returns a function that yields the file's chunks; an empty one while it reads a patch's base.
+    /// Returns a function that yields the snapshot's chunks. It yields empty ones while it reads the full
+    /// snapshot on which an incremental one builds.
     fn chunks_of<'a>(
         &'a self,
         group: GroupId,

@@ -41,7 +41,6 @@ impl Faults {
         }
     }
 
-    /// Returns a disk with this many bytes of room.
     #[cfg(test)]
     pub(crate) fn with_room(bytes: u64) -> Self {
         Self {
@@ -50,7 +49,6 @@ impl Faults {
         }
     }
 
-    /// Returns a disk that does what this file says.
     #[cfg(test)]
     pub(crate) fn with_file(path: PathBuf) -> Self {
         Self {

@@ -16,7 +16,8 @@ use super::{make_dir, private_file};
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::threads::spawn;
 
-/// The work budget for encoding one chunk of under a megabyte. Each is synced, so the log never waits long.
+/// The work budget for encoding one chunk of a search index's cache file. Chunks stay under a megabyte and
+/// are synced one by one, so a sync of the log never waits long behind them.
 const CHUNK_UNITS: u64 = 1 << 20;
 
 pub(super) fn start(data_dir: &Path, mailbox: Mailbox) -> io::Result<Sender<GraphFiles>> {
@@ -59,7 +60,7 @@ fn run(dir: &Path, GraphFiles { group, job, hosted }: GraphFiles) -> Option<Load
                         "cannot save the graph of an index in {}: {error}",
                         dir.display()
                     );
-                    // Delete all cache files: the log may need the disk space.
+                    // Delete all cache files of search indexes: the log may need the disk space.
                     remove(dir, |_| true);
                 }
             }

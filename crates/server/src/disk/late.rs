@@ -28,7 +28,7 @@ pub struct LateLoad {
     /// The log's segments at the time when the load was requested.
     segments: Vec<(SegmentId, PathBuf)>,
     snapshot_dir: PathBuf,
-    /// Older snapshot files of these groups. Only loading shows which of them is the base of a patch.
+    /// Older snapshot files of these groups. Only loading shows whether an incremental snapshot needs one.
     stale_snapshots: Vec<(GroupId, u64)>,
 }
 
@@ -49,7 +49,7 @@ impl LateLoad {
         }
     }
 
-    /// Takes the groups that the node can start without, if there are any, with their stale snapshots.
+    /// Takes the shards that can be loaded after the node has started, if any, with their old snapshots.
     pub(super) fn take(
         config: &Config,
         recovered: &mut Recovered,
@@ -83,7 +83,7 @@ impl LateLoad {
         let mut replay = Replay::new(&self.config, self.recovered, snapshots);
         let mut buffer = Aligned::default();
         for (segment, path) in &self.segments {
-            // The node may have freed a segment by now, but none with entries that it still waits for.
+            // Skip a segment that the running node has freed: it had no entries that these shards need.
             if !replay.is_done()
                 && let Ok(bytes) = read_whole(path, &mut buffer)
             {

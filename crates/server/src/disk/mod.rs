@@ -61,13 +61,10 @@ use writer::{LogWriter, Unwritten};
 /// The pause before an operation is retried on a full disk.
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
 
-/// One batch of the log.
 #[derive(Debug)]
 pub struct Append {
     pub segment: SegmentId,
-    /// The byte offset in the segment.
     pub offset: u32,
-    /// The batch's sequence number.
     pub upto: BatchSeq,
     pub frame: Bytes,
 }
@@ -86,7 +83,6 @@ pub struct Disk {
     policy: SyncPolicy,
     appends: Sender<Append>,
     segments: Sender<SegmentJob>,
-    /// Stores and removes snapshot files.
     pub(crate) bulk: bulk::Bulk,
     pub(crate) evidence: evidence::Keeper,
     pub(crate) presence: Arc<presence::Presence>,
@@ -96,7 +92,7 @@ pub struct Disk {
     files: Arc<SegmentFiles>,
     snapshot_dir: PathBuf,
     mailbox: Mailbox,
-    /// Appends given to the log thread and not yet reported.
+    /// The batches that the log thread has been given, and has not reported as durable yet.
     outstanding: u64,
 }
 
@@ -106,7 +102,6 @@ impl Disk {
         Arc::clone(&self.writer.manifest)
     }
 
-    /// Starts the threads.
     pub fn start(
         files: SegmentFiles,
         manifest: KeptManifest,
@@ -212,8 +207,8 @@ impl Disk {
         }
     }
 
-    /// Has the manifest record this level (feature version) durably before the next batch is written. A
-    /// snapshot of that level may be stored earlier: no binary reads it before a batch refers to it.
+    /// Has the manifest record this feature level durably before the next log batch is written. A snapshot of
+    /// that level may be stored earlier: no binary reads it before the log refers to it.
     pub fn raise_level(&self, level: u32) {
         self.writer.raise_level(level);
     }
@@ -270,16 +265,13 @@ impl Disk {
     }
 }
 
-/// How the disk is used.
 #[derive(Clone, Debug)]
 pub struct DiskOptions {
     /// How many nodes share the free space; `None` if it is not to be watched.
     pub nodes_here: Option<u32>,
-    /// Which thread syncs the log.
     pub sync: SyncMode,
     /// Bytes a second for snapshots.
     pub snapshot_bandwidth: u64,
-    /// The faults that tests inject.
     pub faults: Faults,
 }
 
@@ -411,7 +403,7 @@ mod tests {
             }
         }
 
-        /// Hands a batch over as the event loop does, and expects it to find no room.
+        /// Submits a log batch as the event loop does, and expects a report that the disk is full.
         fn finds_no_room(&mut self, number: u64) {
             if let Some(here) = self.disk.begin(append(number), Turn::default()) {
                 assert_eq!(self.disk.append_here(here), Ok(None));
@@ -519,7 +511,7 @@ mod tests {
             std::os::unix::fs::symlink("/dev/full", &temporary).expect("a link");
             rig.disk.raise_level(level);
             rig.finds_no_room(1);
-            // A higher level is noted before the batch, the beginning of the log after it.
+            // The manifest records a higher feature level before the batch, and that the log exists after it.
             assert_eq!(rig.is_written(1), level == 1);
             std::fs::remove_file(temporary).expect("removed");
             assert!(matches!(rig.report(), DiskReport::Synced(BatchSeq(1))));

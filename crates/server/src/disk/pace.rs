@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use crate::metrics::Counter;
 use crate::sockets::TICK;
 
-/// A step (the writes between two syncs) takes no further chunk once it has this many bytes.
+/// The writer syncs the file and pauses once it has written this many bytes since the last sync.
 const STEP_BYTES_MAX: u64 = 1 << 20;
 
 /// The limits that all files share, in bytes a second.
@@ -28,7 +28,7 @@ pub(super) struct Limits {
     bandwidth_given: u64,
     /// The bandwidth that clients leave unused.
     granted: AtomicU64,
-    /// The time until which the steps so far have used up the bandwidth.
+    /// The time until which earlier writes have used up the bandwidth.
     used_until: Mutex<Instant>,
 }
 
@@ -50,7 +50,7 @@ impl Limits {
             .store(rate.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Charges a step's bytes to the bandwidth, and returns when the next step may begin.
+    /// Charges `bytes` to the bandwidth, and returns when the next write may begin.
     fn spend(&self, bytes: u64, began: Instant) -> Instant {
         let bandwidth = self.bandwidth.load(Ordering::Relaxed).max(1);
         let mut used_until = self
@@ -66,7 +66,7 @@ impl Limits {
 /// The rate limiter of one snapshot file.
 pub(super) struct Pace<'a> {
     limits: &'a Limits,
-    /// The bytes written to the log, if the file yields to clients.
+    /// The counter of bytes written to the log, if the log's growth limits this file's rate.
     log_bytes: Option<&'a Counter>,
     log_bytes_before: u64,
     logged_in_step: u64,
@@ -82,8 +82,8 @@ impl<'a> Pace<'a> {
         }
     }
 
-    /// Returns the bytes to write before the next sync and pause. A short step delays clients less, but on a
-    /// slow disk only long ones keep up with a fast log.
+    /// Returns the bytes to write before the next sync and pause. Fewer bytes delay clients less, but on a
+    /// slow disk the snapshot then falls behind a fast-growing log.
     pub(super) fn step_bytes(&self) -> u64 {
         match self.log_bytes.is_none() || self.limits.granted.load(Ordering::Relaxed) == u64::MAX {
             true => STEP_BYTES_MAX,
@@ -91,7 +91,7 @@ impl<'a> Pace<'a> {
         }
     }
 
-    /// Sleeps after a step of `len` bytes that lasted `took`, as long as the limits require.
+    /// Sleeps as long as the rate limits require, after writing and syncing `len` bytes in the time `took`.
     pub(super) fn give_way(&mut self, len: u64, took: Duration) {
         let now = Instant::now();
         let next = self.limits.spend(len, now.checked_sub(took).unwrap_or(now));

@@ -26,12 +26,12 @@ const WRITE_BYTES: usize = 2 << 20;
 /// The maximum bytes of one write through the page cache. The cache holds them as one unit, and a later small
 /// batch costs more the larger its unit is: 50% more with 1 MiB.
 const CACHED_WRITE_BYTES: usize = 32 << 10;
-/// The zeros that a small batch writes ahead into preallocated blocks.
+/// The zeros that a small batch writes after itself, so that later syncs need no metadata update.
 const AHEAD_BYTES: u64 = 256 << 10;
-/// The largest batch that writes zeros ahead. Above it, metadata updates cost less than writing twice.
+/// The largest batch that also zeroes the blocks after it. For larger ones, writing blocks twice costs more
+/// than the file system's metadata updates.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
-/// The file that batches are written to.
 #[derive(Debug)]
 pub(super) struct Pages {
     file: Arc<File>,
@@ -121,7 +121,7 @@ mod tests {
     const SECTOR: usize = 512;
     const SEGMENT: SegmentId = SegmentId(1);
 
-    /// A segment with bytes of an earlier use.
+    /// Returns a recycled log segment that still has its old bytes.
     fn used_segment(dir: &TempDir, bytes: usize) -> SegmentFiles {
         let files =
             SegmentFiles::open(dir.path(), 0, bytes as u64, Faults::default()).expect("open");
@@ -157,7 +157,7 @@ mod tests {
                 };
                 let len = len.min(bytes - expected.len());
                 let frame: Vec<u8> = (0..len).map(|_| prng.next_u64() as u8).collect();
-                // As after an attempt that found no room for the manifest.
+                // Write the same batch repeatedly, as a retry after a full disk does.
                 for _ in 0..=prng.below(2) {
                     pages.write(&frame, expected.len() as u64).expect("written");
                 }

@@ -20,7 +20,8 @@ use crate::identity::MANIFEST_FILE;
 
 const POLL: Duration = Duration::from_secs(1);
 
-/// A file counts as missing after this many checks in a row. The lists of needed files lag behind removals.
+/// A file counts as missing after this many checks in a row, since a file may be removed on purpose shortly
+/// before the list of needed files is updated.
 const MISSES_MIN: u32 = 3;
 
 /// The state that the event loop shares with the thread that checks the files.

@@ -19,9 +19,9 @@ use rustix::fs::fstatvfs;
 use super::{above, sync_dir};
 use crate::threads::spawn;
 
-/// The bytes that are freed in one step.
+/// The bytes by which a removed file is truncated at a time.
 const STEP_BYTES: u64 = 4 << 20;
-/// The pause after a step is the step's duration times this factor, and at least [`PAUSE_MIN`].
+/// The pause after each truncation is its duration times this factor, and at least [`PAUSE_MIN`].
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// The maximum number of files queued for shrinking. More are freed immediately, since each takes disk space.

@@ -32,13 +32,12 @@ use super::pages::Pages;
 use super::removal::Remover;
 use super::{FILE_MODE, ROOM_PAUSE, make_dir, private_file, sync_dir};
 
-/// The maximum number of files kept for reuse. A busy shard's snapshot frees five or six together.
+/// The maximum number of log segments kept for reuse. A busy shard's snapshot frees five or six together.
 const FREE_FILES_MAX: usize = 8;
 /// The zeros written per sync if the file system cannot preallocate. Filling a whole segment in one go would
 /// delay every other sync of the disk.
 const FILL_BYTES: usize = 256 << 10;
 
-/// The segment files of one log.
 #[derive(Debug)]
 pub struct SegmentFiles {
     dir: PathBuf,
@@ -123,7 +122,6 @@ impl SegmentFiles {
         self.segment_bytes
     }
 
-    /// Returns the path of a segment in use.
     pub(super) fn path_in_use(&self, segment: SegmentId) -> PathBuf {
         self.path("wal", segment)
     }
@@ -150,7 +148,7 @@ impl SegmentFiles {
             if file.metadata()?.len() == self.segment_bytes {
                 return Ok(());
             }
-            // Made by a process with another configuration, and never written.
+            // The file has another size from an earlier configuration, and no data yet. Replace it.
             self.lock().open.remove(&segment);
             std::fs::remove_file(self.path("wal", segment))?;
             self.faults.give_room(self.segment_bytes);
@@ -268,7 +266,6 @@ pub fn list(dir: &Path, log_number: u32) -> io::Result<Vec<SegmentId>> {
     Ok(found)
 }
 
-/// Returns the path of a segment in use.
 #[must_use]
 pub fn path_of(dir: &Path, log_number: u32, segment: SegmentId) -> PathBuf {
     log_dir(dir, log_number).join(file_name("wal", segment))

@@ -19,7 +19,7 @@ use crate::mail::{DiskReport, Mail, Mailbox};
 const BALLAST_FILE: &str = "BALLAST";
 const BALLAST_BYTES: u64 = 2 << 20;
 
-/// Old segments are kept for reuse only while this many more, plus twice the snapshots, fit on the disk.
+/// Old segments are kept for reuse only while the disk has room for this many more, plus twice the snapshots.
 const SPARE_SEGMENTS: u64 = 16;
 
 /// The interval between checks of the free space. `QUICK_POLL` applies when space is low.
@@ -91,9 +91,9 @@ impl Watch {
         }
     }
 
-    /// Returns the free bytes, and the delay until the next check. The reserve exists for replacing
-    /// snapshots. So a new file counts as free until the old one is removed, and then the old one until its
-    /// blocks are freed.
+    /// Returns the free disk bytes, and the delay until the next check. A snapshot that replaces another
+    /// counts as free space, since the disk's reserve exists for that: first the new file until the old one
+    /// is removed, then the old one until its blocks are freed.
     fn check(&mut self) -> io::Result<(u64, Duration)> {
         let (mut stored, mut unfinished) = (0, 0);
         for entry in std::fs::read_dir(&self.snapshots)?.flatten() {
@@ -107,7 +107,7 @@ impl Watch {
                 false => stored += bytes,
             }
         }
-        // Read after the files, so that one which is removed meanwhile is not missed.
+        // Read the free space after the file sizes, so that a file removed meanwhile is not missed.
         let free = self.files.remover().unfreed_bytes() + free_bytes(&self.snapshots)?;
         let free = self
             .faults
@@ -147,7 +147,7 @@ pub(super) fn keep_ballast(snapshots: &Path) {
     }
 }
 
-/// Removes the ballast if the disk is full.
+/// Deletes the file `BALLAST`, which holds disk space for emergencies, if the disk is full.
 pub(super) fn maybe_drop_ballast(snapshots: &Path) {
     if free_bytes(snapshots).is_ok_and(|free| free < BALLAST_BYTES) {
         let _ = std::fs::remove_file(snapshots.with_file_name(BALLAST_FILE));

@@ -48,15 +48,14 @@ const CLOCK_SKEW_MS_MAX: u64 = 1_000;
 const HEARTBEATS_MIN: u64 = 5;
 const HEARTBEAT_MS: u64 = 100;
 
-/// A core that is ready to run, and the startup work that remains.
+/// A node's state machine that is ready to run, and the startup work that remains.
 #[derive(Debug)]
 pub struct Started {
     pub node: Node,
-    /// The effects to carry out first.
     pub effects: Vec<Effect>,
-    /// Snapshots that are of no use once the log has started, and must stay until then.
+    /// Old snapshot files, which may be removed only once the log has finished its startup writes.
     pub stale_snapshots: Vec<(GroupId, u64)>,
-    /// States that are loaded while the core runs.
+    /// The shards that are loaded in the background while the node runs.
     pub late: Option<LateLoad>,
     pub(crate) crashes: Records,
 }
@@ -73,7 +72,7 @@ pub fn log_options(manifest: &Manifest) -> LogOptions {
     }
 }
 
-/// Builds the core from the log and the snapshots in the data directory.
+/// Builds the node's state machine from the log and the snapshots in the data directory.
 ///
 /// # Errors
 /// With a text that says what to do.
@@ -99,7 +98,7 @@ pub fn start(
     config.incarnation = incarnation;
     let mut stale_snapshots = stale_snapshots(&snapshots_of(recovered.as_ref()), snapshot_dir)?;
     let (crashes, precautions) = crashes::begin(&settings.dir, recovered.as_ref())?;
-    // Keep a paused group's old snapshots: only loading shows which is the base of a patch.
+    // Keep the old snapshots of a group paused by a crash: an incremental snapshot may need one of them.
     stale_snapshots.retain(|(group, _)| precautions.paused_in(*group).is_empty());
     config.precautions = Arc::new(precautions);
     let late = recovered.as_mut().and_then(|found| {
@@ -140,8 +139,8 @@ pub fn start(
     })
 }
 
-/// Returns true if the `older` snapshot can be removed. Not if the newest is unreadable: that may be a patch
-/// on it, which an operator may still repair.
+/// Returns true if the `older` snapshot can be removed. Not if the newest is unreadable: that may be an
+/// incremental snapshot on top of the older one, and an operator may still repair it.
 pub(super) fn is_unneeded(newest: &Result<Loaded, String>, older: u64) -> bool {
     newest
         .as_ref()
@@ -359,7 +358,7 @@ fn node_config(
     })
 }
 
-/// Returns the panic that a test names in `KVORUM_TEST_PANIC`. A release build has none.
+/// Returns the deliberate panic that a test requests through `KVORUM_TEST_PANIC`. A release build has none.
 fn planted() -> kvorum_base::Planted {
     #[cfg(debug_assertions)]
     if let Ok(name) = std::env::var("KVORUM_TEST_PANIC")

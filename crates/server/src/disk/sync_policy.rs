@@ -8,32 +8,30 @@
 
 use crate::config::SyncMode;
 
-/// The number of turns without reads before the event loop may sync inline.
+/// The event loop may sync the log itself only after this many iterations without reads.
 const QUIET_TURNS: u32 = 8;
-/// Largest batch to be synced inline.
+/// The largest batch that the event loop may sync itself, instead of on the log thread.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 /// The number of recent syncs whose speed is remembered.
 const WINDOW: usize = 128;
-/// The most slow syncs in the window that still allow inline syncs. With two, the 99th percentile is slow.
+/// The event loop syncs the log itself only if at most this many recent syncs were slow. With two, the 99th
+/// percentile would be slow.
 const SLOW_MAX: u32 = 1;
 /// A sync counts as slow from half a millisecond on.
 const SLOW_NANOS: u64 = 500_000;
 
-/// Where to sync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Where {
-    /// On the event loop's thread.
     Inline,
-    /// On the log thread.
     Helper,
 }
 
-/// The facts about the current turn that decide where its batch is synced.
+/// The facts about an event-loop iteration that decide which thread syncs its log batch.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Turn {
     /// True if other nodes have replicas of this node's groups.
     pub peers: bool,
-    /// Whether other threads get their work from the event loop.
+    /// Whether other threads depend on the event loop for work, and would idle while it syncs.
     pub has_threads: bool,
     /// Size of the batch; filled in by the disk.
     pub frame_bytes: usize,
@@ -65,7 +63,7 @@ impl SyncPolicy {
         }
     }
 
-    /// Chooses where to sync the batch of this turn.
+    /// Chooses the thread that syncs the log batch of this event-loop iteration.
     pub fn choose(&mut self, turn: Turn) -> Where {
         self.quiet_turns = self.quiet_turns.saturating_add(1);
         let inline = match self.mode {
@@ -83,7 +81,7 @@ impl SyncPolicy {
         if inline { Where::Inline } else { Where::Helper }
     }
 
-    /// Records that reads were answered in this turn. An inline sync would have delayed them.
+    /// Records that this event-loop iteration answered reads. A sync on the loop would have delayed them.
     pub fn saw_reads(&mut self) {
         self.quiet_turns = 0;
     }

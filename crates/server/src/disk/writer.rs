@@ -40,12 +40,12 @@ pub(super) struct LogWriter {
     pub(super) manifest: Arc<Mutex<KeptManifest>>,
     /// The page writer of the segment that got the last batch.
     pages: Mutex<Option<(SegmentId, Pages)>>,
-    /// The level that the manifest must have before the next batch is written. It stands outside the mutex:
-    /// the event loop must not wait for a sync that hangs.
+    /// The feature level that the manifest must record before the next batch is written. It is outside the
+    /// manifest's mutex, so that the event loop never waits for a sync that hangs.
     level: AtomicU32,
     faults: Faults,
     pub(super) metrics: Arc<Metrics>,
-    /// How long the last batch took; 0 if it also wrote zeros ahead, which makes its time untypical.
+    /// How long the last batch took; 0 if it also zeroed the blocks after it, which makes its time untypical.
     usual_nanos: AtomicU64,
     /// Set by the first failure; asserted before each write.
     failed: AtomicBool,
@@ -130,7 +130,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Writes and syncs a batch. Returns true if it also wrote zeros ahead.
+    /// Writes and syncs a batch. Returns true if it also zeroed the blocks after the batch.
     fn write_and_sync(&self, append: &Append) -> Result<bool, Unwritten> {
         let batch = || format!("batch {} to log segment {}", append.upto, append.segment);
         let of_write = |error| self.write_error(&batch(), &error);

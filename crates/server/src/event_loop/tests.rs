@@ -189,7 +189,7 @@ fn many_events_cause_no_empty_turn() {
         turns() - before
     };
     rig.run_until("the driver waits", |_| turns() > 0);
-    // The disk may cause a turn of its own now and then.
+    // Take the minimum of 20 tries: a disk report may cause an extra loop iteration now and then.
     assert_eq!((0..20).map(turns_for_three_events).min(), Some(1));
 }
 
@@ -224,8 +224,8 @@ fn missed_ticks_are_one_tick() {
     );
 }
 
-/// Much becomes committed by one sync and is applied over many turns. Between them the sockets are read and
-/// ticks come: a primary that is silent for so long is voted out.
+/// One sync commits many entries, whose apply takes many loop iterations. Between those, sockets must be read
+/// and timers must fire, or the silent primary would be deposed.
 #[test]
 fn a_long_apply_leaves_room_for_everything_else() {
     const SETS: usize = 14;
@@ -309,8 +309,8 @@ fn a_place_is_used_again_under_another_generation() {
     });
 }
 
-/// A client that does not read fills its socket, then its output; then it is not read any more. When it
-/// reads again it gets everything.
+/// If a client does not read, its socket and then its output buffer fill, and the server stops reading from
+/// it. When the client reads again, it gets all replies.
 #[test]
 fn a_blocked_client_gets_everything_later() {
     const PINGS: usize = 2_000_000;
@@ -390,8 +390,8 @@ fn sockets_change_their_thread_under_traffic() {
     assert!(moves.get() >= 3, "{moves:?}");
 }
 
-/// In one turn a client requests more output than may be buffered, so the core pauses it; then the socket
-/// accepts everything in one write. The pause must end all the same.
+/// A client requests more output than may be buffered, so the node stops reading from it. The socket then
+/// accepts everything in one write. The node must resume reading all the same.
 #[test]
 fn a_pause_ends_also_if_nothing_was_blocked() {
     const VALUE: usize = 60_000;
@@ -422,8 +422,8 @@ fn a_pause_ends_also_if_nothing_was_blocked() {
     });
 }
 
-/// Replies queue in the core behind a slow write, so the core pauses the client; then the write is done, and
-/// the socket accepts everything in one write. The pause must end all the same.
+/// Replies queue behind a slow write command, so the node stops reading from the client. The command
+/// finishes, and the socket accepts all replies at once. The node must resume reading all the same.
 #[test]
 fn a_pause_ends_also_if_it_began_before_there_was_output() {
     const ECHOES: usize = 20;

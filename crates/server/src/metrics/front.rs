@@ -3,7 +3,6 @@
 use super::{Counter, Figure, Kind, Page};
 use crate::control::status::routing::{NodeReport, Routing};
 
-/// The counters of the client sockets.
 #[derive(Default, Debug)]
 pub struct SocketMetrics {
     pub(crate) turns: Counter,

@@ -23,18 +23,15 @@ pub use page::{Figure, Kind, Page};
 
 macro_rules! figures {
     ($($kind:ident $name:ident = $metric:literal: $help:literal,)*) => {
-        /// The counters of one process.
         #[derive(Default, Debug)]
         pub struct Metrics {
             $(#[doc = $help] pub $name: Counter,)*
             /// The counters of the front end's sockets.
             pub sockets: Arc<front::SocketMetrics>,
-            /// How long syncs took.
             pub sync_seconds: Histogram,
         }
 
         impl Metrics {
-            /// Writes all metrics to `page`.
             pub fn write(&self, page: &mut Page) {
                 self.sockets.write_metrics("kvorum", page);
                 $(page.single($metric, $help, Kind::$kind, self.$name.get());)*
@@ -83,7 +80,6 @@ impl Counter {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Sets the value of a gauge.
     pub fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
     }
@@ -114,7 +110,6 @@ const BOUNDS_NANOS: [u64; 16] = [
     5_000_000_000,
 ];
 
-/// A histogram of durations.
 #[derive(Default, Debug)]
 pub struct Histogram {
     buckets: [AtomicU64; BOUNDS_NANOS.len()],
@@ -123,7 +118,6 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Records one duration.
     pub fn observe(&self, nanos: u64) {
         if let Some(bucket) = BOUNDS_NANOS.iter().position(|bound| nanos <= *bound) {
             self.buckets[bucket].fetch_add(1, Ordering::Relaxed);

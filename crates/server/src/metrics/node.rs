@@ -5,7 +5,6 @@ use kvorum_node::status::CatchUpStatus;
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus};
 use crate::metrics::{Figure, Kind, Page};
 
-/// The metrics of type counter.
 const TOTALS: &[Figure<NodeStatus>] = &[
     ("kvorum_reads_total", "Requests that read keys.", |node| {
         node.counted("reads")
@@ -377,7 +376,6 @@ fn shard_name(shard: &GroupStatus) -> String {
 }
 
 impl NodeStatus {
-    /// Writes the node's metrics in the Prometheus format.
     pub fn write_metrics(&self, page: &mut Page) {
         page.figures(Kind::Counter, TOTALS, self);
         page.figures(Kind::Gauge, GAUGES, self);
@@ -427,7 +425,8 @@ impl NodeStatus {
         );
     }
 
-    /// Writes the age of the journal and the lag of a standby, which only the shard manager's primary knows.
+    /// Writes the age of the backup change log and the lag of a standby cluster. Only the shard manager's
+    /// primary knows them.
     fn write_journal(&self, page: &mut Page) {
         let leads = self
             .manager

@@ -11,19 +11,14 @@ use kvorum_front::status::Powers;
 
 use super::{BOUNDS_NANOS, Histogram};
 
-/// The type of a Prometheus metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// A value that only grows until the process ends.
     Counter,
-    /// A value that rises and falls.
     Gauge,
-    /// A distribution of values in buckets.
     Histogram,
 }
 
 impl Kind {
-    /// Returns the type's name in the text format.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -34,7 +29,6 @@ impl Kind {
     }
 }
 
-/// A metrics page under construction.
 #[derive(Default, Debug)]
 pub struct Page {
     text: String,

@@ -45,7 +45,7 @@ fn labels_are_escaped() {
     assert_eq!(page.finish(), "x{a=\"q\\\"\\\\\\n\",b=\"2\"} 1\n");
 }
 
-/// A node with one of everything.
+/// Returns a node status that produces every metric.
 fn node() -> NodeStatus {
     let mut core = kvorum_node::Status::default();
     let mut took_us = kvorum_front::status::Powers::default();
@@ -124,7 +124,7 @@ fn a_node_tells_its_shards_moves_and_commands() {
     );
 }
 
-/// The families of a page, and what they are.
+/// Returns the name and type of each metric family on a page.
 fn families(text: &str) -> BTreeMap<&str, &str> {
     let lines = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let pairs: Vec<_> = lines.filter_map(|line| line.split_once(' ')).collect();
@@ -137,7 +137,7 @@ fn families(text: &str) -> BTreeMap<&str, &str> {
     families
 }
 
-/// The rows of the tables of metrics: names and kind.
+/// Returns the name and type of each metric in the manual's tables.
 fn documented(manual: &str) -> BTreeMap<&str, &str> {
     let rows = manual.lines().filter_map(|line| line.strip_prefix("| `"));
     let cells = rows.flat_map(|row| {
@@ -145,7 +145,7 @@ fn documented(manual: &str) -> BTreeMap<&str, &str> {
         let names = cells.next().unwrap_or_default().split('`');
         let kind = cells.next().unwrap_or_default().trim();
         let is_ours = |name: &str| name.starts_with("kvorum_") || name.starts_with("process_");
-        // Other quoted texts are conditions on metrics.
+        // Quoted texts with spaces are alert conditions, not metric names.
         let metrics = names.filter(move |name| is_ours(name) && !name.contains(' '));
         metrics.map(move |name| (name, kind))
     });

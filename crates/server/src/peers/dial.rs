@@ -24,12 +24,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// long for its peers.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// The maximum backoff in the first half minute, until a link exists: nodes that start together finish
-/// loading one by one.
+/// The maximum backoff in a process's first half minute, until it has connected. It is short because nodes
+/// that start together finish loading at different times.
 const EARLY_PAUSE_MAX: Duration = Duration::from_millis(80);
 const EARLY: Duration = Duration::from_secs(30);
-/// A link that ends sooner counts as a failed attempt: two processes with one id would otherwise take the
-/// link from each other as fast as they can.
+/// A connection that ends sooner than this counts as a failed attempt. Otherwise two processes with the same
+/// node id would displace each other's connection in a tight loop.
 const LIFE_MIN: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent handshakes with unauthenticated peers.
 const HANDSHAKES_MAX: u32 = 64;
@@ -40,7 +40,6 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// hour.
 const UNDELIVERED_MAX: Duration = Duration::from_secs(10);
 
-/// A peer's id and address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerAddress {
     pub node: NodeId,

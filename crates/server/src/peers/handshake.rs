@@ -35,7 +35,7 @@ const REFUSED_VERSION: u8 = 2;
 const REFUSED_CLUSTER: u8 = 3;
 const REFUSED_NODE: u8 = 4;
 const REFUSED_PROOF: u8 = 5;
-/// The status for a connection without TLS where TLS is required, whatever it has sent.
+/// The handshake's status code that refuses a connection without TLS where TLS is required.
 pub(super) const REFUSED_PLAIN: u8 = 6;
 
 const PLAIN_PEER: &str =
@@ -46,23 +46,22 @@ const PLAIN_PEER: &str =
 pub struct Identity {
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// The cluster's shared secrets.
     pub secrets: Secrets,
 }
 
 /// What the acceptor knows of the node that dials.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialer {
-    /// The dialer is a member that may dial this node.
+    /// The dialer belongs to the cluster, and is the one of the two nodes that should dial.
     Member,
     /// The dialer was removed from the cluster.
     Removed,
-    /// The dialer is neither such a member nor known to be removed.
+    /// The dialer is not a node that should dial this one, and is not known to be removed.
     Unknown,
 }
 
-/// Performs the dialer's side of the handshake. Returns the secret that both have proved, which the acceptor
-/// chose. A link that `renews` another accepts only this node's current secret.
+/// Performs the dialer's side of the handshake. Returns the cluster secret that both sides proved to know,
+/// which the acceptor chose. If `renews` (after a secret rotation), only the current secret is accepted.
 ///
 /// # Errors
 /// If the connection ends, or the other side refuses or cannot prove itself.
@@ -157,7 +156,7 @@ async fn say(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result
     stream.flush().await
 }
 
-/// The unverified content of a hello.
+/// The unverified content of the handshake's first message.
 struct Claim {
     version: u8,
     link: Link,
@@ -187,7 +186,7 @@ impl Claim {
         })
     }
 
-    /// Returns the status for the dialer and the line for the operator, if this claim is refused.
+    /// Returns the status code for the dialer and a log line, if the dialer must be refused.
     fn refusal(&self, identity: &Identity, dialer: Dialer) -> Option<(u8, String)> {
         let Self { from, to, .. } = self;
         let (status, reason) = match dialer {
@@ -215,7 +214,7 @@ impl Claim {
     }
 }
 
-/// Returns a link's number in a hello, which is also its index in a peer's pair of links.
+/// Returns a link's number in the handshake, which is also its index among the two links to a peer.
 pub(super) fn link_number(link: Link) -> u8 {
     match link {
         Link::Urgent => 0,
@@ -302,7 +301,7 @@ mod tests {
         unknown.1.expect_err("refused");
     }
 
-    /// The dialer's own hello and the acceptor's proof are of no use to one who lacks the secret.
+    /// A dialer without the secret cannot authenticate by echoing the acceptor's own proof.
     #[test]
     fn a_reflected_proof_is_none() {
         let runtime = tokio::runtime::Builder::new_current_thread()

@@ -10,13 +10,14 @@ use kvorum_base::NodeId;
 
 /// A fault that has not recurred for this long is over.
 const QUIET: Duration = Duration::from_secs(60);
-/// The maximum number of remembered faults. Further ones are not logged: a stranger can claim any ids.
+/// The maximum number of remembered connection faults. More are not logged: a stranger can claim any ids.
 const FAULTS_MAX: usize = 256;
-/// Links that end within this time are counted together.
+/// The window in which the failures of connections to one peer are counted.
 const WINDOW: Duration = Duration::from_secs(10);
 /// This many link failures in a window are a fault. A restart of the peer ends only two links.
 const ENDS_MAX: u32 = 10;
-/// This many replaced links in a window mean two processes with one id. A rebooted machine replaces two.
+/// If a peer reconnects over a live connection this often in one window, two processes have its id. A
+/// rebooted machine does so only twice.
 const REPLACEMENTS_MAX: u32 = 5;
 
 /// Why a link ends when its node connects again.

@@ -24,8 +24,8 @@ use crate::event_loop::{Core, EventLoop};
 
 /// The maximum number of buffers in one vectored write.
 const SLICES: usize = 64;
-/// Returns the byte limit of a link's send queue. An empty queue accepts any frame: the largest entry must
-/// fit.
+/// Returns the byte limit of a link's send queue. An empty queue accepts a frame of any size, so that the
+/// largest log entry can be sent.
 const fn queue_bytes_max(link: Link) -> usize {
     match link {
         Link::Urgent => 1 << 20,
@@ -37,7 +37,7 @@ const fn queue_bytes_max(link: Link) -> usize {
 /// entries must not wait behind them.
 const PUSH_QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// The sending side of a link.
+/// The sending side of a connection to a peer.
 #[derive(Debug)]
 pub(crate) struct LinkOut {
     socket: Writer,
@@ -105,7 +105,7 @@ impl LinkOut {
 }
 
 impl Core {
-    /// Passes an authenticated peer's IP address to the front end; `None` when its link has ended.
+    /// Tells the request-forwarding code an authenticated peer's IP address; `None` once it has disconnected.
     pub(crate) fn note_ip(&mut self, node: NodeId, ip: Option<String>) {
         if let Some(host) = self
             .mesh
@@ -165,7 +165,7 @@ impl Core {
         ended
     }
 
-    /// Removes a link and notifies the core, unless a newer link has replaced it.
+    /// Removes a link and notifies the node's state machine, unless a newer link has replaced it.
     pub(crate) fn link_down(&mut self, node: NodeId, link: Link, serial: u64, reason: &str) {
         let key = (node, link_number(link));
         if self
@@ -200,7 +200,7 @@ impl Core {
         }
     }
 
-    /// Adopts the front end's current secrets for the peer links. Closes the links that use a retired secret.
+    /// Adopts the process's current cluster secrets for peer links. Closes the links that use a retired one.
     pub(crate) fn follow_secrets(&mut self) {
         let known = &self.mesh.identity;
         let Some(secrets) = self

@@ -18,10 +18,9 @@ struct Dialled {
     tasks: [AbortHandle; 2],
 }
 
-/// The other nodes, as the core last listed them.
+/// The other nodes, as this node's state machine last listed them.
 #[derive(Debug)]
 pub(crate) struct Mesh {
-    /// This node's ids and current secrets, for handshakes.
     pub(crate) identity: Rc<Identity>,
     /// The peer port of each other node.
     known: BTreeMap<NodeId, String>,
@@ -37,7 +36,6 @@ impl Mesh {
         }
     }
 
-    /// Returns true if `node` is a peer of this node.
     pub(crate) fn knows(&self, node: NodeId) -> bool {
         self.known.contains_key(&node)
     }

@@ -22,7 +22,6 @@ use handshake::link_number;
 use journal::Journal;
 use link::LinkOut;
 
-/// The links to all other nodes.
 #[derive(Debug)]
 pub(crate) struct Peers {
     links: BTreeMap<(NodeId, u8), LinkOut>,

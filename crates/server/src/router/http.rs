@@ -48,7 +48,7 @@ impl Shared {
         }
     }
 
-    /// Publishes the router's status, and its cluster's role, to the control thread.
+    /// Publishes the router's status, and whether its cluster is open to clients, to the control thread.
     pub(crate) fn publish(&self, status: Status, role: Role) {
         *lock(&self.role) = role;
         *lock(&self.published) = Some((Instant::now(), Arc::new(status)));
@@ -58,7 +58,6 @@ impl Shared {
         lock(&self.published).clone()
     }
 
-    /// Writes the router's metrics in the Prometheus format.
     pub(crate) fn write_metrics(&self, page: &mut Page) {
         const PREFIX: &str = "kvorum_router";
         let ready = u8::from(self.trouble().is_none());
@@ -98,16 +97,12 @@ pub struct RouterReport {
     /// A unique id of this process; empty while it starts.
     #[serde(default)]
     pub run_id: String,
-    /// True if the router can forward requests to nodes.
     pub ready: bool,
-    /// Why the router is not ready.
     pub reason: Option<String>,
-    /// Milliseconds since its start.
     pub uptime_ms: u64,
     /// The port that clients reach it on.
     #[serde(default)]
     pub port: u16,
-    /// The number of connected clients.
     pub clients: u64,
     /// When its TLS certificate expires, in Unix seconds.
     #[serde(default)]
@@ -115,7 +110,6 @@ pub struct RouterReport {
     /// The state of request forwarding to the nodes.
     #[serde(flatten)]
     pub routing: Routing,
-    /// Command counts and latencies.
     #[serde(flatten)]
     pub statistics: Statistics,
 }

@@ -16,7 +16,6 @@ use crate::sockets::{Host, Keeper, Options, Sockets, relay_input, run_driver, ru
 
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The state that the router's tasks share.
 struct Hub {
     sockets: RefCell<Sockets<RouterCore>>,
     shared: Arc<Shared>,
@@ -73,7 +72,7 @@ pub(crate) fn run(
 }
 
 impl Hub {
-    /// Runs the driver task: one turn for each wake-up, until the router stops.
+    /// Runs one iteration of the event loop for each wake-up, until the router stops.
     async fn drive(self: &Rc<Self>) {
         let wakeup = self.sockets().wakeup.clone();
         let mut published = self.publish(&mut self.sockets());
@@ -100,7 +99,7 @@ impl Hub {
         }
     }
 
-    /// Waits for the control thread's shutdown signal, then stops accepting and notifies the core.
+    /// Waits for the control thread's shutdown signal, then stops accepting clients and notifies the router.
     async fn watch_for_stop(self: Rc<Self>, accepting: AbortHandle) {
         self.shared.stop.notified().await;
         tracing::info!("stopping: finishing the requests in flight");

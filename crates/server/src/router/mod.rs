@@ -61,7 +61,8 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         http_port: http.address.port(),
         run_id: run_id(),
         incarnation: random_id(),
-        // Client ids are above those of nodes, and exact as doubles. The random start keeps routers apart.
+        // A router's client ids are above those of nodes, and fit a double exactly. The random start keeps
+        // two routers from using the same ids.
         client_ids_above: (1 << 51) + (random_id() >> 12),
         memory_bytes: Some(crate::memory::of_process(1)),
         ..Config::default()

@@ -25,7 +25,6 @@ pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// The reply to a client beyond `--max-clients`.
 pub(super) const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// A client that has just connected.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     pub(super) address: SocketAddr,
@@ -130,7 +129,7 @@ fn arrive(
         greet(keeper, socket, caller);
     } else if keeper.sockets().is_full() {
         keeper.sockets().metrics.clients_refused.one();
-        // The socket is new and its buffer empty: this does not block, and may be lost.
+        // Best effort: the new socket's buffer is empty, so sending the error does not block.
         let _ = SockRef::from(&socket).send(TOO_MANY);
     } else {
         admit(keeper, Stream::plain(socket), caller);
@@ -138,7 +137,7 @@ fn arrive(
     Ok(())
 }
 
-/// Hands a client to the front end.
+/// Registers a new client's connection, and starts serving it.
 pub(super) fn admit(
     keeper: &Rc<impl Keeper>,
     stream: Stream,

@@ -17,13 +17,13 @@ use crate::credentials;
 use crate::disk::replace_file;
 use crate::secrets::Secrets;
 
-/// The size limit of the ACL file. A longer one has more users than the catalog can hold.
+/// The size limit of the ACL file. A longer one has more users than the cluster can store.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 const NO_FILE: &str = "This Redis instance is not configured to use an ACL file. The cluster keeps its users \
     without one; to read or write a file, start this process with --aclfile";
 
-/// Derives the keys with which a new front end authenticates its links.
+/// Derives, from the cluster's secrets, the keys that authenticate connections for forwarded requests.
 pub(crate) fn link_keys(secrets: Option<&Secrets>, need_secret: bool) -> LinkKeys {
     LinkKeys {
         key: secrets.map(|secrets| link_key(&secrets.current)),
@@ -36,7 +36,7 @@ pub(crate) fn link_keys(secrets: Option<&Secrets>, need_secret: bool) -> LinkKey
 }
 
 impl<H: Host> Sockets<H> {
-    /// Publishes the front end's users to other threads, and passes it changed secrets. Runs at each tick.
+    /// Publishes the ACL users to other threads, and picks up changed cluster secrets. Runs every 10 ms.
     pub(super) fn exchange_credentials(&mut self) {
         let front = self.host.front();
         front
@@ -84,7 +84,7 @@ impl<H: Host> Sockets<H> {
     }
 }
 
-/// The users that a node starts with, before it gets the cluster's catalog.
+/// The ACL users that a node starts with, until it receives the cluster's current ones.
 pub(crate) struct Access {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) users: Arc<Users>,
@@ -92,7 +92,8 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// Loads the remembered users. Reads `--aclfile` only if the cluster has never had users.
+    /// Loads the ACL users saved in the data directory. Reads `--aclfile` only if the cluster never had
+    /// users.
     pub(crate) fn read(
         dir: &Path,
         password: Option<&str>,
@@ -107,7 +108,7 @@ impl Access {
         })
     }
 
-    /// Returns true if the user `default` needs no password, also once the cluster has taken its first users.
+    /// Returns true if the user `default` needs no password, neither now nor after `--aclfile` is applied.
     pub(crate) fn is_open(&self) -> bool {
         self.users.is_default_open()
             && !self

@@ -15,7 +15,7 @@ const CALM_PERCENT: u64 = 30;
 const CROWDED_PERCENT: u64 = 10;
 /// Starting or stopping the I/O threads needs this many measurements in a row that favour it.
 const POLLS_MIN: u32 = 2;
-/// After the I/O threads stop on a crowded machine, they stay off for this many measurements.
+/// After the I/O threads stop for lack of idle CPU, they stay off for this many measurements.
 const RESTING_POLLS: u32 = 60;
 const POLL_MIN: Duration = Duration::from_millis(900);
 
@@ -29,7 +29,7 @@ pub(super) struct Demand {
 #[derive(Default, Debug)]
 struct Policy {
     wants_threads: bool,
-    /// The number of measurements in a row that have favoured a change.
+    /// The number of measurements in a row that have favoured starting or stopping the I/O threads.
     polls: u32,
     resting_polls: u32,
 }
@@ -43,7 +43,7 @@ impl Demand {
         }
     }
 
-    /// Returns whether threads would help. Must be called on the event loop.
+    /// Returns whether I/O threads would help. Must be called on the event loop's thread.
     pub(super) fn measure(&mut self) -> bool {
         let elapsed = self.before.0.elapsed();
         if elapsed < POLL_MIN {

@@ -20,7 +20,7 @@ const TLS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The idle time before TCP keep-alive probes a node, and the interval between probes.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// Connects to a node, and reports the outcome to the front end.
+/// Connects to a node for forwarding requests, and reports the outcome.
 pub(super) async fn dial(keeper: Rc<impl Keeper>, link: LinkId, address: String) {
     let learned = keeper.sockets().client_addresses.get(&address).cloned();
     let target = learned.unwrap_or_else(|| address.clone());
@@ -29,7 +29,7 @@ pub(super) async fn dial(keeper: Rc<impl Keeper>, link: LinkId, address: String)
         Ok(stream) => return connected(&keeper, link, address, stream),
         Err(reason) => reason,
     };
-    // The node may come back with another port for clients.
+    // Forget the client port learned for this address: the node may come back with another one.
     keeper.sockets().client_addresses.remove(&address);
     let reason = &reason;
     keeper.sockets().step(Event::LinkDown { link, reason });
@@ -48,7 +48,7 @@ async fn connect(target: &str, last_seen: Option<SocketAddr>) -> Result<Stream, 
 fn connected(keeper: &Rc<impl Keeper>, link: LinkId, address: String, stream: Stream) {
     let mut sockets = keeper.sockets();
     if sockets.host.front().link_output(link).is_none() {
-        // The front end has abandoned the link meanwhile.
+        // The connection is no longer wanted.
         return;
     }
     let Stream { reader, writer } = stream;
@@ -57,7 +57,6 @@ fn connected(keeper: &Rc<impl Keeper>, link: LinkId, address: String, stream: St
     sockets.step(Event::LinkUp { link });
 }
 
-/// Reads until the link ends.
 async fn read_link(keeper: Rc<impl Keeper>, link: LinkId, address: String, mut socket: Reader) {
     // No Redis reply begins like "HTTP/1.1 400".
     if matches!(socket.peek().await, Ok(Some(b'H'))) {

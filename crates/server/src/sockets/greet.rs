@@ -20,7 +20,6 @@ const SPARE: u64 = 16;
 /// At most one refused client is logged in this time.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// The clients that are not admitted yet.
 #[derive(Default)]
 pub(super) struct Greeted {
     count: u64,

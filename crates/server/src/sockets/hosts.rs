@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::identity::split_address;
 
-/// How long the name is tried alone, if another address is known.
+/// How long a connection by host name is tried before the host's last known IP address is tried too.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Returns the host of `host:port`, unless it is an IP address.

@@ -10,10 +10,10 @@ use tokio::sync::oneshot;
 use super::table::SocketId;
 use super::{Host, Sockets};
 
-/// An internal client with more bytes of replies is closed, and gets none of them.
+/// An in-process client (one without a socket) with more bytes of replies is closed, and gets none of them.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// The requests of one internal client.
+/// The requests of one in-process client, which has no socket.
 #[derive(Debug)]
 pub struct Pipeline {
     /// The caller's address, for CLIENT LIST and the logs.
@@ -31,7 +31,7 @@ pub(super) struct Collected {
 }
 
 impl<H: Host> Sockets<H> {
-    /// Opens an internal client, and passes its pipeline to the front end. Only the driver calls this.
+    /// Runs the pipeline on a new client that has no socket. Only the event loop's main task calls this.
     pub(crate) fn open_internal(&mut self, pipeline: Pipeline) {
         let Pipeline {
             address,

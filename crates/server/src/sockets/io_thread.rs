@@ -33,10 +33,11 @@ use super::wire::{CLOSE_TIMEOUT, SCRATCH_BYTES, write_all};
 pub(super) const INPUT_WINDOW_BYTES: usize = SCRATCH_BYTES;
 /// The output window: the bytes for one client that may be buffered in this thread.
 pub(super) const OUTPUT_WINDOW_BYTES: usize = 1 << 20;
-/// Window updates cover at least this many bytes, so that small requests need few of them.
+/// The input and output windows are reopened in steps of at least this size, to save messages between
+/// threads.
 pub(super) const WINDOW_STEP_BYTES: usize = 64 << 10;
 
-/// A batch with this many reports is sent without waiting for more.
+/// An I/O thread sends its socket events to the event loop without waiting for more once it has this many.
 const REPORTS_ENOUGH: usize = 16;
 /// How long closed connections may take to flush their output when the process ends.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,7 +60,6 @@ pub(super) enum Order {
 pub(super) enum Report {
     /// The next this many bytes of the batch's buffer were read from the connection.
     Read(usize),
-    /// The client has closed its sending side.
     Ended,
     /// This many more bytes were written to the socket.
     Written(usize),
@@ -76,7 +76,7 @@ pub(super) struct Reports {
 
 pub(super) type Orders = Vec<(ConnId, Order)>;
 
-/// The event loop's handle on an I/O thread. The thread ends when it has carried out the last orders.
+/// The event loop's handle on an I/O thread. The thread ends when it has executed its last instructions.
 #[derive(Debug)]
 pub(super) struct IoThread {
     pub(super) orders: UnboundedSender<Orders>,
@@ -92,7 +92,8 @@ struct Connection {
     /// The abort handles of the reading task, and of the task that writes while the socket is full.
     reading: AbortHandle,
     writing: Option<AbortHandle>,
-    /// The bytes left in the input window, and the reading task that waits for more.
+    /// The bytes that may still be read before the event loop must catch up, and the task that waits for
+    /// that.
     readable_bytes: usize,
     waiting_reader: Option<Waker>,
     out: OutBuf,
@@ -101,7 +102,6 @@ struct Connection {
 
 /// The state that the tasks of an I/O thread share.
 struct Connections {
-    /// The open connections, by the index of their ids.
     open: Vec<Option<Box<Connection>>>,
     scratch: Box<[u8]>,
     /// The tasks that write the last output of closed connections.
@@ -146,15 +146,15 @@ async fn serve(mut ordered: UnboundedReceiver<Orders>, reports: UnboundedSender<
         for (conn, order) in batches.drain(..).flatten() {
             shared.borrow_mut().carry_out(&shared, conn, order);
         }
-        // Otherwise a stream of orders would keep the sockets from being read.
+        // Yield, or a stream of instructions from the event loop would keep the sockets from being read.
         yield_now().await;
     }
     let closing = std::mem::take(&mut shared.borrow_mut().closing);
     let _ = timeout(STOP_TIMEOUT, closing.join_all()).await;
 }
 
-/// Sends the reports once no further socket is ready, or there are enough. Each batch costs the event loop a
-/// wake-up, which takes as long as several requests.
+/// Sends the collected socket events to the event loop once no further socket is ready, or there are enough.
+/// Each batch costs the event loop a wake-up, which takes as long as several requests.
 async fn report(
     shared: Rc<RefCell<Connections>>,
     wakeup: Rc<Wakeup>,
@@ -196,7 +196,7 @@ impl Connections {
                     unreported_bytes: 0,
                 }));
             }
-            // Ignore orders that the event loop sent before it learned that it has the socket back.
+            // The socket was returned to the event loop, which sent this instruction before it knew.
             _ if !matches!(self.open.get(at), Some(Some(open)) if open.conn == conn) => {}
             Order::Recall if self.get(at).writing.is_some() => {
                 self.report(at, Report::Recalled(None));
@@ -237,7 +237,7 @@ impl Connections {
         }
     }
 
-    /// Returns an open connection. Only an order removes one, and its tasks end with it, so this cannot fail.
+    /// Returns an open connection. This cannot fail: when a connection is removed, its tasks end too.
     fn get(&mut self, at: usize) -> &mut Connection {
         self.open[at].as_mut().expect("an open connection")
     }
@@ -248,7 +248,6 @@ impl Connections {
         self.wakeup.notify();
     }
 
-    /// Reads until the connection ends.
     fn poll_read(&mut self, at: usize, context: &mut Context<'_>) -> Poll<()> {
         let end = loop {
             let room = self.get(at).readable_bytes;

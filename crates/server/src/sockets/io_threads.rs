@@ -24,17 +24,18 @@ const IO_THREADS_MAX: usize = 8;
 /// At most this many sockets change their thread in a second: each costs the event loop two system calls.
 const MOVED_AT_ONCE: usize = 2000;
 
-/// All I/O threads of a process: none if it uses one core. The windows of the connections bound the channels.
+/// All I/O threads of a process: none if it uses one core. Their channels need no bound, since each
+/// connection has flow control.
 pub(crate) struct IoThreads {
-    /// Each thread, with the orders that this turn has collected for it.
+    /// Each thread, with the instructions collected for it in this iteration of the event loop.
     threads: Vec<(IoThread, Orders)>,
     /// The receiver of the threads' reports, until [`relay_input`] takes it.
     reports: Option<UnboundedReceiver<Reports>>,
     /// The index of the thread that got the last client.
     last: usize,
-    /// Clients whose pause has ended in this turn.
+    /// Clients from which reading has resumed, after backpressure, in this iteration of the event loop.
     pub(super) resumed: Vec<ConnId>,
-    /// `None` if the threads are always used.
+    /// The load measurement that turns the threads on and off; `None` if they are always used.
     demand: Option<Demand>,
     is_wanted: bool,
 }
@@ -108,7 +109,7 @@ impl IoThreads {
         self.threads[socket.thread].1.push((socket.conn, order));
     }
 
-    /// Sends each thread its orders, as one batch.
+    /// Sends each thread its collected instructions, as one batch.
     pub(super) fn send_orders(&mut self) {
         for (thread, orders) in self
             .threads
@@ -135,7 +136,7 @@ impl IoThreads {
     }
 }
 
-/// Passes the I/O threads' reports to the host, for ever.
+/// Passes the I/O threads' socket events to the node or router, for ever.
 pub(crate) async fn relay_input(keeper: Rc<impl Keeper>) {
     let mut reported = keeper.sockets().io.reports.take().expect("one relay");
     let mut batches = Vec::new();
@@ -143,7 +144,7 @@ pub(crate) async fn relay_input(keeper: Rc<impl Keeper>) {
         batches
             .drain(..)
             .for_each(|batch| keeper.sockets().take_reports(&keeper, batch));
-        // Yield to the driver, the ticks and the loop's own sockets, which a stream of reports would starve.
+        // Yield, or a stream of socket events from the I/O threads would starve the loop's other tasks.
         tokio::task::yield_now().await;
     }
 }
@@ -205,7 +206,7 @@ impl<H: Host> Sockets<H> {
         if std::mem::take(&mut socket.blocked) {
             self.output(keeper, id);
         }
-        // An end of input needs no replay: the event loop will read it again.
+        // Pass on the input that was buffered. An end of input needs no such care: the next read sees it.
         if !unread.is_empty() {
             self.report_clocks();
             self.deliver(Event::Bytes {
@@ -250,8 +251,8 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Passes a client's input, and perhaps its end, to the host. During a pause it is buffered instead,
-    /// which keeps the input window shut.
+    /// Passes a client's input, and perhaps its end, to the node or router. If the client is paused by
+    /// backpressure, buffers the input instead, and the I/O thread soon stops reading.
     fn take_input(&mut self, conn: ConnId, data: &[u8], has_ended: bool) {
         let Some(Socket {
             owner: SocketOwner::Thread(handed),
@@ -279,7 +280,7 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Passes the host the input that was buffered for clients whose pause has ended.
+    /// Passes on the buffered input of clients that are no longer paused by backpressure.
     pub(super) fn hand_in_resumed(&mut self) {
         while let Some(conn) = self.io.resumed.pop() {
             if let Some(Socket {

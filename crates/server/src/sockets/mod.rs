@@ -54,10 +54,8 @@ pub(crate) use time::tick;
 pub(crate) use wakeup::Wakeup;
 use wire::SCRATCH_BYTES;
 
-/// How clients are served.
 #[derive(Debug)]
 pub struct Options {
-    /// The maximum number of client connections.
     pub max_clients: u32,
     /// How many cores the process keeps busy.
     pub threads: u16,
@@ -67,14 +65,14 @@ pub struct Options {
     pub aclfile: Option<PathBuf>,
 }
 
-/// A pure core with a front end: a node or a router.
+/// A state machine that serves clients and does no I/O itself: a node or a router.
 pub(crate) trait Host: 'static {
-    /// The effects that the host has its driver carry out.
+    /// The I/O actions that the state machine asks the event loop to perform.
     type Effect;
 
     /// Handles one event, and appends the resulting effects.
     fn receive(&mut self, event: Event<'_>, effects: &mut Vec<Self::Effect>);
-    /// Returns the front end, which buffers the output of the sockets.
+    /// Returns the front end, the part that serves clients and buffers their output.
     fn front(&mut self) -> &mut Front;
 }
 
@@ -86,15 +84,15 @@ pub(crate) trait Keeper: 'static {
     fn sockets(&self) -> RefMut<'_, Sockets<Self::Host>>;
 }
 
-/// A host with the sockets of its front end.
+/// A node's or router's state machine, with the sockets of its clients and of its forwarded requests.
 pub(crate) struct Sockets<H: Host> {
     pub(crate) host: H,
-    /// The effects that the driver has yet to carry out.
+    /// The I/O actions that the event loop has yet to perform.
     pub(crate) effects: Vec<H::Effect>,
     pub(crate) scratch: Box<[u8]>,
     pub(crate) table: Table,
     pub(crate) io: IoThreads,
-    /// Wakes the driver.
+    /// Wakes the driver, the task that runs each iteration of the event loop.
     pub(crate) wakeup: Rc<Wakeup>,
     clocks: Clocks,
     metrics: Arc<SocketMetrics>,
@@ -102,21 +100,22 @@ pub(crate) struct Sockets<H: Host> {
     max_clients: u32,
     max_clients_set: Option<u64>,
     max_clients_given: u32,
-    /// The secrets that were last passed to the front end.
+    /// The cluster secrets that were last passed to the state machine.
     pub(crate) secrets: Option<Arc<Secrets>>,
     aclfile: Option<PathBuf>,
     greeted: greet::Greeted,
     internal: BTreeMap<ConnId, internal::Collected>,
     /// For each dialled address that turned out to be an HTTP port, the node's client address.
     client_addresses: BTreeMap<String, String>,
-    /// Paused clients whose output is all written. The front end still has to learn that.
+    /// Clients paused by backpressure whose output is now all written. The state machine has yet to learn
+    /// that.
     drained: Vec<ConnId>,
     /// Sockets that ended while effects were carried out, and why.
     dead: Vec<(SocketId, String)>,
 }
 
 impl<H: Host> Sockets<H> {
-    /// Wraps a host, with the effects of its start, and starts the I/O threads.
+    /// Wraps a state machine, with the I/O that its start has requested, and starts the I/O threads.
     pub(crate) fn new(
         host: H,
         effects: Vec<H::Effect>,
@@ -152,19 +151,19 @@ impl<H: Host> Sockets<H> {
         Ok(sockets)
     }
 
-    /// Passes an event to the host. Only the driver calls this, so no wake-up is needed.
+    /// Passes an event to the state machine. Only the loop's main task calls this, so it needs no wake-up.
     #[inline]
     pub(crate) fn deliver(&mut self, event: Event<'_>) {
         self.host.receive(event, &mut self.effects);
     }
 
-    /// Passes an event to the host, and wakes the driver.
+    /// Passes an event to the state machine, and wakes the loop's main task to carry out the effects.
     pub(crate) fn step(&mut self, event: Event<'_>) {
         self.deliver(event);
         self.wakeup.notify();
     }
 
-    /// Carries out one effect of the front end.
+    /// Performs one I/O action on the sockets, as the state machine has requested.
     pub(crate) fn carry_out(&mut self, keeper: &Rc<impl Keeper>, effect: Effect) {
         match effect {
             Effect::Output(conn) if self.internal.contains_key(&conn) => self.collect(conn),
@@ -183,13 +182,13 @@ impl<H: Host> Sockets<H> {
             Effect::ReadUsers(conn) => self.use_aclfile(keeper, conn, None),
             Effect::WriteUsers(conn, text) => self.use_aclfile(keeper, conn, Some(text)),
             Effect::Note(text) => tracing::warn!("{text}"),
-            // The driver decides when the loop ends.
+            // The event loop's main task decides when the loop ends.
             Effect::Stop => {}
         }
     }
 
-    /// Reuses the emptied effect queue, and notifies the host of sockets that drained or closed meanwhile.
-    /// Returns true if the turn has to be ended again.
+    /// Reuses the emptied effect queue, and notifies the state machine of sockets that drained or closed
+    /// meanwhile. Returns true if new effects may have to be carried out in this loop iteration.
     pub(crate) fn after_effects(&mut self, emptied: Vec<H::Effect>) -> bool {
         self.hand_in_resumed();
         let again = !(self.effects.is_empty() && self.drained.is_empty() && self.dead.is_empty());
@@ -206,7 +205,7 @@ impl<H: Host> Sockets<H> {
         again
     }
 
-    /// Reports the process's resource usage to the host.
+    /// Reports the process's resource usage to the state machine.
     pub(crate) fn report_process(&mut self) {
         self.follow_demand();
         let usage = usage::now();
@@ -231,7 +230,7 @@ impl<H: Host> Sockets<H> {
         self.table.clients() >= u64::from(self.max_clients)
     }
 
-    /// Removes a socket and notifies the host, at most once. `reason` matters only for a link.
+    /// Removes a socket and notifies the state machine, at most once. `reason` is unused for clients.
     fn close(&mut self, id: SocketId, reason: &str) {
         match self.table.remove(id).map(|socket| socket.owner) {
             Some(SocketOwner::Thread(handed)) => self.io.order(&handed, Order::Close),

@@ -18,13 +18,12 @@ use tokio::io::{AsyncRead, ReadBuf};
 use super::table::{SocketId, SocketOwner};
 use super::{Host, Keeper, Sockets};
 
-/// Reads until the connection ends.
 pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, reader: Reader) {
     if let Some(SocketOwner::Here(own)) = keeper.sockets().table.get(id).map(|one| &mut one.owner) {
         own.reader = Some(reader);
     }
     while poll_fn(|context| keeper.sockets().poll_read(id, context)).await {
-        // Yield to the driver, which may pause this socket, and then to ticks and other ready sockets.
+        // Yield to the loop's main task, which may apply backpressure, and to timers and other sockets.
         tokio::task::yield_now().await;
     }
 }
@@ -62,7 +61,7 @@ impl<H: Host> Sockets<H> {
         Poll::Ready(false)
     }
 
-    /// Passes the first `len` bytes of the scratch buffer to the host.
+    /// Passes the first `len` bytes of the scratch buffer to the node or router, as this socket's input.
     fn hand_in(&mut self, id: SocketId, len: usize) {
         self.report_clocks();
         let event = match id {
@@ -94,15 +93,14 @@ impl<H: Host> Sockets<H> {
             return;
         };
         socket.paused = true;
-        // The front end decided by the output before the write. If the socket accepted all of it, nothing
-        // else would notify the front end, and the pause would never end.
+        // The pause was requested because of output that may have been written since. If all of it was, no
+        // later write would report the buffer as drained, and the pause would never end.
         let output = self.host.front().output(conn);
         if !socket.blocked && output.is_none_or(|output| output.is_empty()) {
             self.drained.push(conn);
         }
     }
 
-    /// Resumes reading from a paused client.
     pub(super) fn resume(&mut self, conn: ConnId) {
         let socket = self.table.get(SocketId::Client(conn));
         if let Some(socket) = socket.filter(|socket| !socket.closing) {

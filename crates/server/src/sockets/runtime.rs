@@ -10,7 +10,7 @@ use std::io;
 
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 
-/// The number of tasks that tokio runs before it polls for new events by itself: more than a turn has.
+/// The number of tasks that tokio runs before it polls for I/O by itself: more than one loop iteration has.
 const EVENT_INTERVAL: u32 = 1024;
 
 /// Builds the single-threaded runtime that a socket loop needs.
@@ -18,13 +18,13 @@ pub(crate) fn runtime() -> io::Result<LocalRuntime> {
     Builder::new_current_thread()
         .enable_all()
         .event_interval(EVENT_INTERVAL)
-        // A task that another thread woke runs first; behind the driver it would cause an empty turn.
+        // Run tasks woken by other threads first. After the main task, they would cause an empty iteration.
         .global_queue_interval(1)
         .build_local(LocalOptions::default())
 }
 
-/// Runs a driver to its end, as a task. The future of `block_on` is not in the run queue: tokio polls the
-/// kernel for events once more before each poll of it.
+/// Runs the event loop's main future as a spawned task. Passed directly to `block_on`, it would cost an extra
+/// poll of the kernel for events each time it runs.
 pub(crate) async fn run_driver<T: 'static>(
     driver: impl Future<Output = T> + 'static,
 ) -> io::Result<T> {

@@ -8,7 +8,7 @@ use kvorum_front::LinkId;
 use kvorum_tls::stream::{Reader, Writer};
 use tokio::task::AbortHandle;
 
-/// The id of a client's socket or of a link's.
+/// The id of a socket: a client's, or one that forwards requests to a node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SocketId {
     /// An accepted connection.
@@ -21,7 +21,7 @@ pub(crate) enum SocketId {
 #[derive(Debug)]
 pub(crate) struct Socket {
     pub(crate) owner: SocketOwner,
-    /// True while the front end wants no more input from this socket.
+    /// True while the socket is not read, as backpressure.
     pub(crate) paused: bool,
     /// True while the socket is full; the remaining output is written when it is writable again.
     pub(super) blocked: bool,
@@ -54,7 +54,7 @@ pub(crate) struct Handed {
     pub(super) thread: usize,
     /// The bytes of output that the I/O thread can still accept.
     pub(super) writable_bytes: usize,
-    /// Input that the front end has taken since the input window was last opened.
+    /// The input bytes consumed since the I/O thread was last allowed to read more.
     pub(super) taken_bytes: usize,
     /// The input that arrived during a pause, and whether it included the end of input.
     pub(super) unread: Vec<u8>,
@@ -94,7 +94,8 @@ impl Drop for Task {
     }
 }
 
-/// All sockets. A client's row is reused with a new generation; the front end numbers its own links.
+/// All sockets. A closed client's row is reused with a new generation number. Connections to nodes come with
+/// their own ids.
 #[derive(Default, Debug)]
 pub(crate) struct Table {
     rows: Vec<Row>,
@@ -153,7 +154,6 @@ impl Table {
         })
     }
 
-    /// Returns the socket, if it is still there.
     #[inline]
     pub(crate) fn get(&mut self, id: SocketId) -> Option<&mut Socket> {
         match id {

@@ -19,7 +19,7 @@ pub const TICK: Duration = Duration::from_millis(10);
 pub(super) struct Clocks {
     /// The origin of the monotonic clock.
     began: Instant,
-    /// True if the host was already told when the current turn began.
+    /// True if the state machine was already told when the current loop iteration began.
     is_awake: bool,
     tick_due: bool,
 }
@@ -38,7 +38,7 @@ impl Clocks {
     }
 }
 
-/// Wakes the driver for every tick.
+/// Wakes the event loop's main task at every tick of the protocol clock.
 pub(crate) async fn tick(keeper: Rc<impl Keeper>) {
     let mut interval = tokio::time::interval(TICK);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -51,7 +51,8 @@ pub(crate) async fn tick(keeper: Rc<impl Keeper>) {
 }
 
 impl<H: Host> Sockets<H> {
-    /// Passes both clocks to the host. Call it after reading a socket, and before passing in its bytes.
+    /// Passes the monotonic and wall clocks to the state machine. Call it after reading a socket, and before
+    /// passing in the bytes.
     #[inline]
     pub(crate) fn report_clocks(&mut self) {
         let now_us = self.clocks.now_us();
@@ -61,13 +62,13 @@ impl<H: Host> Sockets<H> {
         self.deliver(Event::Clocks(now_us, UnixMillis(unix_ms())));
     }
 
-    /// The driver's first step in a turn.
+    /// Begins an iteration of the event loop.
     pub(crate) fn begin_turn(&mut self) {
         self.metrics.turns.one();
         self.report_clocks();
     }
 
-    /// Passes a tick to the host if one is due, and returns true if so.
+    /// Passes a timer tick to the state machine if one is due, and returns true if so.
     pub(crate) fn maybe_tick(&mut self) -> bool {
         let is_due = std::mem::take(&mut self.clocks.tick_due);
         if is_due {
@@ -77,7 +78,7 @@ impl<H: Host> Sockets<H> {
         is_due
     }
 
-    /// Reports the end of the turn to the host. The driver calls it last, after the replies are written.
+    /// Tells the state machine when this loop iteration ended. Call it last, after the replies are written.
     pub(crate) fn finish_turn(&mut self) {
         self.deliver(Event::Moment(self.clocks.now_us()));
         self.clocks.is_awake = false;

@@ -18,7 +18,7 @@ use super::wire::{CLOSE_TIMEOUT, write_all};
 use super::{Host, Keeper, Sockets};
 
 impl<H: Host> Sockets<H> {
-    /// Writes a socket's output, in the driver. A blocked socket of this thread gets a task.
+    /// Writes a socket's output. If the socket is full and no I/O thread owns it, spawns a task for the rest.
     pub(super) fn output(&mut self, keeper: &Rc<impl Keeper>, id: SocketId) {
         if self.table.get(id).is_none_or(|socket| socket.blocked) {
             return;
@@ -51,7 +51,7 @@ impl<H: Host> Sockets<H> {
             SocketId::Client(conn) => (front.output(conn), &metrics.client_bytes_out),
             SocketId::Link(link) => (front.link_output(link), &metrics.link_bytes_out),
         };
-        // A connection that the front end has already dropped has no output.
+        // A connection that the state machine has already dropped has no output.
         let mut nothing = OutBuf::new();
         let out = out.unwrap_or(&mut nothing);
         let count = |len| {
@@ -82,7 +82,7 @@ impl<H: Host> Sockets<H> {
     /// Closes a client's connection once its output is written.
     pub(super) fn close_after_output(&mut self, keeper: &Rc<impl Keeper>, conn: ConnId) {
         let id = SocketId::Client(conn);
-        // Start only one timer: the core repeats the close in each turn with a message for the client.
+        // Start only one timer: the state machine repeats the close whenever it has a message for the client.
         let Some(socket) = self.table.get(id).filter(|socket| !socket.closing) else {
             return;
         };
@@ -98,7 +98,7 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Writes more of a blocked socket's output, and notifies the host when it has drained.
+    /// Writes more of a full socket's output, and notifies the state machine once all is written.
     pub(super) fn write_on(&mut self, id: SocketId) {
         if let Err(error) = self.write(id) {
             return self.close(id, &error.to_string());

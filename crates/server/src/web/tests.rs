@@ -37,7 +37,6 @@ async fn house(pages: Router, limits: Limits) -> SocketAddr {
     address
 }
 
-/// Connects and sends this.
 async fn send(house: SocketAddr, text: &str) -> TcpStream {
     let mut stream = TcpStream::connect(house).await.expect("connected");
     stream.write_all(text.as_bytes()).await.expect("sent");

@@ -3,7 +3,7 @@
 use kvorum_cluster::{BalanceMode, State, Step};
 use serde::{Deserialize, Serialize};
 
-/// The error for an order about balancing during an upgrade: a node of 0.4.0 could not decode the order.
+/// The error for a request to change load balancing during an upgrade: version 0.4.0 could not decode it.
 pub const NOT_BEGUN: &str = "refused: the cluster can balance by load only once all nodes run 0.5.0 or \
     later, the upgrade is not held, and the shard manager has a primary (see 'kvorum ctl upgrade status')";
 
@@ -27,17 +27,17 @@ pub struct BalancingInfo {
     pub mode: Mode,
     /// True if the cluster chooses its number of shards itself (`--shards auto`).
     pub auto_shards: bool,
-    /// The shards whose primaries an operator has placed.
+    /// The shards whose primary an operator has pinned to a node.
     pub placed_primaries: Vec<u64>,
-    /// The last steps, the newest last.
+    /// The load balancer's latest actions, the newest last.
     pub steps: Vec<StepInfo>,
 }
 
-/// One step of the balancer, described as text.
+/// One action of the load balancer, described as text.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StepInfo {
-    /// The step's sequence number in the cluster, from 1.
+    /// The action's sequence number in the cluster, from 1.
     pub number: u64,
     pub action: String,
     pub reason: String,
@@ -68,14 +68,14 @@ impl From<&State> for BalancingInfo {
 }
 
 impl BalancingInfo {
-    /// Returns the number of steps that were ever taken.
+    /// Returns the number of actions that the load balancer has ever taken.
     #[must_use]
     pub fn steps_taken(&self) -> u64 {
         self.steps.last().map_or(0, |step| step.number)
     }
 }
 
-/// Returns true if every node can read the commands of balancing.
+/// Returns true if every node's version can decode the log entries about load balancing.
 pub(super) fn has_begun(state: &State) -> bool {
     state.balancing().mode != BalanceMode::NotBegun
 }

@@ -30,12 +30,13 @@ use balancing::BalancingInfo;
 use shares::{Shares, length, shards_of};
 use together::TogetherInfo;
 
-/// The timeout of an operator's order. The core's own timeout is shorter, and normally fires first.
+/// The timeout of an admin request. The state machine's own timeout is shorter, and normally fires first.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long an order waits for bundling or balancing, which begin shortly after a new cluster is ready.
+/// How long an admin request waits for slot co-location or load balancing to become available, which they do
+/// shortly after a new cluster is ready.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 const BEGIN_POLL: Duration = Duration::from_millis(50);
-/// The silence after which a drained node is removed without waiting for it.
+/// A drained node that has been silent for this long can be removed without its cooperation.
 const SILENT_MS_MIN: u64 = 2000;
 
 /// An operator's command to the shard manager.
@@ -56,19 +57,19 @@ pub enum Order {
     },
     /// Assign slots to a shard, until the next change of the shards.
     MoveSlots {
-        /// The first and last slot of each run.
+        /// The slots to move, as inclusive ranges.
         slots: Vec<(u16, u16)>,
         /// The target shard's name or number.
         shard: String,
     },
     /// Spread the slots evenly over the shards.
     Rebalance,
-    /// Enable or disable the bundling of slots that are used together.
+    /// Enable or disable moving slots that requests often use together onto one shard.
     SetTogether {
         /// Whether bundling is enabled.
         on: bool,
     },
-    /// Dissolve all bundles, so that their slots can move back.
+    /// Forget which slots are kept together on one shard, so that they can move apart again.
     ForgetTogether,
     /// Enable or disable balancing by load.
     SetBalance { on: bool },
@@ -90,7 +91,7 @@ pub enum Order {
         shard: String,
         replicas: u8,
     },
-    /// Hand a shard's primary over, and keep it there.
+    /// Transfer a shard's leadership to a node, and keep it there.
     TransferPrimary {
         /// The shard's name or number.
         shard: String,
@@ -109,41 +110,40 @@ pub enum Order {
     Configure {
         /// Maximum number of concurrent moves.
         moves: Option<u32>,
-        /// Maximum number of groups that change their replicas concurrently.
+        /// Maximum number of Raft groups that change their membership concurrently.
         changes: Option<u32>,
     },
 }
 
-/// The request body of an order.
+/// The body of an admin request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Given {
-    /// The idempotency token. Only one order is executed for each issuer, and a retry gets the original
-    /// reply. Without an issuer, a repeated order is executed again.
+    /// The idempotency token. Only one request is executed for each token, and a retry gets the original
+    /// reply. Without a token, a repeated request is executed again.
     pub issuer: Option<u64>,
     #[serde(flatten)]
     pub order: Order,
 }
 
-/// An idempotency token for one order.
+/// An idempotency token for one admin request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Issuer {
-    /// The value for [`Given::issuer`].
     pub issuer: u64,
 }
 
-/// The reply to an executed order.
+/// The reply to an admin request that was executed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Carried {
     /// The message for the operator.
     pub text: String,
 }
 
-/// Why an order failed.
+/// Why an admin request failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// The order was refused, and a retry would be too.
+    /// The request was refused, and a retry would be too.
     Refused(String),
-    /// The order was not executed, or its outcome is unknown.
+    /// The request was not executed, or its outcome is unknown.
     Unanswered(String),
 }
 
@@ -154,13 +154,14 @@ impl From<String> for Failure {
 }
 
 impl Order {
-    /// Replaces the limits on moves and replica changes for the whole cluster by those for each node.
+    /// The admin request that makes the limits on concurrent slot moves and replica changes count for each
+    /// node, instead of for the whole cluster.
     pub const LIMITS_PER_NODE: Self = Self::Configure {
         moves: Some(cluster::Settings::PER_NODE.moves_open_max),
         changes: Some(cluster::Settings::PER_NODE.changes_open_max),
     };
 
-    /// Translates the order into a command, using this node's copy of the state.
+    /// Translates the admin request into a log command, using this node's copy of the shard manager's state.
     fn command(&self, state: &State) -> Result<Command, String> {
         Ok(match self {
             Self::AddShards { names, replicas } => Command::Join {
@@ -221,7 +222,7 @@ impl Order {
     }
 }
 
-/// Validates runs of slots. An invalid run would enter the manager's log and could not be decoded.
+/// Validates slot ranges. An invalid one would enter the shard manager's log and could not be decoded.
 fn sound_slots(runs: &[(u16, u16)]) -> Result<SlotRuns, String> {
     let sound = |(first, last): &(u16, u16)| first <= last && *last < SLOT_COUNT;
     match runs.iter().all(sound) && !runs.is_empty() {
@@ -296,7 +297,7 @@ impl Shared {
         lock(&self.cluster).clone()
     }
 
-    /// Submits an operator's order to the shard manager, and waits for the reply.
+    /// Submits an admin request to the shard manager, and waits for the reply.
     ///
     /// # Errors
     /// If the order was refused or not executed, or its outcome is unknown.
@@ -329,7 +330,7 @@ impl Shared {
         }
     }
 
-    /// Waits until `has_begun` shows that all nodes can decode an order. Fails with `refusal` after a
+    /// Waits until `has_begun` shows that all nodes' versions support a feature. Fails with `refusal` after a
     /// timeout.
     async fn wait_until(
         &self,
@@ -369,7 +370,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Registers a new issuer with the shard manager.
+    /// Obtains a new idempotency token from the shard manager.
     ///
     /// # Errors
     /// If the shard manager is unreachable.
@@ -387,7 +388,7 @@ impl Shared {
             .await
     }
 
-    /// Sends the core a control request, and waits for the reply.
+    /// Sends a control request to the node's state machine, and waits for the reply.
     pub(super) async fn answer_to(
         &self,
         control: impl FnOnce(u64) -> Control,
@@ -419,7 +420,7 @@ impl Shared {
         }
     }
 
-    /// Delivers the core's answer to the request that waits under `token`.
+    /// Delivers the shard manager's answer to the HTTP request that waits under `token`.
     pub fn managed(&self, token: u64, answer: Answer) {
         if let Some(waiting) = lock(&self.orders).waiting.remove(&token) {
             // The requester may be gone.
@@ -460,11 +461,11 @@ pub struct ClusterLayout {
     pub shards: Vec<ShardInfo>,
     /// The slot moves in progress.
     pub moves: Vec<MoveInfo>,
-    /// The shard manager's outstanding orders, as text.
+    /// The tasks that the shard manager has given to nodes and that are not finished, as text.
     pub orders: Vec<String>,
     /// Groups that were recovered from one replica after losing their majority, the newest last.
     pub recoveries: Vec<RecoveryInfo>,
-    /// The slots that are kept together.
+    /// The slots that are kept on one shard because requests use them together.
     pub together: TogetherInfo,
     pub balancing: BalancingInfo,
     /// Each zone whose loss would leave a shard or the shard manager without a majority.
@@ -508,7 +509,7 @@ pub struct ShardInfo {
     pub state: String,
     /// How many slots it has.
     pub slots: u32,
-    /// The first and last slot of each run.
+    /// The shard's slots, as inclusive ranges.
     pub runs: Vec<(u16, u16)>,
     /// The target number of slots.
     pub slots_wanted: u32,
@@ -520,7 +521,6 @@ pub struct ShardInfo {
     pub preferred: Option<u64>,
 }
 
-/// The query parameters that select a config.
 #[derive(Clone, Copy, Default, Debug, Deserialize)]
 pub struct ConfigQuery {
     /// The config's number; `None` for the newest.
@@ -531,7 +531,7 @@ pub struct ConfigQuery {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ConfigInfo {
     pub number: u64,
-    /// The config's shards, each with its name and its runs of slots.
+    /// The config's shards, each with its name and its slot ranges.
     pub shards: Vec<(String, Vec<(u16, u16)>)>,
 }
 
@@ -554,23 +554,19 @@ impl ConfigInfo {
     }
 }
 
-/// An open move.
+/// A move of slots between two shards that is in progress.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MoveInfo {
     pub id: u64,
-    /// The source shard.
     pub from: Option<u64>,
-    /// The target shard.
     pub to: u64,
-    /// The number of slots.
     pub slots: u32,
-    /// Whether cancellation was requested.
     pub cancelled: bool,
 }
 
 impl ClusterLayout {
-    /// Returns a sort key that is higher for a newer state. It counts recoveries first, since a recovery can
-    /// lower the shard manager's applied index.
+    /// Returns a sort key that is higher for a newer state. It counts forced recoveries (from a lost
+    /// majority) first, since one can lower the shard manager's applied index.
     #[must_use]
     pub fn newness(&self) -> (usize, u64) {
         (self.recoveries.len(), self.applied)

@@ -12,7 +12,6 @@ use crate::control::cluster::Failure;
 use crate::crashes::{Crash, Record, Records, Stage};
 use crate::mail::{Inspection, Mail};
 
-/// The HTTP path of [`Order`].
 pub const PATH: &str = "/api/v1/admin/paused";
 
 /// A request to one node about a command that crashes it.
@@ -20,7 +19,7 @@ pub const PATH: &str = "/api/v1/admin/paused";
 pub struct Order {
     /// The id of the node that must execute the request.
     pub node: u64,
-    /// Without a step the node only reports.
+    /// The action to take on the command. If `None`, the node only reports its state.
     pub step: Option<(Step, Crash)>,
 }
 
@@ -30,7 +29,7 @@ pub struct Order {
 pub enum Step {
     /// Runs the command again.
     Retry,
-    /// A dry run of `Promise`: fails in the same cases, and changes nothing.
+    /// Checks that the node could promise never to run the command, and changes nothing.
     Check,
     /// Promises never to run the command.
     Promise,
@@ -41,14 +40,14 @@ pub enum Step {
 /// A node's answer.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// The commands at which the node is paused, and those that it has skipped.
+    /// The commands that have crashed this node, and before which a replica now waits or which it skips.
     pub records: Vec<Record>,
-    /// The nodes with a replica of the step's shard, according to this node's log.
+    /// The nodes with a replica of the crashing command's shard, according to this node's log.
     pub members: Vec<u64>,
 }
 
 impl Shared {
-    /// Carries out an order.
+    /// Retries or skips a command that has crashed this node, as the operator has requested.
     ///
     /// # Errors
     /// If the step is not safe, or cannot be made durable.

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use crate::control::Shared;
 use crate::control::cluster::{Carried, Failure, unexpected};
 
-/// The HTTP path of [`RecoverManager`].
 pub const PATH: &str = "/api/v1/admin/recover-manager";
 
 /// A request to recover the shard manager from one replica.
@@ -24,10 +23,10 @@ pub struct RecoverManager {
     pub term: u64,
 }
 
-/// The HTTP path of [`Pardon`].
 pub const PARDON_PATH: &str = "/api/v1/admin/pardon";
 
-/// A request to lift a node's suspension, so that it talks to its peers and its replicas can be recovered.
+/// A request to put a node that was suspended for having outdated data back into service, so that it talks to
+/// its peers and shards can be recovered from its replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Pardon {
     pub node: u64,
@@ -36,7 +35,7 @@ pub struct Pardon {
 }
 
 impl Shared {
-    /// Ends this node's suspension, if it has one.
+    /// Puts this node back into service, if it was suspended for having outdated data.
     ///
     /// # Errors
     /// If the request is meant for another process.

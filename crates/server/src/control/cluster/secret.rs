@@ -11,30 +11,28 @@ use crate::control::{Shared, lock};
 use crate::credentials;
 use crate::secrets::{Secrets, Step, fingerprint};
 
-/// The HTTP path of [`Order`].
 pub const PATH: &str = "/api/v1/admin/secret";
 
 /// The interval and number of polls while waiting for the event loop.
 const POLL: Duration = Duration::from_millis(20);
 const POLLS: u32 = 250;
 
-/// The event loop's secrets, and the processes whose links use another secret than the current one.
+/// The cluster secrets that the event loop uses, and the processes still connected with another secret.
 static AT_EVENT_LOOP: Mutex<Option<(Secrets, Vec<String>)>> = Mutex::new(None);
 
 /// An idempotent request for one step of a secret rotation.
 #[derive(Serialize, Deserialize, Debug)]
 pub struct Order {
-    /// The step to take.
     pub step: Step,
     /// The fingerprint of the new secret.
     pub fingerprint: String,
     /// Whether to abandon an ongoing rotation to another secret.
     pub overrides: bool,
-    /// The new secret's digits, if they can be sent safely. Otherwise the node reads a file.
+    /// The new secret in hexadecimal, if it can be sent safely. Otherwise the node reads it from a file.
     pub secret: Option<String>,
 }
 
-/// The reply to an [`Order`]: the step is durable on the node, and in effect.
+/// The reply to an [`Order`]: this step of the secret rotation is durable on the node, and in effect.
 #[derive(Serialize, Deserialize, Debug)]
 pub struct Taken {
     /// The processes whose links to this node authenticated with another secret than its current one.

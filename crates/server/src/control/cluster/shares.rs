@@ -8,7 +8,7 @@ use kvorum_cluster::{self as cluster, MANAGER, State};
 
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
-    /// The runs of slots that each shard has.
+    /// The slot ranges that each shard owns.
     pub(crate) runs: BTreeMap<GroupId, Vec<(u16, u16)>>,
     /// The target number of slots of each shard.
     pub(crate) wanted: BTreeMap<GroupId, u32>,
@@ -38,7 +38,7 @@ impl Shares {
     }
 }
 
-/// Returns how many slots a run has.
+/// Returns the number of slots in an inclusive range.
 pub(crate) fn length(first: u16, last: u16) -> u32 {
     u32::from(last - first) + 1
 }

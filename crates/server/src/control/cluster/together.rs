@@ -5,21 +5,21 @@ use kvorum_cluster::limits::BUNDLED_SLOTS_MAX;
 use kvorum_cluster::{Bundle, Mode, Reason, State};
 use serde::{Deserialize, Serialize};
 
-/// The error for an order about bundles during an upgrade: a node of the first release could not decode it.
+/// The error for a request about slot co-location during an upgrade: the first release could not decode it.
 pub(super) const NOT_BEGUN: &str = "refused: the cluster brings slots together only once all nodes run this \
     version and the shard manager has a primary (see 'kvorum ctl status')";
 
-/// The slots that are kept together.
+/// The slots that are kept on one shard because requests use them together.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TogetherInfo {
-    /// Whether bundling is enabled; `None` until all nodes are upgraded.
+    /// Whether slots that are used together are moved to one shard; `None` until all nodes are upgraded.
     pub on: Option<bool>,
-    /// The bundles, ordered by the time at which each last grew.
+    /// The sets of slots that are each kept on one shard, ordered by the time at which each last grew.
     pub bundles: Vec<BundleInfo>,
-    /// Maximum number of slots in all bundles.
+    /// The maximum total number of slots that are kept together.
     pub slots_max: u32,
-    /// The runs of slots that stay where operators have placed them.
+    /// The slot ranges that stay where operators have placed them.
     pub placed: Vec<(u16, u16)>,
 }
 
@@ -31,9 +31,10 @@ pub struct BundleInfo {
     pub shard: Option<u64>,
     /// Whether all slots have arrived at the shard.
     pub arrived: bool,
-    /// Why the slots are bundled: `often` or `large`.
+    /// Why the slots are kept on one shard: requests use them together `often`, or send `large` values
+    /// between them.
     pub reason: String,
-    /// With `often`: requests per second that used two of the slots together.
+    /// If the reason is `often`: the requests per second that used two of the slots together.
     pub per_second: Option<u32>,
 }
 
@@ -62,7 +63,7 @@ impl From<&State> for TogetherInfo {
     }
 }
 
-/// Returns true if every node can read the commands about bundles.
+/// Returns true if every node's version can decode the log entries about keeping slots together.
 pub(super) fn has_begun(state: &State) -> bool {
     state.together().mode != Mode::NotBegun
 }

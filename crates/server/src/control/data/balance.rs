@@ -76,7 +76,7 @@ pub struct HotKey {
     pub node: u64,
     pub shard: u64,
     pub slot: u16,
-    /// The percentage of the node's capacity that the slot takes.
+    /// The percentage of the node's CPU capacity that the key's slot takes.
     pub percent: u8,
     /// `None` if the caller may not see the key.
     pub name: Option<KeyName>,
@@ -94,7 +94,7 @@ pub struct KeyName {
 }
 
 impl Balance {
-    /// Joins the nodes' figures, without showing any key. `None` until the shard manager's state is known.
+    /// Combines the nodes' load figures, without key names. `None` until the shard manager's state is known.
     pub(crate) fn of(sources: &Sources<'_>) -> Option<Self> {
         let state = sources.manager?;
         let answers = sources.nodes.iter().flat_map(|heard| &heard.answer);
@@ -174,7 +174,7 @@ impl Balance {
         }
     }
 
-    /// Names the hot keys whose stored names pass `may_see`.
+    /// Fills in the name of each hot key that the caller may see, according to `may_see`.
     pub(crate) fn name_keys(&mut self, may_see: impl Fn(&[u8]) -> bool) {
         for hot in &mut self.hot_keys {
             let name = hot.stored_name.as_deref().filter(|name| may_see(name));
@@ -218,7 +218,7 @@ pub(super) async fn of_cluster(
     let Some(mut balance) = shared.poll().await.balance.clone() else {
         return unavailable("this node has no state from the shard manager yet\n").into_response();
     };
-    // The poll may be older than an order that the caller has just given.
+    // The cached poll may predate a change that the caller has just made, so read the settings afresh.
     shared.status_from_now().await;
     if let Some(state) = shared.cluster() {
         balance.balancing = BalancingInfo::from(&*state);
@@ -228,7 +228,7 @@ pub(super) async fn of_cluster(
     {
         balance.name_keys(|name| permissions.allow(&[b"MEMORY", b"USAGE", name]));
     }
-    // `kvorum ctl` sends its credentials only after a challenge.
+    // If a key name is withheld, ask for a login: `kvorum ctl` sends its credentials only when asked.
     let is_redacted = balance.hot_keys.iter().any(|hot| hot.name.is_none());
     (is_redacted.then_some(CHALLENGE), Json(balance)).into_response()
 }

@@ -101,7 +101,7 @@ pub(super) async fn list(
     };
     let (mut cursor, mut keys) = (wanted.cursor.unwrap_or_else(|| "0".to_owned()), Vec::new());
     for scans in 1..=SCANS_MAX {
-        // The rarer the matches are, the more keys a call looks at.
+        // Raise COUNT with each SCAN call, so that a pattern with few matches needs few calls.
         let count = (scans * PAGE_KEYS).to_string();
         let scan = ["SCAN", &cursor, "MATCH", pattern, "COUNT", &count].map(str::as_bytes);
         cursor = viewer

@@ -28,10 +28,10 @@ use crate::credentials::{self, CHALLENGE};
 
 pub(super) const PATH: &str = "/api/v1/top/sizes";
 
-/// The maximum number of keys whose sizes are read. Like `SAMPLED_MAX`, it covers all shards of a node.
+/// The maximum number of keys whose sizes a node reads, over all its shards. `SAMPLED_MAX` is also per node.
 const EXAMINED_MAX: u64 = 5_000_000;
 const SAMPLED_MAX: u64 = 50_000;
-/// The first this many keys that pass the filter are all sampled, so a narrow filter gets exact figures.
+/// This many matching keys are counted before sampling begins, so a narrow filter gets exact figures.
 const EXACT_KEYS: u64 = 5000;
 /// The maximum number of prefixes that a node reports; it keeps the largest.
 const PREFIXES_MAX: usize = 1000;
@@ -104,7 +104,7 @@ pub(super) async fn measure(
         .ok_or_else(|| unavailable(BUSY))
 }
 
-/// Takes the views, and returns a closure that scans them on another thread.
+/// Snapshots the keyspaces, and returns a closure that measures their keys on another thread.
 fn walk(keyspaces: &[&Keyspace], filter: Filter) -> impl FnOnce() -> Top + use<> {
     let keys: u64 = keyspaces.iter().map(|one| one.table().stored_len()).sum();
     let bytes: u64 = keyspaces.iter().map(|one| one.table().stored_bytes()).sum();
@@ -139,7 +139,7 @@ struct Tally {
     rng: Prng,
     /// The number of keys that each examined key stands for.
     scale: f64,
-    /// A key of this size is always sampled.
+    /// A key of at least this size is always counted, not sampled at random.
     certain_bytes: u64,
     sampled: u64,
     /// The largest keys so far, each as size, name and type.

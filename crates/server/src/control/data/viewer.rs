@@ -58,7 +58,7 @@ impl FromRequestParts<Arc<Shared>> for Viewer {
         let users = credentials::users().ok_or_else(|| unavailable(NOT_RUNNING).into_response())?;
         let (user, password) = credentials::login_of(&parts.headers);
         let user = (!credentials::proves_secret(&parts.headers, parts.uri.path())).then_some(user);
-        // By DNS rebinding, any web page can reach this machine, and it would need no password either.
+        // Skip the password only for direct local requests: by DNS rebinding, any web page looks local.
         let is_local =
             from.ip().to_canonical().is_loopback() && is_direct(&parts.uri, &parts.headers);
         match &user {

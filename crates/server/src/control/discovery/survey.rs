@@ -32,11 +32,9 @@ const QUERIES_MAX: usize = 64;
 /// One node's answer, or why there is none.
 #[derive(Clone, Serialize)]
 pub struct Answer {
-    /// The HTTP address that was asked.
     pub http: String,
     /// The node's id, if it is known.
     pub node: Option<u64>,
-    /// The status that the process reports.
     #[serde(flatten)]
     pub status: Option<ProcessStatus>,
     /// Why there is no status.
@@ -93,7 +91,7 @@ impl Answer {
         }
     }
 
-    /// Returns the id of the cluster that the process belongs to.
+    /// Returns the id of the cluster that the answering process belongs to.
     pub fn cluster(&self) -> Option<&String> {
         self.status.as_ref()?.cluster.as_ref()
     }
@@ -110,11 +108,12 @@ impl Answer {
     }
 }
 
-/// Returns the HTTP addresses of members that accept queries and orders for the shard manager.
+/// Returns the HTTP addresses of the nodes that accept queries and admin requests for the shard manager.
 pub fn entrances(named: &[String]) -> Result<Vec<String>, String> {
     let answers = query_named(named);
     let cluster = answers.iter().find_map(Answer::cluster);
-    // A node that serves shards is a member. Then skip querying the others, since one of them may hang.
+    // A node that serves shards surely belongs to the cluster. If one answered, query no others: they may
+    // hang.
     let serving = answers.iter().filter(|answer| {
         answer.cluster() == cluster && answer.status.as_ref().is_some_and(|status| status.ready)
     });
@@ -138,7 +137,7 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Takes surveys, `interval` apart, until `check` accepts one. `None` after `timeout`.
+    /// Queries all nodes every `interval` until `check` accepts their answers. `None` after `timeout`.
     pub fn poll<T>(
         named: &[String],
         timeout: Duration,
@@ -302,7 +301,6 @@ impl Survey {
         self.running().flat_map(|process| &process.status)
     }
 
-    /// Returns the answer of the member with this id.
     pub fn member(&self, node: u64) -> Option<&Answer> {
         self.members.get(&node)
     }
@@ -338,7 +336,7 @@ impl Survey {
             .is_some_and(|known| known.state == "draining" && known.replicas == 0)
     }
 
-    /// Returns true if a node works, and is meant to hold no data.
+    /// Returns true if a node is healthy, and the shard manager has assigned it no replica.
     pub fn is_spare(&self, node: u64) -> bool {
         let status = self.member(node).and_then(|member| member.status.as_ref());
         status.is_some_and(ProcessStatus::holds_no_data)
@@ -447,7 +445,7 @@ impl Survey {
     }
 }
 
-/// Connects a backup, a restore or an export to the cluster that has these nodes or routers.
+/// Returns a connector to the cluster with these nodes or routers, for a backup, a restore or an export.
 pub fn connector(named: &[String], login: Login) -> Connector {
     let named = named.to_vec();
     Connector::new(login, move || Ok(Survey::take_answered(&named)?.topology()))
@@ -491,7 +489,7 @@ pub fn at_once<T: Sync, A: Send>(all: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec
                     .map_err(|_| one)
             };
             let threads: Vec<_> = some.iter().map(start).collect();
-            // A node makes backups too, and must survive a failure to spawn a thread.
+            // Survive a failure to spawn a thread: this code also runs inside nodes, when they make backups.
             answers.extend(threads.into_iter().map(|thread| match thread {
                 Ok(thread) => thread.join().expect("asking does not panic"),
                 Err(one) => ask(one),

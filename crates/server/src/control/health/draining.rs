@@ -24,7 +24,7 @@ impl Facts<'_> {
         let rooms =
             Vec::from_iter(others.map(|known| (known.node, self.room(known.node, percent))));
         let (groups, mut leaving_bytes) = (self.needed_groups(), 0);
-        // For each other node, the bytes of the shards that it could take.
+        // For each node that stays, the total bytes of the shards whose replicas could move to it.
         let mut offered_bytes = BTreeMap::<u64, u64>::new();
         for shard in &layout.shards {
             let Some(replicas) = groups.get(&shard.shard) else {

@@ -26,7 +26,8 @@ const NEARLY_ALL_PERCENT: u64 = 80;
 const REQUESTS_PER_SECOND_MIN: u64 = 100;
 
 impl Facts<'_> {
-    /// The lines of the note, or none. `ctl` is the command that reaches this cluster, with its flags.
+    /// Returns the lines that advise using fewer shards, if that would be faster. `ctl` is the command line
+    /// that reaches this cluster.
     #[must_use]
     pub fn fewer_shards_note(&self, ctl: &str) -> Vec<String> {
         let Some(surplus) = self.surplus_shards() else {
@@ -37,7 +38,7 @@ impl Facts<'_> {
              shard. One shard usually serves such a load faster. To merge the shards while clients work:",
             WINDOW_MS / 60_000
         )];
-        // The balancer would split the busy shard again.
+        // With `--shards auto`, the load balancer would split the remaining shard again.
         if (self.layout).is_some_and(|layout| layout.balancing.auto_shards) {
             lines.push(format!("  {ctl} shards auto off"));
         }
@@ -46,7 +47,7 @@ impl Facts<'_> {
         lines
     }
 
-    /// Returns the shards to remove, which are all but the one with the most slots; `None` if no note is due.
+    /// Returns all shards but the one with the most slots, if one shard would be faster; otherwise `None`.
     fn surplus_shards(&self) -> Option<Vec<u64>> {
         let layout = self.layout.filter(|layout| layout.settled)?;
         let serving = layout.shards.iter().filter(|it| it.state == "serving");
@@ -107,7 +108,7 @@ mod tests {
 
     type Change = fn(&mut ClusterLayout, &mut [NodeStatus]);
 
-    /// The note for three busy nodes with three shards, after this change.
+    /// Returns the advice to use fewer shards, for three busy nodes with three shards, after this change.
     fn note(change: Change) -> Vec<String> {
         let shard = |shard| ShardInfo {
             shard,

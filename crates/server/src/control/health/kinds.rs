@@ -23,7 +23,6 @@ macro_rules! kinds {
         impl Kind {
             pub(crate) const ALL: &[Self] = &[$(Self::$kind),*];
 
-            /// Returns the fault's name in metrics and in JSON.
             pub(crate) fn name(self) -> &'static str {
                 match self { $(Self::$kind => $name,)* }
             }
@@ -78,7 +77,6 @@ kinds! {
 }
 
 impl Severity {
-    /// Returns the severity's name in metrics.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Warning => "warning",

@@ -16,23 +16,23 @@ use super::{Facts, Fault, Kind, group_name};
 use crate::control::status::catch_up::describe;
 use crate::control::status::{GroupStatus, NodeStatus};
 
-/// A voter is behind if it needs longer than this to reach the applied index of its primary (a milestone).
+/// A voter is behind if it needs longer than this to reach an index that its primary has applied.
 pub const LAG_MAX: Duration = Duration::from_secs(5);
-/// The duration of a reported catch-up after which a voter also counts as behind.
+/// A voter also counts as behind once its primary reports that it has been catching up for this long.
 const CATCH_UP_MS_MAX: u64 = 10_000;
 /// A new replica starts out behind. That is a fault only if it is not catching up after this time.
 const JOINING_MS_MAX: u64 = 120_000;
 
-/// By node and group, the index that a voter has yet to apply.
+/// By node and Raft group, an index that the primary has applied and the voter on that node has not.
 #[derive(Clone, Default, Debug)]
 pub struct Milestones(BTreeMap<(u64, u64), u64>);
 
-/// The milestones of successive polls, the oldest first.
+/// The indexes that voters had yet to apply at each poll, the oldest poll first.
 #[derive(Default, Debug)]
 pub(crate) struct MilestoneHistory(VecDeque<(Instant, Milestones)>);
 
 impl Milestones {
-    /// Forgets the milestones that a node has reached.
+    /// Forgets the target indexes that the node's replicas have applied by now.
     pub fn remove_reached(&mut self, status: &NodeStatus) {
         for replica in status.replicas() {
             let key = (status.node, replica.group);
@@ -46,7 +46,7 @@ impl Milestones {
         }
     }
 
-    /// Returns the nodes that have not reached all their milestones.
+    /// Returns the nodes with a replica that has not applied its target index.
     #[must_use]
     pub fn nodes(&self) -> BTreeSet<u64> {
         self.0.keys().map(|(node, _)| *node).collect()
@@ -54,12 +54,12 @@ impl Milestones {
 }
 
 impl MilestoneHistory {
-    /// Records the milestones of a poll that ended at `now`.
+    /// Records the indexes that voters had yet to apply at a poll that ended at `now`.
     pub(crate) fn push(&mut self, now: Instant, milestones: Milestones) {
         self.0.push_back((now, milestones));
     }
 
-    /// Returns the newest milestones that replicas must have reached by `now`.
+    /// Returns the newest recorded indexes that are so old that replicas must have applied them by `now`.
     pub(crate) fn due(&mut self, now: Instant) -> Milestones {
         let count = self.0.partition_point(|(noted, _)| *noted + LAG_MAX <= now);
         let Some(newest) = count.checked_sub(1) else {
@@ -71,7 +71,8 @@ impl MilestoneHistory {
 }
 
 impl Facts<'_> {
-    /// Returns a milestone for each voter that trails its primary now. A later poll shows whether it lags.
+    /// Returns the primary's applied index for each voter that trails it. A later poll checks if it got
+    /// there.
     #[must_use]
     pub fn milestones(&self) -> Milestones {
         let open = self.followers().filter(|(node, replica, primary)| {
@@ -90,12 +91,13 @@ impl Facts<'_> {
             let sync = Duration::from_millis(self.status(node)?.sync_outstanding_ms);
             let how = match overdue_catch_up(primary, node) {
                 Some(catch_up) => describe(catch_up),
-                // A follower may apply entries before its own disk has them.
+                // Check the disk separately: a follower may apply entries before it has synced them.
                 None if sync >= LAG_MAX && primary.follower(node)?.matched < primary.commit => {
                     format!("has waited {} s for its disk", sync.as_secs())
                 }
                 None => {
-                    // A recovery can lower the primary's applied index below the milestone.
+                    // A forced recovery can lose entries, and leave the primary itself below the recorded
+                    // index.
                     let due = primary
                         .applied
                         .min(*self.due.0.get(&(node, primary.group))?);
@@ -135,7 +137,7 @@ impl Facts<'_> {
     }
 }
 
-/// Returns the catch-up of the replica on a node, if it amounts to a fault.
+/// Returns the progress of the replica on `node`, if it is so far behind that this counts as a fault.
 fn overdue_catch_up(primary: &GroupStatus, node: u64) -> Option<CatchUpStatus> {
     primary
         .follower(node)?

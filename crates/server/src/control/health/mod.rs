@@ -159,7 +159,7 @@ impl Facts<'_> {
     }
 }
 
-/// Writes a sample for every kind, so that an alert also sees the end of its fault.
+/// Writes a metric for every kind of fault, even an absent one, so that alerts see when a fault ends.
 pub(crate) fn write_metrics(faults: &[Fault], page: &mut Page) {
     const NAME: &str = "kvorum_fault";
     page.family(

@@ -17,7 +17,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Each node has stored and applied both logs up to its index.
+    /// Creates a cluster whose n-th node has stored and applied both groups' logs up to `indexes[n]`.
     fn at(indexes: &[u64]) -> Self {
         let nodes = || (1_u64..).zip(indexes);
         let followers = Vec::from_iter(

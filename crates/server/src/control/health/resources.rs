@@ -8,9 +8,10 @@ use crate::control::status::NodeStatus;
 
 const MEMORY_LOW_PERCENT: u64 = 80;
 const MEMORY_FULL_PERCENT: u64 = 99;
-/// A disk is reported at least this many bytes before it reaches its reserve; at most a tenth of the disk.
+/// A disk counts as low this many bytes (at most a tenth of its size) before the node would refuse writes.
 const DISK_MARGIN_BYTES: u64 = 1 << 30;
-/// The grace period after a start: a node has no room in its log until its first segment is created.
+/// A full disk is not reported for this long after a start: the log has no room until its first segment
+/// exists.
 const START_MS: u64 = 2000;
 const MOVES_STUCK_MS: u64 = 120_000;
 const CERTIFICATE_WARNING_S: u64 = 14 * 86_400;
@@ -82,7 +83,7 @@ impl Facts<'_> {
         let waits = self
             .statuses()
             .find_map(|node| node.waits_for_room.as_ref());
-        // Only the sender sees the progress of a long move.
+        // Take the minimum over all nodes: only the sending node sees the progress of a long slot move.
         let stalled_ms = self.statuses().map(|node| node.moves_stalled_ms).min();
         let stalled_ms = stalled_ms.filter(|ms| *ms >= MOVES_STUCK_MS && waits.is_none());
         let stuck =
@@ -185,8 +186,8 @@ fn disk_fault(node: &NodeStatus) -> Option<Kind> {
     if node.disk_full && node.lost.is_none() && node.uptime_ms >= START_MS {
         return Some(Kind::DiskFull);
     }
-    // The log and the next snapshots each grow to about the size of the data. A small disk gets a smaller
-    // margin, but always one that covers the snapshots: each takes its room at once when it is finished.
+    // Warn early enough: the log and the next snapshots each grow to about the size of the data. A small disk
+    // gets a smaller margin, but always enough for the snapshots.
     let data = node.logical_bytes();
     let margin = DISK_MARGIN_BYTES
         .max(data.saturating_mul(2))

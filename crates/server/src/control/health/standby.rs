@@ -11,7 +11,7 @@ use crate::control::standby::Standby;
 use crate::control::status::GroupStatus;
 
 impl Facts<'_> {
-    /// Returns the newest status of the standby that any node reports; `None` if the cluster is no standby.
+    /// Returns the newest replication status that any node reports; `None` unless this is a standby cluster.
     #[must_use]
     pub fn standby(&self) -> Option<&Standby> {
         let all = self.statuses().filter_map(|node| node.standby.as_ref());
@@ -29,10 +29,10 @@ impl Facts<'_> {
         self.statuses().any(|node| node.closed.is_some())
     }
 
-    /// The nodes of a standby that would evict keys or refuse writes after a promotion, if there are any.
+    /// Describes the nodes of a standby cluster that would evict keys or refuse writes after its promotion.
     #[must_use]
     pub fn memory_shortage(&self) -> Option<String> {
-        // Eviction begins one margin below the limit.
+        // Compare with the level at which eviction begins: the memory limit minus the eviction margin.
         let nodes = self.statuses().filter_map(|status| {
             let why = self.shortage_at(status.node, |limit, margin| limit - margin)?;
             Some(format!("at node {}, {why}", status.node))
@@ -44,8 +44,8 @@ impl Facts<'_> {
     #[must_use]
     pub fn unfit_standby(&self) -> [Option<Fault>; 2] {
         let backup_failure = |node| self.status(node)?.standby.as_ref()?.backup_failure.clone();
-        // A cache is meant to be full, and the source cluster may be two eviction margins above the same
-        // limit.
+        // Allow some excess: a cache is meant to be full, and the cluster that this standby copies may exceed
+        // the same memory limit by twice the eviction margin.
         let shortage =
             |node| self.shortage_at(node, |limit, margin| limit.saturating_add(3 * margin));
         [

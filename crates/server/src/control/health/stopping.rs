@@ -11,8 +11,8 @@ use crate::control::status::GroupStatus;
 use crate::control::status::catch_up::describe;
 
 impl Facts<'_> {
-    /// Returns a reason for each group that forbids stopping `nodes`. `earlier` holds the previous poll's
-    /// facts.
+    /// Returns a reason for each Raft group that could not safely lose `nodes` now. `earlier` holds the
+    /// previous poll's facts.
     #[must_use]
     pub fn obstacles_to_stopping(&self, nodes: &[u64], earlier: &Facts<'_>) -> Vec<String> {
         if self.layout.is_none() {
@@ -25,8 +25,8 @@ impl Facts<'_> {
             .filter_map(|(id, replicas)| {
                 let name = group_name(id);
                 let Some(primary) = leader(&replicas) else {
-                    // A shard whose replicas are all paused may need a restart with more memory or a fixed
-                    // binary.
+                    // Allow the stop if a crashing command has paused all replicas: a restart may be the
+                    // cure.
                     let is_paused =
                         !replicas.is_empty() && replicas.iter().all(|one| one.paused_at.is_some());
                     return (!is_paused).then(|| format!("No primary of {name} answers."));
@@ -88,7 +88,7 @@ impl Facts<'_> {
         if let Some(catch_up) = follower.and_then(|follower| follower.catch_up) {
             return Err(describe(catch_up));
         }
-        // A primary commits without its own disk, so no index shows that this disk hangs.
+        // A primary can commit on its followers' syncs alone, so its indexes do not show that its disk hangs.
         if status.sync_outstanding_ms >= SILENT_MS {
             return Err("waits for its disk".to_owned());
         }

@@ -16,7 +16,7 @@ pub(super) fn process(status: Value) -> ProcessStatus {
     from_value(process).expect("a status")
 }
 
-/// The summaries for two nodes with these statuses, a million seconds after 1970.
+/// Returns the fault summaries for two nodes with these statuses, at a fixed time.
 fn said(statuses: [Value; 2]) -> String {
     let processes = statuses.map(process);
     let facts = Facts {
@@ -51,7 +51,7 @@ fn the_margin_of_a_disk_grows_with_the_data() {
         (1000 * GB, 20 * GB, 10 * GB, true),
         (5 * GB, 2 * GB, 0, false),
         (5 * GB, 2 * GB + GB / 2, GB, false),
-        // The next snapshots would leave nothing beyond the reserve.
+        // Writing the next snapshots would use up all free space above the disk's reserve.
         (5 * GB, 2 * GB, GB, true),
         (0, 0, 0, false),
     ] {

@@ -24,11 +24,11 @@ use crate::secrets::Secrets;
 
 pub use kvorum_client::credentials::PROOF_HEADER;
 
-/// How far the clocks of the two sides may be apart.
+/// How far the timestamp in a request's proof of the secret may be from this node's clock.
 const PROOF_AGE_MS: u64 = 300_000;
 
-/// Whether this request may give orders. `is_direct` says that it was sent to an address, by no web page and
-/// through no proxy.
+/// Checks that a request may use the admin API: it proves the secret, or is local and direct. `is_direct`
+/// means that it was sent to an IP address, by no web page and through no proxy.
 pub fn authorise(
     from: IpAddr,
     is_direct: bool,
@@ -90,7 +90,6 @@ fn check_at(
     Ok(())
 }
 
-/// Returns the wall clock, in milliseconds since 1970.
 pub(crate) fn unix_ms() -> u64 {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)

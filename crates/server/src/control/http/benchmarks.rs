@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-/// The directory's name.
 pub const DIRECTORY: &str = "bench";
 /// The tag that identifies a result file.
 const KIND: &str = "kvorum-scale";

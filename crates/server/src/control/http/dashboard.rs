@@ -22,7 +22,6 @@ use crate::control::Shared;
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// A file's URL path, content type and content.
 struct Embedded {
     path: &'static str,
     kind: &'static str,

@@ -13,11 +13,11 @@ use serde_json::Value;
 use super::blocking::{BUSY, Permits};
 use crate::credentials::Caller;
 
-/// Reads all jobs, or the named one, as JSON: `None` for an unknown name, an error if the store does not
-/// answer. The function runs on a separate thread and may block.
+/// Reads all MapReduce jobs, or the named one, as JSON: `None` for an unknown name, an error if the cluster
+/// does not answer. The function runs on a separate thread and may block.
 pub type ReadJobs = dyn Fn(Option<&str>) -> Result<Option<String>, String> + Send + Sync;
 
-/// Maximum concurrent requests. They run one at a time, and each waits a second if the store is unreachable.
+/// Maximum concurrent requests. They run one at a time, and each waits a second if the cluster is down.
 const QUESTIONS_MAX: usize = 8;
 
 /// The reader of jobs, and its concurrency limit.
@@ -108,7 +108,7 @@ mod tests {
         }
     }
 
-    /// The store blocks until the test releases it. Clients disconnect and retry meanwhile.
+    /// Reading the jobs blocks until the test releases it. Clients disconnect and retry meanwhile.
     #[test]
     fn who_asks_and_goes_takes_no_more_threads() {
         let runtime = tokio::runtime::Builder::new_current_thread().build();

@@ -53,7 +53,6 @@ const ADDED_BY_PROXIES: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-r
 
 type App = State<Arc<Shared>>;
 
-/// Starts the control thread.
 pub fn start(
     shared: Arc<Shared>,
     bound: Bound,
@@ -107,8 +106,8 @@ async fn healthz(State(shared): App) -> Response {
     }
 }
 
-/// Returns true if this node is healthy and has no replica of a shard. A node at the addresses of another
-/// member is no spare: that member is gone, and its shards may lack a replica.
+/// Returns true if this node is healthy and has no replica of a shard. False if it has taken over the
+/// addresses of another node: that node is gone, and its shards may lack a replica.
 fn is_spare(shared: &Shared) -> bool {
     let (Some((_, status)), Some(cluster)) = (shared.published(), shared.cluster()) else {
         return false;
@@ -260,7 +259,6 @@ pub(crate) fn members(
     members.collect()
 }
 
-/// Serves the cluster's layout as the shard manager knows it.
 async fn cluster(State(shared): App) -> Response {
     match current_state(&shared).await {
         Ok(state) => axum::Json(ClusterLayout::from(&*state)).into_response(),
@@ -317,7 +315,8 @@ async fn decide_paused(
     State(shared): App,
     Admitted { what, .. }: Admitted<paused::Order>,
 ) -> Response {
-    // Run in a separate task, so that a disconnect cannot cancel it between the pause and its record.
+    // Use a separate task, so that a disconnect cannot cancel the work after pausing a replica and before
+    // recording that.
     let deciding = tokio::spawn(async move { shared.decide_paused(what).await });
     answer(deciding.await.expect("a panic ends the process"))
 }
@@ -353,11 +352,11 @@ async fn secret(
     answer(shared.drawn_secret(&what))
 }
 
-/// The answer to an order that was carried out.
+/// The empty response to a successful admin request.
 #[derive(Serialize)]
 struct Done {}
 
-/// The body of an order without parameters.
+/// The body of an admin request without parameters.
 #[derive(Deserialize)]
 struct Nothing {}
 
@@ -369,7 +368,7 @@ fn answer<A: Serialize>(outcome: Result<A, impl Into<Failure>>) -> Response {
     }
 }
 
-/// An order from an authorised caller.
+/// An admin request from an authorised caller.
 struct Admitted<T> {
     from: IpAddr,
     what: T,
@@ -414,7 +413,7 @@ impl FromRequestParts<Arc<Shared>> for ThisMachine {
     }
 }
 
-/// Authorises a request, and parses its order.
+/// Authorises an admin request, and parses its body.
 fn admit<T: DeserializeOwned>(
     shared: &Shared,
     from: IpAddr,

@@ -53,8 +53,8 @@ fn address(node: u64) -> Advertised {
     }
 }
 
-/// Three nodes with three shards; 64 slots are on their way from the first shard to the second, and two that
-/// are used together are about to be on the third.
+/// Returns a cluster of three nodes and three shards. 64 slots are moving from the first shard to the second,
+/// and two slots that requests use together are about to move to the third.
 fn state() -> State {
     let shape = Shape {
         shards: 3,
@@ -222,7 +222,7 @@ fn an_overview() {
     compare("overview.json", &sources.overview(Default::default()).0);
 }
 
-/// Half a core, nearly filled by one key.
+/// Returns the load of a node with half a core, nearly all of which one key uses.
 fn hot_load() -> NodeLoad {
     let work = |primary| Work {
         replicated: 0,
@@ -391,7 +391,7 @@ fn traffic_of_some_seconds() {
     compare("traffic.json", &traffic::sample(AT_MS));
 }
 
-/// A result goes to the dashboard as its file has it.
+/// The dashboard gets each benchmark result exactly as it is in its file.
 #[test]
 fn benchmarks_of_two_runs() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/api/benchmarks.json");

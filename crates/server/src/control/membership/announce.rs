@@ -19,7 +19,6 @@ use crate::control::cluster::{Failure, unexpected};
 use crate::control::{Shared, client};
 use crate::identity::Manifest;
 
-/// The HTTP path of [`Announcement`].
 pub(crate) const PATH: &str = "/api/v1/admin/announce";
 /// The interval between checks of the cluster's record of this node.
 const POLL: Duration = Duration::from_secs(1);
@@ -27,13 +26,12 @@ const POLL: Duration = Duration::from_secs(1);
 /// A node's addresses and memory limit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Announcement {
-    /// The cluster's name, sent from 0.3.0 on. Only this tells a cluster from a copy with the same secret and
-    /// nodes.
+    /// The cluster's name, sent from 0.3.0 on. It is all that distinguishes a cluster from a copy of it,
+    /// which has the same secret and node ids.
     pub cluster: Option<String>,
     pub node: u64,
     /// The random number that identifies the node's data directory.
     pub directory: u64,
-    /// The node's advertised addresses.
     pub addresses: Advertised,
     /// The node's data limit in bytes; 0 for no limit.
     pub memory: u64,
@@ -47,7 +45,7 @@ pub struct Announced {
 }
 
 impl Shared {
-    /// Records a node's announcement with the shard manager.
+    /// Has the shard manager record the addresses and memory limit that a node has reported.
     ///
     /// # Errors
     /// If the outcome is unknown.
@@ -122,7 +120,7 @@ impl Shared {
             }
             let others = state.nodes().iter().filter(|(id, _)| **id != node);
             let others = others.map(|(_, known)| known.addresses.http.to_string());
-            // Try this node's own links first, then the other nodes.
+            // Send it to this node's own HTTP port first, and then to the other nodes.
             let asked: Vec<String> = [said.addresses.http.clone()]
                 .into_iter()
                 .chain(others)

@@ -35,8 +35,9 @@ pub(super) fn already_runs(manifest: &Manifest, other: &ProcessStatus) -> String
 }
 
 impl Shared {
-    /// Checks that this process may run as the manifest's node. `nodes` are the members that its directory
-    /// records. If the node has moved, returns the statuses of the other nodes.
+    /// Checks that this process does not run from a copy of a live node's directory. `nodes` are the
+    /// cluster's nodes as the directory records them. If this node's address has changed, returns the others'
+    /// statuses.
     pub(crate) fn check_place(
         &self,
         manifest: &Manifest,
@@ -53,7 +54,7 @@ impl Shared {
             ));
         }
         let refuse_twin = || match process_at(&known.http, manifest) {
-            // An address may lead to this process, which has no status yet.
+            // The old address may lead to this very process, which has no status yet. That is no duplicate.
             Some(other)
                 if other.node() == Some(manifest.node)
                     && (other.addresses != *own || other.status.is_some()) =>
@@ -88,7 +89,7 @@ impl Shared {
             std::thread::sleep(POLL);
         }
         if begin.elapsed() > POLL {
-            // The original may be starting along with the others.
+            // If this directory is a copy, the original node may be starting too. Give it time to answer.
             std::thread::sleep(2 * POLL);
         }
         refuse_twin().map(|()| ask().collect())
@@ -113,7 +114,7 @@ impl Shared {
         }
     }
 
-    /// Drops the address overrides that the persisted state already contains.
+    /// Drops the operator's new node addresses once the persisted shard manager state contains them.
     pub(super) fn forget_recorded(&self, manifest: &Manifest) -> Result<(), String> {
         let moved = lock(&self.moved).clone();
         if !moved.0.is_empty()
@@ -128,7 +129,8 @@ impl Shared {
     }
 }
 
-/// Refuses an outdated directory: one that has missed a start of its node, or lacks acknowledged entries.
+/// Refuses an outdated copy of a data directory: the other nodes know of a later start of this node, or of
+/// entries that it has acknowledged and now lacks.
 pub(crate) fn check_not_stale(
     own: &kvorum_node::Status,
     others: &[ProcessStatus],

@@ -22,43 +22,38 @@ use crate::identity::{Manifest, Plan, State};
 pub struct InitState {
     /// `uninitialised`, `prepared` or `started`.
     pub state: String,
-    /// The node's advertised addresses.
     pub addresses: Advertised,
     /// Whether the operator gave it the cluster's secret.
     pub has_secret: bool,
-    /// The node's id in the plan, if it has agreed to one.
+    /// The node's id in the plan for a new cluster, if it has agreed to one.
     pub node: Option<u64>,
-    /// The plan that the node has agreed to. Once committed, it omits the hash key and the directory numbers,
-    /// which are not public.
+    /// The plan for a new cluster that the node has agreed to. Once committed, it omits the hash key and the
+    /// random ids of the data directories, which are not public.
     pub plan: Option<Plan>,
 }
 
-/// Asks a node to agree to a plan.
+/// Asks a node to agree to the plan for a new cluster: the first phase of a two-phase commit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Prepare {
-    /// The recipient's node id in the plan.
     pub node: u64,
     pub plan: Plan,
-    /// The secret, only for nodes that the operator gave none; only ever sent over loopback.
+    /// The cluster's secret, for a node that was started without one. It is only ever sent over loopback.
     pub secret: Option<String>,
 }
 
 /// The secret that an earlier, interrupted attempt to create this cluster generated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DrawnSecret {
-    /// 64 hexadecimal digits.
     pub secret: String,
 }
 
-/// Notifies a node that all nodes have agreed to the plan.
+/// Notifies a node that all nodes have agreed to the plan for a new cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Commit {
-    /// The id of the plan's cluster.
     pub cluster: u64,
 }
 
 impl Shared {
-    /// This node's initialisation state.
     #[must_use]
     pub fn init_state(&self) -> InitState {
         let (state, manifest) = match self.phase() {
@@ -89,7 +84,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Agrees to a plan, durably.
+    /// Agrees durably to the plan for a new cluster: the first phase of a two-phase commit.
     ///
     /// # Errors
     /// With the reason for the refusal; nothing has changed then.

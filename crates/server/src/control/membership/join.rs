@@ -35,11 +35,11 @@ use crate::control::{Phase, Shared, client};
 use crate::disk::replace_file;
 use crate::identity::{Manifest, Plan, PlannedNode};
 
-/// Name of the file with the directory's number, until there is a manifest.
+/// The file that holds the data directory's random id until the node has joined and written its manifest.
 pub(crate) const NUMBER_FILE: &str = "JOINING";
 /// The pause between attempts to join.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long a restart waits to learn the cluster of the nodes in `--join`. All of them may be down.
+/// How long a restarting node waits to learn which cluster the `--join` nodes are in. All may be down.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A new node's request to join.
@@ -47,7 +47,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Join {
     /// The random number that identifies the node's data directory.
     pub directory: u64,
-    /// The node's advertised addresses.
     pub addresses: Advertised,
     /// The node's data limit in bytes; 0 for no limit.
     pub memory: u64,
@@ -61,9 +60,8 @@ pub struct Join {
 /// The reply to a successful [`Join`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Joined {
-    /// The new node's id.
     pub node: u64,
-    /// The cluster's founding plan, with its current nodes.
+    /// The plan with which the cluster was created, updated with its current nodes.
     pub plan: Plan,
     /// The cluster's secret, for a node of the same machine that has none.
     pub secret: Option<String>,
@@ -210,7 +208,7 @@ impl Shared {
         self.has_joined.load(Ordering::Relaxed)
     }
 
-    /// Deletes the file with the directory's number, which the manifest now holds.
+    /// Deletes the file with the data directory's random id, which the manifest now holds.
     fn forget_number(&self) {
         let _ = std::fs::remove_file(self.dir.join(NUMBER_FILE));
     }

@@ -28,7 +28,7 @@ pub const CLUSTER_FILE: &str = "CLUSTER";
 
 const CATALOG_FILE: &str = "CATALOG";
 
-/// Loads the persisted catalog. The file ends with its CRC32C.
+/// Loads the persisted catalog (users, settings and functions). The file ends with its CRC32C.
 #[must_use]
 pub fn recall_catalog(dir: &Path) -> Option<Arc<Catalog>> {
     let path = dir.join(CATALOG_FILE);
@@ -49,7 +49,7 @@ pub fn recall_catalog(dir: &Path) -> Option<Arc<Catalog>> {
     catalog.map(Arc::new)
 }
 
-/// Loads the persisted state, if it belongs to this cluster.
+/// Loads the persisted state of the shard manager, if it belongs to this cluster.
 #[must_use]
 pub fn recall(dir: &Path, cluster: ClusterId) -> Option<Arc<State>> {
     let path = dir.join(CLUSTER_FILE);
@@ -77,10 +77,10 @@ pub fn recall(dir: &Path, cluster: ClusterId) -> Option<Arc<State>> {
     }
 }
 
-/// Persists states and catalogs on a background thread.
+/// Persists the shard manager's state and the catalog (users, settings) on a background thread.
 #[derive(Debug)]
 pub(crate) struct Memory {
-    /// The epoch of the last state that was passed to the writer thread.
+    /// The topology version of the last state that was passed to the writer thread.
     epoch: AtomicU64,
     /// The version of the last catalog.
     version: AtomicU64,
@@ -106,7 +106,7 @@ impl Memory {
         })
     }
 
-    /// Persists `state` if its epoch is newer.
+    /// Persists `state` if its topology version is newer than the last one's.
     pub(crate) fn keep(&self, state: &Arc<State>) {
         let epoch = state.epoch().get();
         if self.epoch.fetch_max(epoch, Ordering::Relaxed) < epoch {

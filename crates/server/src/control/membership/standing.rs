@@ -26,12 +26,13 @@ pub(crate) enum Standing {
 }
 
 impl Shared {
-    /// Fails, with the addresses of the other nodes, once this node has learned that it was removed.
+    /// Fails once this node has learned that it was removed from the cluster. The error lists the other
+    /// nodes.
     pub(crate) fn check_member(&self) -> Result<(), String> {
         self.removal.get().cloned().map_or(Ok(()), Err)
     }
 
-    /// Determines this process's membership; `state` is the newest that the links have brought.
+    /// Determines whether this process still is a member. `state` is its newest shard manager state.
     pub(crate) fn standing(&self, state: Option<&State>, manifest: &Manifest) -> Standing {
         let Some(state) = state else {
             return self.standing_of_newcomer(manifest);
@@ -51,8 +52,9 @@ impl Shared {
         duplicate.map_or(Standing::Member, Standing::Duplicate)
     }
 
-    /// The membership of a node that has seen no state with itself in it. It cannot tell a state before its
-    /// joining from one after its removal, so it believes only a primary that has applied its whole log.
+    /// Determines the membership of a node that no shard manager state has listed yet. Such a state may
+    /// predate its joining or follow its removal, so the node believes only a primary that has applied its
+    /// whole log.
     fn standing_of_newcomer(&self, manifest: &Manifest) -> Standing {
         if self.metrics.peer_links.get() > 0 {
             return Standing::Member;
@@ -74,7 +76,7 @@ impl Shared {
     fn maybe_query_others(&self, state: &State, manifest: &Manifest) -> Option<ClusterLayout> {
         let nodes = state.nodes().iter();
         let mut others = nodes.filter(|(node, _)| node.get() != manifest.node);
-        // There are two links to each peer.
+        // Each peer has two connections, so this holds if at least half of the peers are connected.
         if self.metrics.peer_links.get() >= others.clone().count() as u64 {
             return None;
         }
@@ -106,7 +108,7 @@ impl Shared {
             return None;
         }
         let other = process_at(http, manifest)?;
-        // An old address may still lead to this process.
+        // The node's old address may lead to this very process, which is no duplicate.
         (other.node() == Some(manifest.node) && other.addresses != *own)
             .then(|| already_runs(manifest, &other))
     }

@@ -26,7 +26,7 @@ use crate::control::standby::Standby;
 use crate::control::status::ranges::RangeInfo;
 use crate::router::http::RouterReport;
 
-/// Maximum characters of a router's reason, which is untrusted text.
+/// Maximum characters shown of a router's reason for not being ready, which is untrusted text.
 const REASON_CHARS_MAX: usize = 200;
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -36,7 +36,6 @@ pub struct Overview {
     pub at_ms: u64,
     /// The queried node's phase: `uninitialised`, `prepared`, `starting` or `started`.
     pub state: String,
-    /// The queried node's version.
     pub version: String,
     pub cluster: Option<String>,
     /// The id of the queried node.
@@ -47,45 +46,39 @@ pub struct Overview {
     pub settled: bool,
     /// All faults that need the operator, the worst first.
     pub faults: Vec<Fault>,
-    /// The journal, if the cluster writes one.
+    /// The status of the journal (the change log for point-in-time recovery), if the cluster writes one.
     pub journal: Option<Journal>,
-    /// The standby, if the cluster is one.
+    /// The replication status, if this cluster is a standby of another one.
     pub standby: Option<Standby>,
     /// True if the cluster refuses clients, because it is a standby or a switchover is in progress.
     pub closed: bool,
-    /// The routers that have links to nodes.
     pub routers: Vec<RouterView>,
     /// The shard manager's own group.
     pub manager: GroupView,
     pub shards: Vec<ShardView>,
     pub nodes: Vec<NodeView>,
-    /// All slots in order, in runs with the same owner and move target.
+    /// All slots in order, as ranges with the same owner and move target.
     pub slots: Vec<SlotsView>,
-    /// The ranges of all ordered databases, in order.
+    /// The key ranges of all databases that are sharded by range, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<RangeInfo>,
     /// The slot moves in progress.
     pub moves: Vec<MoveView>,
-    /// The slots that are kept together.
+    /// The slots that are kept on one shard because requests use them together.
     pub together: TogetherInfo,
-    /// The shard manager's outstanding orders, as text.
+    /// The tasks that the shard manager has given to nodes and that are not finished, as text.
     pub orders: Vec<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RouterView {
-    /// The router's HTTP address.
     pub http: String,
     /// The port that clients reach it on; 0 if it does not answer.
     pub port: u16,
-    /// True if the router can forward requests to nodes.
     pub ready: bool,
-    /// Why the router is not ready.
     pub reason: Option<String>,
-    /// Clients connected to it.
     pub clients: u64,
-    /// Requests without an answer yet.
     pub requests_waiting: u64,
     /// The number of error replies since the router's start, by error code.
     pub errors: BTreeMap<String, u64>,
@@ -103,11 +96,10 @@ pub struct NodeView {
     pub answers: bool,
     /// How long the node has not answered, in milliseconds.
     pub silent_ms: u64,
-    /// True if the node serves clients. One that is meant to hold no data redirects them.
+    /// True if the node serves clients. A node without replicas does so by redirecting them.
     pub ready: bool,
     /// Why the node does not answer, or is not ready.
     pub reason: Option<String>,
-    /// The address for clients.
     pub client: String,
     /// The node's HTTP address, which also serves the dashboard.
     pub http: String,
@@ -116,7 +108,7 @@ pub struct NodeView {
     pub pid: u32,
     /// Milliseconds since its start.
     pub uptime_ms: u64,
-    /// Clients connected to it, the links of routers and nodes not counted.
+    /// The number of connected clients, not counting connections from routers and other nodes.
     pub clients: u64,
     /// Commands in its last full second.
     pub commands_per_second: u64,
@@ -163,7 +155,6 @@ pub struct GroupView {
     /// The group's level (the feature version by which it applies entries), if a replica answers.
     pub level: Option<u32>,
     pub term: u64,
-    /// The commit index.
     pub commit: u64,
     /// Whether the group was ever recovered from one replica after losing its majority.
     pub recovered: bool,
@@ -205,46 +196,41 @@ pub struct ShardView {
     pub group: GroupView,
 }
 
-/// A run of slots.
+/// A range of consecutive slots.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SlotsView {
     pub first: u16,
     /// The last slot, inclusive.
     pub last: u16,
-    /// The shard that owns the slots.
     pub shard: Option<u64>,
     /// The target shard, if the slots are moving.
     pub moving_to: Option<u64>,
 }
 
-/// An open move of slots.
+/// A move of slots between two shards that is in progress.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MoveView {
     pub id: u64,
-    /// The source shard.
     pub from: Option<u64>,
-    /// The target shard.
     pub to: u64,
     pub slots: u32,
-    /// `waiting`, `sending` or `sealed`.
+    /// `waiting`, `sending`, or `sealed` (the source shard has stopped serving the slots).
     pub phase: String,
-    /// Whether cancellation was requested.
     pub cancelled: bool,
     pub sent_bytes: u64,
     /// The size of the moving slots' data.
     pub bytes: u64,
     /// Bytes sent in a second, as a mean since the stream began.
     pub bytes_per_second: u64,
-    /// Estimated seconds until all data is sent once.
+    /// The estimated seconds until all data is sent, not counting keys that change meanwhile.
     pub left_s: Option<u64>,
 }
 
 /// The result of polling a process.
 #[derive(Clone, Debug)]
 pub struct PollResult<T> {
-    /// The process's HTTP address.
     pub http: String,
     /// The response, or why there is none.
     pub answer: Result<T, String>,
@@ -257,7 +243,6 @@ pub struct PollResult<T> {
 pub struct Sources<'a> {
     /// The time, in milliseconds since 1970.
     pub at_ms: u64,
-    /// The queried node's own status.
     pub own: &'a ProcessStatus,
     /// The queried node's copy of the shard manager's state.
     pub manager: Option<&'a State>,
@@ -268,8 +253,8 @@ pub struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    /// Builds the overview. `due` has the applied indexes that replicas must have reached by now; the result
-    /// has those for a later overview.
+    /// Builds the overview. `due` has the indexes that replicas must have applied by now, or else they lag.
+    /// Also returns the indexes to check in a later overview.
     #[must_use]
     pub fn overview(&self, due: Milestones) -> (Overview, Milestones) {
         let own = self.own;
@@ -404,7 +389,7 @@ struct Said<'a> {
     twice: Vec<u64>,
     /// The statuses of each group's replicas, with their nodes.
     replicas: BTreeMap<u64, Vec<(u64, &'a GroupStatus)>>,
-    /// The newest stream of each move. A deposed primary may still report an older one.
+    /// The status of each slot move, from its newest sender. A deposed primary may still report an older one.
     moves: BTreeMap<u64, &'a MoveStatus>,
 }
 

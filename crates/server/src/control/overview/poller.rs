@@ -29,7 +29,8 @@ use crate::router::http::RouterReport;
 
 /// How long the result of a poll is cached.
 const AGE: Duration = Duration::from_millis(450);
-/// A longer gap between polls resets the silence times: a process may have answered meanwhile.
+/// After a longer gap between polls, forget how long processes have been silent: they may have been up
+/// meanwhile.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
 const OF_NODES: Question<'static> = Question {
@@ -41,7 +42,7 @@ const OF_NODES: Question<'static> = Question {
 const OF_ROUTERS: Question<'static> = Question {
     path: STATUS_PATH,
     bytes_max: 512 << 10,
-    // A node knows only the IP address that the router's link comes from, not its name.
+    // A node knows only the IP address that a router connects from, not the name in its certificate.
     takes_any_name: true,
 };
 
@@ -52,7 +53,7 @@ pub(crate) struct CachedOverview {
     pub(crate) overview: Overview,
     pub(crate) balance: Option<Balance>,
     json: String,
-    /// The JSON without the bounds of ranges, if there are ranges.
+    /// The JSON with the bounds of key ranges withheld, if there are key ranges.
     redacted_json: Option<String>,
 }
 
@@ -79,7 +80,6 @@ impl CachedOverview {
     }
 }
 
-/// The state kept between polls.
 #[derive(Debug, Default)]
 pub(crate) struct Poller(Mutex<Seen>);
 

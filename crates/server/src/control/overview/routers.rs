@@ -19,7 +19,6 @@ const ROUTERS_MAX: usize = 32;
 /// Maximum number of polled routers on one host.
 const OF_HOST_MAX: usize = 8;
 
-/// The known routers, by HTTP address.
 #[derive(Debug, Default)]
 pub(crate) struct Routers(BTreeMap<String, Met>);
 
@@ -124,7 +123,7 @@ mod tests {
             routers.note(format!("10.0.0.66:{port}"), at(1));
         }
         assert_eq!(routers.0.len(), 1 + OF_HOST_MAX);
-        // Real routers, each on its own host, arrive after the flood.
+        // Real routers, each on its own host, appear after one host has claimed many.
         for host in 2..=ROUTERS_MAX {
             routers.note(format!("10.0.0.{host}:7380"), at(2));
         }
@@ -135,7 +134,7 @@ mod tests {
             ROUTERS_MAX - 1,
             "he has one left: {routers:?}"
         );
-        // A flood from many hosts does not displace older entries.
+        // Many new routers on many hosts do not displace the known ones.
         for host in 1..=100 {
             routers.note(format!("10.6.6.{host}:1"), at(3));
         }

@@ -111,7 +111,7 @@ impl Notes {
                     .or(known)
                     .map(|term| (group.group, term)),
             );
-            // The first primary that a replica learns of may have been elected long ago.
+            // Report a group's first known primary only if it is this node: another may be long in office.
             let is_new =
                 |primary: &u64| known.map_or(*primary == status.node, |known| known < term);
             if let Some(primary) = group.primary.filter(is_new) {
@@ -232,14 +232,15 @@ impl Shared {
 }
 
 fn merge(mut all: Vec<Notes>) -> Vec<Event> {
-    // Every node sees all moves, but merges them differently. So take them only from the oldest records.
+    // Every node sees all slot moves, but groups them differently. So use only the longest history.
     all.sort_by_key(|notes| notes.since_ms.unwrap_or(u64::MAX));
     for notes in all.iter_mut().skip(1) {
         notes.events.retain(|event| event.kind != Kind::Move);
     }
     let mut events: Vec<Event> = all.into_iter().flat_map(|notes| notes.events).collect();
     events.sort_by_key(|event| event.at_ms);
-    // Nodes notice an election or a step at different times, and its text has the term or the step's number.
+    // Nodes notice an election or a balancer action at different times, so deduplicate those by text alone,
+    // which has the term or the action's number.
     let mut seen = BTreeSet::new();
     events.retain(|event| {
         seen.insert((

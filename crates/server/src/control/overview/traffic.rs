@@ -17,9 +17,8 @@ use crate::control::http::auth::unix_ms;
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http, lock};
 
-/// The path of a node's own samples.
 pub(crate) const SAMPLES_PATH: &str = "/api/v1/traffic/samples";
-/// The interval between samples, and between points.
+/// The interval between a node's samples, and between the points of the traffic chart.
 const STEP: Duration = Duration::from_secs(2);
 /// The minimum time between samples. The status comes about every second, so every other one is sampled.
 const STEP_LEAST: Duration = Duration::from_millis(1500);
@@ -31,7 +30,7 @@ const PAST_MS: u64 = SAMPLES_MAX as u64 * STEP.as_millis() as u64;
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// How long the sum is cached. However many callers ask, nodes are polled at most twice in this time.
 const AGE: Duration = Duration::from_secs(1);
-/// A node whose newest sample is older has a stuck event loop, and does not hold back the sum.
+/// A node whose newest sample is older than this counts as stuck, and the cluster's sum does not wait for it.
 const LATE_MAX_MS: u64 = 6000;
 
 /// Monotonic counters: reads, writes, replicated commands, latencies, and error replies.
@@ -50,20 +49,17 @@ const LATENCY_BUCKETS: usize = 25;
 /// A node's counters at one moment.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Sample {
-    /// The sample's age, in milliseconds.
     pub age_ms: u64,
     /// The counters, in an order that only nodes of one version need to agree on.
     pub totals: Totals,
 }
 
-/// The query parameters that select points.
 #[derive(Clone, Copy, Default, Debug, Deserialize)]
 pub struct Since {
     /// Selects the points after this time, in Unix milliseconds.
     pub after_ms: Option<u64>,
 }
 
-/// The query parameters that select samples.
 #[derive(Clone, Copy, Default, Debug, Deserialize)]
 pub struct Ages {
     /// Selects the samples up to this age, and the one before them.
@@ -77,7 +73,6 @@ pub struct Traffic {
     pub step_ms: u64,
     /// The number of nodes that answered, and so are included.
     pub nodes: usize,
-    /// The data points, the oldest first.
     pub points: Vec<Point>,
 }
 
@@ -86,18 +81,14 @@ pub struct Traffic {
 pub struct Point {
     /// The end of the interval, in Unix milliseconds.
     pub at_ms: u64,
-    /// Reads a second.
     pub reads: u64,
-    /// Writes a second.
     pub writes: u64,
     /// Commands a second that were applied by replicas; each copy counts.
     pub replicated: u64,
-    /// Error replies of nodes in this step, without redirects.
+    /// The nodes' error replies in this interval, not counting redirects.
     #[serde(default)]
     pub errors: u64,
-    /// How long reads took.
     pub read_latency: Option<Percentiles>,
-    /// How long writes took.
     pub write_latency: Option<Percentiles>,
 }
 
@@ -122,7 +113,7 @@ pub(crate) struct LastTraffic(tokio::sync::Mutex<Option<AddedUp>>);
 #[derive(Debug)]
 struct AddedUp {
     when: Instant,
-    /// The time after which `traffic` has all points.
+    /// The Unix time in milliseconds from which on `traffic` is complete.
     after_ms: u64,
     traffic: Traffic,
 }
@@ -184,7 +175,6 @@ fn totals(status: &NodeStatus) -> Totals {
 }
 
 impl Shared {
-    /// This node's own samples.
     #[must_use]
     pub fn samples(&self, wanted: Ages) -> Vec<Sample> {
         let samples = lock(&self.history).samples(Instant::now(), wanted);
@@ -239,7 +229,7 @@ impl Shared {
 }
 
 impl AddedUp {
-    /// The cached points after `after_ms`. On a cache miss, the error is the time from which to recompute.
+    /// Returns the cached points after `after_ms`, or else an error with the time from which to recompute.
     fn behind(&self, after_ms: u64, now: Instant) -> Result<Traffic, u64> {
         if now.saturating_duration_since(self.when) >= AGE {
             Err(after_ms)
@@ -253,7 +243,6 @@ impl AddedUp {
 }
 
 impl Traffic {
-    /// Returns the points after `after_ms`.
     fn behind(&self, after_ms: u64) -> Self {
         let points = self.points.iter().filter(|point| point.at_ms > after_ms);
         Self {

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use kvorum_cluster::NodeLoad;
 use serde::{Deserialize, Serialize};
 
-/// One node's load in the last seconds.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LoadStatus {
@@ -15,11 +14,11 @@ pub struct LoadStatus {
     pub busy_percent: u8,
     /// The CPU time available per second: one core, or less under a quota.
     pub capacity_us: u32,
-    /// Each shard with a replica here, and its work.
+    /// Each shard with a replica here, and its CPU time in microseconds per second.
     pub shards: Vec<(u64, u32)>,
-    /// The slots with the most work, and that work.
+    /// The busiest slots, each with its CPU time in microseconds per second.
     pub hot_slots: Vec<(u16, u32)>,
-    /// The work of the other slots, by the number of their bucket.
+    /// The CPU time of the other slots, summed in equal ranges of slots, by the number of the range.
     pub buckets: Vec<(u16, u32)>,
     pub hot_keys: Vec<HotKey>,
 }
@@ -30,9 +29,9 @@ pub struct LoadStatus {
 pub struct HotKey {
     pub shard: u64,
     pub slot: u16,
-    /// The percentage of the node's capacity that the slot takes.
+    /// The percentage of the node's CPU capacity that the key's slot takes.
     pub percent: u8,
-    /// The stored name, with its database. Only a caller with the cluster's secret gets it.
+    /// The key's name as stored, including its database. Only a caller with the cluster's secret gets it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<Vec<u8>>,
 }

@@ -28,7 +28,7 @@ use statistics::{Spread, Statistics};
 
 pub use kvorum_node::status::{FollowerStatus, GroupStatus, MoveStatus, PeerStatus};
 
-/// Why a node without a replica of any shard is not ready. It is no fault.
+/// The reason that a node without replicas gives for not being ready. It does not count as a fault.
 const HOLDS_NO_DATA: &str = "this node holds no data: it is drained or has just joined";
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -37,9 +37,8 @@ pub struct NodeStatus {
     pub node: u64,
     /// The number of times that the node has started.
     pub incarnation: u64,
-    /// Milliseconds since its start.
     pub uptime_ms: u64,
-    /// Why the node is out of service, if it is. Any replicas that it still has can be recovered.
+    /// Why the node is out of service, if it is. Shards can still be recovered from any replicas that it has.
     pub lost: Option<String>,
     /// True if the node is shutting down, and transfers its primaries.
     pub stopping: bool,
@@ -85,24 +84,19 @@ pub struct NodeStatus {
     /// A file of the data directory that was deleted, replaced or truncated while the node runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_file: Option<String>,
-    /// Open client connections.
     pub connections: u64,
     /// Routers with links here: the address of each one's HTTP interface, and how many links.
     pub routers: Vec<(String, u64)>,
     /// Connections that are links of other nodes.
     pub node_links: u64,
-    /// Commands in the last full second.
     pub commands_per_second: u64,
-    /// Command counts and latencies.
     #[serde(flatten)]
     pub statistics: Statistics,
-    /// The routing status of the one-Redis port.
+    /// The state of request forwarding at the port that serves the whole cluster as a single Redis.
     pub routing: Routing,
     /// The sizes of the write batches that this node has proposed.
     pub batches: BatchSizes,
-    /// Queue lengths.
     pub queues: Queues,
-    /// Memory and CPU usage.
     pub process: ProcessUsage,
     /// The memory limit for keys and values; 0 for no limit.
     pub memory_max_bytes: u64,
@@ -111,7 +105,7 @@ pub struct NodeStatus {
     /// Backups, if there is a schedule or one was tried.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backups: Option<Backups>,
-    /// The journal, if this node has the setting.
+    /// The status of the journal (the change log for point-in-time recovery), if this node writes one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub journal: Option<Journal>,
     /// Present if the cluster is a standby.
@@ -123,18 +117,18 @@ pub struct NodeStatus {
     /// The highest level (feature version) that the node's binary can apply.
     #[serde(default = "level_first")]
     pub level_max: u32,
-    /// True if the node holds the upgrade: it keeps the cluster's level from rising.
+    /// True if the node keeps the cluster's feature level from rising, so that an upgrade can be rolled back.
     #[serde(default)]
     pub holds_upgrade: bool,
     /// The other nodes, as this node sees them.
     pub peers: Vec<PeerStatus>,
-    /// Moves from shards that this node leads.
+    /// The slot moves out of shards that this node leads.
     pub moves: Vec<MoveStatus>,
     /// The replica of the shard manager, if one is here.
     pub manager: Option<GroupStatus>,
     /// The shards that have a replica here.
     pub groups: Vec<GroupStatus>,
-    /// The key ranges of all ordered databases, in order, as far as this node knows them.
+    /// The key ranges of all databases that are sharded by range, in order, as far as this node knows them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<RangeInfo>,
     /// Monotonic counters, by name.
@@ -162,9 +156,7 @@ pub fn last_contact<'a>(
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BatchSizes {
-    /// The number of commands per batch.
     pub commands: Spread,
-    /// The bytes per batch.
     pub bytes: Spread,
 }
 
@@ -174,7 +166,7 @@ pub struct BatchSizes {
 pub struct Queues {
     /// Requests that wait for a primary, or for a slot that is being moved.
     pub held_requests: u64,
-    /// Requests that wait for keys (BLPOP and the like); those behind routers, too.
+    /// Requests that wait for keys (BLPOP and the like), including those of routers' clients.
     pub blocked_requests: u64,
     /// Reads that wait for a majority.
     pub waiting_reads: u64,
@@ -186,15 +178,11 @@ pub struct Queues {
     pub log_bytes: u64,
 }
 
-/// The memory and CPU usage of a process.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessUsage {
-    /// Resident memory.
     pub memory_bytes: u64,
-    /// CPU time in user mode, in microseconds.
     pub cpu_user_us: u64,
-    /// CPU time in the kernel, in microseconds.
     pub cpu_system_us: u64,
     /// The load of the last seconds; 100 is one core.
     pub cpu_percent: u64,
@@ -336,8 +324,8 @@ impl NodeStatus {
         self.replicas().map(|group| group.logical_bytes).sum()
     }
 
-    /// Returns the shards that count for readiness. If paused ones did, all their nodes would be unready,
-    /// which would cut off the other shards and stop the rollout of a fix.
+    /// Returns the shards that are not paused by a crashing command. Only these count for readiness, or one
+    /// paused shard would make all its nodes unready, cut off other shards, and stop the rollout of a fix.
     fn unpaused(&self) -> impl Iterator<Item = &GroupStatus> {
         self.groups.iter().filter(|group| group.paused_at.is_none())
     }
@@ -385,7 +373,7 @@ impl NodeStatus {
                 .is_none_or(|primary| group.loading && primary == self.node)
         };
         match self.unpaused().find(is_unled) {
-            // A starting node rewrites the state that it recovered before it promises anything.
+            // A starting node must rewrite its recovered state before it votes, which a full disk prevents.
             Some(_) if self.disk_full => Err("the disk is full".to_owned()),
             Some(group) => Err(format!("shard {} has no primary", group.group)),
             None => Ok(()),
@@ -400,18 +388,15 @@ pub struct ProcessStatus {
     pub state: String,
     pub version: String,
     pub pid: u32,
-    /// The cluster's id, if it belongs to one.
     pub cluster: Option<String>,
     /// All nodes of the cluster.
     pub members: Vec<Member>,
-    /// This node's advertised addresses.
     pub addresses: Advertised,
-    /// The address of its one-Redis port, if it has one.
+    /// The address of its port that serves the whole cluster as a single Redis, if it has one.
     #[serde(default)]
     pub redis: Option<String>,
     /// Whether clients get answers here, and all its replicas are loaded.
     pub ready: bool,
-    /// Why the node is not ready.
     pub reason: Option<String>,
     /// Whether it has learned that it was removed from the cluster.
     #[serde(default)]
@@ -421,7 +406,8 @@ pub struct ProcessStatus {
 }
 
 impl ProcessStatus {
-    /// Returns the release that the process runs. 0.2.0 calls itself 0.1.0, and differs by its level.
+    /// Returns the release that the process runs. Release 0.2.0 reports 0.1.0, so its feature level
+    /// identifies it.
     #[must_use]
     pub fn release(&self) -> &str {
         match (self.version.as_str(), &self.status) {
@@ -430,7 +416,7 @@ impl ProcessStatus {
         }
     }
 
-    /// Which node this process is. While it loads its data, that is the newest member at its addresses.
+    /// Returns this process's node id. While it loads, that is the newest known node with its addresses.
     #[must_use]
     pub fn node(&self) -> Option<u64> {
         let members = self.members.iter();
@@ -447,10 +433,8 @@ impl ProcessStatus {
     }
 }
 
-/// One node of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Member {
     pub node: u64,
-    /// The node's advertised addresses.
     pub addresses: Advertised,
 }

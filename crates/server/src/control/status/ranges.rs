@@ -5,10 +5,10 @@ use kvorum_node::status::RangeNote;
 use kvorum_secret::to_hex;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of a bound's characters in a label.
+/// The maximum number of characters that a key range's label shows of each bound.
 const LABEL_CHARS_MAX: usize = 24;
 
-/// A range, as its primary last reported it.
+/// A key range of a database that is sharded by range, as its shard's primary last reported it.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RangeInfo {
@@ -30,7 +30,7 @@ pub struct RangeInfo {
     pub bytes: u64,
     /// Requests in the last second.
     pub requests_per_second: u64,
-    /// True if only an operator may join this range with the one below it.
+    /// True if only an operator may merge this range with the preceding one.
     pub fixed: bool,
     /// True if the range is being split or joined.
     pub walks: bool,

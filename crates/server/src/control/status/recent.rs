@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeStatus;
 
-/// The length of the window. A load must last about this long before it is worth moving all data.
+/// The period over which load is totalled. A shorter load does not justify moving all data to one shard.
 pub const WINDOW_MS: u64 = 300_000;
 
 /// Totals of the last [`WINDOW_MS`], or of the node's whole uptime if that is shorter.
@@ -19,7 +19,8 @@ pub struct RecentLoad {
     pub busy_ms: u64,
     /// Reads and writes that replicas here have admitted.
     pub requests: u64,
-    /// Requests of this node's one-Redis clients: all writes, and the reads that replicas here served.
+    /// Requests at the port that acts as a single Redis: all writes, and the reads that local replicas
+    /// served.
     pub one_redis_requests: u64,
     /// Batches that other threads than the event loop applied.
     pub parallel_steps: u64,
@@ -30,7 +31,7 @@ pub struct RecentLoad {
 pub(super) struct Window(VecDeque<RecentLoad>);
 
 impl Window {
-    /// Adds a sample, and returns the totals of the window that ends with it.
+    /// Adds a sample, and returns the totals of the last [`WINDOW_MS`] up to it.
     pub(super) fn follow(&mut self, status: &NodeStatus) -> RecentLoad {
         let counter = |name: &str| status.counters.get(name).copied().unwrap_or(0);
         let is_busy = (status.load.as_ref()).is_some_and(|load| load.busy_percent >= BUSY_PERCENT);
@@ -82,7 +83,7 @@ mod tests {
                 ..NodeStatus::default()
             })
         };
-        // The same status may come twice.
+        // Each status is passed in twice, which must not change the totals.
         let all: Vec<RecentLoad> = (0..1000).map(|half| at(half / 2)).collect();
         let figures = |second: usize| {
             let load = all[2 * second];

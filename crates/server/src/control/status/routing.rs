@@ -17,20 +17,20 @@ pub struct Routing {
     pub requests_waiting_bytes: usize,
     /// Clients that wait for keys.
     pub clients_blocked: usize,
-    /// The nodes that the front end knows.
+    /// The nodes to which requests can be forwarded.
     pub nodes: Vec<NodeReport>,
     /// Monotonic counters, by name.
     pub counters: BTreeMap<String, u64>,
 }
 
-/// A node as a front end sees it.
+/// A node, as seen by a process that forwards client requests to it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
 pub struct NodeReport {
     /// `host:port`.
     pub address: String,
-    /// Links to it that are up.
+    /// The number of open connections to the node.
     pub links: usize,
-    /// Requests on the links without a reply.
+    /// The requests on those connections that have no reply yet.
     pub unanswered: usize,
 }
 

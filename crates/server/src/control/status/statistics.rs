@@ -60,11 +60,9 @@ pub struct CommandStatistics {
     pub latency_us: Spread,
 }
 
-/// The statistics of all commands that were called.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Statistics {
-    /// By name.
     pub commands: BTreeMap<String, CommandStatistics>,
     /// The latencies of all `read` commands together, and of all `write` commands.
     pub latency_us: BTreeMap<String, Spread>,
