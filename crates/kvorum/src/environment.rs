@@ -24,7 +24,7 @@ pub(crate) fn warnings(binary: &Command) -> Vec<String> {
         .collect()
 }
 
-/// Returns true if this process is a worker of a job on this machine, whose `mr run` has given the warnings.
+/// Returns true if `mr run` started this process as a local worker, and so has already printed the warnings.
 pub(crate) fn is_local_worker() -> bool {
     let words = std::env::args_os().skip(1).take(3);
     words.eq(["mr", "worker", "--job"])

@@ -33,7 +33,7 @@ impl LoginFlags {
     }
 }
 
-/// Returns the login for an operator's order: the cluster's secret if known, else the environment's user.
+/// Returns the login for admin requests: the cluster's secret if known, else the environment's user.
 pub(crate) fn of_operator() -> Login {
     let variable = |name| std::env::var(name).ok();
     match credentials::secrets() {

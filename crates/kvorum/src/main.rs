@@ -21,7 +21,7 @@ use kvorum_server::router::RouterOptions;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-// Planted bugs are for the simulator. No release can be built with them.
+// Deliberate bugs exist only to test the simulator. A release build with them must not compile.
 const _: () = assert!(!kvorum_node::PLANTED || cfg!(debug_assertions));
 
 /// A sharded, replicated, linearizable key-value store that speaks the Redis protocol.
@@ -67,7 +67,6 @@ enum Command {
     Manual { folder: PathBuf },
 }
 
-/// Builds a single-threaded tokio runtime.
 fn runtime() -> Result<tokio::runtime::Runtime, String> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build();

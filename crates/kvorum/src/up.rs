@@ -45,7 +45,6 @@ const SILENT_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the router may take to end before it is killed: a little more than a request's deadline.
 const ROUTER_STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval at which the child processes are polled.
 const POLL: Duration = Duration::from_millis(50);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
@@ -211,7 +210,6 @@ struct Node {
     port: u16,
     dir: PathBuf,
     more_arguments: Vec<String>,
-    /// The running process; `None` once it has ended.
     child: Option<Child>,
     restart_at: Option<Instant>,
 }
@@ -262,7 +260,7 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
     for number in 1..=options.nodes + 1 {
         let dir = node_dir(&options.dir, number);
         if number > options.nodes {
-            // In a cluster of the right size, an extra directory belongs to a node that joined later.
+            // If the existing cluster has the requested size, an extra directory is a node that joined later.
             if !is_made && dir.join(kvorum_server::identity::MANIFEST_FILE).exists() {
                 return Err(format!(
                     "{} holds a cluster of more than {}: start it with its own --nodes",
@@ -307,7 +305,7 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-/// Applies `--keys` to database 0: makes it ordered, or checks that it is hashed.
+/// Applies `--keys` to database 0: shards it by key range, or checks that it is sharded by hash.
 fn spread_keys(keys: Keys, http: &[String], dirs: &[PathBuf]) -> Result<(), String> {
     let is_ordered = ranges::of(&Survey::take(http), 0).next().is_some();
     match (keys, is_ordered) {

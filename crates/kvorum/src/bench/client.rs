@@ -36,7 +36,6 @@ struct Job {
     key: u64,
 }
 
-/// Where a client's requests come from.
 pub(crate) enum Source {
     /// Write each key of this client's share once.
     Fill { next: u64, step: u64 },
@@ -125,7 +124,7 @@ impl Client {
             return;
         };
         let keys = &self.shared.keys;
-        // More than one batch: with many servers the queue is split among them.
+        // Queue several pipelines' worth of keys, since they are split among the servers.
         while self.queue.len() < 4 * FILL_PIPELINE && *next < keys.count() {
             if keys.has(*next) {
                 let due = Instant::now();
@@ -147,7 +146,8 @@ impl Client {
         let mut place = None;
         while self.queue.len() < self.pipeline() {
             let job = self.job(due);
-            // A pipeline goes to a single server, as a cluster client keeps one for each.
+            // Keep only keys of the first key's server: a real cluster client has one pipeline for each
+            // server.
             let server = self.server_of(job.key);
             if *place.get_or_insert(server) == server {
                 self.queue.push_back(job);
@@ -192,7 +192,7 @@ impl Client {
         let mut key = shared.keys.draw(&mut self.prng);
         if shared.options.keeps_to_one {
             let own = shared.routes.borrow().seed(self.seed);
-            // A node that lost its slots meanwhile gets requests for others, and redirects them.
+            // Limit the draws: this client's node may have lost all its slots, and then redirects.
             for _ in 0..DRAWS_MAX {
                 if self.server_of(key) == own {
                     break;
@@ -248,7 +248,7 @@ impl Client {
         if let Ended::Broke(answered) = self.exchange(server, &batch).await {
             self.leave(server);
             for job in &batch[answered..] {
-                // Reads and the idempotent writes of a fill may be resent; other writes count as lost.
+                // Resend reads, and the idempotent writes that preload the keys. Other writes count as lost.
                 if job.request.class() == Class::Read || self.is_filling() {
                     self.queue.push_back(*job);
                 } else {
@@ -327,7 +327,7 @@ fn put_request(shared: &Shared, job: Job, prng: &mut Prng, out: &mut Vec<u8>) {
     let count = job.request.key_count() as usize;
     let mut names = Vec::with_capacity(key_bytes * count);
     shared.keys.put(job.key, &mut names);
-    // A key with a large number is longer than `key_bytes`.
+    // Record where each key ends: one with a large number is longer than `key_bytes`.
     let mut ends = Vec::new();
     for _ in 1..count {
         ends.push(names.len());
@@ -394,7 +394,7 @@ fn settle(shared: &Shared, job: Job, reply: &[u8]) -> Settled {
         tally.missed();
     }
     let now = Instant::now();
-    // Ignore late replies: with thousands of clients, they would distort a short measurement.
+    // Ignore replies after the end: with thousands of clients, they would distort a short measurement.
     if shared.options.warm_up.is_zero() || now <= shared.end.get() {
         tally.answered(job.request.class(), job.due, now);
     }

@@ -5,10 +5,8 @@ use std::fs;
 /// The unit of CPU times in `/proc`.
 const SECONDS_PER_TICK: f64 = 0.01;
 
-/// CPU time that was spent, in seconds.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct Spent {
-    /// The time of this process.
     pub(crate) own: f64,
     /// The time of each server whose process id is known.
     pub(crate) servers: Vec<f64>,
@@ -26,7 +24,6 @@ impl Spent {
         }
     }
 
-    /// Returns the CPU time spent since `before`.
     pub(crate) fn since(self, before: &Self) -> Self {
         let servers = self.servers.iter().zip(&before.servers);
         Self {

@@ -73,7 +73,6 @@ impl Keys {
         slot_of(&text).get()
     }
 
-    /// Draws the number of the next key.
     pub(crate) fn draw(&self, prng: &mut Prng) -> u64 {
         loop {
             let number = match &self.zipf {

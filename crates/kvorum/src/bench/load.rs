@@ -39,7 +39,7 @@ impl Request {
     }
 }
 
-/// Requests of one kind, named like `get`, `mget-10` or `set-p16`.
+/// A workload with requests of one kind, named like `get`, `mget-10` or `set-p16`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Load {
     pub(crate) request: Request,

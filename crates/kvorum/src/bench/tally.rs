@@ -38,7 +38,6 @@ pub(crate) struct Count {
     pub(crate) latency: Quantiles,
 }
 
-/// One second of a run.
 #[derive(Serialize, Clone, Debug)]
 pub(crate) struct Second {
     /// The time of this row, in seconds since the measurement began.
@@ -151,7 +150,6 @@ impl Tally {
     }
 }
 
-/// The final statistics of a run.
 #[derive(Serialize, Clone, Debug)]
 pub(crate) struct Totals {
     pub(crate) seconds_measured: f64,

@@ -23,7 +23,7 @@ use super::transfer::connector_of;
 use crate::login::LoginFlags;
 
 const POLL: Duration = Duration::from_millis(200);
-/// How long `backup base` waits until a primary's status shows its request.
+/// How long `backup base` waits for its request to appear in the status of the shard manager's primary.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
@@ -273,7 +273,7 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
     Ok(folder.first().map(drop)?)
 }
 
-/// Adds each span (an unbroken run of the journal) to the JSON row of its base backup.
+/// Adds each unbroken stretch of the change log to the JSON row of the backup on which it builds.
 fn with_spans(mut rows: Vec<serde_json::Value>, spans: &[Span]) -> Vec<serde_json::Value> {
     for span in spans {
         let name = name_of_moment(span.from_ms);
@@ -284,7 +284,7 @@ fn with_spans(mut rows: Vec<serde_json::Value>, spans: &[Span]) -> Vec<serde_jso
     rows
 }
 
-/// Prints one line for each unbroken run of spans.
+/// Prints one line for each unbroken period that the journal (the backup change log) covers.
 fn print_spans(folder: &Folder, spans: &[Span], verdict: &str) {
     for run in spans.chunk_by(|span, next| span.next_ms == Some(next.from_ms)) {
         let (from, last) = (time_of(run[0].from_ms), &run[run.len() - 1]);

@@ -10,7 +10,7 @@ use kvorum_server::control::health::group_name;
 use super::cluster::{Access, give, layout, print_json};
 use super::survey::Survey;
 
-/// The maximum number of shards, hot slots or steps in each list of the status. `--json` has all.
+/// The maximum number of shards, hot slots or balancer actions in each list. `--json` has all.
 const SHOWN_MAX: usize = 5;
 /// Most characters of a hot key that a line shows.
 const KEY_CHARS_MAX: usize = 100;
@@ -37,7 +37,7 @@ pub(super) fn run(nodes: &[String], command: &Command, access: &Access) -> Resul
     }
 }
 
-/// Submits an order about balancing. Explains the error of a node of 0.4.0, which does not know such orders.
+/// Changes a load balancing setting. Explains the error of a 0.4.0 node, which has no such settings.
 pub(super) fn set(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
     give(nodes, order, access).map_err(|error| match layout(nodes) {
         Ok(layout) if layout.balancing.mode == Mode::Unavailable => NOT_BEGUN.to_owned(),

@@ -16,7 +16,6 @@ use super::survey::Survey;
 
 /// How long replicas may take to apply the entries that were committed at the first poll.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between two polls of the cluster.
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Args)]

@@ -205,10 +205,10 @@ fn list_shards(nodes: &[String], access: &Access) -> Result<(), String> {
     Ok(())
 }
 
-/// The maximum number of attempts to submit an order whose outcome is unknown.
+/// The maximum number of attempts to submit an admin request whose outcome is unknown.
 const GIVES_MAX: usize = 3;
 
-/// Submits an order, and prints the reply and a note on the work that remains.
+/// Submits an admin request, and prints the reply and a note on the work that remains.
 pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
     let carried = submit(nodes, order, access)?;
     match access.json {
@@ -221,8 +221,8 @@ pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(
     Ok(())
 }
 
-/// Submits an order through any node that accepts it. The order has an idempotency token (an issuer), so it
-/// can be retried after an unknown outcome, and is executed once.
+/// Submits an admin request through any node that accepts it. The request has an idempotency token, so it can
+/// be retried after an unknown outcome, and is executed once.
 pub(super) fn submit(nodes: &[String], order: &Order, access: &Access) -> Result<Carried, String> {
     let secret = access.secret()?;
     let secret = secret.as_ref();
@@ -250,7 +250,7 @@ pub(super) fn submit(nodes: &[String], order: &Order, access: &Access) -> Result
 
 /// Returns a note on the work that remains after the shard manager has recorded `order`.
 fn outstanding(nodes: &[String], order: &Order) -> Option<String> {
-    // An order that needs more nodes than there are waits for ever.
+    // Warn if the change needs more nodes than there are, since it would wait for ever.
     let shortage = |layout: &ClusterLayout, without: Option<u64>, replicas: u8| {
         let able = layout.nodes.iter();
         let able = able
@@ -396,7 +396,7 @@ fn progress_text(moving: &MoveStatus) -> String {
     )
 }
 
-/// Formats runs of slots briefly, as in `0-99,200`.
+/// Formats slot ranges briefly, as in `0-99,200`.
 pub(super) fn runs_text(runs: &[(u16, u16)]) -> String {
     const SHOWN: usize = 6;
     let run = |(first, last): &(u16, u16)| match first == last {

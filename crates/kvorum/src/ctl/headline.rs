@@ -28,7 +28,7 @@ pub(super) fn facts<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<
     }
 }
 
-/// Returns the first line, and the lines of advice below it.
+/// Returns the headline of `kvorum ctl status`, and the lines of advice below it.
 pub(super) fn lines(survey: &Survey, facts: &Facts<'_>) -> Vec<String> {
     let has_pause = |node| {
         facts
@@ -119,7 +119,7 @@ fn majority_advice(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
 fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
     let level_max = |node: u64| match facts.status(node) {
         Some(status) => Some(status.level_max),
-        // Releases before 0.5.0 report a peer's hold as the high byte of its level.
+        // Releases before 0.5.0 use the high byte of a peer's feature level to flag a held-back upgrade.
         None => Some(last_contact(node, survey.running())?.level_max? % 256),
     };
     let newest = survey
@@ -158,8 +158,8 @@ mod tests {
     use super::super::survey::Answer;
     use super::*;
 
-    /// The lines for a settled cluster of three nodes with one shard. A node's status is a sound one of a
-    /// version without levels, with these fields changed; `null` is a node that is down.
+    /// Returns the headline for three nodes with one shard. Each node has a healthy status from a version
+    /// without feature levels, with these fields changed; `null` is a node that is down.
     fn said(changes: [Value; 3]) -> String {
         let members = (1..).zip(changes).map(|(node, changes): (u64, Value)| {
             let role = if node == 1 { "leader" } else { "follower" };

@@ -16,7 +16,7 @@ use super::survey::Survey;
 /// Most hosts that an error lists.
 const LISTED_MAX: usize = 20;
 
-/// Returns the members on a host, including those at its address without its name. Fails if there is none.
+/// Returns the nodes on a host, including those that share its IP address but lack its name. Fails if none.
 pub(super) fn nodes_on(survey: &Survey, host: &str) -> Result<Vec<u64>, String> {
     let places = survey
         .members

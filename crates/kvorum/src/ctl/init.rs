@@ -18,7 +18,6 @@ use kvorum_server::control::client::{Error, get, post};
 use kvorum_server::control::membership::init::{Commit, DrawnSecret, InitState, Prepare};
 use kvorum_server::identity::{Plan, Shape};
 
-/// The result of `kvorum ctl init`.
 #[derive(Debug)]
 pub(crate) struct Made {
     pub(crate) cluster: String,
@@ -48,7 +47,7 @@ pub(crate) fn make_cluster(
         }
         Decision::GoOn(plan) => plan,
     };
-    // Nodes that have agreed to a plan cannot accept another, so the flags must match it.
+    // Nodes that have agreed to one plan for a cluster cannot accept another, so the flags must match it.
     let replicas = plan.shards.first().map_or(0, |shard| shard.replicas.len());
     if (plan.shards.len(), replicas, plan.grows)
         != (shape.shards.into(), shape.replicas.into(), shape.grows)

@@ -95,7 +95,7 @@ fn remove(
 ) -> Result<(), String> {
     note_shared_address(survey, node);
     let running = survey.member(node).filter(|member| member.status.is_some());
-    // Use another node: a removed one receives nothing more, not even the reply to this order.
+    // Send the request to another node: once removed, a node would not even receive the reply.
     if let Some(running) = running.filter(|_| entrances.len() > 1) {
         entrances.retain(|http| *http != running.http);
     }

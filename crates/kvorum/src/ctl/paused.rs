@@ -54,11 +54,12 @@ pub(super) enum Command {
 struct Nodes<'a> {
     named: &'a [String],
     secret: Option<Secret>,
-    /// The HTTP address and the records of each node that answers.
+    /// The HTTP address and the crash records of each node that answers.
     answering: BTreeMap<u64, (String, Vec<Record>)>,
     /// The running nodes that cannot take part: their release is older, or they refuse this tool.
     unable: BTreeSet<u64>,
-    /// The processes that ran before the decision.
+    /// The node ids and start counts of the processes that ran before the retry or skip, to detect a new
+    /// crash.
     processes: BTreeSet<(u64, u64)>,
 }
 
@@ -148,7 +149,8 @@ impl<'a> Nodes<'a> {
         })
     }
 
-    /// Returns the latest command at which a replica of the shard is paused; it has applied all earlier ones.
+    /// Returns the latest crashing command before which a replica of the shard has paused. That replica has
+    /// applied all earlier ones.
     fn paused_at(&self, shard: u64) -> Result<Crash, String> {
         let crashes = self.pauses(shard).map(|(_, record)| &record.crash);
         let furthest = crashes
@@ -199,7 +201,8 @@ impl<'a> Nodes<'a> {
             .map_err(|error| format!("Node {node}: {error}"))
     }
 
-    /// Has one replica run the command again. Only one, so that a crash leaves other shards their majorities.
+    /// Has one replica retry the crashing command. Only one, so that other shards keep a majority if it
+    /// crashes.
     fn retry(&self, shard: u64, only: Option<u64>) -> Result<Crash, String> {
         self.paused_at(shard)?;
         let best = self
@@ -228,7 +231,8 @@ impl<'a> Nodes<'a> {
             })
     }
 
-    /// Sends a step to all nodes. Fails unless every node that any log names as a member has taken it.
+    /// Sends a step of skipping a command to all nodes. Fails unless it succeeds at every node that has a
+    /// replica of the shard according to any node's log.
     fn order_all(&self, step: Step, crash: &Crash, left_out: &[u64]) -> Result<(), String> {
         let (mut members, mut hosts) = (BTreeSet::new(), BTreeSet::new());
         for node in self.answering.keys() {
@@ -259,8 +263,8 @@ impl<'a> Nodes<'a> {
         Ok(())
     }
 
-    /// Waits until a primary has applied the entry. A node that is inside a long command still shows its
-    /// replica as paused, so only the end of a process says that the attempt has failed.
+    /// Waits until a primary has applied the entry. A replica still shows as paused while it runs a long
+    /// command, so the attempt counts as failed only if a process ends.
     fn await_service(&self, crash: &Crash) -> Result<(), String> {
         let (shard, mut progress) = (crash.shard, (Vec::new(), Instant::now()));
         let mut hopeful = Instant::now();
@@ -297,7 +301,7 @@ impl<'a> Nodes<'a> {
     }
 }
 
-/// Returns the answering nodes with their incarnations. A pid would not do: in a container it never changes.
+/// Returns the answering nodes with their start counts. A pid would not do: in a container it never changes.
 fn processes_of(survey: &Survey) -> BTreeSet<(u64, u64)> {
     let statuses = survey.statuses();
     statuses

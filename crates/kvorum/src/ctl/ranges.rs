@@ -20,7 +20,6 @@ use crate::login;
 
 /// How long a new cluster may take to serve, and a split or join to finish.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The pause between two polls.
 const POLL: Duration = Duration::from_millis(100);
 /// The maximum number of a shard's ranges that `kvorum ctl status` names.
 const LABELS_MAX: usize = 8;
@@ -111,7 +110,6 @@ fn not_ordered(database: u8) -> String {
     )
 }
 
-/// Returns the ranges of one database.
 pub(crate) fn of(survey: &Survey, database: u8) -> impl DoubleEndedIterator<Item = &RangeInfo> {
     survey
         .ranges()
@@ -127,7 +125,7 @@ fn range_with<'a>(survey: &'a Survey, database: u8, hex: &str) -> Option<&'a Ran
     found.filter(|range| range.to == next.map_or("", |next| &next.from))
 }
 
-/// Makes a database ordered, and waits until the nodes know all of its ranges.
+/// Switches a database to sharding by key range, and waits until the nodes know all of its ranges.
 pub(crate) fn order(named: &[String], database: u8) -> Result<(), String> {
     query(named, &[b"ORDER", database.to_string().as_bytes()])?;
     wait(named, "the nodes do not know the ranges yet", |survey| {
@@ -137,7 +135,7 @@ pub(crate) fn order(named: &[String], database: u8) -> Result<(), String> {
     })
 }
 
-/// Waits until a new cluster is ready, and then makes database 0 ordered.
+/// Waits until a new cluster is ready, and then switches database 0 to sharding by key range.
 pub(super) fn order_when_ready(http: &[String]) -> Result<(), String> {
     wait(http, "the cluster is not ready", |survey| {
         let groups = survey.needed_groups();

@@ -54,7 +54,8 @@ pub(super) fn run(options: &Options) -> Result<(), String> {
         changes.push((dir, lock, manifest, new, copy));
     }
     for (dir, _lock, mut manifest, new, copy) in changes {
-        // Store the new cluster id first: after a crash in between, the original refuses this node.
+        // Store the new cluster id before the addresses: after a crash in between, the original cluster then
+        // refuses this node.
         manifest.plan.copy = copy.or(manifest.plan.copy);
         manifest
             .store(dir)
@@ -97,7 +98,7 @@ fn print(dir: &Path, manifest: &Manifest, nodes: &Nodes) {
     }
 }
 
-/// Parses `--to`. Every node must be named: one that kept its address by oversight would be the original's.
+/// Parses `--to`. It must name every node: a forgotten one would keep an address in the original cluster.
 fn new_addresses(given: &[String], old: &Nodes) -> Result<Nodes, String> {
     let (mut new, mut taken) = (Nodes::new(), BTreeSet::new());
     for text in given
@@ -196,8 +197,8 @@ fn check_stopped(manifest: &Manifest, old: &Nodes, new: &Nodes) -> Result<(), St
     Ok(())
 }
 
-/// Checks that a copy has no address of its original, even of a stopped one: a node forwards requests to any
-/// process with the secret. `given` are the addresses of an earlier run of this command.
+/// Checks that a copied cluster shares no address with its original, even a stopped one: a node forwards
+/// requests to any process with the secret. `given` are the addresses from an earlier run of this command.
 fn check_apart(old: &Nodes, given: &Moved, new: &Nodes) -> Result<(), String> {
     let of_original = old.iter().filter(|(node, _)| !given.0.contains_key(node));
     let of_original: BTreeSet<_> = of_original.flat_map(|(_, at)| at.all()).collect();

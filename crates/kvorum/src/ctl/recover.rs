@@ -26,7 +26,7 @@ use super::survey::Survey;
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a recovery may take: the node first makes sure that the other replicas are silent.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause between two polls. An order is repeated after `POLLS` of them.
+/// The pause between two polls. The request to recover is repeated after `POLLS` of them.
 const POLL: Duration = Duration::from_millis(250);
 const POLLS: u32 = 8;
 
@@ -52,13 +52,12 @@ pub(super) struct Options {
     pub(super) access: Access,
 }
 
-/// A surviving replica.
 #[derive(Clone)]
 struct Left {
     node: u64,
     http: String,
     replica: GroupStatus,
-    /// The request that lifts the node's suspension first, if it is out of service.
+    /// The request to send first if the node was taken out of service for having outdated data.
     pardon: Option<Pardon>,
 }
 
@@ -74,7 +73,6 @@ impl Left {
     }
 }
 
-/// A group and its surviving replicas.
 struct Group {
     number: u64,
     name: String,
@@ -114,7 +112,6 @@ impl Group {
         terms.max().unwrap_or(0)
     }
 
-    /// Returns the group's name for messages.
     fn title(&self) -> String {
         match self.number {
             MANAGER => "the shard manager".to_owned(),
@@ -131,13 +128,12 @@ impl Group {
     }
 }
 
-/// The replica that each group continues with, and the groups that have none on the chosen node.
+/// The replica from which each group is recovered, and the groups that have none on the chosen node.
 struct Choice<'a> {
     chosen: Vec<(&'a Group, &'a Left)>,
     others: Vec<&'a Group>,
 }
 
-/// A recovered group.
 #[derive(Serialize)]
 struct Recovered {
     shard: u64,
@@ -224,7 +220,7 @@ fn refuse_starting_nodes(nodes: &[String]) -> Result<(), String> {
     })
 }
 
-/// Warns of shards with open loans to or from a recovered one: a lost entry may be half of a transaction.
+/// Warns of shards in an unfinished cross-shard transaction with a recovered shard, whose half may be lost.
 fn open_loans(nodes: &[String], chosen: &[(&Group, &Left)]) -> Vec<String> {
     let (all, mut warnings) = (poll(nodes, None).unwrap_or_default(), Vec::new());
     let deals = |left: &Left, with: &Group| {
@@ -259,7 +255,6 @@ fn poll_until_sure(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, S
     }
 }
 
-/// Returns the selected groups with their surviving replicas.
 fn poll(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
     let layout = layout(nodes)?;
     let group = |number, name: &str| Group {
@@ -399,7 +394,7 @@ fn carry_out(
             client::post(&first.http, PARDON_PATH, pardon, secret.as_ref());
         pardoned.map_err(|error| format!("nothing was done: {}", String::from(error)))?;
     }
-    // Group 0 stands first: it has the lowest number.
+    // The shard manager is recovered first, since its group has the number 0.
     for (group, left) in chosen {
         let now = recover(nodes, group, left, secret.as_ref())
             .map_err(|error| format!("{} is not recovered: {error}", group.title()))?;
@@ -422,7 +417,8 @@ fn carry_out(
     Ok(recovered)
 }
 
-/// Repeats the order until the replica leads: its node refuses until it is sure that the others are silent.
+/// Repeats the request to recover until the replica leads. Its node refuses until it is sure that the other
+/// replicas are silent.
 fn recover(
     nodes: &[String],
     group: &Group,

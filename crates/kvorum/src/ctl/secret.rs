@@ -19,7 +19,6 @@ use kvorum_server::secrets::{Secrets, Step, fingerprint};
 
 use super::cluster::{Access, layout, print_json};
 
-/// The pause between two polls of a node that the rotation waits for.
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Subcommand)]
@@ -47,7 +46,7 @@ struct Change<'a> {
     old: Option<Secret>,
     new: Secret,
     waits: bool,
-    /// Nodes that have missed a step. They get no later one.
+    /// Nodes that have missed a step of the secret rotation. They are sent no later step.
     silent: BTreeSet<String>,
     /// The processes whose links still use the old secret, and are closed by the last step.
     outdated: BTreeSet<String>,
@@ -74,7 +73,7 @@ pub(super) fn run(entrances: &[String], command: &Command, access: &Access) -> R
         eprintln!("{what}");
         change.take(step)?;
     }
-    // A node that has answered dials again by itself.
+    // Report only routers: a node that took part reconnects with the new secret by itself.
     let routers = change
         .outdated
         .into_iter()
@@ -116,9 +115,9 @@ fn read_or_draw(path: &Path) -> Result<Secret, String> {
 }
 
 impl Change<'_> {
-    /// Has all nodes take a step, and waits for those that lag.
+    /// Has all nodes take one step of the secret rotation, and waits for those that lag.
     fn take(&mut self, step: Step) -> Result<(), String> {
-        /// With `--now`, the number of polls that wait for links which are just being renewed.
+        /// With `--now`, the number of polls to wait for processes that are reconnecting with the new secret.
         const GRACE_POLLS: u32 = 8;
         let mut said = String::new();
         for poll in 0.. {

@@ -151,7 +151,7 @@ fn poll<T>(cluster: &[String], read: impl Fn(&Facts<'_>) -> T) -> T {
     read(&facts(&Survey::take(cluster), &[]))
 }
 
-/// Names the nodes whose memory is too small for a promotion. Warns of those that do not report their limit.
+/// Names the nodes with too little memory to serve once this standby is promoted. Warns of unknown limits.
 fn find_shortage(cluster: &[String]) -> Result<Option<String>, String> {
     let survey = Survey::take_answered(cluster)?;
     let facts = facts(&survey, &[]);
@@ -162,7 +162,8 @@ fn find_shortage(cluster: &[String]) -> Result<Option<String>, String> {
     Ok(facts.memory_shortage())
 }
 
-/// Waits until the nodes can read the journal too or, with `is_copy_needed`, have caught up with it.
+/// Waits until the standby's nodes can read the source's change log or, with `is_copy_needed`, have caught
+/// up.
 fn await_follower(
     cluster: &[String],
     ordered: &Ordered,
@@ -211,7 +212,7 @@ fn await_follower(
 
 fn await_last_mark(cluster: &[String], row: &str) -> Result<(), String> {
     let began = Instant::now();
-    // A survey that no node answers must not pass for a cluster without a journal.
+    // If no node answers, do not conclude that the cluster writes no journal (change log).
     let journal_of = |facts: &Facts<'_>| {
         (facts.journal().cloned()).or((!facts.is_closed()).then(Journal::default))
     };
@@ -276,7 +277,7 @@ fn status(cluster: &[String], as_json: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the lines of `ctl status` about the journal and the standby.
+/// Returns the lines of `ctl status` about the journal (the backup change log) and a standby's replication.
 pub(super) fn lines(facts: &Facts<'_>) -> Vec<String> {
     let closed = facts.is_closed().then(|| {
         "CLOSED to clients for a switch; 'kvorum ctl standby cancel' opens the cluster again."

@@ -38,7 +38,7 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
             true => print_replicas(&survey),
             false => summary::print(&survey),
         }
-        // Without the addresses, the command could reach another cluster on this machine.
+        // Repeat the addresses in suggested commands, or those could reach another cluster on this machine.
         let ctl = match named {
             [] => "kvorum ctl".to_owned(),
             _ => format!("kvorum ctl --cluster {}", named.join(",")),
@@ -136,7 +136,7 @@ fn print_fault(fault: &Fault) {
     }
 }
 
-/// Prints the shards that refuse some keys because they have lent them to a shard without a primary.
+/// Prints the shards that have keys locked for a cross-shard request whose coordinating shard has no primary.
 fn print_stuck_loans(survey: &Survey) {
     let groups = survey.statuses().flat_map(|status| &status.groups);
     for group in groups.filter(|group| group.role == "leader") {

@@ -39,7 +39,7 @@ pub(super) fn print(survey: &Survey) {
     }
 }
 
-/// Returns a line for each replica that a primary brings up to date, and for each move that it sends.
+/// Returns a line for each replica that a primary is catching up, and for each slot move that it sends.
 fn transfers(survey: &Survey, primary: &GroupStatus) -> impl Iterator<Item = String> {
     let running = primary
         .followers
@@ -94,7 +94,7 @@ pub(super) fn labels_of(survey: &Survey, node: u64) -> String {
     shown.concat()
 }
 
-/// Returns the one-Redis ports of these nodes, if they have any.
+/// Returns the line that lists the nodes' ports that serve the cluster as a single Redis, if there are any.
 pub(crate) fn one_redis_line<'a>(nodes: impl Iterator<Item = &'a ProcessStatus>) -> Option<String> {
     let members = nodes.filter(|node| !node.removed);
     let addresses: Vec<_> = members.filter_map(|node| node.redis.as_deref()).collect();

@@ -54,7 +54,7 @@ fn list(layout: &ClusterLayout, access: &Access) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the line of `kvorum ctl status`, if there is anything to say.
+/// Returns the line of `kvorum ctl status` about slots that are kept on one shard, if one is needed.
 pub(super) fn summary(layout: &ClusterLayout) -> Option<String> {
     let text = match (bundled(layout), layout.together.on == Some(false)) {
         (0, false) => return None,

@@ -32,21 +32,21 @@ pub(super) enum Command {
 
 #[derive(Serialize)]
 struct Report {
-    /// Whether an order or a node's flag keeps the level from rising.
+    /// Whether an admin request or a node's flag keeps the cluster's feature level from rising.
     held: bool,
-    /// The highest level that any group has; 0 if no loaded replica answers.
+    /// The highest feature level of any Raft group; 0 if no loaded replica answers.
     level: u32,
     /// The oldest release that can still run the cluster.
     oldest_release: String,
-    /// True if all nodes answer, and every group has the highest level that their binaries support.
+    /// True if all nodes answer, and every group has the highest feature level that their binaries support.
     finished: bool,
-    /// The paused shards, which get that level only after their pause. They do not count for `finished`.
+    /// The shards paused by a crashing command. They are upgraded later, and do not count for `finished`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     paused: Vec<u64>,
     nodes: Vec<NodeReport>,
 }
 
-/// One node's part. A node that does not answer has only its id.
+/// One node's upgrade status. A node that does not answer has only its id.
 #[derive(Serialize)]
 struct NodeReport {
     node: u64,
@@ -91,7 +91,8 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
     Ok(())
 }
 
-/// Returns true if a hold keeps the cluster below the level of some node's binary, so it can be rolled back.
+/// Returns true if the feature level is held below that of some node's binary, so that a rollback is
+/// possible.
 pub(crate) fn keeps_way_back(survey: &Survey) -> bool {
     let report = Report::of(survey);
     report.held && report.level < report.newest()
@@ -105,7 +106,7 @@ fn hold(named: &[String], before: &Report) -> Result<Report, String> {
         );
     }
     catalog(named, Some(Order::Hold))?;
-    // A level that was proposed before the nodes knew of the hold is applied by then, and so is reported.
+    // Wait until all nodes hold the feature level, so that the report includes any rise proposed before.
     let report = wait(
         named,
         "the hold is stored, but not all nodes know it",
@@ -153,7 +154,7 @@ fn finish(named: &[String], before: &Report) -> Result<Report, String> {
     wait(named, &what, |report| report.finished && !report.held)
 }
 
-/// Reads the hold from the catalog if all nodes run older versions, which do not report it themselves.
+/// Returns whether an operator holds the upgrade back, if all nodes are too old to report that themselves.
 fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
     if !report.has_catalog() || report.holders().next().is_some() {
         return Ok(false);
@@ -161,11 +162,11 @@ fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
     Ok(Order::of(&catalog(named, None)?) == Some(Order::Hold))
 }
 
-/// Stores an order, if one is given, and returns the shard manager's catalog.
+/// Stores the request to hold or finish the upgrade, if given, and returns the cluster's replicated settings.
 fn catalog(named: &[String], order: Option<Order>) -> Result<Catalog, String> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login::of_operator()))?;
-    // A standby or a closed cluster serves only clients with this name.
+    // A cluster that is closed to clients, such as a standby, still serves a client with this name.
     nodes.call(STANDBY_WRITER);
     Ok(match order {
         Some(order) => nodes.change_row(ROW, |_| order.row())?,
@@ -225,13 +226,13 @@ impl Report {
         }
     }
 
-    /// Returns the highest level that the binary of any answering node supports; 0 if none answers.
+    /// Returns the highest feature level that the binary of any answering node supports; 0 if none answers.
     fn newest(&self) -> u32 {
         let levels = self.nodes.iter().filter_map(|node| node.level_max);
         levels.max().unwrap_or(0)
     }
 
-    /// Returns the answering nodes whose binaries can hold an upgrade.
+    /// Returns the answering nodes whose version can hold an upgrade back.
     fn holders(&self) -> impl Iterator<Item = &NodeReport> {
         let can_hold = |node: &&NodeReport| node.level_max >= Some(LEVEL_HOLDS);
         self.nodes.iter().filter(can_hold)

@@ -28,7 +28,7 @@ pub(crate) fn pages(settings: &Settings) -> Arc<ReadJobs> {
         }
         _ => {}
     }
-    // The certificate has the advertised name.
+    // With TLS, connect to the advertised name, since that is the one in the certificate.
     let address = match settings.tls.is_on() {
         true => settings.advertised.client.clone(),
         false => address.to_string(),

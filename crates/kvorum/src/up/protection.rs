@@ -12,12 +12,12 @@ use super::certificates::Certificates;
 
 const PASSWORD_MARKER: &str = "ran-with-password";
 
-/// Warns on standard error of each protection that is gone. `address` is a client port of the cluster.
+/// Warns if the cluster ran with TLS or a password before, and now does not. `address` is a client port.
 pub(super) async fn check(dir: &Path, has_tls: bool, address: &str) -> Result<(), String> {
     let (marker, name) = (dir.join(PASSWORD_MARKER), dir.display());
     let is_open = is_open(address).await;
     if !has_tls && Certificates::of(dir).exist() {
-        // Directories of 0.2.0 have no marker.
+        // Mention the password here too: version 0.2.0 did not record whether there was one.
         let login = if is_open == Some(true) {
             ", and clients need no password"
         } else {

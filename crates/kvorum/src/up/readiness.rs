@@ -8,11 +8,9 @@ use crate::ctl::MANAGER;
 use crate::ctl::survey::Survey;
 use crate::ctl::upgrade::keeps_way_back;
 
-/// A cluster that serves all keys.
 pub(crate) struct Ready {
     /// The HTTP address of a node that is a working member.
     pub(super) http: String,
-    /// That node's client address.
     pub(super) client: String,
     /// A line for each node that does not serve, or still loads.
     pub(super) notes: Vec<String>,
@@ -43,7 +41,8 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
     }
     let mut groups = survey.needed_groups().into_iter();
     let unled = groups.find(|(id, group)| *id != MANAGER && group.primary().is_none());
-    // If all nodes run, only a recovery can help such a shard, and that needs the cluster running.
+    // Wait for a shard without a primary only while nodes are missing. Otherwise it needs a forced recovery,
+    // for which the cluster must keep running.
     if let Some((shard, _)) = unled.filter(|_| !absent.is_empty()) {
         return Err(waiting(format!("shard {shard} has no primary")));
     }
@@ -61,14 +60,14 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
     })
 }
 
-/// Returns the highest level of the nodes' binary, which under `bench scale --kvorum` is not the running one.
+/// Returns the highest feature level that the nodes support. They may run another binary than this process.
 fn level_max(survey: &Survey) -> u32 {
     let levels = survey.statuses().map(|status| status.level_max);
     levels.max().unwrap_or(0)
 }
 
-/// Returns true while a new cluster is still raising its level; at the first, scripts reach only one shard.
-/// The level only rises while every group has a primary, and no upgrade is held.
+/// Returns true while a new cluster is still raising its feature level; at level 1, a script reaches only one
+/// shard. The level only rises while every group has a primary, and no upgrade is held back.
 fn is_level_rising(survey: &Survey) -> bool {
     let groups = survey.needed_groups().into_iter();
     let levels: Option<Vec<u32>> = groups

@@ -18,7 +18,6 @@ pub(super) struct RouterProcess {
     /// The private file that passes the cluster's secret, since all users can read a process's arguments.
     secret_file: PathBuf,
     flags: Vec<String>,
-    /// The running process; `None` once it has ended.
     child: Option<Child>,
     pub(super) restart_at: Option<Instant>,
 }

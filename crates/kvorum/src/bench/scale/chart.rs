@@ -35,13 +35,13 @@ const CAPTION_CHARS: usize = 150;
 
 /// The number of bar charts in a row.
 const BAR_COLUMNS: usize = 3;
-/// The height of a bar, and the room between the bars of two sizes.
+/// The height of a bar, and the gap between the bars of two cluster sizes.
 const BAR: f64 = 14.0;
 const BAR_GAP: f64 = 6.0;
 /// The length of a load's longest bar.
 const BAR_LENGTH: f64 = 190.0;
 
-/// A size and its three figures, in the order of [`LINES`].
+/// A cluster size and its three rates, in the order of [`LINES`].
 type Row = (u16, [f64; 3]);
 
 fn measured(point: &Point) -> Row {
@@ -70,7 +70,6 @@ struct Panel<'a> {
     is_dashed: bool,
 }
 
-/// Returns the chart as SVG.
 pub(crate) fn draw(result: &ScaleResult) -> String {
     let mut body = String::new();
     let bottom = match Comparison::of(&result.points) {
@@ -132,7 +131,7 @@ fn draw_loads(svg: &mut String, comparison: &Comparison<'_>) -> f64 {
     TOP - 16.0 + chart_height * loads.len().div_ceil(BAR_COLUMNS) as f64
 }
 
-/// Draws the measured lines beside the reference. Returns their lower edge.
+/// Draws the measured rates, and the reference figures beside them. Returns the y of the lower edge.
 fn draw_panels(svg: &mut String, result: &ScaleResult) -> f64 {
     legend(svg, &LINES.map(|(name, _)| format!("{name}/s")));
     let panels = [

@@ -8,7 +8,7 @@ use crate::bench::keys::Distribution;
 
 const COLUMN_CHARS: usize = 13;
 
-/// The figures of one load at one size: the mean, if the size was measured several times.
+/// The figures of one workload at one cluster size: the mean, if it was measured several times.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Cell {
     pub(super) requests_per_second: f64,
@@ -16,14 +16,14 @@ pub(super) struct Cell {
     busiest_node_cpu_us: f64,
 }
 
-/// One load with one distribution, and a cell for each size.
+/// One workload with one key distribution, and its figures for each cluster size.
 pub(super) struct Row<'a> {
     pub(super) load: &'a str,
     pub(super) distribution: Distribution,
     pub(super) cells: Vec<Cell>,
 }
 
-/// Sizes and loads, each in the order of its first measurement.
+/// A table of workloads by cluster size, both in the order in which they were first measured.
 pub(super) struct Comparison<'a> {
     pub(super) sizes: Vec<Size>,
     pub(super) rows: Vec<Row<'a>>,
@@ -40,7 +40,7 @@ pub(super) fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<
 }
 
 impl<'a> Comparison<'a> {
-    /// Builds the comparison. Returns `None` for a result with only reads and writes by number of nodes.
+    /// Builds the table. Returns `None` if the result has only the default GET and SET workloads.
     pub(super) fn of(points: &'a [Point]) -> Option<Self> {
         let sizes = distinct(points.iter().map(Point::size));
         let runs = points.iter().flat_map(|point| &point.loads);
@@ -62,7 +62,7 @@ impl<'a> Comparison<'a> {
         (!rows.is_empty()).then_some(Self { sizes, rows })
     }
 
-    /// For each distribution: the rates, their ratios between sizes, and the CPU time.
+    /// Formats, for each key distribution, the rates, their ratios between cluster sizes, and the CPU time.
     pub(super) fn tables(&self) -> String {
         let mut text = String::new();
         for distribution in distinct(self.rows.iter().map(|row| row.distribution)) {
@@ -92,7 +92,7 @@ impl<'a> Comparison<'a> {
         text.push('\n');
     }
 
-    /// Compares each size with the first size, and with the size before it.
+    /// Compares the rates of each cluster size with those of the first size, and of the preceding size.
     fn ratios(&self, text: &mut String, rows: &[&Row<'_>]) {
         let pairs = distinct((1..self.sizes.len()).flat_map(|new| [(new, 0), (new, new - 1)]));
         if pairs.is_empty() {
@@ -149,7 +149,7 @@ pub(super) mod tests {
     use super::*;
     use crate::bench::tally::Quantiles;
 
-    /// Two loads at three sizes. The first size is measured twice.
+    /// Returns two workloads at three cluster sizes. The first size is measured twice.
     pub(in crate::bench::scale) fn points() -> Vec<Point> {
         let run = |load: &str, rate| LoadPoint {
             load: load.to_owned(),

@@ -128,7 +128,7 @@ fn election_ms(slice: Option<Slice>) -> u64 {
     ((ELECTION_MS as f64 / cpus) as u64).min(ELECTION_MS_MAX)
 }
 
-/// Measures one size on a new cluster, and removes that cluster afterwards.
+/// Measures one cluster size on a new cluster, and removes that cluster afterwards.
 fn measure_size(options: &ScaleOptions, settings: &Settings, size: Size) -> Result<Point, String> {
     let Size { nodes, shards } = size;
     eprintln!("nodes: {nodes}, shards: {shards}");
@@ -181,7 +181,7 @@ fn prepare(
     let run = RunOptions {
         address: nodes.iter().map(|(_, client, _)| client.clone()).collect(),
         cluster: true,
-        // With fewer shards, some nodes serve no keys.
+        // Tie each client to one node only if every node leads a shard, and so has keys to serve.
         keeps_to_one: size.shards >= size.nodes,
         clients: 1,
         pipeline: 1,
@@ -339,7 +339,7 @@ fn counted(http: &[&str], ask: impl Fn(&str) -> Option<NodeStatus>) -> Result<Co
     Ok(all)
 }
 
-/// Returns the replicated copies per write. That includes writes just before and after the measurement.
+/// Returns how often each write was applied by a follower, on average, between the two readings.
 fn copies(before: Counted, after: Counted) -> Result<f64, String> {
     let replicated = after.replicated.checked_sub(before.replicated);
     let writes = after.writes.checked_sub(before.writes);
@@ -445,7 +445,7 @@ mod tests {
             ..NodeStatus::default()
         };
         let asked = Cell::new(0);
-        // The second node has no answer to the first question.
+        // The second node fails to answer its first query.
         let ask = |_: &str| {
             asked.set(asked.get() + 1);
             (asked.get() != 2).then(|| status.clone())

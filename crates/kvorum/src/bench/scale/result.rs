@@ -24,7 +24,6 @@ pub(crate) struct ScaleResult {
     pub(crate) title: String,
     /// The time of the measurement, in Unix seconds.
     pub(crate) measured_at: u64,
-    /// The version of kvorum.
     kvorum: String,
     pub(crate) machine: Machine,
     pub(crate) settings: Settings,
@@ -36,7 +35,6 @@ pub(crate) struct ScaleResult {
     pub(crate) reference: Reference,
 }
 
-/// The machine that ran both the nodes and the clients.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(crate) struct Machine {
     pub(crate) processors: usize,
@@ -45,7 +43,6 @@ pub(crate) struct Machine {
     kernel: String,
 }
 
-/// The settings of the measurement.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(crate) struct Settings {
     /// The number of clients of the largest cluster.
@@ -67,8 +64,8 @@ pub(crate) struct Settings {
     pub(crate) election_ms: u64,
 }
 
-/// One size. The figures of reads and writes are those of the loads `get` and `set` with the first
-/// distribution, or zero if that load was not measured.
+/// The results for one cluster size. The figures of reads and writes are those of the workloads `get` and
+/// `set` with the first key distribution, or zero if that workload was not measured.
 #[derive(Serialize, Deserialize, Clone, Default, PartialEq, Debug)]
 pub(crate) struct Point {
     pub(crate) nodes: u16,
@@ -87,7 +84,7 @@ pub(crate) struct Point {
     /// The clients' share of the CPU time of clients and nodes together.
     pub(crate) clients_cpu_share: f64,
     pub(crate) errors: u64,
-    /// Empty if the fields above say it all: GET and SET of uniform keys, with a shard for each node.
+    /// The results of each workload. Empty for the default: GET and SET of uniform keys, one shard per node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) loads: Vec<LoadPoint>,
 }
@@ -101,7 +98,7 @@ impl Point {
     }
 }
 
-/// One load at one size. A request is one command, however many keys it has.
+/// The results of one workload at one cluster size. A request is one command, however many keys it has.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(crate) struct LoadPoint {
     pub(crate) load: String,
@@ -241,7 +238,7 @@ fn caption(machine: &Machine, settings: &Settings, points: &[Point]) -> String {
     )
 }
 
-/// The mean rates and costs of a size. The machine's speed drifts, so a size may be measured several times.
+/// Returns the mean rates and costs for this number of nodes, which may have been measured several times.
 fn mean_at(points: &[Point], nodes: u16) -> Option<Point> {
     let runs: Vec<_> = points.iter().filter(|point| point.nodes == nodes).collect();
     let mean =

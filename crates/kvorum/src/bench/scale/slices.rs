@@ -23,7 +23,6 @@ pub(crate) struct Slice {
     pub(crate) processors: f64,
     /// The CPU time that the node may use in each period.
     pub(crate) quota_us: u32,
-    /// The length of the period.
     pub(crate) period_us: u32,
 }
 
