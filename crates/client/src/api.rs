@@ -25,7 +25,6 @@ pub const OTHER_SECRET: &str = "the secret is not this cluster's";
 /// The error of an API request. Most variants begin with the server's address.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The connection failed.
     #[error("cannot ask {0}: {1}")]
     Io(String, #[source] io::Error),
     /// No response came within this many seconds.
@@ -49,7 +48,6 @@ pub enum Error {
     /// The caller cannot use the answer, for this reason.
     #[error("{0}")]
     Unusable(String),
-    /// The request could not be started.
     #[error(transparent)]
     Start(#[from] crate::Error),
 }

@@ -18,12 +18,10 @@ const PAUSE: Duration = Duration::from_millis(30);
 /// After this many redirects in one pipeline, the client fetches the whole slot map.
 const REDIRECTS_FOR_MAP: usize = 16;
 
-/// An encoded request, and the slot by which it is routed.
 #[derive(Clone)]
 pub struct Request {
     /// The slot of the request's first key.
     pub slot: u16,
-    /// One command, encoded in RESP.
     pub bytes: Vec<u8>,
 }
 
@@ -56,7 +54,6 @@ impl Request {
         Self::new(key, &args)
     }
 
-    /// Returns the command's name and arguments.
     #[must_use]
     pub fn args(&self) -> Vec<&[u8]> {
         let mut elements = Elements::new(&self.bytes);
@@ -68,9 +65,9 @@ impl Request {
 /// The kind of requests that a client sends, which decides how they are routed and retried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// Requests for keys. Nodes route those of an ordered database, and they wait for the end of a restore.
+    /// Requests for keys. They wait for the end of a restore, and nodes forward them if sharding is by range.
     Keys,
-    /// Requests about slots, views and the catalog. Each node answers for its own shards.
+    /// Requests about slots, snapshots and cluster settings. Each node answers only for its own shards.
     Shards,
 }
 
@@ -263,7 +260,7 @@ impl Cluster {
         let mut has_failed = error.is_some();
         let redirects = replies.iter().filter(|reply| reply.starts_with(b"-MOVED "));
         if !has_failed && redirects.count() >= REDIRECTS_FOR_MAP {
-            // Without the map, keys sorted by slot would all be sent twice. Redirects work without it.
+            // Fetch the slot map, or keys sorted by slot would each be redirected. A failure does no harm.
             let map = self.query_at(&address, &[b"CLUSTER", b"SLOTS"]).await;
             drop(map.and_then(|map| self.routes.learn(&map)));
         }
@@ -273,7 +270,7 @@ impl Cluster {
                 (Some(Retry::Moved(slot, to)), _) => {
                     attempt.servers[at] = Some(self.routes.moved(slot, to));
                 }
-                // The node does not know yet that the database has become ordered.
+                // Retry: the node does not know yet that the database is now sharded by key range.
                 (None, Purpose::Keys) if text.starts_with("ORDERED ") => {}
                 (None, _) | (Some(Retry::Loading), Purpose::Shards) => {
                     attempt.replies[at] = Some((server, reply));
@@ -289,7 +286,7 @@ impl Cluster {
             self.turn += 1;
         }
         if let Some(error) = error {
-            // Another server may have a good certificate, or know the user already.
+            // Retry a refused login: another server may have a valid certificate, or already know the user.
             attempt.denials += usize::from(error.is_denied());
             if attempt.denials > self.routes.seeds() {
                 return Err(error);
@@ -302,7 +299,7 @@ impl Cluster {
     /// Returns the connection to `address`, and opens one if there is none.
     pub(crate) async fn link(&mut self, address: &str) -> Result<&mut Link> {
         if self.links.get(address).map(|(_, selected)| *selected) != Some(self.database) {
-            // The link is out of the map meanwhile, so a cancelled call leaves no unread reply there.
+            // Take the connection out of the map, so that a cancelled call drops it with its unread reply.
             let (mut link, selected) = match self.links.remove(address) {
                 Some(known) => known,
                 None => (self.connect(address).await?, 0),
@@ -332,7 +329,7 @@ impl Cluster {
                 .await?;
         }
         if self.purpose == Purpose::Keys {
-            // A server that refuses it has no ordered database.
+            // Ask the server to forward range-sharded keys. An error is fine: then it has no such database.
             link.query(&[b"KVORUM.ROUTED"]).await?;
         }
         Ok(link)

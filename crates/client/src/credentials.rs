@@ -11,9 +11,9 @@ use sha2::Sha256;
 
 use crate::http::Header;
 
-/// Name of the HTTP header that proves the secret.
+/// The HTTP header with which a request proves that its sender knows the cluster's secret.
 pub const PROOF_HEADER: &str = "x-kvorum-proof";
-/// The label of the MAC in that header.
+/// The domain-separation label of the MAC in [`PROOF_HEADER`].
 pub const PROOF_LABEL: &str = "kvorum admin";
 
 static SECRET: Mutex<Option<Secret>> = Mutex::new(None);

@@ -14,15 +14,12 @@ use tokio::time::timeout;
 
 use crate::link::open_socket;
 
-/// The name and the value of a header.
 pub type Header = (&'static str, String);
 
-/// The timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of a response's first bytes that are kept: enough for an error reply of the Redis protocol.
 const BEGINNING_BYTES: usize = 512;
 
-/// A request to a node or a router.
 pub struct Request<'a> {
     /// `HOST:PORT`.
     pub address: &'a str,
@@ -34,7 +31,6 @@ pub struct Request<'a> {
     pub credential: Option<Header>,
     /// The timeout for the whole exchange.
     pub timeout: Duration,
-    /// The size limit of the response body.
     pub bytes_max: usize,
     /// Whether a certificate for any host name is accepted.
     pub takes_any_name: bool,
@@ -52,9 +48,7 @@ pub struct Response {
 /// Why there is no response.
 #[derive(Debug)]
 pub enum Failure {
-    /// The connection failed.
     Io(io::Error),
-    /// The request timed out.
     Timeout,
     /// A port for Redis clients has answered, with this error reply.
     Redis(String),
@@ -63,7 +57,6 @@ pub enum Failure {
 }
 
 impl Request<'_> {
-    /// Connects, sends the request and reads the response.
     pub async fn send(&self) -> Result<Response, Failure> {
         let exchange = async {
             self.exchange(self.connect().await.map_err(Failure::Io)?)

@@ -23,7 +23,6 @@ const READ_BYTES: usize = 16 << 10;
 /// The size limit of a reply: twice the longest string of Redis. A longer one counts as a protocol error.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 
-/// The way in which a client authenticates.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub enum Login {
     /// The user `default` without a password, or the user of the client's certificate.
@@ -54,7 +53,6 @@ pub struct Link {
 struct Input {
     reader: Reader,
     timeout: Duration,
-    /// The buffer of received bytes.
     held: Vec<u8>,
     /// The number of bytes in `held` that the caller has consumed.
     taken: usize,
@@ -158,7 +156,6 @@ impl Link {
         })
     }
 
-    /// Returns the server's address, as it was dialled.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
@@ -195,7 +192,6 @@ impl Link {
         self.input.taken += len;
     }
 
-    /// Sends one request and returns its reply.
     pub async fn query(&mut self, args: &[&[u8]]) -> Result<Vec<u8>> {
         let mut request = Vec::new();
         put_args(&mut request, args);

@@ -29,33 +29,32 @@ use kvorum_resp::request::put_args;
 
 use crate::{Cluster, Purpose, Retry, reply_text};
 
-/// The most milliseconds for which the shards delay writes, in the first attempt at a mark.
+/// The most milliseconds for which shards delay writes in the first attempt at a cluster-wide snapshot.
 pub const FIRST_HOLD_MS: u64 = 100;
-/// The longest delay of writes in any attempt. CALM requests twice as much, and a shard grants at most 2 s.
+/// The longest delay of writes in any attempt. The CALM step asks for twice this, and shards allow up to 2 s.
 pub const HOLD_MS_MAX: u64 = 1000;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
-/// A shard that is to pin a view.
+/// A shard that is to keep a snapshot (a view) for the caller.
 pub struct Shard {
-    /// The name of the view. Each try needs new names.
+    /// The name of the snapshot. Each attempt needs new names.
     pub view: String,
-    /// The client address of the shard's primary.
     pub primary: String,
-    /// All slots of the shard.
     pub slots: SlotSet,
 }
 
-/// A successful mark: pinned views of all shards that show one moment.
+/// A consistent cut: a snapshot of each shard, all of which show the same moment.
 pub struct Mark {
-    /// The latest clock of any view, in milliseconds since 1970.
+    /// The latest clock of any of the snapshots, in milliseconds since 1970.
     pub clock_ms: u64,
-    /// The slots with keys that were lent. Only a forced mark has any.
+    /// The slots with keys locked by unfinished cross-shard requests. Empty unless the cut was forced.
     pub lent: SlotSet,
 }
 
-/// The reason why an attempt at a mark failed. The caller drops the views of that attempt.
+/// Why an attempt at a cluster-wide snapshot failed. The caller drops the shards' snapshots from it.
 pub enum Failure {
-    /// A shard resumed writes before its check, because a hold of this many milliseconds was too short.
+    /// A shard resumed writes before all snapshots were verified: pausing them for this many ms was too
+    /// short.
     Late(u64),
     /// A transient failure, with its reason. Another attempt may succeed.
     Spoiled(String),
@@ -63,7 +62,7 @@ pub enum Failure {
     Refused(String),
 }
 
-/// The exponential backoff between the attempts at one mark.
+/// The exponential backoff between the attempts at one cluster-wide snapshot.
 pub struct Backoff {
     /// The most milliseconds for which the next attempt delays writes.
     pub hold_ms: u64,
@@ -96,7 +95,8 @@ impl Backoff {
     }
 }
 
-/// Tries once to take a mark. Writes wait for at most `hold_ms`. A forced mark does not wait for lent keys.
+/// Tries once to snapshot all shards at one moment. Writes wait for at most `hold_ms`. If `is_forced`, it
+/// does not wait for unfinished cross-shard requests.
 pub async fn try_once(
     cluster: &mut Cluster,
     shards: &[Shard],
@@ -105,7 +105,7 @@ pub async fn try_once(
 ) -> Result<Mark, Failure> {
     let mut shards = Vec::from_iter(shards);
     let marked = pin_and_check(cluster, &shards, hold_ms, is_forced).await;
-    // One dead primary must not keep END from the others. A shard that misses END resumes at its timeout.
+    // Send END, which resumes writes, to all reachable primaries. The others resume at their timeout.
     for primary in BTreeSet::from_iter(shards.iter().map(|&shard| &shard.primary)) {
         let link = tokio::time::timeout(Duration::from_millis(hold_ms), cluster.link(primary));
         if !matches!(link.await, Ok(Ok(_))) {
@@ -133,7 +133,7 @@ async fn pin_and_check(
     }
     let (mut clock_ms, mut lent) = (0, Vec::new());
     for result in &begun {
-        // FORCE names the slots with lent keys before its clock.
+        // The reply to FORCE lists the slots with locked keys before the clock.
         let forced = Covered::read(result);
         let clock = forced
             .as_ref()
@@ -145,8 +145,8 @@ async fn pin_and_check(
     Ok(Mark { clock_ms, lent })
 }
 
-/// Sends one `KVORUM.MARK` step to all shards concurrently, and returns their results. `step` makes the
-/// arguments from the name of a view.
+/// Sends one `KVORUM.MARK` subcommand to all shards concurrently, and returns their results. `step` makes the
+/// arguments from the name of the shard's snapshot.
 async fn query_all(
     cluster: &mut Cluster,
     shards: &[&Shard],
@@ -174,7 +174,7 @@ async fn query_all(
 
 fn failure_of(error: String, purpose: Purpose) -> Failure {
     match (Retry::of(&error), purpose) {
-        // Worth a retry: the views that killed clients have left expire soon.
+        // The shard has too many snapshots. Retry, since those of killed clients expire soon.
         (None, _) if error.starts_with("VIEWLIMIT ") => Failure::Spoiled(error),
         (None, _) | (Some(Retry::Loading), Purpose::Shards) => Failure::Refused(error),
         (Some(_), _) => Failure::Spoiled(error),

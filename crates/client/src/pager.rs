@@ -5,14 +5,14 @@
 
 use std::time::{Duration, Instant};
 
-/// The pause after a round in which no node had the page.
+/// The pause before a retry, after no node has returned the requested page of a snapshot.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The nodes that may have a view, and how long to wait for them.
+/// The nodes that may have a shard's snapshot (a view), and how long to wait for them.
 pub struct Pager {
     /// The client addresses, in the order of the attempts. The node that answered last is first.
     pub nodes: Vec<String>,
-    /// How long to retry while every node replies that it lacks the view.
+    /// How long to retry while every node replies that it lacks the snapshot.
     pub grace: Duration,
     /// How long to retry while a node is unavailable.
     pub timeout: Duration,
@@ -22,7 +22,7 @@ pub struct Pager {
 pub enum NoPage {
     /// The reply was `NOVIEW`.
     NoView,
-    /// A node that may have the view cannot serve it now, for this reason.
+    /// A node that may have the snapshot cannot serve it now, for this reason.
     Unavailable(String),
 }
 

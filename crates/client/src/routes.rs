@@ -45,7 +45,6 @@ impl Routes {
         self.seeds
     }
 
-    /// Returns the server of a slot, if it is known.
     pub fn owner(&self, slot: u16) -> Option<u16> {
         self.owners[usize::from(slot)]
     }

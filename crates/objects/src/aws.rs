@@ -25,7 +25,7 @@ const INDIRECT: [&str; 5] = [
     "credential_process",
 ];
 
-/// The parts of a key, with their names in a profile.
+/// The parts of AWS credentials, each with its name in a profile.
 const KEY_PARTS: [(Key, &str); 3] = [
     (Key::AccessKeyId, "aws_access_key_id"),
     (Key::SecretAccessKey, "aws_secret_access_key"),
@@ -54,11 +54,12 @@ pub(super) fn builder(options: &Options) -> Result<AmazonS3Builder> {
     {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
-    // Not `from_env`: setting the client options with the CA bundle would overwrite what it has read.
+    // Avoid `AmazonS3Builder::from_env`: setting the CA bundle later would overwrite the options that it
+    // read.
     for (name, value) in std::env::vars_os() {
         let name = name.to_str().filter(|name| name.starts_with("AWS_"));
         let key = name.and_then(|name| name.to_lowercase().parse().ok());
-        // The process's session token does not fit the key of another profile.
+        // The environment's session token does not belong to the credentials of a profile that the URL names.
         let key =
             key.filter(|key| own.is_empty() || !matches!(key, Key::Token | Key::SkipSignature));
         if let Some((key, value)) = key.zip(value.to_str().filter(|value| !value.is_empty())) {
@@ -136,7 +137,8 @@ fn trusting(path: &str) -> Result<ClientOptions> {
         .fold(ClientOptions::new(), ClientOptions::with_root_certificate))
 }
 
-/// Reads the profile that a URL names. It must have a key: the process's key is that of another bucket.
+/// Reads the AWS profile that a URL names. It must have credentials: the environment's are for another
+/// bucket.
 fn read_own_profile(name: &str) -> Result<Profile> {
     let mut profile = read_profile(name, "the URL's option")?;
     profile.retain(|_, value| !value.is_empty());
@@ -195,7 +197,7 @@ fn add_section(text: &str, name: &str, profile: &mut Option<Profile>) {
             };
         } else if let Some((section, (setting, value))) = section.as_mut().zip(line.split_once('='))
         {
-            // A comment line becomes a setting that nothing reads.
+            // Comment lines need no handling: they become settings that nothing reads.
             section.insert(setting.trim().to_lowercase(), value.trim().to_owned());
         }
     }

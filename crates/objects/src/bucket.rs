@@ -38,7 +38,6 @@ const UPLOAD_POLL: Duration = Duration::from_millis(50);
 pub struct Coming<T>(Receiver<Result<T>>);
 
 impl<T> Coming<T> {
-    /// Blocks until the result arrives.
     pub fn wait(self) -> Result<T> {
         let ended = |_| {
             Err(Error::new(
@@ -52,13 +51,11 @@ impl<T> Coming<T> {
 /// The contents of a folder. The names are relative to it.
 pub struct Listing {
     pub objects: Vec<String>,
-    /// The subfolders.
     pub folders: Vec<String>,
 }
 
 /// The metadata that distinguishes one version of an object from another.
 pub struct Version {
-    /// The size in bytes.
     pub size: u64,
     /// The last write in nanoseconds since 1970; 0 if there is a tag.
     pub modified_ns: i64,
@@ -235,7 +232,8 @@ impl Bucket {
                     Ok(_) if sees_end.load(Ordering::Relaxed) => return upload.abort().await,
                     Ok(bytes) => upload.put(bytes.into()),
                     Err(error) => {
-                        // The parts of an open upload cost money. An error of the abort is ignored.
+                        // Abort the upload, since its stored parts cost money. An error of the abort is
+                        // ignored.
                         drop(upload.abort().await);
                         return Err(error);
                     }
@@ -255,12 +253,10 @@ impl Bucket {
         }
     }
 
-    /// Removes an object.
     pub fn remove(&self, key: &str) -> Coming<()> {
         self.start_request(key, async |store, path| store.delete(&path).await)
     }
 
-    /// Lists the objects and subfolders of a folder.
     pub fn list(&self, folder: &str) -> Result<Listing> {
         let listed = self.start_request(folder, async |store, path| {
             store.list_with_delimiter(Some(&path)).await

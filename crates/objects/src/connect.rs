@@ -80,7 +80,7 @@ fn build(
             let builder = HttpBuilder::new()
                 .with_url(root)
                 .with_client_options(options);
-            // A web address that fails is mostly mistyped, and the user should not wait a minute for that.
+            // Retry plain HTTP URLs only briefly: a failure is usually a typo, not worth a minute's wait.
             let retry = RetryConfig {
                 retry_timeout: TIMEOUT,
                 ..RetryConfig::default()
@@ -120,7 +120,7 @@ fn azure() -> MicrosoftAzureBuilder {
             part("EndpointSuffix")?
         ))
     });
-    // A connection string with a signature names the account only in its address.
+    // A connection string with a shared access signature names the account only in its endpoint's host.
     let account = either("AccountName", "AZURE_STORAGE_ACCOUNT").or_else(|| {
         let (_, host) = endpoint.as_ref()?.split_once("://")?;
         host.split('.').next().map(str::to_owned)

@@ -35,7 +35,6 @@ impl Object {
         })
     }
 
-    /// Returns the object's size in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.size

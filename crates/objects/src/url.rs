@@ -24,7 +24,6 @@ const UNKNOWN: &str = "a URL takes only the options profile, region and endpoint
 const HAS_KEY: &str = "a URL must not hold a key or a password. Put the keys into the environment, or \
     into a profile: s3://BUCKET/FOLDER?profile=NAME";
 
-/// The options of a URL.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Options {
     pub(crate) profile: Option<String>,
@@ -32,7 +31,6 @@ pub(crate) struct Options {
     pub(crate) endpoint: Option<String>,
 }
 
-/// The parts of a URL.
 pub(crate) struct Parts<'a> {
     /// The scheme and the bucket, such as `s3://bucket`.
     pub(crate) root: String,

@@ -122,7 +122,6 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// Reads the next element.
     pub fn element(&mut self) -> Option<Element<'a>> {
         let (line, body) = line_at(self.bytes, self.at).ok()??;
         let kind = self.bytes[self.at];

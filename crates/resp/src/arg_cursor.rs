@@ -57,12 +57,10 @@ impl<'a, L: ArgList<'a>> ArgCursor<'a, L> {
         Self(args, PhantomData)
     }
 
-    /// Returns the arguments that are not read yet.
     pub fn rest(&self) -> L {
         self.0
     }
 
-    /// Returns the next argument without consuming it.
     pub fn peek(&self) -> Option<&'a [u8]> {
         Some(self.0.split_first()?.0)
     }

@@ -132,7 +132,6 @@ pub struct ArgsBuf {
 }
 
 impl ArgsBuf {
-    /// Creates an empty list, without allocating.
     #[must_use]
     pub fn new() -> Self {
         Self::default()

@@ -36,7 +36,6 @@ use crate::transaction::Transaction;
 pub struct Request<'a> {
     /// The sequence number on this connection: one more than the previous request's, wrapping.
     pub seq: u32,
-    /// The arguments, the command name first.
     pub args: Args<'a>,
 }
 
@@ -44,13 +43,12 @@ pub struct Request<'a> {
 #[derive(Clone, Debug)]
 enum Slot {
     Awaited,
-    /// A reply that waits for earlier ones, followed by the pushes that came after it.
+    /// A reply that waits for earlier ones, followed by the push messages that came after it.
     Parked(OutBuf),
-    /// A parked reply that also waits for [`Connection::release`].
+    /// A reply that waits for earlier ones, and also for [`Connection::release`].
     Withheld(OutBuf),
 }
 
-/// One client's connection.
 #[derive(Clone, Default, Debug)]
 pub struct Connection {
     input: Input,
@@ -63,8 +61,8 @@ pub struct Connection {
     next_reply: u32,
     modes: Modes,
     out: OutBuf,
-    /// The reorder queue, from request `next_reply` up to the last parked reply. The front is never `Parked`,
-    /// and the back never `Awaited`.
+    /// The reorder queue, from request `next_reply` up to the last reply that waits for earlier ones. The
+    /// front is never `Parked`, and the back never `Awaited`.
     parked: VecDeque<Slot>,
     /// The bytes in `parked`.
     parked_bytes: usize,
@@ -188,8 +186,9 @@ impl Connection {
         self.reply_in(self.modes.of(seq), seq, write)
     }
 
-    /// Like [`Connection::reply`], but leaves parked replies in the queue, so that pushes can be put between
-    /// them. The caller then calls [`Connection::release_next`] until that returns false.
+    /// Like [`Connection::reply`], but leaves later replies that are ready in the reorder queue, so that
+    /// pushes can go between them. The caller then calls [`Connection::release_next`] until that returns
+    /// false.
     ///
     /// # Panics
     /// As [`Connection::reply`].
@@ -209,8 +208,8 @@ impl Connection {
         self.reply_in(Mode { version, replies }, seq, write);
     }
 
-    /// Writes a confirmation, which is sent only after [`Connection::release`]. Later replies and pushes wait
-    /// behind it.
+    /// Writes the confirmation of a subscription, which is sent only after [`Connection::release`]. Later
+    /// replies and pushes wait behind it.
     ///
     /// # Panics
     /// As [`Connection::reply`], or if replies are numbered.
@@ -228,7 +227,7 @@ impl Connection {
         }
     }
 
-    /// Lets a withheld confirmation be sent in its turn, unless the connection ends before it.
+    /// Lets a reply from [`Connection::withhold`] be sent in request order, unless the connection ends first.
     pub fn release(&mut self, seq: u32) {
         if let Some(slot) = self.slot(seq)
             && let Slot::Withheld(out) = slot
@@ -307,7 +306,7 @@ impl Connection {
             None => (&mut self.out, self.modes.last()),
         };
         let before = out.len();
-        // CLIENT REPLY is about replies only.
+        // A push is sent even after CLIENT REPLY OFF, which suppresses only replies.
         let version = version.unwrap_or(mode.version);
         write_reply(&mut Replies::client(out, version), last, write);
         if is_parked {
@@ -315,7 +314,7 @@ impl Connection {
         }
     }
 
-    /// Sends a push ahead of the parked replies, unless one of them changes the protocol version.
+    /// Sends a push ahead of the replies that wait for earlier ones, unless one changes the protocol version.
     ///
     /// # Panics
     /// As [`Connection::push`].
@@ -387,7 +386,6 @@ impl Connection {
         self.close_before(self.next_request);
     }
 
-    /// Returns whether the connection has stopped reading requests.
     #[must_use]
     pub fn is_closing(&self) -> bool {
         self.end.is_some()
@@ -411,13 +409,14 @@ impl Connection {
         self.out.len()
     }
 
-    /// Returns the bytes of all buffered replies, ready or parked.
+    /// Returns the bytes of all buffered replies, including those that wait for earlier ones.
     #[must_use]
     pub fn output_bytes(&self) -> usize {
         self.out.len() + self.parked_bytes
     }
 
-    /// Returns the memory that the output holds: see [`OutBuf::held_bytes`]. Parked replies count in full.
+    /// Returns the memory that the output holds ([`OutBuf::held_bytes`]), plus the replies in the reorder
+    /// queue.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.out.held_bytes() + self.parked_bytes
@@ -507,7 +506,8 @@ impl Connection {
         outcome
     }
 
-    /// Moves the next reply into the output if it is parked, and returns whether it was.
+    /// Moves the next reply from the reorder queue into the output if it is ready, and returns whether it
+    /// was.
     pub fn release_next(&mut self) -> bool {
         let is_ready = matches!(self.parked.front(), Some(Slot::Parked(_)));
         if is_ready && let Some(Slot::Parked(out)) = self.parked.pop_front() {
@@ -538,7 +538,7 @@ fn write_in_mode(
     let outcome = write_reply(&mut replies, seq, write);
     let error = match replies.is_cut() {
         true => REPLY_LACKS_MEMORY,
-        // Send an error instead. Otherwise the connection would be closed, and a router's clients share it.
+        // Replace the reply by an error, or the connection would be closed, which a router's clients share.
         _ if out.len() > OUTPUT_BYTES_MAX && out.len() - before > REPLY_BYTES_MAX => REPLY_TOO_LONG,
         _ => return outcome,
     };

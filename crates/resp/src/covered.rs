@@ -20,13 +20,13 @@ pub fn read_run(elements: &mut Elements<'_>) -> Option<(u16, u16)> {
     Some((slot()?, slot()?)).filter(|(first, last)| first <= last)
 }
 
-/// A shard's reply to a command that names slots.
+/// A shard's reply to a command that reads given slots, with the slots that it really covers.
 #[derive(Debug)]
 pub struct Covered<'a> {
     /// The slots that the result is about. A caller that repeats a request must refuse an empty set.
     pub slots: SlotSet,
-    /// For an ordered database, a check value that detects keys moving between slots; otherwise 0. A scan of
-    /// all slots is valid only if the seams of its replies add up to 0.
+    /// For a database sharded by key range, a checksum that detects keys moving between slots; otherwise 0. A
+    /// scan of all slots is valid only if these values of its replies add up to 0.
     pub seam: i64,
     /// The rest of the reply.
     pub result: Elements<'a>,

@@ -93,7 +93,7 @@ fn after_quote(rest: &[u8]) -> Result<&[u8], ProtocolError> {
     }
 }
 
-/// Returns whether a byte is skipped between arguments. Fewer bytes end an unquoted argument.
+/// Returns whether a byte is skipped between arguments. Not all of these also end an unquoted argument.
 fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)
 }

@@ -26,7 +26,6 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Creates an empty buffer, without allocating.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -50,9 +49,7 @@ impl Scratch {
 /// An unfinished request.
 #[derive(Clone, Debug)]
 struct Partial {
-    /// The request's bytes received so far.
     bytes: Vec<u8>,
-    /// The ranges of the arguments parsed so far.
     ranges: Vec<Range<u32>>,
     progress: Progress,
     /// For a request that is too large, the part still to be skipped. Nothing of such a request is kept.

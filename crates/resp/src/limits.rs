@@ -18,8 +18,8 @@ pub const UNAUTHENTICATED_BULK_BYTES_MAX: u32 = 16 * 1024;
 /// length. For a shorter one it doubles as usual.
 pub const SIZED_BULK_BYTES_MIN: usize = 64 * 1024;
 
-/// The most that a large bulk string's buffer may be, as a multiple of the bytes received. With 4, a third of
-/// it is copied again.
+/// The buffer of a large bulk string grows to at most this multiple of the bytes received so far. With 4, all
+/// its reallocations together copy about a third of the string.
 pub const BULK_GROWTH: usize = 4;
 
 /// The most bytes that an event loop's scratch space keeps from one request to the next.
@@ -90,8 +90,8 @@ const _: () = assert!(REPLY_BYTES_MAX == 512 << 20, "the text says so");
 pub const REPLY_LACKS_MEMORY: &str = "ERR the reply needs more memory than this node or router has free, and \
     is left out; what the command changes is done. Ask for less at a time";
 
-/// A buffer for one reply grows by doubling up to this size. Then it reserves all that it may need, since a
-/// doubling would hold it twice. Pages that it does not reach take no memory.
+/// A reply's buffer grows by doubling up to this size, and then reserves its whole limit, since each further
+/// doubling would briefly hold the reply twice. Reserved pages that stay unused take no memory.
 pub const DOUBLED_BYTES_MAX: usize = 16 << 20;
 
 /// The limits on a transaction's queue. Beyond them the command is refused, and so is the later EXEC.

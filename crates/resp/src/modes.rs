@@ -11,7 +11,6 @@ use crate::replies::Version;
 /// The mode that CLIENT REPLY sets.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum ReplyMode {
-    /// Requests are answered.
     #[default]
     On,
     /// This request and the next one get no reply. Without effect while replies are off.
@@ -20,7 +19,7 @@ pub enum ReplyMode {
     Off,
 }
 
-/// How one request is answered.
+/// The protocol version and the CLIENT REPLY mode in which one request is answered.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Mode {
     pub(crate) version: Version,

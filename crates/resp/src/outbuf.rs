@@ -22,8 +22,8 @@ const COMPACT_BYTES_MIN: usize = 4 * 1024;
 /// The first allocation, in bytes: a few small replies.
 const FIRST_BYTES: usize = 128;
 
-/// The length in bytes at which a part stops growing. Each doubling leaves the old copy with the allocator
-/// until it is purged, and no limit counts that. The buffers of many subscribers double at the same moment.
+/// The length in bytes at which a chunk of the buffer stops growing. Each doubling leaves the old copy with
+/// the allocator, where no limit counts it, and the buffers of many subscribers double at the same moment.
 const PART_BYTES: usize = 128 << 10;
 
 /// A chain of bytes to be written out.
@@ -96,13 +96,14 @@ impl OutBuf {
         }
     }
 
-    /// Appends bytes without a copy. `held` is this buffer's share of their memory.
+    /// Appends bytes without a copy. `held` is the part of their shared memory that is charged to this
+    /// buffer.
     pub fn put_part(&mut self, bytes: Bytes, held: usize) {
         self.seal_tail();
         self.push(bytes, held);
     }
 
-    /// Adds `held` to this buffer's share of the memory of its last finished part.
+    /// Charges this buffer `held` more bytes for the shared memory of its last finished chunk.
     pub(crate) fn hold(&mut self, held: usize) {
         if let Some(part) = self.chain.back_mut() {
             part.held += held;
@@ -293,7 +294,7 @@ mod tests {
             for step in 0..100u8 {
                 match prng.below(7) {
                     6 => {
-                        // Bytes that are cut back must leave no trace.
+                        // Bytes that are appended and then truncated away must leave no trace.
                         let end = out.end();
                         for _ in 0..prng.below(4) {
                             match prng.chance(1, 2) {

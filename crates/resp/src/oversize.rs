@@ -30,7 +30,7 @@ impl Oversize {
             bytes,
             bulks,
             header: Vec::new(),
-            // Even the longest value may be followed by options.
+            // Leave some room even after the longest value, since options may follow it.
             room: DROPPED_BYTES_MAX.saturating_sub(bytes).max(LINE_BYTES_MAX),
         }
     }

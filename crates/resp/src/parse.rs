@@ -39,7 +39,6 @@ enum Stage {
 /// The result of parsing the bytes received so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
-    /// More bytes are needed.
     Incomplete,
     /// The bytes up to [`Progress::at`] are an empty array, which gets no reply.
     Ignored,
@@ -56,7 +55,7 @@ pub(crate) enum Step {
 pub(crate) struct Progress {
     /// The position up to which the request is parsed.
     pub(crate) at: usize,
-    /// The position up to which the current line has no line end. One may begin here, its second byte
+    /// The position up to which the current line has no line end. A `\r` may be here, with its `\n` still
     /// missing.
     searched: usize,
     stage: Stage,
@@ -206,7 +205,7 @@ impl Progress {
         if !self.find(bytes, b'\r', too_big)? || self.searched + 2 > bytes.len() {
             return Ok(None);
         }
-        // The line's first byte may itself be its end.
+        // The range is inverted if the line is empty and lacks even its type byte.
         let text = bytes.get(self.at + 1..self.searched).unwrap_or_default();
         let number = parse_integer(text).unwrap_or(NOT_A_NUMBER);
         self.at = self.searched + 2;

@@ -55,7 +55,7 @@ reasons! {
     Readonly = "READONLY",
     /// A transaction with a wrong command in it.
     ExecAbort = "EXECABORT",
-    /// Too many sessions are open.
+    /// Too many sessions (which deduplicate retried writes) are open.
     SessionLimit = "SESSIONLIMIT",
 }
 

@@ -18,7 +18,6 @@ use crate::number::{put_double, put_integer, put_unsigned};
 use crate::outbuf::{End, OutBuf};
 use crate::reason::Reason;
 
-/// The version of the protocol that a connection speaks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Version {
     /// RESP2, which every client knows and every connection starts with.
@@ -29,7 +28,6 @@ pub enum Version {
 }
 
 impl Version {
-    /// Returns the version's number in HELLO.
     #[must_use]
     pub fn number(self) -> u8 {
         match self {
@@ -42,7 +40,6 @@ impl Version {
 /// The kind of reply that was written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// Nothing was written yet.
     Nothing,
     /// Anything but an error; a list of replies that holds errors is a value too.
     Value,
@@ -57,7 +54,8 @@ pub enum Outcome {
 enum Form {
     Resp2,
     Resp3,
-    /// RESP3, plus extra types for the distinctions that only RESP2 makes.
+    /// The version-independent form for storing a reply: RESP3, plus types for distinctions that only RESP2
+    /// makes.
     Stored,
 }
 
@@ -67,7 +65,7 @@ enum Sink<'a> {
     Nobody,
 }
 
-/// Where a reply begins in its sink.
+/// The position at which a reply begins in its output buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct Start {
     end: Option<End>,
@@ -158,7 +156,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Returns the kind of the reply written so far, such as a value or an error. The sink does not matter.
+    /// Returns the kind of the reply written so far, such as a value or an error, even if it is discarded.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         self.outcome
@@ -211,22 +209,22 @@ impl<'a> Replies<'a> {
         self.missing
     }
 
-    /// Returns the reply's approximate size, the same for every sink. Every replica ends a burst by it, so
-    /// changing how it is counted needs a new level.
+    /// Returns the reply's approximate size, wherever it is written. All replicas cut a batch of pipelined
+    /// commands short by this size, so a change in how it is counted needs a new feature level.
     #[must_use]
     pub fn size(&self) -> usize {
         self.size
     }
 
-    /// Returns roughly how much memory the stored reply takes on its way to a client, the same for every
-    /// sink. Unless it [is plain](Self::is_plain), the stored form is held beside the client's. Every replica
-    /// stops commands by this, so changing how it is counted needs a new level.
+    /// Returns roughly how much memory a stored reply takes on its way to a client, wherever it is written.
+    /// Unless it [is plain](Self::is_plain), it exists twice: as stored, and as converted for the client. All
+    /// replicas abort commands by this figure, so a change in how it is counted needs a new feature level.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         (self.size - self.bulks * BULK_SPARE_BYTES) * (1 + usize::from(self.is_versioned))
     }
 
-    /// Returns whether the reply is kept for a retry instead of being sent.
+    /// Returns whether the reply is stored to answer a later retry, instead of being sent now.
     #[must_use]
     pub fn is_kept(&self) -> bool {
         matches!(self.sink, Sink::Stored(..)) && !self.is_draft
@@ -321,7 +319,6 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Writes the simple string `OK`.
     #[inline]
     pub fn ok(&mut self) {
         if let Some((out, _)) = self.element(5) {
@@ -360,7 +357,6 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.bulks += 1;
@@ -411,7 +407,8 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Counts `held` bytes as this client's share of the last large bulk, which only replies keep alive.
+    /// Charges this client `held` bytes for its last large bulk string, which only replies still keep in
+    /// memory.
     pub fn hold_shared(&mut self, held: usize) {
         if let Sink::Client(out, _) = &mut self.sink {
             out.hold(held);
@@ -439,7 +436,6 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Writes a null value.
     #[inline]
     pub fn null(&mut self) {
         if let Some((out, form)) = self.versioned_element(5) {
@@ -645,7 +641,7 @@ impl<'a> Replies<'a> {
             self.outcome = Outcome::Value;
         }
         match &mut self.sink {
-            // The output limit is exceeded, so the connection is closed at the end of the turn.
+            // The output limit is exceeded, so write no more: the connection is about to be closed.
             Sink::Client(out, _) if out.len() > OUTPUT_BYTES_MAX => None,
             Sink::Client(out, form) => {
                 self.is_cut |= out.held_bytes() + bytes > self.bytes_max;
@@ -668,7 +664,7 @@ impl<'a> Replies<'a> {
 pub fn reserve_within(buffer: &mut Vec<u8>, additional: usize, bytes_max: usize) {
     let needed = buffer.len() + additional;
     if needed > DOUBLED_BYTES_MAX.max(buffer.capacity()) && bytes_max <= 2 * OUTPUT_BYTES_MAX {
-        // A system that does not overcommit may refuse it. Then the buffer doubles.
+        // A system that does not overcommit may refuse this reservation. The buffer then keeps doubling.
         let _ = buffer.try_reserve_exact(bytes_max.max(needed) - buffer.len());
     }
 }
@@ -684,7 +680,7 @@ pub(crate) const PAIR: u8 = b'p';
 pub(crate) const TABLE: u8 = b'T';
 pub(crate) const ROW: u8 = b't';
 
-/// In the stored form: each of the two shapes of [`Replies::by_version`], framed like a bulk string.
+/// The stored form's type byte for the RESP2 and the RESP3 variant of a [`Replies::by_version`] element.
 pub(crate) const EITHER: u8 = b'V';
 
 /// Returns the text of an encoded reply, if it is a simple error or a bulk error.

@@ -59,7 +59,8 @@ fn check(stored: &[u8], is_shape: bool) -> Result<(), Malformed> {
 }
 
 /// Returns whether untrusted bytes are a stored reply that is exactly one reply in both RESP2 and RESP3. A
-/// stray pair, for example, is two replies: on a shared link the second would go to another client.
+/// pair outside a list, for example, is two replies, and on a shared connection the second would reach
+/// another client.
 #[must_use]
 pub fn is_one_reply(stored: &[u8]) -> bool {
     [Version::Resp2, Version::Resp3].into_iter().all(|version| {
@@ -95,7 +96,7 @@ fn walk(stored: &[u8], is_shape: bool, replies: &mut Replies<'_>) -> Result<(), 
     Ok(())
 }
 
-/// Reads and checks one shape of [`Replies::by_version`].
+/// Reads and checks the RESP2 or the RESP3 variant of a [`Replies::by_version`] element.
 fn shape<'a>(stored: &'a [u8], at: &mut usize) -> Result<&'a [u8], Malformed> {
     let split = || {
         let rest = stored[*at..].strip_prefix(&[EITHER])?;

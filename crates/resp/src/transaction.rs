@@ -10,7 +10,6 @@ use crate::limits::TransactionLimits;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct QueueFull;
 
-/// A transaction that is being queued.
 #[derive(Clone, Default, Debug)]
 pub struct Transaction {
     queued: Vec<ArgsBuf>,
@@ -31,7 +30,6 @@ impl Transaction {
         self.dirty
     }
 
-    /// Returns the memory that the queue uses, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes

@@ -14,10 +14,8 @@ use std::path::Path;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-/// The length of a MAC in bytes.
 pub const MAC_LEN: usize = 32;
 
-/// A secret that processes share.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret([u8; 32]);
 
@@ -60,13 +58,11 @@ impl Secret {
         })
     }
 
-    /// Parses a secret from 64 hexadecimal digits.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
         from_hex(text).map(Self)
     }
 
-    /// Formats the secret as 64 hexadecimal digits.
     #[must_use]
     pub fn to_hex(&self) -> String {
         to_hex(&self.0)
@@ -121,7 +117,6 @@ pub fn random_id() -> u64 {
     }
 }
 
-/// Formats bytes as lower-case hexadecimal digits.
 #[must_use]
 pub fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()

@@ -12,7 +12,6 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The validity period of a certificate. Some browsers accept none of more than 825 days.
 const LIFE: Duration = Duration::from_secs(800 * DAY.as_secs());
 
-/// A certificate authority.
 #[derive(Debug)]
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -38,7 +37,6 @@ impl Authority {
         Ok(Self { issuer })
     }
 
-    /// Returns the authority's own certificate, in PEM.
     #[must_use]
     pub fn cert(&self) -> String {
         self.issuer.pem()

@@ -56,7 +56,6 @@ impl Tls {
 }
 
 impl Stream {
-    /// Wraps a socket without encryption.
     #[must_use]
     pub fn plain(socket: TcpStream) -> Self {
         Self {
@@ -86,7 +85,6 @@ impl Stream {
         })
     }
 
-    /// Returns the socket, to set its options or to shut it down.
     #[must_use]
     pub fn socket(&self) -> &TcpStream {
         &self.socket

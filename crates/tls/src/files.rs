@@ -201,7 +201,7 @@ fn own_certificate(
     let private = PrivateKeyDer::from_pem_slice(&texts.key)
         .map_err(|_| format!("{key} holds no private key in PEM, or one with a passphrase"))?;
     let own = match settings.role {
-        // Redis accepts a client's certificate of X.509 version 1, which rustls cannot parse.
+        // Skip rustls's parsing of the certificate: it refuses X.509 version 1, which Redis accepts.
         Role::Import | Role::PinnedImport => provider
             .key_provider
             .load_private_key(private)

@@ -63,16 +63,13 @@ struct State {
     failed_handshakes: AtomicU64,
 }
 
-/// A connection that was accepted.
 #[derive(Debug)]
 pub enum Arrival<S> {
-    /// The connection may proceed.
     Allowed(S),
     /// The connection is plain, but the mode requires TLS.
     Forbidden(S),
 }
 
-/// The TLS metrics, for the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Figures {
     /// When the certificate in use expires, in Unix time.
@@ -92,7 +89,6 @@ pub fn of_process() -> &'static Tls {
 }
 
 impl Tls {
-    /// Returns the configuration without encryption.
     #[must_use]
     pub fn plain() -> &'static Self {
         static PLAIN: Tls = Tls(None);
@@ -165,7 +161,6 @@ impl Tls {
         (self.0.as_ref()).map_or(Vec::new(), |state| state.settings.environment())
     }
 
-    /// Returns the current TLS metrics.
     #[must_use]
     pub fn figures(&self) -> Figures {
         self.0.as_ref().map_or(Figures::default(), |state| Figures {

@@ -29,7 +29,6 @@ use crate::files::Loaded;
 use crate::session::{READ_BYTES, Session};
 use crate::{Arrival, HANDSHAKE, Tls, lock, reasons};
 
-/// The timeout for a TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that a refused client gets to read the reason, before its socket is closed.
 const FAREWELL: Duration = Duration::from_millis(500);
@@ -44,7 +43,6 @@ pub struct Stream {
     pub writer: Writer,
 }
 
-/// The half of a [`Stream`] that reads.
 #[derive(Debug)]
 pub struct Reader {
     socket: OwnedReadHalf,
@@ -238,7 +236,6 @@ impl Write for Trying<'_> {
 }
 
 impl Stream {
-    /// Wraps a socket without encryption.
     #[must_use]
     pub fn plain(socket: TcpStream) -> Self {
         Self::new(socket, None)
@@ -455,7 +452,7 @@ impl AsyncWrite for Stream {
         Pin::new(&mut self.writer).poll_write(context, bytes)
     }
 
-    /// Plain connections support vectored writes. Without them, HTTP copies every body.
+    /// Only plain connections support vectored writes, which save the HTTP library a copy of every body.
     fn is_write_vectored(&self) -> bool {
         self.writer.session.is_none()
     }
