@@ -29,32 +29,32 @@ use kvorum_kv::Change;
 pub(crate) const WINDOW_TICKS: u64 = 10;
 /// The number of windows in one latency measurement.
 const MEASURE_WINDOWS: u64 = 10;
-/// The number of calm measurements kept. With more, a past overload would look normal and hide the next one.
+/// How many seconds with little background work give the usual request latency. With more, a past overload
+/// would look normal and hide the next one.
 const MEASURES: usize = 9;
 /// Requests count as slowed if they take 1.5 times their usual latency plus this many microseconds.
 const TOLERATED_US: u64 = 250;
 /// The CPU counts as saturated above this share of the node's capacity.
 const FULL_PERCENT: u64 = 90;
 const SECOND_US: u64 = 1_000_000;
-/// While a replica catches up, moves and upkeep get the floor divided by this.
+/// While a replica catches up, slot moves and upkeep get only their guaranteed rate divided by this.
 const YIELDING_DIVISOR: u64 = 4;
 
 /// The cost of finding, storing and later freeing a key, as the number of bytes that take as long to move.
 const KEY_BYTES: u64 = 512;
-/// The multiplier on the cost of moves that the balancer has started.
+/// Slot moves that the load balancer has started are charged this many times their cost, so they run slower.
 pub(crate) const BALANCING_FACTOR: u64 = 2;
 
 /// Returns the cost of moving a change to another shard, in addition to its size in bytes.
 pub(crate) fn work_of(change: &Change<'_>) -> u64 {
     match change {
         Change::Slot(_) | Change::Chunk { .. } => 0,
-        // The target checks and hashes each element.
+        // The shard that receives the change checks and hashes each element, which costs extra.
         Change::Splice { elements, .. } => KEY_BYTES + elements.len() as u64,
         _ => KEY_BYTES,
     }
 }
 
-/// The kinds of background work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Chore {
     Move,
@@ -62,7 +62,7 @@ pub(crate) enum Chore {
     CatchUp,
     /// Snapshot files.
     Snapshot,
-    /// Freeing memory, the index of keys, and search indexes. It counts units of about a nanosecond.
+    /// Freeing memory, and maintaining the key index and search indexes. Measured in about nanoseconds.
     Upkeep,
 }
 
@@ -72,7 +72,7 @@ impl Chore {
     /// Returns how many bytes or units of this work cost as much budget as one byte of a move.
     fn per_byte(self) -> u64 {
         match self {
-            // A snapshot file also keeps pace with the log, outside the budget.
+            // Snapshot files are also written beyond the budget, as needed to keep pace with the log.
             Self::Move | Self::Snapshot => 1,
             Self::CatchUp | Self::Upkeep => 8,
         }
@@ -82,11 +82,9 @@ impl Chore {
 /// The CPU time that a node used in one interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CpuTime {
-    /// The length of the interval.
     pub elapsed_us: u64,
     /// The CPU time available to the event loop per second: one core, or less under a quota.
     pub capacity_us: u64,
-    /// The CPU time used in the interval.
     pub used_us: u64,
 }
 
@@ -96,7 +94,7 @@ pub(crate) struct Foreground {
     /// The number of reads and writes. `took_us` is the sum of their latencies.
     pub(crate) requests: u64,
     pub(crate) took_us: u64,
-    /// Commands that the node applied, as a follower too.
+    /// The number of commands that the node has applied, whether as primary or as follower.
     pub(crate) applied: u64,
 }
 
@@ -114,7 +112,7 @@ struct Measure {
     windows: u64,
     requests: u64,
     took_us: u64,
-    /// True if some work used up its share of a tick. Otherwise a larger budget would prove nothing.
+    /// True if some background work used up its budget in a tick. Only then is a larger one worth trying.
     is_used_up: bool,
 }
 
@@ -132,7 +130,7 @@ pub(crate) struct Background {
     /// The current budget in bytes per second; `None` for unlimited.
     rate: Option<u64>,
     accounts: [Account; 4],
-    /// The mean latencies of calm seconds in microseconds, the newest first.
+    /// The mean request latency in each recent second with little background work, the newest first.
     calm_us: VecDeque<u64>,
     measure: Measure,
     /// The number of consecutive windows with almost no client requests.
@@ -174,7 +172,7 @@ impl Background {
         } else {
             0
         };
-        // Clients that all wait for one stall look idle, too.
+        // Clients that all wait for one stall look idle too, so lift the rate limit only after a second.
         if is_idle && (self.rate.is_none() || self.idle_windows >= MEASURE_WINDOWS) {
             (self.rate, self.measure) = (None, Measure::default());
             return;
@@ -245,7 +243,7 @@ impl Background {
         self.accounts[chore as usize].balance >= 0 || self.share_of(chore).is_none()
     }
 
-    /// Charges `amount` bytes or units to the budget of `chore`, and marks that work as in progress.
+    /// Charges `amount` bytes or work units to the budget of `chore`, and marks that work as in progress.
     pub(crate) fn spend(&mut self, chore: Chore, mut amount: u64) {
         match chore {
             Chore::Move => amount += amount * self.surcharge_percent / 100,

@@ -5,7 +5,7 @@ pub use kvorum_raft::bugs::*;
 pub use kvorum_shard::bugs::*;
 
 kvorum_base::bugs! {
-    /// The bugs of this crate.
+    /// The bugs that tests can deliberately enable in this crate, to prove that the checkers find them.
     OF_NODE:
     /// A leader reads no entries from its disk, so a follower needs snapshot after snapshot.
     OLD_ENTRIES_NOT_READ = "old-entries-not-read",
@@ -17,7 +17,7 @@ kvorum_base::bugs! {
     APPLIED_TWICE = "applied-twice",
     /// Freeing a log segment loses the vote that was stored in it.
     VOTE_FREED_WITH_SEGMENT = "vote-freed-with-segment",
-    /// Moving an idle group's old entries to the head truncates the newer ones.
+    /// Copying an idle group's old entries to the newest log segment truncates its newer entries.
     CARRY_TRUNCATES = "carry-truncates",
     /// Recovery mistakes an unsynced, torn batch for damage, so a cluster-wide power cut stops all nodes.
     TORN_TAKEN_FOR_DAMAGE = "torn-taken-for-damage",
@@ -29,13 +29,13 @@ kvorum_base::bugs! {
     DEPOSED_REDIRECTS = "deposed-redirects",
     /// A read overtakes a write that the same connection sent before.
     READ_OVERTAKES_WRITE = "read-overtakes-write",
-    /// A primary does not recheck the key of a poll, such as `RPOP`, after the ReadIndex round.
+    /// A primary answers `RPOP` or the like as "empty" without checking the key again after ReadIndex.
     POLL_UNCONFIRMED = "poll-unconfirmed",
-    /// A read overtakes an earlier poll (such as `RPOP`) of its connection that did find an element.
+    /// A read overtakes an earlier `RPOP` or the like of its connection that did find an element.
     READ_OVERTAKES_POLL = "read-overtakes-poll",
     /// The texts of scripts are left out of snapshots.
     TEXTS_NOT_IN_SNAPSHOT = "texts-not-in-snapshot",
-    /// A primary refers to script texts that it logged in an earlier term.
+    /// A primary omits a script's text from an entry although it last logged that text in an earlier term.
     TEXTS_OUTLIVE_TERM = "texts-outlive-term",
     /// The keys staged for an incoming slot move are left out of snapshots.
     STAGING_NOT_IN_SNAPSHOT = "staging-not-in-snapshot",
@@ -47,61 +47,61 @@ kvorum_base::bugs! {
     DELETED_REPLICA_MADE_AGAIN = "deleted-replica-made-again",
     /// The shard manager's state is left out of snapshots.
     MANAGER_NOT_IN_SNAPSHOT = "manager-not-in-snapshot",
-    /// The target of a move reports that it owns the slots while they are still only staged.
+    /// The target of a slot move reports that it owns the slots when it has only received their data.
     MOVE_CLOSED_TOO_EARLY = "move-closed-too-early",
-    /// A primary answers a read of a key that is lent.
+    /// A primary answers a read of a key that is locked for a request running at another shard.
     LOCKED_KEY_READ = "locked-key-read",
-    /// A follower answers a read of a key that is lent.
+    /// A follower answers a read of a key that is locked for a request running at another shard.
     FOLLOWER_READS_LOCKED = "follower-reads-locked",
     /// A pipeline continues past a command that will run into a locked key.
     PIPELINE_PASSES_LOCK = "pipeline-passes-lock",
-    /// Admission sees only applied locks, and misses those that are only proposed.
+    /// The check of incoming requests sees only applied key locks, and misses locks that are only proposed.
     PROPOSED_LOCK_UNKNOWN = "proposed-lock-unknown",
     /// A read of the whole keyspace does not wait for the locked keys that it finds.
     SCAN_PASSES_LOCKS = "scan-passes-locks",
-    /// Shards lend keys before their level is raised.
+    /// Shards lend keys to other shards before their feature level allows that.
     LENDS_AT_FIRST_LEVEL = "lends-at-first-level",
     /// A primary reports that a write did not happen, and then runs a delayed copy of it.
     DENIED_WRITE_RUNS = "denied-write-runs",
-    /// A replica restored from a snapshot reports that a write did not happen because it has no receipt.
+    /// A replica restored from a snapshot reports that a write did not happen, since it has no cached reply.
     RECEIPTS_TAKEN_FOR_COMPLETE = "receipts-taken-for-complete",
     /// A replica that lost its state stops requesting a snapshot once the first chunk has arrived.
     STATE_ASKED_ONCE = "state-asked-once",
     /// A node counts the replicas of a retired shard until the next change of slots.
     RETIRED_SHARD_KEPT = "retired-shard-kept",
-    /// A primary refuses a request that needs a higher level without confirming that it still leads.
+    /// A primary refuses a request as above its feature level without confirming that it still leads.
     LEVEL_REFUSAL_UNCONFIRMED = "level-refusal-unconfirmed",
-    /// Admission ignores a level that is in the log and not yet applied.
+    /// The check of incoming requests ignores a rise in feature level that is logged but not yet applied.
     LEVEL_IN_LOG_IGNORED = "level-in-log-ignored",
-    /// A borrowing shard (home) learns of moves between other shards only from the shard manager.
+    /// A shard that borrows keys learns of slot moves between other shards only from the shard manager.
     OTHER_MOVES_IGNORED = "other-moves-ignored",
     /// A primary evicts nothing for as long as the keys of another shard look colder.
     STALLED_EVICTION_WAITS = "stalled-eviction-waits",
     /// A new primary answers OOM before it knows whether eviction can free enough memory.
     ROOM_UNKNOWN_REFUSED = "room-unknown-refused",
-    /// The age of the ReadIndex round that local reads reuse is counted in ticks only.
+    /// Reads with bounded staleness measure the age of the last ReadIndex in ticks, which a pause stops.
     ROUND_AGES_BY_TICKS = "round-ages-by-ticks",
-    /// A local read ignores the lock on its key.
+    /// A read with bounded staleness ignores the lock on its key.
     LOCAL_READ_PASSES_LOCK = "local-read-passes-lock",
-    /// A restarted node takes its primaries back before it has built its search indexes.
+    /// A restarted node takes its leaderships back before it has built its search indexes.
     LEADS_WITHOUT_INDEXES = "leads-without-indexes",
     /// A restarted node allows an upgrade before it has applied the shard manager's log.
     OLD_CATALOG_TRUSTED = "old-catalog-trusted",
     /// When two wall clocks disagree, a node always trusts the earlier one.
     LOWER_CLOCK_TRUSTED = "lower-clock-trusted",
-    /// The readings of the peers' wall clocks advance by whole ticks.
+    /// Estimates of the peers' wall clocks advance by whole ticks, not by the monotonic clock.
     CLOCKS_AGE_BY_TICKS = "clocks-age-by-ticks",
     /// A node that is unfit to lead does not report that to its peers.
     UNFITNESS_UNTOLD = "unfitness-untold",
-    /// One lender gets the bursts of an epoch in the reverse order.
+    /// When pipelined writes of several front ends are merged, one shard runs them in the reverse order.
     EPOCH_ORDER_DIFFERS = "epoch-order-differs",
-    /// A burst joins an epoch whose lenders were asked already.
+    /// Pipelined writes join a merged cross-shard batch after the other shards were sent their parts of it.
     EPOCH_JOINED_LATE = "epoch-joined-late",
-    /// An epoch continues with the trial runs of a burst that was refused.
+    /// A merged cross-shard batch keeps the tentative results of writes that were refused and removed.
     EPOCH_KEEPS_REFUSED = "epoch-keeps-refused",
-    /// The receipts of an epoch are kept only where its replies are sent.
+    /// The replies of a merged cross-shard batch are cached for failover only at the replica that sends them.
     EPOCH_RECEIPTS_LATE = "epoch-receipts-late",
-    /// An epoch keeps its loans although an older request waits for them.
+    /// A merged cross-shard batch keeps its borrowed keys although an older request waits for them.
     EPOCH_IGNORES_RECALL = "epoch-ignores-recall",
     /// A node keeps running although it lacks a log batch that it has reported as synced.
     EVIDENCE_IGNORED = "evidence-ignored",

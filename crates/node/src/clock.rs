@@ -39,19 +39,18 @@ use kvorum_base::{NodeId, UnixMillis};
 
 use crate::limits::{CLOCK_ROUNDING_MS, CLOCK_WINDOW_TICKS, CLOCKS_AGREE_MS};
 
-/// The wall clocks of this node and its peers.
 #[derive(Debug)]
 pub(crate) struct Clocks {
     own: NodeId,
-    /// This node's clocks, as the shell last read them.
+    /// This node's wall clock, as last read.
     wall: UnixMillis,
     now_us: u64,
     peers: BTreeMap<NodeId, PeerClock>,
     /// After this many ticks without a frame, a peer's clock counts as unknown.
     keep_ticks: u64,
-    /// The last trusted time, which no single wall clock decided. It advances with the monotonic clock.
+    /// The last time that this node could trust after comparing wall clocks. The monotonic clock advances it.
     anchor: Option<Reading>,
-    /// The latest entry clock in any local log, as of the last tick.
+    /// The latest timestamp of an entry in any local Raft log, as of the last tick.
     logged: UnixMillis,
     /// The node that has reported its own clock as wrong since the last tick.
     disowned: Option<NodeId>,
@@ -122,7 +121,6 @@ impl Clocks {
         }
     }
 
-    /// Records new readings of this node's monotonic clock and wall clock.
     pub(crate) fn set_own(&mut self, now_us: u64, wall: UnixMillis) {
         (self.now_us, self.wall) = (now_us, wall);
     }
@@ -138,7 +136,7 @@ impl Clocks {
         if wall == UnixMillis::ZERO {
             return;
         }
-        // Drop earlier readings of a clock that is far ahead, so that its correction counts immediately.
+        // If the peer's clock was far ahead, drop its old readings, so that a correction counts immediately.
         let is_ahead = |time| (self.trusted()).is_some_and(|now| time - now > CLOCKS_AGREE_MS);
         let is_kept = self.of(node, now_tick).is_some_and(|time| !is_ahead(time));
         let reading = Reading::new(wall, self.now_us);
@@ -148,13 +146,13 @@ impl Clocks {
         }
     }
 
-    /// Records that `node` has reported its own wall clock as wrong.
     pub(crate) fn disown(&mut self, node: NodeId) {
         self.disowned = Some(node);
     }
 
-    /// Updates the trusted time. `logged` is the latest entry clock in any local log. If only two clocks are
-    /// known and this node cannot tell which is right, returns their distance in milliseconds.
+    /// Updates the time that this node trusts. `logged` is the latest timestamp in any local log. If only two
+    /// wall clocks are known and this node cannot tell which is right, returns their distance in
+    /// milliseconds.
     pub(crate) fn tick(
         &mut self,
         nodes: impl Iterator<Item = NodeId>,
@@ -171,18 +169,19 @@ impl Clocks {
             [lower, upper] if upper - lower <= CLOCKS_AGREE_MS => {
                 let carried = self.anchor.map(|anchor| anchor.at(self.now_us));
                 let time = carried.map_or(lower, |time| time.clamp(lower, upper));
-                // A new anchor would lose a fraction of a millisecond at each tick.
+                // The trusted time is still right. Storing it anew would round off some time at each tick.
                 if carried == Some(time) {
                     return None;
                 }
                 time
             }
-            // Keep the anchor: moving it to the nearer clock would follow that clock's drift too.
+            // Two clocks disagree. Keep the trusted time: adopting the nearer clock would follow its drift.
             [_, _] if self.anchor.is_some() => return None,
             [lower, upper] if upper - lower <= skew_ms_max => lower,
             [lower, upper] if wrong == Some(lower) => upper,
             [lower, upper] if wrong == Some(upper) => lower,
-            // A delayed reading may lag the log too, so the later clock must also be nearer to the log.
+            // Trust the later clock if the earlier one is far behind the log's last timestamp. A delayed
+            // reading can be behind too, so the later clock must also be the nearer one to that timestamp.
             [lower, upper] if logged - lower > skew_ms_max.max(upper - logged) => upper,
             [lower, upper] => return Some(upper - lower),
             _ => known[(known.len() - 1) / 2],
@@ -191,7 +190,8 @@ impl Clocks {
         None
     }
 
-    /// Returns the anchor advanced to now, but at least the log's clock: a suspended machine misses time.
+    /// Returns the last trusted time, advanced by the monotonic clock. It is at least the log's last
+    /// timestamp, since the monotonic clock stops while a machine is suspended.
     fn trusted(&self) -> Option<UnixMillis> {
         Some(self.anchor?.at(self.now_us).max(self.logged))
     }
@@ -204,7 +204,7 @@ impl Clocks {
         let is_recent = |clock: &&PeerClock| now_tick - clock.contact_tick <= self.keep_ticks;
         let clock = self.peers.get(&node).filter(is_recent)?;
         let time = clock.best().at(self.now_us);
-        // Nodes with equal clocks then agree to the millisecond.
+        // Ignore a tiny lag from rounding and network delay, so that equal clocks compare as equal.
         let is_equal = time < self.wall && self.wall - time <= CLOCK_ROUNDING_MS;
         Some(if is_equal { self.wall } else { time })
     }
@@ -279,7 +279,6 @@ mod tests {
         (1..=3).map(NodeId)
     }
 
-    /// Returns the clocks of node 1.
     fn clocks() -> Clocks {
         Clocks::new(NodeId(1), 400)
     }
@@ -351,7 +350,8 @@ mod tests {
         assert_eq!(clocks.skew_ms(nodes(), 0), Some(8_000));
     }
 
-    /// Runs one tick with these wall clocks. Returns the distance of clocks in doubt, and the median.
+    /// Runs one tick with these wall clocks. Returns their distance if it is unclear which is right, and
+    /// their median.
     fn tick(
         clocks: &mut Clocks,
         tick: u64,

@@ -29,14 +29,13 @@ use crate::limits::{
 };
 use crate::peers::Peers;
 
-/// Two slots, the lower first.
 type Pair = (Slot, Slot);
 
 #[derive(Debug, Default)]
 pub(crate) struct CoAccess {
     is_on: bool,
-    /// A bit set of the ordered databases. Their keys are not counted: they change slots as ranges split and
-    /// join, and a few ranges would all end up on one shard.
+    /// A bit set of the databases that are sharded by key range. Their keys are not counted: they change
+    /// slots as ranges split and join, and a few ranges would all end up on one shard.
     ordered: u16,
     /// The number of requests per slot in this window. Empty until the first request.
     uses: Vec<u32>,
@@ -44,20 +43,20 @@ pub(crate) struct CoAccess {
     /// that slots with similar use keep their order. Empty if no slot is busy.
     ranks: Vec<u8>,
     pairs: BTreeMap<Pair, u32>,
-    /// The pairs that met often in the last window.
+    /// The pairs of slots that many requests used together in the last window.
     often: BTreeSet<Pair>,
-    /// For each pair of slots: its transfers of large values, and the windows until that count is dropped.
+    /// For each pair of slots: how often a large value was copied between them, and the windows until that
+    /// count is dropped.
     hauls: BTreeMap<Pair, (u32, u32)>,
-    /// The slots of the request that is being counted.
     slots: Vec<Slot>,
-    /// Each node's last report to this node, as current or former manager primary, and the tick it arrived.
+    /// On the shard manager's primary: each node's last report of slots used together, and its arrival tick.
     reports: BTreeMap<NodeId, (Vec<Meeting>, u64)>,
-    /// The tick at which each pair with large values first appeared in those reports.
+    /// For each pair of slots between which large values are copied, the tick of its first report.
     large_since: BTreeMap<Pair, u64>,
 }
 
 impl CoAccess {
-    /// Counts a request that borrowed keys. `hauled` is the slot of a large borrowed value, if any.
+    /// Counts a cross-shard request. `hauled` is the slot of a large value that it copied here, if any.
     pub(crate) fn count<'a>(
         &mut self,
         names: impl Iterator<Item = &'a [u8]>,
@@ -66,7 +65,6 @@ impl CoAccess {
         self.count_slots(slots_of(names, self.ordered), hauled);
     }
 
-    /// As [`Self::count`], for the slots of the keys.
     pub(crate) fn count_slots(&mut self, slots: impl Iterator<Item = Slot>, hauled: Option<Slot>) {
         if !self.take_slots(slots) {
             return;
@@ -91,7 +89,7 @@ impl CoAccess {
         }
     }
 
-    /// Counts a request that was refused for borrowing too much data. It could run on a single shard.
+    /// Counts a request that was refused for copying too much between shards. On a single shard it could run.
     pub(crate) fn count_too_large<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) {
         if self.take_slots(slots_of(names, self.ordered)) {
             self.haul(self.slots[0], HAULS_MIN);
@@ -121,7 +119,8 @@ impl CoAccess {
         }
     }
 
-    /// Ends a window, and returns the pairs that belong together. A pair needs `requests_min` requests.
+    /// Ends a counting window. Returns the slot pairs that belong on one shard, such as those that at least
+    /// `requests_min` requests used together.
     fn end_window(&mut self, requests_min: u32, window_ms: u64) -> BTreeMap<Pair, Reason> {
         let (uses, mut pairs) = (
             std::mem::take(&mut self.uses),
@@ -157,9 +156,9 @@ impl CoAccess {
         self.large_since = large.map(|(pair, _)| (*pair, since(pair))).collect();
     }
 
-    /// Adds the pairs reported since `since_tick` to `reported`. A pair with large values waits until all
-    /// slot sizes are newer than its first report: the values may be new, and the slot would be moved as if
-    /// empty.
+    /// Adds the slot pairs reported since `since_tick` to `reported`. A pair between which large values are
+    /// copied waits for newer reports of slot sizes: the values may be new, and their slot would be moved as
+    /// if it were empty.
     pub(crate) fn add_to(&self, reported: &mut ReportedState, since_tick: u64, sizes_tick: u64) {
         let fresh = self
             .reports
@@ -182,7 +181,7 @@ impl CoAccess {
         let Some(cluster) = env.cluster() else {
             return;
         };
-        // The mode is on only once all nodes run a version that can decode the message.
+        // Co-location is turned on only once all nodes run a version that can decode these reports.
         self.is_on = cluster.together().mode == Mode::On;
         if !self.is_on {
             *self = Self::default();
@@ -266,7 +265,8 @@ mod tests {
         (one.min(other), one.max(other))
     }
 
-    /// Simulates one second. Each load is a request count, keys, and a `pool`: `?` is a number below it.
+    /// Simulates one second. Each load has a request count, key names, and a bound for the random number that
+    /// replaces each `?` in the names.
     fn second(
         meetings: &mut CoAccess,
         prng: &mut Prng,

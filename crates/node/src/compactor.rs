@@ -11,15 +11,14 @@ use crate::background::{Background, Chore};
 /// The node's finished passes of memory compaction, each over all replicas.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Compactions {
-    /// The number of passes finished since the node started.
     pub finished: u64,
-    /// True if the last pass skipped much data because views shared it.
+    /// True if the last compaction skipped much data because copy-on-write snapshots shared it.
     pub was_partial: bool,
 }
 
 #[derive(Default, Debug)]
 pub(crate) struct Compactor {
-    /// The replicas whose pass has not ended. The last one is being compacted now.
+    /// The replicas whose memory is not compacted yet. The last one is being compacted now.
     waiting: Vec<GroupId>,
     pass: Compaction,
     done: Compactions,
@@ -37,7 +36,6 @@ impl Compactor {
         self.done
     }
 
-    /// Returns the replica that is being compacted.
     pub(crate) fn current(&self) -> Option<GroupId> {
         self.waiting.last().copied()
     }

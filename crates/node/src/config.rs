@@ -13,14 +13,13 @@ use crate::limits::{
     RANGE_BUSY_PER_SECOND, RANGE_BYTES_MAX, RANGE_QUIET_SECONDS, RANGE_SAMPLES, WALK_KEYS,
 };
 
-/// The highest level (version of the log's semantics) that this binary can apply.
+/// The highest feature level (version of the log's semantics) that this binary can apply.
 pub const LEVEL_MAX: u16 = kvorum_kv::LEVEL_MAX as u16;
 pub use kvorum_kv::LEVEL_FIRST;
 
 /// The size of each node's range of client ids. It is small enough for ids to stay exact as doubles.
 const CLIENT_IDS_PER_NODE: u64 = 100_000_000_000;
 
-/// A node's startup configuration. Times are in ticks.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: NodeId,
@@ -34,11 +33,11 @@ pub struct Config {
     pub members: BTreeMap<NodeId, Member>,
     /// The groups that this node was assigned to when the cluster was created.
     pub groups: Vec<GroupSpec>,
-    /// True if clients get the addresses of replicas, and one-Redis clients read from the local replica.
+    /// True if cluster clients get the addresses of followers, and proxied clients read from a local replica.
     pub announces_replicas: bool,
     /// The cluster's initial layout, for nodes that hold a replica of the shard manager from the beginning.
     pub founding: Option<Arc<kvorum_cluster::Plan>>,
-    /// The shard manager's state as this node saved it before its restart. Treated like a delayed update.
+    /// The shard manager's state as this node saved it before its restart. It may be outdated.
     pub known: Option<Arc<kvorum_cluster::State>>,
     /// The saved record of how far each node has reported its log as synced.
     pub evidence: crate::format::evidence::Evidence,
@@ -46,31 +45,30 @@ pub struct Config {
     pub moved: BTreeMap<NodeId, Addresses>,
     /// How long a node may be silent before its replicas are put elsewhere.
     pub node_dead_ticks: u64,
-    /// The password of the default user; `None` for none.
     pub password: Option<String>,
-    /// The secrets with which a front end authenticates a link to this node.
+    /// The secrets with which a front end (a proxy for clients) authenticates its connection to this node.
     pub links: LinkKeys,
     pub tick_ms: u64,
     pub heartbeat_ticks: u32,
-    /// The lower bound of the randomized election timeout.
     pub election_ticks_min: u32,
-    /// The upper bound of the randomized election timeout.
     pub election_ticks_max: u32,
     /// The request timeout. After it, a request is refused or its outcome is reported as unknown.
     pub deadline_ticks: u64,
-    /// Ticks between state checkpoints of a group that has changed.
+    /// Ticks between two comparisons of the replicas' state hashes, in a group whose state has changed.
     pub checkpoint_ticks: u64,
-    /// Replaces [`crate::limits::TURN_UNITS`].
+    /// The work budget of one event-loop iteration. The default is [`crate::limits::TURN_UNITS`].
     pub turn_units: u64,
-    /// Replaces [`crate::limits::TIMEOUT_UNITS`]; with `u64::MAX` no step moves to another thread.
+    /// The work after which a command moves to another thread, normally [`crate::limits::TIMEOUT_UNITS`].
+    /// With `u64::MAX` none does.
     pub timeout_units: u64,
-    /// Replaces [`crate::limits::ROUND_TRIP_BYTES`].
+    /// The bytes that cost as much as a round trip between shards; see [`crate::limits::ROUND_TRIP_BYTES`].
     pub round_trip_bytes: u64,
-    /// Replaces [`crate::limits::PARALLEL_UNITS_MIN`]; with `None` only long steps move to another thread.
+    /// The work from which an entry is applied on another thread; see [`crate::limits::PARALLEL_UNITS_MIN`].
+    /// With `None` only slow commands are.
     pub parallel_units_min: Option<u64>,
-    /// Replaces [`crate::limits::PARALLEL_COMMAND_UNITS_MIN`].
+    /// Cheaper commands stay on the event loop; see [`crate::limits::PARALLEL_COMMAND_UNITS_MIN`].
     pub parallel_command_units_min: u64,
-    /// How long a removed shard stays after its last move, so that a journal can read its last view.
+    /// How long a removed shard stays after its last slot has left, so that continuous backup can catch up.
     pub retirement_delay_ticks: u64,
     /// The memory limit of the keyspace in logical bytes; `None` for none.
     pub memory_bytes_max: Option<u64>,
@@ -78,9 +76,10 @@ pub struct Config {
     /// milliseconds.
     pub clock_skew_ms_max: u64,
     pub log: crate::log::LogOptions,
-    /// Replaces [`crate::limits::SNAPSHOT_AFTER_LOG_BYTES`].
+    /// The log growth that triggers a snapshot. The default is [`crate::limits::SNAPSHOT_AFTER_LOG_BYTES`].
     pub snapshot_after_log_bytes: u64,
-    /// Replaces [`crate::limits::LARGE_STATE_BYTES`].
+    /// The state size from which snapshots are staggered and incremental; see
+    /// [`crate::limits::LARGE_STATE_BYTES`].
     pub large_state_bytes: u64,
     /// For tests: write an incremental snapshot (a patch) whenever possible, even if it saves nothing.
     pub always_patches: bool,
@@ -88,7 +87,7 @@ pub struct Config {
     pub append_bytes_max: usize,
     /// Bytes of a snapshot in one message to a follower.
     pub chunk_bytes: usize,
-    /// Replaces [`crate::limits::LOG_CACHE_BYTES`].
+    /// The bytes of entries cached for lagging followers. The default is [`crate::limits::LOG_CACHE_BYTES`].
     pub log_cache_bytes: u64,
     /// The byte limit for each kind of buffer, over all replicas: see [`crate::limits::BUFFER_DIVISOR`].
     pub buffer_bytes: u64,
@@ -98,21 +97,22 @@ pub struct Config {
     pub balances: bool,
     /// The eviction policies, unless CONFIG SET overrides them.
     pub policies: kvorum_front::policy::Policies,
-    /// The staleness bounds of local reads, unless CONFIG SET overrides them.
+    /// How stale a read without its own ReadIndex may be, unless CONFIG SET overrides that.
     pub staleness: kvorum_front::Staleness,
     /// The bytes of slot moves that all local groups may send per tick; `None` to adapt to client load.
     pub move_bytes_per_tick: Option<u64>,
-    /// Replaces [`crate::limits::BACKGROUND_BYTES_MIN`], unless CONFIG SET says otherwise.
+    /// The guaranteed bytes per second of background work ([`crate::limits::BACKGROUND_BYTES_MIN`]), unless
+    /// CONFIG SET overrides it.
     pub background_bytes_min: u64,
-    /// Replaces [`crate::limits::MEETING_TICKS`].
+    /// The window for counting which slots are used together; see [`crate::limits::MEETING_TICKS`].
     pub meeting_ticks: u64,
-    /// Replaces [`crate::limits::MEETINGS_MIN`].
+    /// The requests per window that make two slots a frequent pair; see [`crate::limits::MEETINGS_MIN`].
     pub meetings_min: u32,
     /// The thresholds for splitting and joining the key ranges of ordered databases.
     pub ranges: RangeLimits,
-    /// The highest level that this node advertises: that of the binary, or lower to imitate an older version.
+    /// The highest feature level that this node advertises: its binary's, or lower to imitate an old one.
     pub level_max: u16,
-    /// Whether the node keeps all groups from raising their levels, until the operator finishes the upgrade.
+    /// True if the node keeps all shards at their feature level, so that a downgrade stays possible.
     pub holds_upgrade: bool,
     /// True if the node builds search indexes. Without them, every search scans the keys.
     pub builds_indexes: bool,
@@ -123,11 +123,10 @@ pub struct Config {
 }
 
 impl Config {
-    /// Returns the configuration of this node's front end.
     pub(crate) fn of_front(&self) -> kvorum_front::Config {
         let address = |member: &Member| kvorum_front::address(&member.host, member.port);
         let own = &self.members[&self.node];
-        // The salt is secret, and the same at every start in the simulator.
+        // Derive a value that is unique to this start: unguessable, yet reproducible in the simulator.
         let life = [self.node.0, self.incarnation].map(u64::to_le_bytes);
         let drawn = kvorum_front::proof(&self.links.salt, life.as_flattened());
         kvorum_front::Config {
@@ -150,12 +149,9 @@ impl Config {
     }
 }
 
-/// The addresses of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// The host name or address at which clients reach the node.
     pub host: String,
-    /// The port at which clients reach the node's primaries.
     pub port: u16,
     /// The host name or address at which clients reach the node's replicas for reads.
     pub replica_host: String,
@@ -182,7 +178,6 @@ impl From<&Addresses> for Member {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupSpec {
     pub group: GroupId,
-    /// The slots that the group serves initially.
     pub slots: Arc<SlotSet>,
     /// The group's replicas, and the node that hosts each.
     pub replicas: BTreeMap<ReplicaId, NodeId>,
@@ -192,7 +187,6 @@ pub struct GroupSpec {
 }
 
 impl GroupSpec {
-    /// Returns this group's replica on `node`, if there is one.
     #[must_use]
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.replicas
@@ -202,16 +196,15 @@ impl GroupSpec {
     }
 }
 
-/// The thresholds for splitting and joining the key ranges of ordered databases.
 #[derive(Clone, Copy, Debug)]
 pub struct RangeLimits {
-    /// See [`RANGE_BYTES_MAX`].
+    /// The size above which a key range is split; see [`RANGE_BYTES_MAX`].
     pub bytes_max: u64,
-    /// See [`RANGE_BUSY_PER_SECOND`].
+    /// The request rate from which a key range counts as busy; see [`RANGE_BUSY_PER_SECOND`].
     pub busy_per_second: u64,
-    /// See [`RANGE_QUIET_SECONDS`].
+    /// How long a small range must be quiet before it is joined; see [`RANGE_QUIET_SECONDS`].
     pub quiet_seconds: u32,
-    /// See [`WALK_KEYS`].
+    /// The keys that one log entry moves during a split or join; see [`WALK_KEYS`].
     pub walk_keys: u64,
 }
 
@@ -250,7 +243,6 @@ pub(crate) fn batch_bytes(config: &Config) -> usize {
     ENTRY_BYTES_TARGET.min(room / 2)
 }
 
-/// Returns the node that should host a shard's primary, according to the state saved before this start.
 pub(crate) fn preferred_node(config: &Config, id: GroupId) -> Option<NodeId> {
     let mut founded = config.groups.iter();
     match &config.known {

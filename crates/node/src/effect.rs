@@ -16,7 +16,7 @@ use crate::log::{BatchSeq, LogEffect, LogRead, SegmentId};
 use crate::long_step::LongStep;
 use crate::reload::Reload;
 
-/// One request to the shell, to be carried out in order.
+/// An I/O request from the deterministic core to the shell (the I/O layer), to be carried out in order.
 #[derive(Debug)]
 pub enum Effect {
     /// Write `frame` to a log segment at `offset` and fsync; then answer with `Event::Synced { upto }`.
@@ -29,10 +29,11 @@ pub enum Effect {
         /// The encoded batch. Its length is a multiple of the sector size.
         frame: Bytes,
     },
-    /// Record this level durably in the data directory, before the next `Effect::Append` is written. Binaries
-    /// that know only lower levels cannot read the data written from here on.
+    /// Record this feature level durably in the data directory, before the next `Effect::Append` is written.
+    /// Binaries that know only lower levels cannot read the data written from here on.
     RaiseLevel(u32),
-    /// Replace the file of [evidence](crate::format::evidence), durably and soon. Nothing waits for it.
+    /// Durably replace the [file](crate::format::evidence) that records how far each node has synced its log.
+    /// Nothing waits for this write.
     KeepEvidence(Bytes),
     /// Create or recycle the file of this log segment, and answer with `Event::SegmentReady`.
     PrepareSegment { segment: SegmentId },
@@ -54,7 +55,7 @@ pub enum Effect {
         /// The frame as consecutive chunks, length prefix included.
         frame: Vec<Bytes>,
     },
-    /// An effect of the front end, on a client connection or a link.
+    /// An I/O request of the front end, on a connection from a client or to another node.
     Front(kvorum_front::Effect),
     /// Write a snapshot file on the bulk thread, sync it and its directory, read it back, and answer
     /// with `Event::SnapshotStored`.
@@ -99,13 +100,13 @@ pub enum Effect {
         /// The number in the snapshot file's name.
         number: u64,
     },
-    /// End the turn once more, so that the node applies entries and answers clients while the disk and the
-    /// peers work on this turn's output. The shell may deliver newly arrived events first.
+    /// Send `Event::EndOfTurn` once more, so that the node applies entries and answers clients while the disk
+    /// and the peers work on the output so far. Newly arrived events may be delivered first.
     Again,
     /// The current list of peers, each with its peer address as `host:port`. Connect to new peers, and close
     /// the links to nodes that are not listed.
     Peers(Box<[(NodeId, String)]>),
-    /// More work is pending than fits in one turn: run another turn soon, even if no event arrives.
+    /// Work is left over: run another iteration of the event loop soon, even if no event arrives.
     Continue,
     /// The result of a `Control::Manage` or `Control::RecoverManager` request.
     Managed { token: u64, answer: Box<Answer> },
@@ -144,7 +145,6 @@ pub enum Link {
     Bulk,
 }
 
-/// The severity of a [`Note`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Level {
     /// Part of normal work: elections, snapshots.
@@ -155,16 +155,13 @@ pub enum Level {
     Error,
 }
 
-/// A log message for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Note {
     pub level: Level,
-    /// The group that the message is about, if any.
     pub group: Option<GroupId>,
     pub text: String,
 }
 
-/// The reason why a node stops.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StopReason {
     /// The node was asked to shut down, and has handed over its primaries.

@@ -17,8 +17,8 @@ use crate::long_step::LongStep;
 /// One input to a node. Borrowed bytes are read during the call and not kept.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// An event for the front end, on a client connection or a link. Ticks, clocks, the end of a turn and
-    /// shutdown reach the front end through the node's own events instead.
+    /// An event for the front end, on a connection from a client or to another node. Ticks, clocks, the end
+    /// of a turn and shutdown reach the front end through the node's own events instead.
     Front(kvorum_front::Event<'a>),
     /// One frame of a peer, without its length prefix. Owned: entries are kept as slices of it.
     Peer {
@@ -81,11 +81,12 @@ pub enum Event<'a> {
     /// One tick of protocol time has passed. After a process pause, all missed ticks count as one, and queued
     /// frames are delivered first. Otherwise every pause would cause an election.
     Tick,
-    /// See [`kvorum_front::Event::Clocks`]. Also sent after a peer's socket was read, and before its frames.
+    /// New readings of the monotonic and wall clocks ([`kvorum_front::Event::Clocks`]). Also sent between
+    /// reading a peer's socket and delivering its frames.
     Clocks(u32, UnixMillis),
     /// An operator's request.
     Control(Control),
-    /// No more input is ready: seal the batches, start the ReadIndex rounds, and emit all due output.
+    /// No more input is ready: propose batched writes, start ReadIndex rounds, and emit all due output.
     EndOfTurn,
 }
 
@@ -114,14 +115,14 @@ pub enum Control {
         /// The highest term seen at any replica of the shard manager.
         term: Term,
     },
-    /// Lift this node's suspension for having old data, so that its replicas can be recovered.
+    /// Let a node that was suspended for starting with outdated data run again, so it can be recovered.
     Pardon,
     /// A copy of the shard manager's state. It is ignored if the node knows a newer one.
     Cluster(Arc<kvorum_cluster::State>),
     /// Take a snapshot of this group now.
     Snapshot { group: GroupId },
-    /// Pause apply before this command, unless its entry has begun. Older binaries must not open the
-    /// directory again.
+    /// Stop applying the log before this command, unless its entry is already being applied. Older binaries
+    /// must not open the data directory afterwards.
     Pause(LogPosition),
     /// End the pause before this command, and run it.
     Resume(LogPosition),

@@ -18,11 +18,11 @@ use crate::peers::Peers;
 
 #[derive(Default, Debug)]
 pub(crate) struct Headrooms {
-    /// See [`crate::Event::MemoryOverhead`].
+    /// The memory that the process needs beside its data; see [`crate::Event::MemoryOverhead`].
     pub(crate) overhead_bytes: u64,
-    /// This node's headroom in bytes; `None` for no limit.
+    /// The memory that this node has free for requests, in bytes; `None` for no limit.
     own: Option<u64>,
-    /// The last report of each other node, with its tick.
+    /// The free memory that each other node last reported, and the tick of that report.
     reported: BTreeMap<NodeId, (u64, u64)>,
     /// The memory that the front end had free for replies at the end of the last turn.
     reply_room: Option<u64>,
@@ -30,7 +30,7 @@ pub(crate) struct Headrooms {
 }
 
 impl Headrooms {
-    /// Updates this node's headroom, and reports it to the peers if it has changed or a report is due.
+    /// Updates this node's free memory, and reports it to the peers if it has changed or a report is due.
     pub(crate) fn tick(&mut self, data_bytes: u64, env: &Env, peers: &mut Peers) {
         let memory = env.config.buffer_bytes.checked_mul(BUFFER_DIVISOR);
         let used = data_bytes + self.overhead_bytes.max(BASE_MEMORY_BYTES);
@@ -50,7 +50,7 @@ impl Headrooms {
         self.reported.insert(from, (bytes, now_tick));
     }
 
-    /// Passes this node's headroom to the front end, and reads back how much of it is left for replies.
+    /// Passes this node's free memory to the front end, and reads back how much of it is left for replies.
     #[inline]
     pub(crate) fn exchange(&mut self, front: &mut Front) {
         if self.own.is_some() {

@@ -14,27 +14,24 @@ use crate::node::Node;
 use crate::status::Counters;
 use crate::store::orders::recovery::recoveries;
 
-/// The internals of one replica.
 #[derive(Clone, Copy, Debug)]
 pub struct Inspection<'a> {
-    /// The replica's Raft state: log, term and role.
     pub raft: &'a Raft,
     /// A summary of the shard's state; `None` while the replica loads or waits for a snapshot.
     pub summary: Option<&'a Summary>,
-    /// The applied index and the keys; also `None` while another thread has them for a parallel step.
+    /// The applied index and the keys; `None` without a state, or while a worker thread has the keys.
     pub state: Option<(Index, &'a Keyspace)>,
     /// True if no entry is partly applied. Only then can the state be compared with other replicas.
     pub is_whole: bool,
     /// The state of the shard's slot moves, as its log has decided.
     pub moves: Option<&'a Moves>,
-    /// The last membership change order that the group accepted or refused.
+    /// The shard manager's last order for a membership change that the group accepted or refused.
     pub taken: Option<Taken>,
     /// The shard manager's state, if this is the manager's group.
     pub manager: Option<&'a Arc<kvorum_cluster::State>>,
 }
 
 impl Node {
-    /// Returns the internals of this node's replica of `group`, if there is one.
     #[must_use]
     pub fn inspect(&self, group: GroupId) -> Option<Inspection<'_>> {
         let group = self.store.groups.by_id(group)?;
@@ -69,14 +66,13 @@ impl Node {
             .is_some_and(|group| group.has_reached(position, self.wal()))
     }
 
-    /// Returns whether the local log has a step of a loan or a slot move at or after `position`.
+    /// Returns whether the local log lends or borrows keys, or moves slots, at or after `position`.
     #[must_use]
     pub fn deals_with_others_from(&self, position: LogPosition) -> bool {
         (self.store.groups.by_id(position.group))
             .is_some_and(|group| group.deals_with_others_from(position))
     }
 
-    /// Returns the groups that have a replica on this node, sorted by id.
     pub fn hosted(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.store.groups.iter().map(|group| group.id)
     }

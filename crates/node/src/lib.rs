@@ -71,5 +71,5 @@ pub use long_step::LongStep;
 pub use node::Node;
 pub use status::Status;
 
-/// True if this build can have planted bugs. It must be false in a release.
+/// True if this build can enable deliberate bugs for the simulator. It must be false in a release.
 pub const PLANTED: bool = cfg!(any(debug_assertions, feature = "planted"));

@@ -6,35 +6,36 @@ pub use kvorum_shard::limits::*;
 
 // The longest key and value, which have to fit an entry, a frame and a log batch.
 pub use kvorum_kv::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-// The limits on borrowed data that travels between shards.
+// The limits on the data that one shard copies to another for a cross-shard request.
 pub use kvorum_kv::limits::{BORROWED_BYTES_MAX, LOAN_BYTES_MAX, TRAVEL_COPIES};
 
 /// The size limit of a log entry: one command with the largest key and the largest unsplit value, plus
 /// overhead. A command with larger values is logged in parts.
 pub const ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + (64 << 10);
 
-/// The most uncommitted parts of a split entry. Other shards' entries wait behind them, on links and disks.
+/// The most uncommitted parts of an oversized write that is split over several entries. Other shards' entries
+/// wait behind them, on the network and the disks.
 pub(crate) const PARTS_IN_FLIGHT: usize = 4;
 
-/// Request deadlines pause while a split entry is applied, unless no part has arrived for this many ticks.
+/// Request deadlines pause while the parts of an oversized write arrive, unless none has for this many ticks.
 pub(crate) const PART_TIMEOUT_TICKS: u64 = 200;
 
-/// Ticks that a move waits so that the other nodes learn that it may stall its source node.
+/// Ticks that a slot move with a huge element waits, so that peers learn that its source node may stall.
 pub(crate) const STALL_NOTICE_TICKS: u64 = 5;
 
-/// The number of copies of a split command that a replica holds while applying it. The command is refused
-/// unless they fit the memory limit of every node of its group.
+/// The number of copies of an oversized command (logged in parts) that a replica holds while applying it. The
+/// command is refused unless they fit the memory limit of every node of its group.
 pub(crate) const LARGE_WRITE_COPIES: u64 = 3;
 
-/// The bytes of an entry besides its commands: its header, and a command's length, id and step.
+/// The bytes of a log entry besides the commands themselves: its header, and the framing of one command.
 pub const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The size at which an open batch is proposed although the previous one is unacknowledged: on a slow link,
 /// waiting for the acknowledgement would cost more than it saves.
 pub const BATCH_BYTES_EAGER: usize = 64 << 10;
 
-/// The most proposed but uncommitted bytes in one group. Beyond it writes wait, and a router's are refused
-/// with TRYAGAIN. Without it a primary that lost its followers collects writes until it is out of memory.
+/// The most proposed but uncommitted bytes in one group. Beyond it writes wait, or get TRYAGAIN if a proxy
+/// forwarded them. Otherwise a primary without followers collects writes until it is out of memory.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 128 << 20;
 
 /// The milliseconds past its expiry time during which a key or field may be read before a log entry expires
@@ -52,7 +53,7 @@ pub const LOG_CACHE_BYTES: u64 = 64 << 20;
 /// The bytes of recent entries that every replica keeps in memory, for its followers if it becomes leader.
 pub const LOG_RECENT_BYTES: u64 = 1 << 20;
 
-/// A node that is loading states counts at least its memory limit divided by this as free.
+/// While a node loads shards from disk, their estimated size leaves at least 1/this of its memory limit free.
 pub(crate) const LOADING_ROOM_DIVISOR: u64 = 16;
 
 /// The most long reads in progress on a node; all share one budget per turn. Further reads wait, and are
@@ -63,7 +64,7 @@ pub const LONG_READS_MAX: usize = 1024;
 /// it large reads wait or get TRYAGAIN, and large searches continue one at a time.
 pub const LONG_READS_BYTES_MAX: u64 = 512 << 20;
 
-/// The work, in units of about a nanosecond, that a long read does when it begins. Most reads finish in it.
+/// The work, in about nanoseconds, that a read does before it yields to others. Most reads finish within it.
 pub const READ_UNITS_AT_ONCE: u64 = kvorum_kv::limits::BEGIN_UNITS;
 
 /// A read of at most this many work units does not count as long: it costs no more than any other command.
@@ -72,8 +73,8 @@ pub const SHORT_READ_UNITS: u64 = 2_000;
 /// Ticks without an applied entry after which writes stop waiting for a replica to remove expired data.
 pub(crate) const EXPIRY_STALL_TICKS: u64 = 100;
 
-/// Ticks for which a report of an expiry backlog is valid. Writes wait this long after the backlog ends,
-/// until the nodes have reported their free memory.
+/// Ticks for which a node's report that it is behind in removing expired keys is valid. Writes that need
+/// memory wait this long after it has caught up, until the nodes have reported their free memory.
 pub(crate) const EXPIRY_REPORT_TICKS: u64 = 15;
 
 /// The budget of one turn for applying entries in all groups, in units of about a nanosecond: 20 ms. Reads
@@ -82,12 +83,12 @@ pub(crate) const EXPIRY_REPORT_TICKS: u64 = 15;
 /// no heartbeats meanwhile, and be deposed.
 pub const TURN_UNITS: u64 = 20_000_000;
 
-/// The most passes over the groups in one turn; each runs the requests that earlier replies unblocked. The
-/// rest waits for the next turn, so that sockets are read in between.
+/// The most times that one event-loop iteration visits all groups, to run the requests that earlier replies
+/// have unblocked. The rest waits for the next iteration, so that sockets are read in between.
 pub const PASSES_PER_TURN: u32 = 4;
 
-/// The most bytes of committed entries that a primary has not applied. Beyond it writes wait, and a router's
-/// get TRYAGAIN. A few bytes can mean much work, and the entries queued behind it take memory.
+/// The most bytes of committed entries that a primary has not applied. Beyond it writes wait, or get TRYAGAIN
+/// if a proxy forwarded them. A few bytes can mean much work, and the entries behind it take memory.
 pub const UNAPPLIED_BYTES_MAX: u64 = 256 << 20;
 
 /// The bytes of changes in one chunk of a slot move. Each chunk is an entry in the target's log, so larger
@@ -111,14 +112,15 @@ pub const PATCH_OLD_PERCENT_MIN: u64 = 60;
 /// Steps of freeing memory or indexing keys in one tick of a group: a few milliseconds.
 pub const UPKEEP_STEPS_PER_TICK: u32 = 8;
 
-/// A move blocks writes to its slots (seals them) once a pass over their changes sent at most this many
-/// bytes. About that much is then left to send while the writes wait.
+/// A slot move resends changed data in passes. Once a pass has at most this many bytes, writes to the slots
+/// are blocked for the final pass, which is then about as small.
 pub const MOVE_SEAL_BYTES: usize = 256 << 10;
 
-/// The second pass of a move yields to clients while it is smaller by this factor than the first.
+/// A slot move's second pass (the changes during the first) is rate-limited while it is smaller than the
+/// first by this factor.
 pub const MOVE_SHRINKING: u64 = 8;
 
-/// The number of passes after which writes to moving slots wait at admission, so that the move catches up.
+/// After this many passes over changed data, a slot move delays writes to its slots so that it can finish.
 pub const MOVE_PASSES_FREE: u32 = 6;
 
 /// Ticks since its last message during which the target of a move counts as reachable.
@@ -133,10 +135,10 @@ pub const MOVE_PROPOSE_TICKS: u64 = 20;
 /// Ticks between the source's queries for the progress of a move's target.
 pub const MOVE_QUERY_TICKS: u64 = 20;
 
-/// Ticks after which a move's source asks the target to abort, so that it can serve its sealed slots again.
+/// Ticks for which a slot move may block its slots. Then the source asks the target to abort the move.
 pub const MOVE_SEAL_TICKS: u64 = 200;
 
-/// The uncommitted bytes above which a move's target accepts no chunk: its own writes come first.
+/// The uncommitted bytes above which a slot move's target accepts no chunk: its own writes come first.
 pub const MOVE_UNCOMMITTED_BYTES: usize = 1 << 20;
 
 /// Ticks for which one attempt of a blocking command waits for other shards. Then its front end checks that
@@ -146,43 +148,45 @@ pub const BLOCKED_TRY_TICKS: u64 = 40;
 /// A cross-shard request runs at the shard of a value this large: an extra hop costs less than borrowing it.
 pub const HOME_AT_BYTES: u64 = 32 << 10;
 
-/// The logical bytes of collections whose transfer takes about as long as one round trip of a request with
-/// remote keys.
+/// The bytes of a collection that take about as long to copy to another shard as one round trip that sends
+/// commands to the collection's shard instead.
 pub const ROUND_TRIP_BYTES: u64 = 8 << 10;
 
-/// A collection may be remote from [`ROUND_TRIP_BYTES`] divided by this factor on, and a string from
-/// [`ROUND_TRIP_BYTES`] times this factor on.
+/// Commands may be sent to a value's shard, instead of copying the value, from [`ROUND_TRIP_BYTES`] divided
+/// by this factor on for a collection, and from that size times this factor on for a string.
 pub(crate) const ROUND_TRIP_VALUES_MAX: u64 = 4;
 
-/// The most requests of a borrowing shard that make round trips for one remote key: one runs, one is next.
+/// The most requests of one shard that send commands to the same large key of another shard at a time: one
+/// runs, and one is next.
 pub(crate) const REQUESTING_RIVALS_MAX: u64 = 2;
 
-/// Round trips after which a request borrows the remote values instead, if it can, to meet its deadline.
+/// Round trips to other shards' large values after which a request copies them here, to meet its deadline.
 pub(crate) const ROUND_TRIPS_MAX: u64 = 64;
 
-/// The value size that no burst waits to borrow; slots are moved onto one shard to avoid such transfers.
-/// Before level 4, a transaction sends its commands to a value of this size or more.
+/// The size from which copying a value between shards is avoided: batched commands run singly instead, and
+/// the slots are moved onto one shard. Before feature level 4, a transaction sends its commands to such a
+/// value.
 pub const TRIAL_BYTES: u64 = 1 << 20;
 
-/// The bytes of lent keys in one log entry. Larger chunks would delay the other writes in that entry.
+/// The most bytes of keys borrowed from another shard in one log entry. More would delay its other writes.
 pub const LOAN_CHUNK_BYTES: usize = 1 << 20;
 
-/// Ticks between scans of all loans, which forget the returned ones together and close the idle ones.
+/// Ticks between scans of the keys lent between shards, to return idle keys and forget returned ones.
 pub const LOAN_CHECK_TICKS: u64 = 2;
 
-/// Ticks without an answer after which a message about a loan is sent again.
+/// Ticks without an answer after which a message about keys lent between shards is sent again.
 pub const LOAN_RETRY_TICKS: u64 = 20;
 
-/// Ticks for which a borrowing shard keeps a loan that several requests have used, after its last use.
+/// Ticks after their last use for which a shard keeps borrowed keys that several requests have used.
 pub const KEPT_SHARED_TICKS: u64 = 2;
 
-/// Ticks for which a borrowing shard keeps a loan of [`KEPT_LARGE_BYTES`] or more, after its last use.
+/// Ticks after their last use for which a shard keeps borrowed keys of [`KEPT_LARGE_BYTES`] or more.
 pub const KEPT_LARGE_TICKS: u64 = 20;
 
-/// The loan size from which sending the keys a second time costs more than a recall by the lender.
+/// The size from which a shard keeps borrowed keys: copying them again costs more than being asked for them.
 pub const KEPT_LARGE_BYTES: u64 = 16 << 10;
 
-/// The most ticks for which a borrowing shard keeps a loan, since the lender's followers cannot recall it.
+/// The most ticks for which a shard keeps borrowed keys, since their owner's followers cannot ask for them.
 pub const KEPT_TICKS_MAX: u64 = 100;
 
 /// Ticks for which a read waits for a lock at a follower. Then it is redirected to the primary.
@@ -192,15 +196,16 @@ pub const LOCKED_AT_FOLLOWER_TICKS: u64 = 30;
 /// are refused with TRYAGAIN, and wait at their front ends.
 pub const WAITING_REQUESTS_MAX: usize = 4096;
 
-/// A burst waits for keys for at most the request timeout divided by this. Then its commands are sent one by
-/// one, with the remaining time.
+/// A batch of pipelined commands waits for locked keys for at most the request timeout divided by this. Then
+/// its commands are sent one by one, with the remaining time.
 pub const BURST_TIMEOUT_DIVISOR: u64 = 4;
 
-/// The most reruns of a burst for newly found keys. Each repeats all commands, so beyond it they run singly.
+/// The most reruns of a batch of pipelined commands that keeps discovering keys of other shards. Each rerun
+/// repeats all commands, so beyond this they run singly.
 pub const BURST_FINDINGS_MAX: u32 = 8;
 
-/// Ticks between checks for pending reports to the shard manager, and for its own work. So states are sent,
-/// and clients' slot maps change, at most ten times a second.
+/// Ticks between checks for pending reports to the shard manager, and for the manager's own work. So the
+/// cluster layout is sent out, and clients' slot maps change, at most ten times a second.
 pub const MANAGER_CHECK_TICKS: u64 = 10;
 
 /// Ticks between two reports of a node to the shard manager.
@@ -212,7 +217,7 @@ pub const STATE_RETRY_TICKS: u64 = 100;
 /// Ticks after which a node resends an order's outcome that the shard manager's state does not show yet.
 pub const EVIDENCE_TICKS: u64 = 100;
 
-/// The most slots whose sizes are reported.
+/// The most slots whose sizes a node reports to the shard manager.
 pub const LARGE_SLOTS_MAX: usize = 1024;
 
 /// The most slots that are reported only for being much larger than the other slots of their shard.
@@ -221,17 +226,17 @@ pub const HEAVY_SLOTS_MAX: usize = 256;
 /// The length in ticks of a window in which a node counts which slots are used together.
 pub const MEETING_TICKS: u64 = 100;
 
-/// The requests per window that must use two slots together for the pair to count as frequent. Fewer loans
-/// cost less than another cut in the slot map.
+/// The requests per window that must use two slots together before they are moved onto one shard. Fewer
+/// cross-shard requests cost less than fragmenting the slot map.
 pub const MEETINGS_MIN: u32 = 10;
 
-/// A frequent pair's requests must also be at least all borrowing requests of either slot, divided by this.
+/// Two slots are moved onto one shard only if 1/this of each one's cross-shard requests use the other.
 pub const MEETING_SHARE_DIVISOR: u32 = 8;
 
-/// The most slots of a request that counts for slot pairs. Larger ones are bulk work, with unrelated keys.
+/// A request with more slots is bulk work on unrelated keys, and is no reason to put them on one shard.
 pub const MEETING_SLOTS_MAX: usize = 32;
 
-/// The most slots whose pairs are counted in a window: those that were used most in the previous one.
+/// The most slots that are watched for being used together: the busiest ones of the previous window.
 pub const BUSY_SLOTS_MAX: usize = 1024;
 
 /// The most pairs of slots that are counted at a time. Others wait for a later window.
@@ -284,8 +289,8 @@ pub(crate) const THROTTLE_AFTER_SECONDS: u64 = 3;
 pub(crate) const THROTTLE_SECONDS: u64 = 15;
 
 /// A primary keeps entries in memory until its own disk has them, even if the others have committed them.
-/// Above this many times [`LOG_CACHE_BYTES`] writes wait, and a router's are refused with TRYAGAIN. Without
-/// it a primary whose disk is slower than the others' collects entries until it is out of memory.
+/// Above this many times [`LOG_CACHE_BYTES`] writes wait, or get TRYAGAIN if a proxy forwarded them. Without
+/// this limit a primary with a slow disk collects entries until it is out of memory.
 pub const UNSYNCED_CACHE_FACTOR: u64 = 4;
 
 /// Ticks to wait before retrying a snapshot that could not be stored.
@@ -294,8 +299,8 @@ pub const SNAPSHOT_RETRY_TICKS: u64 = 1000;
 /// The most unapplied entries that a preferred primary may have when it requests the leadership.
 pub const HOME_ENTRIES_BEHIND_MAX: u64 = 64;
 
-/// The most argument bytes of reads that wait in one group. Beyond it reads wait for admission, and a
-/// router's get TRYAGAIN. A short request with a script's hash stands for one with the long text.
+/// The most argument bytes of the reads queued in one group. Beyond it reads wait, or get TRYAGAIN if a proxy
+/// forwarded them. A request with a script's hash is queued with the script's whole text.
 pub const READS_BYTES_MAX: usize = 256 << 20;
 
 /// An ordered leadership transfer is reported as failed after this many maximum election timeouts. It is
@@ -325,8 +330,8 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 /// snapshots of a state of 170 MB; a restart reads 256 MiB of log in about a second.
 pub const SNAPSHOT_AFTER_LOG_BYTES: u64 = 256 << 20;
 
-/// The most bytes of live entries that an idle group rewrites at the log's head, so that old segments can be
-/// freed. With more, the group takes a snapshot instead.
+/// The most bytes of entries after its snapshot that an idle group copies to the newest log segment, so that
+/// old segments can be freed. With more, the group takes a snapshot instead.
 pub const CARRY_BYTES_MAX: u64 = 1 << 20;
 
 const _: () = assert!(ENTRY_BYTES_TARGET <= ENTRY_BYTES_MAX);
@@ -338,7 +343,7 @@ const _: () = assert!(
     "one largest value must be answerable"
 );
 
-/// Ticks after which a node announces its catalog version again, or requests a newer catalog again. A new
+/// Ticks after which a node again announces or requests the catalog (users, functions and settings). A new
 /// user is valid everywhere within a second even if two messages are lost.
 pub const CATALOG_TICKS: u64 = 25;
 
@@ -346,7 +351,7 @@ pub const CATALOG_TICKS: u64 = 25;
 /// election takes fewer.
 pub const CUT_OFF_TICKS: u64 = 500;
 
-/// The logical bytes above which a range is split. A slot moves whole, and this size takes about a second.
+/// The size above which a key range is split. A range moves as a whole, which at this size takes a second.
 pub const RANGE_BYTES_MAX: u64 = 64 << 20;
 
 /// The requests per second from which a key range counts as busy: about a tenth of a primary's capacity.
@@ -364,7 +369,7 @@ pub const RANGE_SAMPLES: usize = 32;
 /// The keys that one entry moves to another slot when a range is split or joined: a millisecond or two.
 pub const WALK_KEYS: u64 = 2048;
 
-/// The largest multiple of [`WALK_KEYS`] per entry, to outpace fast writers: more than a large entry adds.
+/// If writers outpace a range split or join, one entry moves up to this many times [`WALK_KEYS`] keys.
 pub(crate) const WALK_FACTOR_MAX: u64 = 16;
 
 /// The longest split key that a primary chooses, in bytes: all nodes receive it every second. A range whose
@@ -374,28 +379,28 @@ pub const BOUND_BYTES_MAX: usize = 1024;
 /// A command that takes more work units is rolled back, and runs again on another thread.
 pub const TIMEOUT_UNITS: u64 = 20_000_000;
 
-/// A parallel step that takes more ticks pauses request deadlines, as a long step does. On a machine that is
-/// short of CPU its thread can take seconds, while the idle event loop counts every tick.
+/// Request deadlines pause once a worker thread has applied one batch for this many ticks. On a machine that
+/// is short of CPU the thread can take seconds, while the idle event loop counts every tick.
 pub const PARALLEL_STEP_TICKS: u64 = 20;
 
-/// The most loan messages that a primary queues while another thread has its state. Senders retry the rest.
+/// The most messages about lent keys queued while a worker thread has the shard. Senders retry the rest.
 pub(crate) const AWAY_MESSAGES_MAX: usize = 256;
 
-/// The applied work units after which a snapshot is due, since a restart would repeat that work.
+/// The apply work, in about nanoseconds, after which a snapshot is due, since a restart would repeat it.
 pub(crate) const SNAPSHOT_AFTER_UNITS: u64 = 5_000_000_000;
 
-/// The applied work per byte of a large state before a snapshot is due, so that snapshots stay a small cost.
+/// A large state also needs this much apply work per byte before that work makes a snapshot due.
 pub(crate) const SNAPSHOT_AFTER_UNITS_PER_BYTE: u64 = 100;
 
 /// The consecutive seconds for which a wall clock must be skewed before it counts as wrong. A stall of any
 /// node looks the same for a moment.
 pub(crate) const SKEWED_SECONDS_MIN: u64 = 3;
 
-/// A scan of the loan queue skips the per-key checks for a request with more keys that must wait anyway.
+/// For a request with more keys than this, lock checks are skipped while it must wait for another reason.
 pub(crate) const FEW_KEYS: usize = 64;
 
-/// A request with more keys reserves all keys while it waits in the queue of loans. Otherwise each scan of
-/// the queue would check every one of its keys.
+/// A request with more keys reserves the whole shard while it waits for locks. Otherwise each scan of the
+/// waiting requests would check every one of its keys.
 pub(crate) const MANY_KEYS: usize = 20_000;
 
 /// A stalled node may be silent for this many extra election timeouts. Reading, planning or answering a
@@ -405,7 +410,7 @@ pub(crate) const GRACE_ELECTIONS: u64 = 4;
 /// The memory that is counted for a receipt (the stored reply to a write), in addition to the reply.
 pub const RECEIPT_BYTES: usize = 48;
 
-/// The receipts of a front end are dropped when it has not written for this many request timeouts.
+/// The replies cached for a front end are dropped once it has not written for this many request timeouts.
 pub const RECEIPT_DEADLINES: u64 = 12;
 
 /// Once a shard has been added to the cluster, ranges are split until there are this many per shard.
@@ -418,7 +423,7 @@ pub const RANGE_BYTES_MIN: u64 = 256 << 10;
 /// replicas, writes that wait to be applied, and client requests. Beyond it clients wait.
 pub const BUFFER_DIVISOR: u64 = 32;
 
-/// Ticks between two reports of a node's headroom, if it does not change.
+/// Ticks between two reports of the memory that a node has free for requests, if that does not change.
 pub(crate) const HEADROOM_REPORT_TICKS: u64 = 100;
 
 /// Ticks between two notices to the other nodes that this node's disk is short of space.
@@ -447,9 +452,9 @@ pub const VICTIMS_BYTES_MAX: usize = 64 << 10;
 /// The most key reads per tick that a replica reports to the others for eviction. More count only locally.
 pub const REPORTED_READS_PER_TICK: usize = 16_384;
 
-/// The least ticks between two reports of a node's groups to a node that shares only some of them.
+/// The least ticks between two reports of a node's shard sizes to a node that hosts only some of the shards.
 pub const HOLDINGS_TICKS: u64 = 3;
-/// How often an unchanged eviction report is sent before it expires at its receiver. Two may be lost.
+/// How often an unchanged report of shard sizes is sent within its lifetime at the receiver. Two may be lost.
 pub const HOLDINGS_REPEATS: u64 = 4;
 
 /// Ticks between two samples of the sizes of a replica's evictable keys.
@@ -458,7 +463,7 @@ pub const WEIGHING_TICKS: u64 = 100;
 /// If a node stays over its limit this long without shrinking, each primary evicts its own coldest keys.
 pub const EVICTION_STALL_TICKS: u64 = 100;
 
-/// Ticks between two lowerings of a cache's limit while its process is nearly out of memory.
+/// Ticks between two lowerings of the memory limit, to evict more while the process is nearly out of memory.
 pub const LOWERING_TICKS: u64 = 100;
 /// Ticks for which a lowered memory limit stays: ten minutes, as the next snapshot needs the same memory.
 pub const LOWERED_LIMIT_TICKS: u64 = 60_000;
@@ -475,10 +480,10 @@ pub(crate) const FAR_COMMIT_US: u64 = 700;
 /// ReadIndex rounds may overlap if the quickest takes at least this many microseconds. They need no fsync.
 pub(crate) const FAR_READ_US: u64 = 300;
 
-/// Ticks for which a one-Redis client's read waits for a follower to catch up. Then it goes to the primary.
+/// Ticks for which a proxied read waits for a follower to catch up. Then it goes to the primary.
 pub(crate) const LAGGING_TICKS: u64 = 3;
 
-/// Ticks for which a follower that has lagged leaves one-Redis clients' reads to the primary.
+/// Ticks for which a follower that has lagged leaves proxied reads to the primary.
 pub(crate) const LAGGING_PAUSE_TICKS: u64 = 100;
 
 /// With several threads, an entry's commands run on another thread if they are expected to take more work
@@ -489,19 +494,19 @@ pub const PARALLEL_UNITS_MIN: u64 = 100_000;
 /// number of threads. Moving a SET and its reply between two cores costs more than running it.
 pub const PARALLEL_COMMAND_UNITS_MIN: u64 = 10_000;
 
-/// Ticks for which the summaries of parallel steps include the keys, after a client has wanted to list them.
+/// Ticks after a client has listed keys during which they stay readable while a worker thread has the shard.
 pub(crate) const SHOWN_KEYS_TICKS: u64 = 50;
 
 /// The most confirmed ReadIndex rounds that a replica remembers until their indexes are applied.
 pub(crate) const RECENT_ROUNDS_MAX: usize = 32;
 
-/// Local reads start a new ReadIndex round when the last one's age is their staleness bound divided by this.
+/// Reads with bounded staleness renew their ReadIndex once its age is their staleness bound divided by this.
 pub(crate) const RENEWAL_DIVISOR: u64 = 3;
 
-/// One replica's local reads may take a turn's budget divided by this. Further ones go through ReadIndex.
+/// Reads that skip ReadIndex (bounded staleness) get 1/this of a turn's work budget. Further reads use it.
 pub(crate) const LOCAL_READS_TURN_DIVISOR: u64 = 4;
 
-/// The work on search indexes in a turn of a node with clients, which each of their requests may wait for.
+/// The work on search indexes per event-loop iteration while clients are active. It adds to their latency.
 pub(crate) const INDEX_UNITS_PER_TURN: u64 = 25_000;
 
 /// The work on search indexes in a turn of an idle node. It bounds the delay of the next request.
@@ -524,8 +529,8 @@ pub(crate) const CLOCKS_AGREE_MS: u64 = 100;
 /// milliseconds, and take up to another one in a local network.
 pub(crate) const CLOCK_ROUNDING_MS: u64 = 2;
 
-/// A peer's least delayed clock reading counts for one to two such windows. Even an idle peer sends several
-/// frames in each.
+/// The window in which the least delayed reading of a peer's wall clock is chosen; it counts for up to two
+/// windows. Even an idle peer sends several frames in each.
 pub(crate) const CLOCK_WINDOW_TICKS: u64 = 100;
 
 /// The seconds for which a live node's client port must be unreachable before the node is notified. A
@@ -548,9 +553,9 @@ pub(crate) const SLOW_SYNC_KEEP_MS: u64 = 60_000;
 /// for an election timeout.
 pub(crate) const HAND_OVER_DOUBLINGS_MAX: u32 = 5;
 
-/// The most bytes that one epoch (a joint step of many bursts) has for one shard, plus
-/// [`EPOCH_FRAGMENT_COST`] per command: some milliseconds of work. Further bursts wait for the next epoch.
+/// The most bytes for one shard, plus [`EPOCH_FRAGMENT_COST`] per command, in an epoch (the merged pipelined
+/// writes of all front ends): some milliseconds of work. Further writes wait for the next epoch.
 pub(crate) const EPOCH_COST_MAX: usize = kvorum_front::limits::BURST_COST_MAX;
 
-/// The cost of one command in an epoch, in addition to its bytes: its key is locked and looked up.
+/// The cost of one command in a merged cross-shard batch, beyond its bytes: its key is locked and looked up.
 pub(crate) const EPOCH_FRAGMENT_COST: usize = 128;

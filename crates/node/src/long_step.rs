@@ -13,11 +13,10 @@ use kvorum_shard::{Applied, ApplyJob, Ran, Shard, pack, run_read};
 pub enum LongStep {
     /// The jobs of a shard.
     Shard(Box<ShardStep>),
-    /// A read over views of all shards, which stay on the event loop.
+    /// A read-only request that runs on copy-on-write snapshots, while the shards stay on the event loop.
     Speculation(Box<LongSpeculation>),
 }
 
-/// A shard with its jobs.
 #[derive(Debug)]
 pub struct ShardStep {
     pub(crate) group: GroupId,
@@ -26,7 +25,7 @@ pub struct ShardStep {
     pub(crate) is_parallel: bool,
     pub(crate) shard: Box<Shard>,
     pub(crate) read: Option<ReadJob>,
-    /// The work units that the read has taken.
+    /// The work that running `read` has taken, in units of about a nanosecond.
     pub(crate) read_units: u64,
     pub(crate) parcel: Option<(LoanId, LockedAt)>,
     pub(crate) apply: Option<ApplyJob>,
@@ -49,13 +48,12 @@ pub(crate) struct Results {
 }
 
 impl LongStep {
-    /// Returns whether the step only serves to use another core. Then it is short, and may wait for a thread.
+    /// Returns whether this job only spreads load to another core. It is then short, and may be queued.
     #[must_use]
     pub fn is_parallel(&self) -> bool {
         matches!(self, Self::Shard(step) if step.is_parallel)
     }
 
-    /// Does the work. It may take as long as the limits allow.
     pub fn run(&mut self) {
         match self {
             Self::Shard(step) => step.run(),

@@ -45,7 +45,7 @@ pub struct Node {
     clients: Clients,
     /// The tick since which only connected clients have delayed the shutdown.
     farewell_since: Option<u64>,
-    /// True if the last turn ended early with the log batch and the frames, and has yet to apply entries.
+    /// True if the last turn emitted its log writes and messages early, and has yet to apply entries.
     owes_apply: bool,
     /// The group that comes first in the next turn.
     first_group: usize,
@@ -131,7 +131,6 @@ impl Node {
         self.hand_over_notices();
     }
 
-    /// Returns the front end, which holds the output for the client sockets.
     pub fn front(&mut self) -> &mut Front {
         &mut self.clients.front
     }
@@ -198,7 +197,7 @@ impl Node {
         let (store, front) = (&mut self.store, &mut self.clients.front);
         let has_work = front.retries_held() || front.has_work();
         if has_work {
-            // A slot or a leadership may have come or gone in this turn.
+            // Refresh the routing table: this node may have gained or lost a slot or a leadership.
             store.groups.update_slots();
             store.check_for_room();
             front.advance(store);
@@ -257,7 +256,7 @@ impl Node {
         let (store, Clients { front, long_reads }) = (&mut self.store, &mut self.clients);
         store.shared.out.counters.turns += 1;
         if store.groups.has_newer_policies(&store.shared.eviction) {
-            // The next request may come from the client that has just set the eviction policies.
+            // Adopt new eviction policies now: the client that set them expects them for its next request.
             store.follow_catalog(front);
         }
         (store.memory).measure_room(&mut store.groups, &store.env, &mut store.shared);
@@ -319,7 +318,7 @@ impl Node {
         let busy = groups.any(|group| group.is_busy() || owes(group) && has_heirs(group))
             || !self.clients.long_reads.is_empty();
         let in_time = self.store.env.now_tick - since < self.store.env.config.deadline_ticks;
-        // The front end forwards requests even while the node's own log accepts none.
+        // Wait for forwarded requests too: they continue even while this node's own log accepts no writes.
         let forwards = !self.clients.front.is_finished();
         if in_time && (forwards || self.store.serving() && (busy || self.says_farewell())) {
             return;
@@ -356,7 +355,6 @@ impl Node {
         )
     }
 
-    /// Returns the newest known state of the shard manager.
     #[must_use]
     pub fn cluster(&self) -> Option<&Arc<kvorum_cluster::State>> {
         self.store.env.topology.cluster.as_ref()
@@ -368,7 +366,7 @@ impl Node {
         self.clients.front.catalog()
     }
 
-    /// See [`Front::has_bursts`].
+    /// Returns whether the front end sends pipelined commands in batches; see [`Front::has_bursts`].
     #[must_use]
     pub fn has_bursts(&self) -> bool {
         self.clients.front.has_bursts()
@@ -393,7 +391,6 @@ impl Node {
         executors.any(|executor| executor.has_state() && executor.whole().is_none())
     }
 
-    /// Returns the write-ahead log, for status queries.
     #[must_use]
     pub fn wal(&self) -> &Log {
         &self.store.shared.log
@@ -414,7 +411,6 @@ impl Node {
         }
     }
 
-    /// Returns the current status, for the operator.
     #[must_use]
     pub fn status(&self) -> Status {
         self.store.status(self.clients.front.status())
@@ -432,7 +428,7 @@ fn pace_background(store: &mut Store, front: &mut front::Front) {
     });
 }
 
-/// Passes the cluster's level, and the features that it enables, to the front end.
+/// Passes the cluster's feature level, and the features that it enables, to the front end.
 fn announce_rules(store: &Store, front: &mut Front) {
     let follows = |rule| is_followed(rule, &store.groups, &store.env, &store.shared.peers);
     front.set_bursts(follows(Rule::Bursts));

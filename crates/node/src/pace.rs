@@ -23,7 +23,6 @@ impl<K: Ord> Pace<K> {
         due
     }
 
-    /// Forgets all actions except those for which `may` returns true.
     pub(crate) fn retain(&mut self, may: impl Fn(&K) -> bool) {
         self.0.retain(|what, _| may(what));
     }

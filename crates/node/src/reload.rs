@@ -19,8 +19,8 @@ pub struct Reload {
 }
 
 impl Reload {
-    /// Returns the node's settings, and the group as a start leaves it for background loading. There may be
-    /// millions of entries, so do not call this on the event loop.
+    /// Returns the input for reloading the shard, in the same form as after a restart. There may be millions
+    /// of entries, so do not call this on the event loop.
     #[must_use]
     pub fn unpack(mut self) -> (Config, Recovered) {
         let shed = |index| Entry {

@@ -27,7 +27,7 @@ use crate::start::Snapshots;
 
 pub use crate::reload::Reload;
 
-/// Returns the bytes of entries that each group keeps in the first pass, for slightly lagging followers.
+/// Returns the bytes of entries that each group keeps in memory at startup, for slightly lagging followers.
 #[must_use]
 pub fn kept_bytes(config: &Config) -> u64 {
     (config.log_cache_bytes.min(config.buffer_bytes) / 8).min(LOG_RECENT_BYTES)
@@ -83,19 +83,19 @@ pub struct Replay {
     config: Config,
 }
 
-/// The progress of one group in the second pass.
+/// The progress of one group in applying its old committed entries at startup.
 #[derive(Debug)]
 struct Replaying {
     /// The state being rebuilt; `None` without a readable snapshot.
     shard: Option<Box<Shard>>,
     /// The positions, among the group's recovered entries, of those that are still to be read.
     needed: Range<usize>,
-    /// The size of the snapshot's files, and the base if it was a patch.
+    /// The total size of the snapshot's files and, if it is incremental, the number of its base file.
     file: (u64, Option<u64>),
 }
 
 impl Replay {
-    /// Starts the second pass from the result of the first, and the snapshots that it refers to.
+    /// Prepares to apply the old committed entries, given the recovered log and the snapshots that it names.
     #[must_use]
     pub fn new(config: &Config, recovered: Recovered, mut snapshots: Snapshots) -> Self {
         let mut groups = BTreeMap::new();
@@ -133,13 +133,12 @@ impl Replay {
         }
     }
 
-    /// Returns whether all needed entries have been read.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.groups.values().all(|group| group.needed.is_empty())
     }
 
-    /// Applies the needed entries of a segment. Segments must be fed in the order of the first pass.
+    /// Applies the needed entries of a segment. Segments must be fed in the same order as during recovery.
     pub fn feed(&mut self, segment: SegmentId, bytes: &[u8]) {
         let wanted = self.groups.keys().copied().collect();
         for (id, entries) in entries_in(self.config.log.salt, segment, bytes, wanted) {
@@ -161,7 +160,7 @@ impl Replay {
                     let is_known = entry::level(&entry) <= Some(self.config.level_max.into());
                     assert!(is_known, "an entry of a newer program");
                     shard.replay(&entry, &self.config.precautions);
-                    // A pinned view could double the memory use, and nothing monitors memory yet.
+                    // Drop pinned snapshots: they could double memory use, which nothing monitors yet.
                     drop(shard.take_view_contents());
                 } else {
                     // A replica without a state must still keep the entries that it has acknowledged.
@@ -171,7 +170,7 @@ impl Replay {
         }
     }
 
-    /// Returns the input for [`crate::Node::start`]; `None` if the second pass lacked entries of the first.
+    /// Returns the input for [`crate::Node::start`]; `None` if entries that recovery had found were missing.
     #[must_use]
     pub fn finish(mut self) -> Option<(Recovered, Snapshots)> {
         if !self.is_done() {

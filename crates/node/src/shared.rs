@@ -53,7 +53,6 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// Returns a snapshot file number that this node has never used.
     pub(crate) fn new_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
@@ -110,7 +109,6 @@ impl Shared {
         }
     }
 
-    /// Updates the members and their addresses from the shard manager's state.
     fn learn_nodes(&mut self, cluster: &kvorum_cluster::State, env: &mut Env) {
         let own = env.config.node;
         env.config

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 pub use kvorum_front::RangeNote;
 pub use kvorum_front::status::{Class, CommandStatus, Powers};
 
-/// The status of a node at one moment.
 #[derive(Clone, Default, Debug)]
 pub struct Status {
     pub node: NodeId,
@@ -18,7 +17,7 @@ pub struct Status {
     /// The number of times the node has started.
     pub incarnation: u64,
     pub port: u16,
-    /// Milliseconds since the node's start, counted in ticks.
+    /// Milliseconds since the node's start, computed from the number of timer ticks.
     pub uptime_ms: u64,
     /// The reason, if the node has lost acknowledged data and is permanently out of service.
     pub lost: Option<String>,
@@ -36,7 +35,7 @@ pub struct Status {
     pub evictable_bytes: u64,
     /// At the shard manager's primary: the lack of space that keeps slots from moving, if any.
     pub waits_for_room: Option<String>,
-    /// At the shard manager's primary: the reason why the balancer takes no step for load.
+    /// At the shard manager's primary: the reason why the load balancer is not moving any load.
     pub verdict: Option<kvorum_cluster::Verdict>,
     pub symptoms: Symptoms,
     /// Ticks for which the oldest sync has been outstanding.
@@ -50,16 +49,14 @@ pub struct Status {
     pub log_bytes: u64,
     /// Bytes of records that wait for the next batch of the log.
     pub unsynced_bytes: u64,
-    /// Histograms of the batches that this node has proposed.
     pub batches: Batches,
     pub counters: Counters,
-    /// The highest level that this node can apply.
+    /// The highest feature level that this node can apply.
     pub level_max: u16,
-    /// True if the node holds an upgrade, which keeps all groups from raising their levels.
+    /// True if the node keeps all shards at their feature level, so that a downgrade stays possible.
     pub holds_upgrade: bool,
     /// The node's CPU load, by shard and slot; `None` where the system reports no CPU time.
     pub load: Option<kvorum_cluster::NodeLoad>,
-    /// The last known status of the other nodes.
     pub peers: Vec<PeerStatus>,
     /// Moves from groups that this node leads.
     pub moves: Vec<MoveStatus>,
@@ -83,14 +80,13 @@ pub struct Symptoms {
     pub slow_sync_ms: Option<u64>,
 }
 
-/// The last known status of another node.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PeerStatus {
     pub node: u64,
     /// Milliseconds since the peer's last message or, without one, since this node learned of the peer.
     pub silent_ms: u64,
-    /// The highest level that the peer can apply; `None` if it has sent no frame.
+    /// The highest feature level that the peer can apply; `None` if it has sent no frame.
     pub level_max: Option<u32>,
     /// The highest start count that the peer has reported.
     #[serde(default)]
@@ -99,20 +95,15 @@ pub struct PeerStatus {
 
 #[derive(Clone, Default, Debug)]
 pub struct Batches {
-    /// The histogram of commands per batch.
     pub commands: Powers,
-    /// The histogram of bytes per batch.
     pub bytes: Powers,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Counters {
     pub connections_opened: u64,
-    /// Requests received from clients.
     pub commands: u64,
-    /// Requests that read the keyspace.
     pub reads: u64,
-    /// Requests that write to the keyspace.
     pub writes: u64,
     pub errors: u64,
     pub redirects: u64,
@@ -120,11 +111,9 @@ pub struct Counters {
     pub unknown: u64,
     /// Bytes read from clients.
     pub input_bytes: u64,
-    /// Keys removed because they expired.
     pub expired_keys: u64,
     /// Expired keys removed by primaries on this node, which counts each key once in the cluster.
     pub expired_as_primary: u64,
-    /// Keys removed for lack of memory.
     pub evicted_keys: u64,
     /// Keys evicted in groups that this node led.
     pub evicted_as_primary: u64,
@@ -136,7 +125,6 @@ pub struct Counters {
     pub log_bytes: u64,
     /// Terms that began while this node ran, over all groups.
     pub elections: u64,
-    /// Times that this node became a primary.
     pub elected: u64,
     pub turns: u64,
     /// Heartbeats sent to followers; most carry a ReadIndex round.
@@ -144,10 +132,8 @@ pub struct Counters {
     pub heartbeats_received: u64,
     pub frames_sent: u64,
     pub frames_received: u64,
-    /// Frames of peers that could not be read.
     pub frames_malformed: u64,
     pub snapshots_stored: u64,
-    /// Snapshots installed from a leader.
     pub snapshots_installed: u64,
     /// Snapshot chunks received from leaders, not counting the first of each snapshot.
     pub snapshot_chunks: u64,
@@ -159,45 +145,42 @@ pub struct Counters {
     pub states_unloaded: u64,
     /// Uncommitted entries dropped because a newer leader had others.
     pub truncations: u64,
-    /// Checkpoints at which a replica disagreed.
+    /// The number of state-hash comparisons at which a replica disagreed with the others.
     pub divergences: u64,
-    /// Bytes sent for slot moves.
     pub move_bytes: u64,
     /// Streams of slot moves that arrived but did not match the source's data.
     pub moves_broken: u64,
     /// Streams of slot moves that were restarted under a higher attempt number.
     pub streams_anew: u64,
-    /// Steps of moves that were applied.
+    /// The number of applied log entries that belong to slot moves.
     pub move_steps: u64,
     /// Commands that were refused when they were applied, since their slot was not served any more.
     pub refused_at_apply: u64,
-    /// Loans that primaries here gave to other shards.
+    /// The number of times that primaries here lent keys to another shard for a cross-shard request.
     pub loans: u64,
-    /// Bytes of lent keys that primaries here sent, out and back.
+    /// The bytes that primaries here sent to lend keys to other shards, or to return borrowed ones.
     pub loan_bytes: u64,
     /// Commands rolled back at primaries here, because they met a lock or lacked another shard's key.
     pub taken_back: u64,
-    /// Epochs (joint steps of many clients' bursts) that this node has proposed as their home shard.
+    /// The cross-shard batches, merged from many clients' pipelined writes, that this node has proposed.
     pub epochs: u64,
-    /// Bursts that this node has refused to include in an epoch.
+    /// The batches of pipelined writes that this node has refused to merge into a cross-shard batch.
     pub epoch_refusals: u64,
     /// The number of times a shard's state moved to another thread for a long command.
     pub long_steps: u64,
     /// The number of times a shard's state moved to another thread to use a further core.
     pub parallel_steps: u64,
-    /// Rewrites of an idle group's live entries at the head of the log, to free old segments.
+    /// The number of times an idle group's entries were copied to the newest log segment, to free old ones.
     pub carries: u64,
-    /// Replicas created on this node by the shard manager's order.
     pub replicas_made: u64,
-    /// Replicas deleted on this node by the shard manager's order.
     pub replicas_deleted: u64,
-    /// Orders of the shard manager whose refusal was applied from a log.
+    /// The number of the shard manager's orders that a group here has refused in its log.
     pub orders_refused: u64,
     /// Messages that clients of this node have published.
     pub published: u64,
     /// Subscribers that were disconnected because they did not read.
     pub deaf: u64,
-    /// Requests of this node's one-Redis clients: all writes, and the reads that replicas here served.
+    /// Requests of the clients that this node proxies: all writes, and the reads that replicas here served.
     pub one_redis_requests: u64,
 }
 
@@ -208,7 +191,6 @@ impl Counters {
     }
 }
 
-/// The progress of a slot move, as the source's primary sees it.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MoveStatus {
@@ -220,7 +202,7 @@ pub struct MoveStatus {
     pub slots: u32,
     /// The number of the current stream of the slots' data; each new primary begins one.
     pub attempt: u32,
-    /// `sending` or `sealed`.
+    /// `sending` while the source still serves the slots, or `sealed` once it has stopped for the handover.
     pub phase: String,
     /// Bytes sent in this stream.
     pub sent_bytes: u64,
@@ -231,7 +213,6 @@ pub struct MoveStatus {
 }
 
 impl MoveStatus {
-    /// Returns the mean bytes per second since the stream began.
     #[must_use]
     pub fn rate(&self) -> u64 {
         self.sent_bytes * 1000 / self.since_ms.max(1)
@@ -245,7 +226,6 @@ impl MoveStatus {
     }
 }
 
-/// The status of one replica.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupStatus {
@@ -266,15 +246,13 @@ pub struct GroupStatus {
     pub primary: Option<u64>,
     /// The slots that the group serves, as the first and last slot of each range.
     pub slots: Vec<(u16, u16)>,
-    /// The group's level: the version of the rules by which it applies entries.
+    /// The group's feature level: the version of the rules by which it applies entries.
     #[serde(default = "level_first")]
     pub level: u32,
     pub term: u64,
     pub commit: u64,
     pub applied: u64,
-    /// The last index of the log.
     pub last: u64,
-    /// The term of the last entry of the log.
     pub last_term: u64,
     /// The nodes of the group's voters, according to this replica's log.
     pub voters: Vec<u64>,
@@ -282,23 +260,22 @@ pub struct GroupStatus {
     pub recovered: bool,
     /// The number of keys, including expired keys that are not removed yet.
     pub keys: u64,
-    /// Keys with a time to live.
     pub expiring_keys: u64,
     /// Bytes of keys and values.
     pub logical_bytes: u64,
     /// The bytes that count against the memory limit. Nodes before 0.4.0 count `logical_bytes`.
     pub memory_bytes: Option<u64>,
-    /// Sessions that have a record here.
+    /// The number of client sessions, which make retries idempotent, that have a record in this shard.
     pub sessions: u64,
     /// Reads that wait for their ReadIndex round, or for entries to be applied.
     pub waiting_reads: u64,
-    /// Requests that wait for the keys of other shards, or for lent ones.
+    /// Requests that wait for keys of other shards, or for local keys that are lent to another shard.
     pub waiting_requests: u64,
     /// For each borrowing shard, the number of open loans of this shard's keys.
     pub lent: Vec<(u64, u64)>,
     /// The borrowing shards in `lent` that have no reachable primary, so the lent keys stay locked.
     pub stuck_at: Vec<u64>,
-    /// For each lending shard, the number of loans from it whose return it has not yet confirmed.
+    /// For each shard that lent keys to this one, the number of loans whose return it has not yet confirmed.
     pub borrowed: Vec<(u64, u64)>,
     /// Bytes of writes that are not in the log yet.
     pub unproposed_bytes: u64,
@@ -316,20 +293,17 @@ pub struct GroupStatus {
 }
 
 impl GroupStatus {
-    /// Returns the bytes that count against the node's memory limit.
     #[must_use]
     pub fn counted_bytes(&self) -> u64 {
         self.memory_bytes.unwrap_or(self.logical_bytes)
     }
 
-    /// Returns the progress of this primary's follower on `node`.
     #[must_use]
     pub fn follower(&self, node: u64) -> Option<&FollowerStatus> {
         self.followers.iter().find(|follower| follower.node == node)
     }
 }
 
-/// What a leader knows of a follower.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FollowerStatus {
@@ -358,13 +332,13 @@ pub struct CatchUpStatus {
     pub left_bytes: u64,
     /// The rate at which the follower has received bytes in the last seconds.
     pub bytes_per_second: u64,
-    /// An estimate of the time until it has caught up; `None` while it does not gain on the writers.
+    /// The estimated time until the follower has caught up; `None` while its lag is not shrinking.
     pub left_ms: Option<u64>,
     /// Whether the shard's writers are slowed so that this follower gains on them.
     pub slows_writers: bool,
 }
 
-/// The level of a replica whose binary is too old to report one.
+/// Returns the feature level to assume for a replica whose binary is too old to report one.
 fn level_first() -> u32 {
     kvorum_kv::LEVEL_FIRST
 }

@@ -10,7 +10,6 @@ use kvorum_raft::Raft;
 use crate::bugs;
 use crate::config::Config;
 
-/// The slots and replicas of a shard, as last known on this node.
 #[derive(Debug)]
 pub(crate) struct KnownShard {
     pub(crate) slots: Arc<SlotSet>,
@@ -20,13 +19,11 @@ pub(crate) struct KnownShard {
 
 #[derive(Debug)]
 pub(crate) struct Topology {
-    /// The newest known state of the shard manager.
     pub(crate) cluster: Option<Arc<kvorum_cluster::State>>,
     /// All shards: at first the cluster's initial ones, later those in the shard manager's state.
     pub(crate) shards: BTreeMap<GroupId, KnownShard>,
-    /// The number of replicas on each node.
     replica_counts: BTreeMap<NodeId, u64>,
-    /// The epoch of the manager's state from which the shards and the members were taken.
+    /// The configuration epoch of the shard manager's state from which the shards and members were taken.
     learnt_epoch: Epoch,
 }
 
@@ -54,7 +51,7 @@ impl Topology {
     pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_cluster::State>, planted: Planted) -> bool {
         self.cluster = Some(Arc::clone(cluster));
         let is_new = std::mem::replace(&mut self.learnt_epoch, cluster.epoch()) != cluster.epoch();
-        // Retiring a shard begins no epoch: no slot changes its owner.
+        // Check for removed shards too: a removal changes no slot's owner, so the epoch stays the same.
         let mut has_retired = self.shards.keys().any(|group| is_retired(cluster, *group));
         has_retired &= !planted.has(bugs::RETIRED_SHARD_KEPT);
         if is_new || has_retired {
@@ -83,7 +80,6 @@ impl Topology {
         self.replica_counts = count_replicas(&self.shards);
     }
 
-    /// Returns the nodes of a shard's voters.
     pub(crate) fn nodes_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
         (self.shards.get(&group).into_iter()).flat_map(|shard| shard.replicas.values().copied())
     }
@@ -94,7 +90,6 @@ fn is_retired(cluster: &kvorum_cluster::State, group: GroupId) -> bool {
     shard.is_none_or(|shard| shard.stage == Stage::Retired)
 }
 
-/// Counts the replicas of these shards on each node.
 fn count_replicas(shards: &BTreeMap<GroupId, KnownShard>) -> BTreeMap<NodeId, u64> {
     let mut replica_counts = BTreeMap::new();
     for node in shards.values().flat_map(|shard| shard.replicas.values()) {
@@ -103,7 +98,6 @@ fn count_replicas(shards: &BTreeMap<GroupId, KnownShard>) -> BTreeMap<NodeId, u6
     replica_counts
 }
 
-/// Returns the shards that the cluster was created with.
 fn shards_of(config: &Config) -> BTreeMap<GroupId, KnownShard> {
     let shards = config.groups.iter();
     let shards = shards.filter(|spec| spec.group != MANAGER);
@@ -115,7 +109,6 @@ fn shards_of(config: &Config) -> BTreeMap<GroupId, KnownShard> {
     known.collect()
 }
 
-/// Returns the nodes of a group's voters.
 pub(crate) fn voter_nodes(raft: &Raft) -> impl Iterator<Item = NodeId> + Clone {
     let members = raft.membership();
     (members.voters.iter()).filter_map(|voter| members.nodes.get(voter).copied())

@@ -9,7 +9,7 @@ use kvorum_resp::{Args, ArgsBuf};
 use crate::effect::{Discarded, Effect, Level, Note};
 use crate::status::{self, Counters};
 
-/// The time of a turn: in ticks for timeouts, and in microseconds for round trips.
+/// The time of an event-loop iteration: in ticks for timeouts, and in microseconds for round trips.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Now {
     pub(crate) tick: u64,
@@ -35,8 +35,8 @@ impl Budget {
     }
 }
 
-/// The output of replicas, other than replies, messages and log records. The front end gets its part before
-/// it runs again, so a replica needs the front end only where it applies or reads.
+/// The output of replicas, other than replies, messages and log records. It is passed to the front end before
+/// that runs again, so most replica code needs no access to the front end.
 #[derive(Default, Debug)]
 pub(crate) struct Outbox {
     notes: Vec<Note>,
@@ -45,14 +45,12 @@ pub(crate) struct Outbox {
     given_back: Vec<(ReplyTo, &'static Spec, ArgsBuf, u64)>,
     /// True if a primary or the owner of a slot has changed.
     pub(crate) groups_changed: bool,
-    /// True if the set of nodes or a node's address has changed.
     pub(crate) members_changed: bool,
     /// True if this turn leaves work for the next one.
     pub(crate) more_to_do: bool,
     /// The replies of the shard manager's replica, each with its entry.
     pub(crate) manager_replies: Vec<(Index, Term, Reply)>,
     pub(crate) counters: Counters,
-    /// Histograms of the proposed batches.
     pub(crate) batches: status::Batches,
 }
 
@@ -67,7 +65,6 @@ impl Outbox {
         self.later.push(effect);
     }
 
-    /// Moves the queued effects and log messages to `effects`.
     pub(crate) fn take_notes(&mut self, effects: &mut Vec<Effect>) {
         effects.append(&mut self.later);
         effects.extend(
@@ -82,12 +79,12 @@ impl Outbox {
         self.later(Effect::Discard(Discarded::new(large)));
     }
 
-    /// See [`Front::refuse`].
+    /// Queues an error for a client; see [`Front::refuse`].
     pub(crate) fn refuse(&mut self, to: ReplyTo, outcome: impl Into<Outcome<'static>>) {
         self.refused.push((to, outcome.into()));
     }
 
-    /// See [`Front::give_back`].
+    /// Hands a request back to the front end for a retry; see [`Front::give_back`].
     pub(crate) fn give_back(
         &mut self,
         to: ReplyTo,

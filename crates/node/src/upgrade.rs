@@ -2,23 +2,24 @@
 
 use kvorum_kv::Catalog;
 
-/// The lowest level whose binary can hold an upgrade.
+/// The lowest feature level whose binary can block an upgrade, to keep a downgrade possible.
 pub const LEVEL_HOLDS: u32 = 5;
 
-/// The key of the catalog row. Releases from 0.2.0 on store it without reading it, and no backup has it.
+/// The key of the upgrade order among the cluster-wide settings. Releases from 0.2.0 on store it even if they
+/// do not understand it, and backups omit it.
 pub const ROW: &[u8] = b"bupgrade";
 
 /// The last order of `kvorum ctl upgrade`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Order {
-    /// No group may raise its level.
+    /// No group may raise its feature level, so a downgrade stays possible.
     Hold,
-    /// The groups rise up to this level, whatever the nodes' flags say. The flags hold later upgrades.
+    /// Groups may rise to this feature level even on nodes started with the option to block upgrades. That
+    /// option still blocks later upgrades.
     Finish(u32),
 }
 
 impl Order {
-    /// Returns the upgrade order in a catalog, if it has one.
     #[must_use]
     pub fn of(catalog: &Catalog) -> Option<Self> {
         let row = std::str::from_utf8(catalog.rows().get(ROW)?).ok()?;
@@ -28,7 +29,6 @@ impl Order {
         Some(level.map_or(Self::Hold, Self::Finish))
     }
 
-    /// Encodes the order as the value of its catalog row.
     #[must_use]
     pub fn row(self) -> Vec<u8> {
         match self {

@@ -27,7 +27,7 @@ use crate::limits::{LONG_READS_BYTES_MAX, LONG_READS_MAX, READ_UNITS_AT_ONCE, SH
 /// The error for a read that finds too many long reads in progress.
 const TOO_MANY: &str = "TRYAGAIN too many long reads are on their way here; nothing was read";
 
-/// The share of a turn's work units for beginning reads. Reads in progress get the rest.
+/// The work per event-loop turn for starting new long reads. Reads in progress get the rest of the budget.
 const BEGIN_UNITS_PER_TURN: u64 = WORK_UNITS_PER_TURN / 2;
 
 /// A read with no more memory than this never waits for memory.
@@ -40,34 +40,32 @@ const _: () = assert!(READ_UNITS_AT_ONCE < BEGIN_UNITS_PER_TURN);
 /// Identifies a sequence of reads that must run in order: see [`ReplyTo::pipeline`].
 pub(crate) type Pipeline = (ConnId, Option<u32>);
 
-/// A long read in progress, and its reply target.
+/// A long read in progress, and the client that awaits its reply.
 #[derive(Debug)]
 struct Begun {
     to: ReplyTo,
     work: Box<dyn Work>,
     /// The most memory that the read may hold.
     bytes: u64,
-    /// The read's position in the order in which reads grew large. Over the memory limit, the lowest runs.
+    /// The order in which this read grew large. Over the memory limit, only the earliest one continues.
     growth_rank: Option<u64>,
 }
 
-/// The long reads in progress.
 #[derive(Default, Debug)]
 pub(crate) struct LongReads {
     /// The memory that other large reads left available at the end of the last turn.
     room_bytes: Option<u64>,
-    /// The reads of each pipeline, in the order in which they began. No queue is empty.
     queues: BTreeMap<Pipeline, VecDeque<Begun>>,
     count: usize,
     /// The most memory that all reads together may hold.
     bytes: u64,
-    /// The next [`Begun::growth_rank`].
+    /// The value of [`Begun::growth_rank`] for the next read that grows large.
     growth_ranks: u64,
     /// The pipeline that runs first in the next turn.
     next: Pipeline,
     /// Work units spent on beginning reads in this turn.
     spent: u64,
-    /// The expected work units of all reads begun so far. A search has no estimate, and counts as one slice.
+    /// The expected work of all reads begun so far. A search has no estimate, and counts as one time slice.
     begun_units: u64,
 }
 
@@ -76,13 +74,12 @@ impl LongReads {
         self.queues.is_empty()
     }
 
-    /// Returns the number of pipelines with a read in progress.
     pub(crate) fn running(&self) -> usize {
         self.queues.len()
     }
 
-    /// Begins a read at its position in the log. It is answered at once if it is short, else at the end of a
-    /// turn.
+    /// Begins a read on the current state. A short read is answered immediately. A long one continues at the
+    /// end of each event-loop turn.
     pub(crate) fn begin(&mut self, to: ReplyTo, mut work: Box<dyn Work>, front: &mut Front) {
         let known = Some(work.units()).filter(|units| *units < u64::MAX);
         let expected = known.unwrap_or(READ_UNITS_AT_ONCE).min(u32::MAX.into());
@@ -215,7 +212,7 @@ impl LongReads {
 }
 
 impl Clients {
-    /// Returns [`Self::spent`] plus the expected work of the long reads begun so far.
+    /// Returns the work done so far ([`Self::spent`]) plus the expected work of the long reads begun.
     #[inline]
     pub(crate) fn worked(&self, keyspace: &Keyspace) -> u64 {
         self.spent(keyspace) + self.long_reads.begun_units
@@ -251,7 +248,7 @@ impl Clients {
             return None;
         }
         if !self.long_reads.queues.contains_key(&to.pipeline()) {
-            // Beginning a search is work, which would be lost if the search had to wait afterwards.
+            // Check the budget before beginning a search: that work is lost if the search must then wait.
             let is_too_late =
                 search::is_shard_search(spec) && self.long_reads.spent >= BEGIN_UNITS_PER_TURN;
             let work = (!is_too_late).then(|| begin_contained(|| begin(keyspace, args)));
@@ -272,7 +269,7 @@ impl Clients {
 }
 
 impl ReadyRead<'_> {
-    /// False if the read would time out in the next tick, with the misleading error that no majority answers.
+    /// Returns false if the read would time out in the next tick, misleadingly blaming a lost quorum.
     fn has_time(self, env: &Env) -> bool {
         env.now_tick + 1 < self.since_tick + env.deadline_ticks()
     }
@@ -341,7 +338,7 @@ mod tests {
             }
         }
 
-        /// Begins a read on a connection. The router never ends a turn, so nothing else answers the request.
+        /// Begins a long read on a connection. The front end is never driven, so only that read can reply.
         fn begin(&mut self, index: u32, seq: u32, all: u64, bytes: u64) {
             let (conn, data, effects) = (conn(index), b"GET k\r\n", &mut Vec::new());
             if seq == 0 {
@@ -375,7 +372,6 @@ mod tests {
             );
         }
 
-        /// Ends a turn. Returns the number of finished reads and the units spent.
         fn turn(&mut self) -> (usize, u64) {
             let before = self.reads.count;
             self.reads.go_on(self.router.front());

@@ -17,7 +17,7 @@ use long::LongReads;
 /// The error for a request whose slot is being moved. Nothing was done.
 pub(crate) const MOVING: &str = "TRYAGAIN the slot is being moved to another shard";
 
-/// The error that makes the front end resend the commands of a burst one by one. No client sees it.
+/// The error that makes the front end resend a batch of pipelined commands one by one. No client sees it.
 pub(crate) const DISSOLVED: &str =
     "TRYAGAIN these commands cannot run together now; nothing was done";
 
@@ -31,7 +31,6 @@ pub(crate) struct ReadyRead<'a> {
     pub(crate) args: Args<'a>,
 }
 
-/// The front end and the long reads, which a replica needs to answer clients.
 #[derive(Debug)]
 pub(crate) struct Clients {
     pub(crate) front: Front,
@@ -51,7 +50,7 @@ impl Clients {
         keyspace.spent() + self.front.reply_bytes() / REPLY_BYTES_PER_UNIT
     }
 
-    /// Passes the script calls of the request that has just run to the monitors.
+    /// Shows `MONITOR` clients the commands that scripts called in the request that has just run.
     #[inline]
     pub(crate) fn show_calls(&mut self, to: Option<ReplyTo>, keyspace: &Keyspace) {
         if self.front.wants_calls()
@@ -61,7 +60,7 @@ impl Clients {
         }
     }
 
-    /// Answers a client, if there is one. Returns the stored reply, unless it is too long for a receipt.
+    /// Answers the client, if any. Returns a copy of the reply to cache for failovers, unless it is too long.
     pub(crate) fn send(&mut self, draft: Draft, to: Option<ReplyTo>) -> Option<Vec<u8>> {
         let front = &mut self.front;
         match to {
@@ -146,14 +145,14 @@ pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> 
 /// The reply that a cluster client gets while no primary is known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OrElse {
-    /// A redirect to this node, which then holds the request. Clients handle little besides redirects.
+    /// A redirect back to this node, which then delays the request. Clients handle errors poorly.
     ComeBack,
     /// An error: the request has waited long enough, or the node cannot hold it.
     Fail,
 }
 
 impl OrElse {
-    /// Returns a redirect to the primary. If none is known, a sub-request waits at its own front end.
+    /// Returns a redirect to the primary. If none is known, a forwarded request gets an error and is retried.
     pub(crate) fn redirect(
         self,
         config: &Config,

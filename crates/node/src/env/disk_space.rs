@@ -23,7 +23,7 @@ use crate::turn::Outbox;
 
 #[derive(Default, Debug)]
 pub(crate) struct DiskSpace {
-    /// The free space that the shell last reported.
+    /// The free disk space, as last measured.
     pub(crate) free_bytes: Option<u64>,
     pub(crate) reserve_bytes: u64,
     pub(crate) room: DiskRoom,
@@ -51,7 +51,7 @@ impl DiskSpace {
         self.room != DiskRoom::Plenty
     }
 
-    /// Returns whether the shortage has lasted long enough that all writes admitted before it are proposed.
+    /// Returns whether disk space has been short for so long that all writes accepted earlier are proposed.
     pub(crate) fn is_long_short(&self) -> bool {
         self.short_ticks > SHORT_OF_DISK_TICKS
     }
@@ -64,7 +64,8 @@ impl DiskSpace {
 }
 
 impl Env {
-    /// Updates the reserve and the shortages each tick. `data_bytes` is the size of all local replicas.
+    /// Updates each tick how much disk space to reserve, and which nodes are short of it. `data_bytes` is the
+    /// size of all local replicas.
     pub(crate) fn watch_disk_space(
         &mut self,
         data_bytes: u64,
@@ -77,7 +78,7 @@ impl Env {
             u64::from(config.log.segment_bytes),
             space.free_bytes.unwrap_or(u64::MAX),
         );
-        // The reserve for the next segment grows as the current one fills, if the disk has that much space.
+        // Reserve space for the next log segment gradually, as the current one fills, if the disk has it.
         let saved = if free >= segment && log.is_started() {
             log.written_bytes() as u64
         } else {
@@ -144,8 +145,8 @@ impl Env {
         !self.disk_space.others.is_empty() && !self.has_majority_with_space(raft, peers)
     }
 
-    /// Returns whether new entries must not add data. Writes admitted before the disk shortage still may:
-    /// apply could only refuse them with `OOM`, which names the wrong cause.
+    /// Returns whether new entries must not add data, for lack of disk space. Writes accepted before the
+    /// shortage are exempt: apply could only refuse them with `OOM`, which names the wrong cause.
     pub(crate) fn must_not_grow(&self, raft: &Raft, peers: &Peers) -> bool {
         let space = &self.disk_space;
         space.is_long_short()
@@ -154,13 +155,12 @@ impl Env {
     }
 }
 
-/// How much free space a node's disk has.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum DiskRoom {
     #[default]
     Plenty,
-    /// The node compacts its log whenever it can.
+    /// Space is getting low, so the node compacts its log whenever it can.
     Tight,
-    /// The next log segments would use up the reserve.
+    /// The next log segments would use up the disk space that is kept in reserve.
     NearReserve,
 }

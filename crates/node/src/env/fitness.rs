@@ -90,7 +90,7 @@ impl Env {
         }
     }
 
-    /// Checks each tick whether this node is fit to lead. `logged` is the latest clock in any local log.
+    /// Checks each tick whether this node is fit to lead. `logged` is the latest timestamp in any local log.
     pub(crate) fn watch_fitness(
         &mut self,
         logged: UnixMillis,
@@ -99,7 +99,7 @@ impl Env {
         out: &mut Outbox,
     ) {
         let (config, now_tick) = (&self.config, self.now_tick);
-        // At level 1 followers exchange no frames, so they could never tell which of two clocks is right.
+        // At feature level 1 followers exchange no messages, so they lack a third clock to break a tie.
         let mut compares_clocks = u32::from(config.level_max) > crate::config::LEVEL_FIRST;
         compares_clocks &= !config.planted.has(bugs::LOWER_CLOCK_TRUSTED);
         if compares_clocks {
@@ -144,7 +144,7 @@ impl Env {
         {
             let seconds = earlier.get(node).map_or(1, |seconds| seconds + 1);
             self.fitness.unreached.insert(*node, seconds);
-            // A shard manager of an older version would move the primaries back to that node.
+            // Wait for the feature level: an older shard manager would hand leaderships back to that node.
             if seconds >= UNREACHED_SECONDS_MIN
                 && peers.level_in_use >= level_of(&PeerMessage::PortUnreachable)
             {
@@ -176,8 +176,8 @@ impl Env {
         }
     }
 
-    /// Returns how far this node's clock lags the only other one, if that is too far and both trust their
-    /// own.
+    /// Returns how far this node's wall clock lags the only other known one, if the lag is above the allowed
+    /// skew and both nodes believe their own clock.
     fn lag_behind_fit_node(&self, peers: &Peers) -> Option<u64> {
         let (config, now_tick) = (&self.config, self.now_tick);
         let nodes = config.members.keys().copied();

@@ -22,14 +22,13 @@ use stalls::Stalls;
 #[derive(Debug)]
 pub(crate) struct Env {
     pub(crate) config: Config,
-    /// Ticks since the start.
     pub(crate) now_tick: u64,
-    /// See [`kvorum_front::Front::now_us`].
+    /// The monotonic time in microseconds; see [`kvorum_front::Front::now_us`].
     pub(crate) now_us: u64,
     /// Ticks by which deadlines are extended because shards were busy.
     pub(crate) paused_ticks: u64,
     stalls: Stalls,
-    /// The tick until which parallel steps' summaries include the keys, since a client wants to list them.
+    /// Until this tick a shard's keys stay readable while a worker thread has it, since a client lists keys.
     pub(crate) shows_keys_until_tick: u64,
     /// True if a local replica was the only voter of its shard at the last tick.
     pub(crate) has_sole_voter: bool,
@@ -39,7 +38,7 @@ pub(crate) struct Env {
     pub(crate) cluster_memory_limit: Option<u64>,
     /// The process has used nearly all the memory that the system allows it.
     pub(crate) is_memory_exhausted: bool,
-    /// True if the node's states and the snapshots being received do not fit into memory together.
+    /// True if the node's shards and the snapshots being received do not fit into memory together.
     pub(crate) lacks_room_for_received: bool,
     /// A replica's share of [`Config::buffer_bytes`].
     pub(crate) buffer_bytes: u64,
@@ -76,7 +75,6 @@ impl Env {
         self.now_tick < 2 * u64::from(self.config.election_ticks_max)
     }
 
-    /// Returns the newest known state of the shard manager.
     pub(crate) fn cluster(&self) -> Option<&kvorum_cluster::State> {
         self.topology.cluster.as_deref()
     }
@@ -105,12 +103,11 @@ impl Env {
         u64::from(self.config.election_ticks_max) + self.grace_for(self.paused_ticks)
     }
 
-    /// Returns how many bytes of log entries a replica keeps in memory.
     pub(crate) fn log_cache_bytes(&self) -> u64 {
         self.config.log_cache_bytes.min(self.buffer_bytes)
     }
 
-    /// Returns the highest level that all participating nodes support and allow; `None` while unknown.
+    /// Returns the highest feature level that all participating nodes support and allow, once it is known.
     pub(crate) fn common_level(
         &self,
         members: &BTreeMap<ReplicaId, NodeId>,
@@ -119,7 +116,7 @@ impl Env {
         peers.common_level(|node| self.participates(node, members, peers))
     }
 
-    /// Returns whether `node` must support a level before a group with these members may be raised to it.
+    /// Returns whether `node` must support a feature level before a group with these members may use it.
     ///
     /// All nodes count, not only the members: slots move from any shard to any other, and a replica may be
     /// made on any node. Only a dead node without replicas is ignored.
@@ -144,8 +141,8 @@ impl Env {
         peers.silent_ticks(node, self.now_tick) <= self.silent_ticks_max()
     }
 
-    /// Returns the effective range limits. Once a shard has been added, ranges are small enough for each
-    /// shard to have several. A few ranges of the full size could not be divided, and the new shard would
+    /// Returns the thresholds for splitting key ranges. Once a shard has been added, the size limit is
+    /// lowered so that each shard can have several ranges. With only a few large ones the new shard would
     /// stay empty.
     pub(crate) fn range_limits(&self) -> RangeLimits {
         let (mut limits, shards) = (self.config.ranges, &self.topology.shards);

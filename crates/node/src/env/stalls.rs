@@ -19,7 +19,7 @@ use super::Env;
 use crate::limits::GRACE_ELECTIONS;
 use crate::peers::Peers;
 
-/// For each node that is stalled or about to be, the length of its pause in ticks.
+/// For each node whose event loop a huge request blocks or soon will, the length of the pause in ticks.
 #[derive(Default, Debug)]
 pub(crate) struct Stalls {
     own_ticks: u64,
@@ -27,7 +27,6 @@ pub(crate) struct Stalls {
 }
 
 impl Env {
-    /// Updates the known stalls from the front end's announcements. Called once per tick.
     pub(crate) fn follow_pauses(&mut self, front: &Front, peers: &Peers) {
         self.paused_ticks = front.paused_ticks();
         let mut others = BTreeMap::new();
@@ -56,8 +55,8 @@ impl Env {
         };
     }
 
-    /// Returns the extra ticks for which `node` or its disk may be silent. A stalled node grants them to all
-    /// others, since it may be late in reading their frames.
+    /// Returns the extra ticks for which `node` or its disk may be silent. While this node's own event loop
+    /// is stalled, all peers get that allowance, since their messages may be waiting unread.
     pub(crate) fn grace_ticks_of(&self, node: NodeId) -> u64 {
         let ticks = self.stalls.others.get(&node).copied().unwrap_or(0);
         self.grace_for(ticks.max(self.stalls.own_ticks))

@@ -12,12 +12,11 @@ use kvorum_shard::Summary;
 use crate::config::Config;
 use usage::Usage;
 
-/// A node's eviction policies and key access statistics.
 #[derive(Default, Debug)]
 pub(crate) struct Eviction {
     pub(crate) policies: Policies,
     by_database: [Policy; DATABASES as usize],
-    /// The version of the catalog from which the policies were read.
+    /// The version of the catalog (the cluster-wide settings) from which the policies were read.
     catalog_version: u64,
     /// The access statistics of keys; `None` while no policy evicts.
     usage: Option<Usage>,
@@ -29,7 +28,6 @@ impl Eviction {
         self.usage.is_some()
     }
 
-    /// Records one access to each of these keys, `ago_ticks` in the past.
     pub(crate) fn touch(&mut self, hashes: &[KeyHash], ago_ticks: u32) {
         self.usage
             .iter_mut()

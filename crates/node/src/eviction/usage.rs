@@ -9,7 +9,7 @@
 use kvorum_base::Prng;
 use kvorum_kv::KeyHash;
 
-/// The table grows one part at a time, so no turn is long.
+/// The number of parts of the table. It is resized one part at a time, so the event loop never stalls.
 const PARTS: usize = 256;
 const BUCKETS_MIN: usize = 16;
 const RESIZED_BUCKETS_PER_TICK: usize = 8192;
@@ -22,7 +22,6 @@ const DECAY_TICKS: u32 = 6000;
 /// The largest factor by which a repeatedly used key may stay idle longer than a key that was used once.
 const TIMEOUT_MAX: u8 = 8;
 
-/// The access statistics of one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Use {
     pub(crate) idle_ticks: u32,
@@ -121,7 +120,7 @@ impl Usage {
         Some(bucket.get(bucket.find(tag)?, self.now))
     }
 
-    /// Returns the statistics that clients see for a key without a cell.
+    /// Returns the access statistics that clients see for a key that the table does not track.
     pub(crate) fn unused(&self) -> Use {
         Use {
             idle_ticks: self.now,

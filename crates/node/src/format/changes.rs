@@ -28,7 +28,7 @@ pub fn encode(old: &[u8], new: &[u8]) -> Option<Vec<u8>> {
         .collect();
     blocks.sort_unstable();
     let mut out = Vec::new();
-    // The end of the encoded part of `new`, the search position, and the end of the last copy in `old`.
+    // The end of the encoded part of `new`, the search position, and the end of the last match in `old`.
     let (mut done, mut at, mut copied_to) = (0, 0, 0);
     while let Some(block) = new.get(at..at + BLOCK_BYTES) {
         // Among equal blocks, prefer the first one after the last copy: it most likely matches further.

@@ -25,29 +25,29 @@ const VERSION: u64 = 1;
 pub struct Watermark {
     /// The random id of the process that reported the position.
     pub life: u64,
-    /// The number of the synced batch, plus the node's [offset](Evidence::offset).
+    /// The number of the last synced log batch, plus the node's [offset](Evidence::offset).
     pub position: u64,
 }
 
 /// The part of a frame that reports the synced log positions of its sender and its receiver.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct SyncReport {
-    /// The sender's watermark.
+    /// How far the sender has synced its log.
     pub own: Watermark,
-    /// The last position that the sender's process found in its log.
+    /// The position at which the sender's log ended when its process started.
     pub found: u64,
-    /// The highest watermark that the sender knows of the receiver.
+    /// The highest log position that the receiver has reported to the sender as synced.
     pub of_receiver: Watermark,
     /// True if the sender is suspended, and takes part in no group.
     pub is_suspended: bool,
 }
 
-/// The watermarks and the suspension that a node persists, to detect a node that restarts with old data.
+/// Each node's highest synced log position, persisted to detect a node that restarts with outdated data.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Evidence {
-    /// Added to this node's batch numbers. Lifting a suspension (a pardon) raises it above all watermarks.
+    /// Added to this node's batch numbers in reports. Lifting a suspension raises it past all past reports.
     pub offset: u64,
-    /// The highest known watermark of each node, this one included.
+    /// The highest log position that each node, including this one, has reported as synced.
     pub watermarks: BTreeMap<NodeId, Watermark>,
     /// The replicas that were on this node when its suspension was lifted, and are not recovered yet.
     pub barred: BTreeSet<ReplicaId>,
@@ -93,7 +93,6 @@ impl SyncReport {
 }
 
 impl Evidence {
-    /// Encodes the evidence file.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();

@@ -79,7 +79,7 @@ fn read_hot(reader: &mut Reader<'_>, work: Work) -> Result<HotSlot, Malformed> {
     Ok(HotSlot { work, key })
 }
 
-/// Reads a list whose items begin with a number and their work.
+/// Reads a list of CPU loads. Each item begins with the number of a shard or slot, and the work done there.
 fn read_list<Key: Ord, Value>(
     reader: &mut Reader<'_>,
     key_of: impl Fn(u64) -> Option<Key>,

@@ -49,21 +49,20 @@ pub struct Led {
     pub bytes: u64,
 }
 
-/// A node's periodic report to the shard manager's primary. All but `held` may be stale.
+/// A node's periodic report to the shard manager's primary. Every field but `held` may be stale.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Report {
-    /// The version (newness) of the manager's state that the sender holds; 0 for none.
+    /// The version of the shard manager's state that the sender has; 0 for none.
     pub held: Index,
     /// The groups that the sender leads, sorted by id.
     pub led: Vec<Led>,
-    /// The silent nodes of the groups in `led`, sorted by id, each with its silence in milliseconds.
+    /// The members of the groups in `led` that do not answer, by node id, with their silence in milliseconds.
     pub silent: Vec<(NodeId, u64)>,
-    /// The logical bytes of those slots in `led` that are so large that a few fill a move. Listed are slots
-    /// that have to move, and slots that are much larger than others.
+    /// The sizes of slots in `led` that are so large that a few reach the size limit of one slot move. Only
+    /// slots that have to move, or are much larger than others, are listed.
     pub slots: Vec<(Slot, u64)>,
     /// The nodes that have reported to the sender that they lost acknowledged data, sorted by id.
     pub lost: Vec<NodeId>,
-    /// True if the sender's disk is full.
     pub is_full: bool,
     /// True if one of the sender's replicas has yet to build its search indexes.
     pub builds_indexes: bool,
@@ -89,7 +88,7 @@ pub enum ManagerMessage {
     Report(Report),
     /// The shard manager's state, encoded.
     State(Bytes),
-    /// The changes from a state that the receiver was sent to a newer one.
+    /// A delta from a shard manager's state that the receiver was sent earlier to a newer state.
     StateChanges {
         /// The version (newness) of the old state.
         old: Index,
@@ -102,19 +101,18 @@ pub enum ManagerMessage {
     WantsState,
     /// The pairs of slots that the sender's requests use together, sorted.
     Meetings(Vec<Meeting>),
-    /// The sender has the catalog of this version.
+    /// The sender has this version of the catalog (users, functions, settings and index definitions).
     HasCatalog(u64),
     /// The sender has an older catalog, and requests the current one.
     WantsCatalog,
     /// A catalog, encoded.
     Catalog(Bytes),
-    /// The ranges of the groups that the sender leads, encoded.
+    /// The key ranges of the shards that the sender leads, encoded.
     Ranges(Bytes),
     /// The sender's CPU load, by shard and slot.
     Load(Box<NodeLoad>),
 }
 
-/// Returns the approximate encoded size of a message.
 #[must_use]
 pub fn message_bytes(message: &ManagerMessage) -> usize {
     const NUMBERS_BYTES: usize = 32;

@@ -85,10 +85,9 @@ const VERSION: u8 = 1;
 const OLDEST: u8 = 1;
 const REPORT: u8 = 26;
 
-/// The size of a frame's length prefix.
 pub const PREFIX_BYTES: usize = 4;
 
-/// The bytes between the prefix and the head.
+/// The size of the fixed fields between a frame's length prefix and its variable-length part.
 const FIXED_BYTES: usize = 12;
 
 /// The sender's status, carried by every frame.
@@ -96,7 +95,7 @@ const FIXED_BYTES: usize = 12;
 pub struct PeerHeader {
     /// The highest feature level that the sender understands.
     pub level: u16,
-    /// Whether the sender holds an upgrade, or allows levels to rise.
+    /// Whether the sender keeps feature levels from rising, so that a downgrade stays possible.
     pub hold: Hold,
     pub wall: UnixMillis,
     /// The sender's memory limit in logical bytes; 0 for no limit.
@@ -105,19 +104,19 @@ pub struct PeerHeader {
     pub memory_used: u64,
     /// The sender's start count, which distinguishes a restart from a broken link.
     pub incarnation: u64,
-    /// The synced log positions of sender and receiver. From level 6 on.
+    /// How far sender and receiver have synced their logs. Sent from feature level 6 on.
     pub report: Option<SyncReport>,
 }
 
-/// Whether a node holds an upgrade (`store/hold.rs`).
+/// Whether a node keeps feature levels from rising, so that a downgrade stays possible (`store/hold.rs`).
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Hold {
-    /// Levels may rise.
+    /// Feature levels may rise.
     #[default]
     Off,
-    /// No group may rise above this level, which some group has.
+    /// No group may rise above this feature level, which is already in use.
     At(u8),
-    /// The node has restarted, and its log may contain a hold order that it has not applied yet.
+    /// The node has restarted, and its unapplied log may contain an operator's order to block the upgrade.
     Unsure,
 }
 
@@ -176,21 +175,21 @@ pub enum PeerMessage {
     Loan(LoanMessage),
     /// The sender is writing a large snapshot of this group, so other replicas should delay theirs.
     Storing(GroupId),
-    /// The sender has only its reserve of disk space left. From level 3 on.
+    /// The sender has only its reserve of disk space left. Sent from feature level 3 on.
     ShortOfDisk,
-    /// Whether the sender is fit to lead. From level 5 on.
+    /// Whether the sender is healthy enough to lead. Sent from feature level 5 on.
     Fitness(bool),
-    /// The sender cannot link to the receiver's client port. From level 5 on.
+    /// The sender cannot connect to the receiver's client port. Sent from feature level 5 on.
     PortUnreachable,
-    /// The sender knows that its own wall clock is wrong. From level 5 on.
+    /// The sender knows that its own wall clock is wrong. Sent from feature level 5 on.
     ClockWrong,
-    /// A hint about key use or memory, for eviction. From level 3 on.
+    /// A hint about key use or memory, for eviction. Sent from feature level 3 on.
     Hint(Hint),
-    /// A sample of the keys of ordered databases that a follower has read. From level 3 on.
+    /// Sampled keys that a follower has read, to find busy key ranges. Sent from feature level 3 on.
     RangeRead(GroupId, Bytes),
-    /// The sender leads this group, and keeps no entries up to this index for any member. From level 4 on.
+    /// The sender leads this group, and no member needs entries up to this index. From feature level 4 on.
     LogFloor(GroupId, Index),
-    /// The sender had voted in this group before it learned that its disk state is old. From level 6 on.
+    /// The sender voted in this group before it learned that its data is outdated. From feature level 6 on.
     VotedInError(GroupId),
 }
 
@@ -206,7 +205,7 @@ pub struct ReplicaRequestId {
     pub incarnation: u64,
     /// The sequence number of the request within that incarnation.
     pub number: u64,
-    /// The replica's term, from level 3 on. Only the primary of that term answers.
+    /// The replica's term, sent from feature level 3 on. Only the primary of that term answers.
     pub term: Option<Term>,
 }
 

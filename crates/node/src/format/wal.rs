@@ -60,7 +60,6 @@ use kvorum_raft::{Entry, HardState, Membership};
 use super::entry;
 use super::membership::{membership_len, put_membership, read_base_membership};
 
-/// The bytes of a record before its payload.
 pub const RECORD_HEADER_BYTES: usize = 25;
 
 /// The part of a record's length that is not payload.
@@ -89,10 +88,9 @@ impl SnapshotRef {
     }
 }
 
-/// A group's durable Raft state, without its entries. The entries after the snapshot up to `last` are *live*.
+/// A group's durable Raft state, without its entries. Entries after the snapshot, up to `last`, are *live*.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checkpoint {
-    /// This node's replica of the group.
     pub replica: ReplicaId,
     pub hard_state: HardState,
     /// The newest durable snapshot.
@@ -105,17 +103,16 @@ pub struct Checkpoint {
     pub membership: Arc<Membership>,
 }
 
-/// One record of the write-ahead log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
-    /// Opens a segment.
+    /// The first record of a log segment.
     Head {
         /// The start count of the node when it wrote the segment, from 1.
         incarnation: u64,
         /// How many checkpoints follow, one for each group.
         groups: u32,
     },
-    /// A group's state at the head of a segment.
+    /// A group's Raft state, repeated at the start of each segment so that older segments can be freed.
     Checkpoint(Checkpoint),
     /// The current term and vote.
     HardState(HardState),
@@ -135,7 +132,7 @@ pub enum Record {
         /// The membership as of the snapshot's index.
         membership: Arc<Membership>,
     },
-    /// A rewrite of a group's whole live state, so that the segments with its older records can be freed.
+    /// A copy of a group's Raft state and entries since its snapshot, so that older segments can be freed.
     Carry {
         /// The group's state, without the entries.
         checkpoint: Checkpoint,
@@ -153,7 +150,7 @@ pub enum Record {
     },
     /// The group is not on this node any more.
     Removed,
-    /// Every shard manager's order to this node up to this number is executed, or refused for good.
+    /// This node has executed or finally refused all of the shard manager's orders up to this number.
     Orders(OrderNumber),
 }
 
@@ -180,7 +177,6 @@ impl Record {
         matches!(self, Self::Head { .. } | Self::Orders(_))
     }
 
-    /// Returns the record's encoded size, header included.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         let payload = match self {
@@ -202,7 +198,6 @@ impl Record {
         RECORD_HEADER_BYTES + payload
     }
 
-    /// Returns the record's entries; empty for kinds that have none.
     #[must_use]
     pub fn entries(&self) -> &[Entry] {
         match self {
@@ -317,7 +312,7 @@ fn read_snapshot(reader: &mut Reader<'_>) -> Result<SnapshotRef, Malformed> {
     })
 }
 
-/// A destination for a record's bytes. In a batch they are not contiguous: sector stamps lie between.
+/// A destination for a record's bytes. On disk they are not contiguous: each sector begins with a header.
 pub trait Sink {
     fn put(&mut self, bytes: &[u8]);
 }
@@ -523,7 +518,7 @@ pub(crate) fn seed_at(batch_seed: u32, position: usize) -> u32 {
     crc32c_from(batch_seed, &(position as u32).to_le_bytes())
 }
 
-/// Returns the checksum seed of a batch, from the log's salt, the segment's use number and the offset.
+/// Returns a batch's checksum seed, from the log's salt, the segment's id and the batch's offset in it.
 #[must_use]
 pub(crate) fn batch_seed(salt: u64, use_number: u32, offset: u32) -> u32 {
     let mut place = [0; 16];

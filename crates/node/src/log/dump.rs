@@ -10,7 +10,6 @@ use super::frame::SegmentReader;
 use super::{BatchSeq, SegmentId};
 use crate::format::wal::Placed;
 
-/// One line of a dump.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DumpLine {
     /// A batch begins.
@@ -52,7 +51,6 @@ impl fmt::Display for DumpLine {
     }
 }
 
-/// The lines of one segment.
 #[derive(Debug)]
 pub struct Dump<'a> {
     reader: SegmentReader<'a>,

@@ -59,7 +59,7 @@ use kvorum_base::{GroupId, Malformed, Reader};
 use super::{BatchSeq, SegmentId};
 use crate::format::wal::{self, Placed, Record, Sink, batch_seed, seed_at};
 
-/// The size of the stamp at the start of each sector.
+/// The size of the stamp at the start of each sector, which tells new data from old in a recycled file.
 pub(crate) const STAMP_BYTES: usize = 8;
 
 pub(crate) const BATCH_HEADER_BYTES: usize = 40;
@@ -94,9 +94,7 @@ pub(crate) type Spot = (SegmentId, u32);
 pub(crate) struct BatchAddress {
     pub(crate) salt: u64,
     pub(crate) segment: SegmentId,
-    /// The byte offset in the segment.
     pub(crate) offset: u32,
-    /// The sector size, in bytes.
     pub(crate) sector: usize,
 }
 
@@ -106,7 +104,6 @@ impl BatchAddress {
     }
 }
 
-/// Writes one batch.
 #[derive(Debug)]
 pub(crate) struct FrameWriter {
     address: BatchAddress,
@@ -118,7 +115,6 @@ pub(crate) struct FrameWriter {
 }
 
 impl FrameWriter {
-    /// Starts a batch at `address`, with capacity for `records_hint` bytes of records.
     pub(crate) fn new(address: BatchAddress, records_hint: usize) -> Self {
         let mut writer = Self {
             seed: address.seed(),
@@ -185,14 +181,14 @@ impl Sink for FrameWriter {
     }
 }
 
-/// The state of a sector, according to its stamp.
+/// Whether a sector holds current data, according to the segment id stamped at its start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Sector {
-    /// Written in this use of the segment.
+    /// The sector was written since the segment's file was last recycled.
     Written,
-    /// Not written in this use.
+    /// The sector was not written since the segment's file was last recycled.
     Lacking,
-    /// The stamp is invalid, or from a later use: the sector is corrupt.
+    /// The sector is corrupt: its stamp is invalid, or names a later segment.
     Wrong,
 }
 
@@ -210,7 +206,7 @@ fn sector_at(bytes: &[u8], at: usize, sector: usize, segment: SegmentId) -> Sect
             _ => Sector::Wrong,
         };
     }
-    // Each start reads segments that are mostly empty. This is one `memcmp`, also in an unoptimised build.
+    // An all-zero check as one `memcmp`, fast even unoptimised: each start reads mostly empty segments.
     if bytes[0] == 0 && bytes[1..] == bytes[..bytes.len() - 1] {
         return Sector::Lacking;
     }
@@ -226,9 +222,7 @@ pub(crate) struct BatchHeader {
     pub(crate) previous: Spot,
     /// The size of the records in bytes.
     pub(crate) length: usize,
-    /// The number of records.
     pub(crate) count: u32,
-    /// The sector size with which the batch was written, in bytes.
     pub(crate) sector: usize,
 }
 
@@ -269,17 +263,14 @@ fn read_header(bytes: &[u8], at: usize, address: &BatchAddress) -> Result<BatchH
     Ok(header)
 }
 
-/// A batch read whole.
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
     pub(crate) header: BatchHeader,
-    /// The batch's byte offset in its segment.
     pub(crate) offset: u32,
     pub(crate) records: Vec<Placed>,
 }
 
 impl Batch {
-    /// Returns the byte offset at which the next batch would begin.
     pub(crate) fn end(&self) -> u32 {
         self.offset + frame_len(self.header.length, self.header.sector) as u32
     }
@@ -330,7 +321,6 @@ impl Proofs {
     }
 }
 
-/// Walks the batches of one segment.
 #[derive(Debug)]
 pub(crate) struct SegmentReader<'a> {
     bytes: &'a [u8],
@@ -338,7 +328,7 @@ pub(crate) struct SegmentReader<'a> {
     origin: u32,
     address: BatchAddress,
     pub(crate) proofs: Proofs,
-    /// If set, only the records of these groups are decoded, and stamps are not checked. For a second pass.
+    /// If set, only these groups' records are decoded, and sectors are not verified. For rereading the log.
     pub(crate) only: Option<Vec<GroupId>>,
     stop: Option<Stop>,
 }
@@ -411,7 +401,7 @@ impl<'a> SegmentReader<'a> {
             frame,
             sector: header.sector,
         };
-        // Read the records first: that sequential pass brings the stamps into the CPU cache.
+        // Read the records before checking the sector headers: this brings them into the CPU cache.
         let records = read_records(content, &self.address, &header, self.only.as_deref());
         if self.only.is_none() {
             self.check_stamps(at..end, header.sector)?;
@@ -424,7 +414,7 @@ impl<'a> SegmentReader<'a> {
         })
     }
 
-    /// Checks the stamps of a batch. An unwritten sector makes it torn, whatever else is wrong with it.
+    /// Checks that all sectors of a batch were written. A missing one makes it a torn write, not corruption.
     fn check_stamps(
         &self,
         frame: Range<usize>,
@@ -443,7 +433,7 @@ impl<'a> SegmentReader<'a> {
         })
     }
 
-    /// Returns whether any sector from offset `at` on was written in this use of the segment.
+    /// Returns whether any sector from offset `at` on was written since the file was last recycled.
     fn anything_after(&self, at: usize) -> bool {
         (at..self.bytes.len())
             .step_by(SECTOR_BYTES_MIN)
@@ -473,7 +463,7 @@ impl<'a> SegmentReader<'a> {
     }
 }
 
-/// The bytes of a batch, between the stamps of its sectors.
+/// The bytes of a batch, without the header at the start of each sector.
 #[derive(Clone, Copy)]
 struct Content<'a> {
     frame: &'a [u8],

@@ -29,7 +29,7 @@ pub(super) struct Run {
     pub(super) offsets: Range<u32>,
     first: Index,
     pub(super) last: Index,
-    /// [`EntryIndex::end_position`] before and after its entries.
+    /// The running total of entry bytes ([`EntryIndex::end_position`]) before and after these entries.
     positions: Range<u64>,
 }
 
@@ -65,8 +65,8 @@ impl EntryIndex {
         self.runs.clear();
     }
 
-    /// Indexes the entries of a batch. They replace all entries from the first one's index on. A run is
-    /// extended by batches that begin within `run_bytes` of its start.
+    /// Indexes the entries of a batch. They replace all entries from the first one's index on. Batches that
+    /// begin within `run_bytes` of each other are grouped, to be read from the disk together.
     pub(super) fn append(
         &mut self,
         spot: Spot,
@@ -79,7 +79,7 @@ impl EntryIndex {
         match first.index.prev() {
             previous if self.term_at(previous).is_some() => self.truncate(previous),
             previous if previous == snapshot.index => self.restart(previous, snapshot.term),
-            // An AppendEntries needs the previous term, so this entry can only serve as the base.
+            // The previous entry's term is unknown, so no AppendEntries can carry this entry. Start after it.
             _ => self.restart(first.index, first.term),
         }
         let base = self.base;
@@ -106,7 +106,6 @@ impl EntryIndex {
         }
     }
 
-    /// Records the offset at which the most recently indexed batch ends.
     pub(super) fn end_batch(&mut self, end: u32) {
         if let Some(run) = self.runs.back_mut().filter(|run| run.offsets.end == 0) {
             run.offsets.end = end;
@@ -162,7 +161,7 @@ impl EntryIndex {
             .collect()
     }
 
-    /// Returns the run with the entry after `index`, or the oldest run if that entry is gone.
+    /// Returns the run (entries read together) with the entry after `index`, or the oldest if that is gone.
     pub(super) fn run_after(&self, index: Index) -> Option<&Run> {
         self.runs
             .get(self.runs.partition_point(|run| run.last <= index))

@@ -107,7 +107,7 @@ impl GroupMirror {
     }
 
     /// Returns the sequence number that `record` gets as the group's next record. A checkpoint repeats the
-    /// last number: it adds nothing new, and the number of heads varies, since a restart writes one.
+    /// last number: it adds nothing new, and each restart writes an extra one.
     pub(crate) fn sequence_of(&self, record: &Record) -> u64 {
         match record {
             Record::Checkpoint(_) => self.sequence,
@@ -120,7 +120,7 @@ impl GroupMirror {
         self.spans.front().map(|span| span.segment)
     }
 
-    /// Returns the index of the last live entry in `segment`. Only the planted bug `CARRY_TRUNCATES` uses it.
+    /// Returns the index of the last needed entry in `segment`. Only the test bug `CARRY_TRUNCATES` uses it.
     pub(crate) fn last_in(&self, segment: SegmentId) -> Option<Index> {
         self.spans
             .iter()
@@ -279,15 +279,14 @@ impl GroupMirror {
     }
 }
 
-/// The summary of the log's records, for all groups.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Mirror {
     pub(crate) groups: BTreeMap<GroupId, GroupMirror>,
     /// The number of the last shard manager's order that this node has executed or refused for good.
     pub(crate) orders: OrderNumber,
-    /// True if checkpoints are not verified, so that two planted bugs that write wrong ones take effect.
+    /// True if checkpoints are not verified, so that the simulator's injected bugs can write wrong ones.
     lenient: bool,
-    /// See [`EntryIndex::append`].
+    /// The span of log bytes that one read for a follower covers; see [`EntryIndex::append`].
     run_bytes: u32,
 }
 
@@ -351,15 +350,14 @@ impl Mirror {
         }
     }
 
-    /// Initializes a group from its checkpoint in the oldest segment. Its live entries, if any, count as
-    /// missing until a later record makes them unnecessary.
+    /// Initializes a group from its checkpoint in the oldest segment. Any entries after its snapshot count as
+    /// missing, until a later record replaces or covers them.
     pub(crate) fn begin_with(&mut self, group: GroupId, sequence: u64, checkpoint: &Checkpoint) {
         let mut mirror = GroupMirror::from_checkpoint(checkpoint);
         mirror.sequence = sequence;
         self.groups.insert(group, mirror);
     }
 
-    /// Returns the oldest segment that any group needs.
     pub(crate) fn oldest_needed(&self) -> Option<SegmentId> {
         self.groups
             .values()

@@ -59,7 +59,7 @@ pub(crate) use recover::entries_in;
 pub use recover::{Cut, Damage, Recovered, RecoveredGroup, Recovery, fuzz};
 pub use segments::{Blocker, Durable, Log, Room};
 
-/// The sequence number of a batch in a node's log, from 1. Only the number of an unproven batch is reused.
+/// The number of a batch in a node's log, from 1. A restart reuses those of batches not known to be synced.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BatchSeq(pub u64);
 
@@ -75,7 +75,7 @@ impl fmt::Debug for BatchSeq {
     }
 }
 
-/// The id of a segment, from 1. It is the use number in each sector's stamp: a recycled file gets a new one.
+/// The id of a segment, from 1. A recycled file gets a new id. Each sector records it, to expose old data.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SegmentId(pub u32);
 
@@ -97,7 +97,6 @@ impl fmt::Debug for SegmentId {
     }
 }
 
-/// The sizes and limits of a log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogOptions {
     /// The size of every segment file; a multiple of the sector size.
@@ -111,13 +110,12 @@ pub struct LogOptions {
     /// admission, before it is proposed; a peer's entries when its message is read. The entries that a node
     /// proposes by itself are far smaller.
     pub entry_bytes_max: u32,
-    /// The space in each segment for its head. Each group needs about 80 bytes, plus 17 per member.
+    /// The space for the checkpoints that open each segment: about 80 bytes per group, plus 17 per member.
     pub checkpoint_bytes_max: u32,
     /// The log size above which idle groups must release their old segments ([`Log::blockers`]).
     pub target_bytes: u64,
     /// Mixed into every checksum; drawn when the directory is made and kept in its manifest.
     pub salt: u64,
-    /// The planted bug, in a build for the simulator.
     pub planted: Planted,
 }
 
@@ -164,9 +162,9 @@ impl LogOptions {
         self.planted.has(bugs::VOTE_FREED_WITH_SEGMENT) || self.planted.has(bugs::CARRY_TRUNCATES)
     }
 
-    /// Checks that the options are consistent: the largest batch fits a fresh segment after the largest head,
-    /// and the largest entry fits a batch. (A group whose entries do not fit one carry record takes a
-    /// snapshot instead.)
+    /// Checks that the options are consistent: the largest batch fits a fresh segment after its checkpoints,
+    /// and the largest entry fits a batch. (A group whose entries are too large to copy forward in one record
+    /// takes a snapshot instead.)
     ///
     /// # Panics
     /// If the options are inconsistent.
@@ -204,7 +202,7 @@ impl LogOptions {
 /// A generous bound on the bytes that an append record adds to its entries.
 const RECORD_OVERHEAD_BYTES: u32 = 64;
 
-/// The log's requests to the shell. Each becomes the [`crate::Effect`] of the same name.
+/// The log's I/O requests. Each becomes the [`crate::Effect`] of the same name.
 #[derive(Debug)]
 pub enum LogEffect {
     /// The segment, the offset in it, the batch and its bytes.

@@ -18,7 +18,6 @@ use super::{Log, SegmentId};
 #[derive(Debug)]
 pub struct LogRead {
     pub(crate) group: GroupId,
-    /// The follower that needs the entries.
     pub(crate) to: ReplicaId,
     /// The index and term of the entry before the wanted ones.
     pub(crate) base: (Index, Term),
@@ -53,7 +52,6 @@ impl LogRead {
         self.result = entries.map_err(|reason| format!("log segment {}: {reason}", self.segment));
     }
 
-    /// Returns the error, if the read failed.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.result.as_ref().err().map(String::as_str)
@@ -75,7 +73,6 @@ impl LogRead {
 }
 
 impl Log {
-    /// Returns the index of a group's entries, as of the last batch written.
     pub(crate) fn entry_index(&self, group: GroupId) -> Option<&EntryIndex> {
         self.mirror.groups.get(&group).map(|mirror| &mirror.index)
     }

@@ -123,7 +123,7 @@ impl Log {
         }
     }
 
-    /// Returns a group's last written commit index, or its snapshot's index. The replica has once applied it.
+    /// Returns a group's last written commit index, or its snapshot's. The replica once applied that far.
     pub(crate) fn hinted_commit(&self, group: GroupId) -> Index {
         (self.mirror.groups.get(&group)).map_or(Index::ZERO, |mirror| mirror.commit())
     }
@@ -198,7 +198,7 @@ impl Log {
         taken
     }
 
-    /// Updates `recorded` for a queued record, as the mirror is updated for a written one.
+    /// Updates the group's expected state in `recorded` for a record that is queued and not yet written.
     pub(super) fn note_recorded(&mut self, group: GroupId, record: &Record) {
         if record.is_of_node() {
             return;

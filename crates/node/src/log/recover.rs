@@ -54,9 +54,7 @@ use crate::format::wal::{Placed, Record, SnapshotRef};
 /// The error for a log that has lost or corrupted synced data. The node must not continue under its identity.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
-    /// The damaged segment, if the damage is in a single one.
     pub segment: Option<SegmentId>,
-    /// A description for the operator.
     pub text: String,
 }
 
@@ -82,13 +80,11 @@ pub struct Cut {
 /// The Raft state of one group, as recovered from the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecoveredGroup {
-    /// This node's replica.
     pub replica: ReplicaId,
     /// Term and vote; the term is at least that of the last entry and of the snapshot.
     pub hard_state: HardState,
     /// The snapshot that the entries follow. Number 0 is the empty state, which has no file.
     pub snapshot: SnapshotRef,
-    /// The membership as of the snapshot's index; empty if not known yet.
     pub membership: Arc<Membership>,
     /// The entries above the snapshot, without a gap.
     pub entries: Vec<Entry>,
@@ -99,7 +95,7 @@ pub struct RecoveredGroup {
 }
 
 impl RecoveredGroup {
-    /// Returns how many leading entries were emptied by [`Recovery::shed`].
+    /// Returns how many leading entries have had their data dropped from memory by [`Recovery::shed`].
     pub(crate) fn shed_len(&self) -> usize {
         self.entries.partition_point(|entry| entry.data.is_empty())
     }
@@ -129,7 +125,6 @@ pub(super) fn entries_of(
     })
 }
 
-/// A log that was read without damage.
 #[derive(Debug)]
 pub struct Recovered {
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
@@ -137,7 +132,6 @@ pub struct Recovered {
     pub orders: OrderNumber,
     /// The node's start count when it last wrote a segment; 0 if it never did.
     pub incarnation: u64,
-    /// A torn batch that was cut off, if there was one.
     pub cut: Option<Cut>,
     pub(super) resume: Resume,
 }
@@ -145,11 +139,11 @@ pub struct Recovered {
 /// The state from which the log writer continues after recovery.
 #[derive(Debug)]
 pub(super) struct Resume {
-    /// The state up to the last proven batch.
+    /// The log's state up to the last batch that is known to have been synced.
     pub(super) mirror: Mirror,
-    /// The records after the last proven batch, without heads and checkpoints, each with its location.
+    /// The records that may not have been synced, with their locations. Segment headers are left out.
     pub(super) tail: Vec<(Spot, Placed)>,
-    /// The number of the next batch: the tail's first, if there is a tail.
+    /// The number of the next batch to write. Batches that may not have been synced are rewritten from it on.
     pub(super) next: BatchSeq,
     /// The number after the last batch found.
     pub(super) end: BatchSeq,
@@ -163,7 +157,6 @@ pub(super) struct Resume {
 }
 
 impl Recovered {
-    /// Returns the result of recovery for a directory without a log.
     pub(crate) fn nothing() -> Self {
         Self {
             groups: BTreeMap::new(),
@@ -245,7 +238,7 @@ impl Image {
                     return Err(format!("group {group}: entry {next} is missing"));
                 }
                 if entry.term < term {
-                    // For example a tail that a newer snapshot replaced. It must not count in an election.
+                    // Terms must not fall: a stale log suffix must not count in an election.
                     let fallen = entry.term;
                     return Err(format!(
                         "group {group}: entry {next} of term {fallen} after {term}"
@@ -278,7 +271,6 @@ impl Image {
     }
 }
 
-/// Reads a log, segment by segment.
 #[derive(Debug)]
 pub struct Recovery {
     options: LogOptions,
@@ -286,16 +278,16 @@ pub struct Recovery {
     image: Image,
     /// The batches that no later header has yet proven to be synced, in order.
     held: VecDeque<(SegmentId, Batch)>,
-    /// The number after the last batch of the chain; `None` before the first.
+    /// The number that the next batch must have; `None` before the first batch is read.
     next: Option<BatchSeq>,
-    /// The location of the last proven batch. Initially, that of the first batch's predecessor.
+    /// The location of the last batch known to be synced. Initially, that of the first batch's predecessor.
     proven: Spot,
     proofs: Proofs,
     /// Where reading each segment stopped since the last valid batch, and the batch expected there.
     stops: Vec<(SegmentId, BatchSeq, Stop)>,
     incarnation: u64,
     last_fed: Option<SegmentId>,
-    /// The first segment above a gap in the numbers, if no head has followed yet.
+    /// The first segment above a gap in the segment numbers, until a valid segment header has been read.
     gap: Option<SegmentId>,
     segments: Vec<SegmentId>,
     /// The length of `segments` up to the last segment that was written.
@@ -396,7 +388,7 @@ impl Recovery {
         self.damage.take_if(|damage| damage.segment < Some(gap));
     }
 
-    /// Checks that a batch continues the chain, and holds it until a later header proves it synced.
+    /// Checks that a batch follows the previous one, and buffers it until a later header proves it synced.
     fn take(&mut self, segment: SegmentId, mut batch: Batch) -> Result<(), String> {
         let seq = batch.header.seq;
         check_shape(&batch)?;
@@ -436,7 +428,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// Returns the location of the last batch of the chain.
+    /// Returns the location of the last valid batch read so far.
     fn last_spot(&self) -> Spot {
         let last = self.held.back();
         last.map_or(self.proven, |(segment, batch)| (*segment, batch.offset))
@@ -454,8 +446,8 @@ impl Recovery {
         text
     }
 
-    /// Initializes the state from the head of the first batch, proven or not. Had that head not been durable,
-    /// the earlier segments would not have been freed.
+    /// Initializes the state from the checkpoints in the log's first batch. That batch must have been
+    /// durable, or the earlier segments would not have been freed.
     fn begin(&mut self, batch: &mut Batch) {
         self.proven = batch.header.previous;
         batch.records.retain(|placed| {
@@ -585,7 +577,7 @@ fn is_head(placed: &Placed) -> bool {
     matches!(placed.record, Record::Head { .. } | Record::Checkpoint(_))
 }
 
-/// Checks that a segment's first batch opens with a head and its checkpoints, and no other batch has any.
+/// Checks that a segment's first batch opens with a `Head` record and checkpoints, and no other has any.
 fn check_shape(batch: &Batch) -> Result<(), String> {
     let heads = match batch.records.first().map(|placed| &placed.record) {
         Some(Record::Head { groups, .. }) if batch.offset == 0 => 1 + *groups as usize,

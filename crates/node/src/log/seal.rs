@@ -154,7 +154,7 @@ impl Log {
             );
         }
         if self.recovered_left > 0 {
-            // Rewritten recovered records are reported together, as `Durable::Started`.
+            // Records rewritten after recovery get one notice for all of them: `Durable::Started`.
             self.recovered_left -= 1;
         } else {
             self.note_outcome(group, &record, seq);
@@ -178,7 +178,7 @@ impl Log {
         self.outcome.extend(of_group);
     }
 
-    /// Numbers a record, encodes it and applies it to the mirror. No other function does.
+    /// Numbers a record, encodes it and updates the log's in-memory summary. All records go through here.
     fn write_record(&mut self, writer: &mut FrameWriter, group: GroupId, record: Record) {
         let known = self.mirror.groups.get(&group);
         let sequence = match record.is_of_node() {
@@ -200,7 +200,7 @@ impl Log {
         }
     }
 
-    /// For the planted bug `CARRY_TRUNCATES`: turns a carry into an append of the oldest segment's entries.
+    /// Injects the test bug `CARRY_TRUNCATES`: rewrites only the oldest segment's entries, as a plain append.
     fn planted_carry(&self, group: GroupId, record: &Record) -> Option<Record> {
         let Record::Carry { entries, .. } = record else {
             return None;

@@ -45,8 +45,8 @@ use crate::format::wal::{Record, SnapshotRef};
 /// A notice from the log that a record has become durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Durable {
-    /// The recovered tail is on the disk again, so the node may vote and acknowledge. This is always the
-    /// log's first notice. Only now may snapshot files with lower numbers than the recovered ones be deleted.
+    /// The possibly unsynced end of the recovered log is rewritten, so the node may vote and acknowledge.
+    /// This is always the first notice. Only now may snapshot files older than the recovered ones be deleted.
     Started,
     /// All of the group's [`Log::record`] requests up to `seq` are durable.
     Persisted { group: GroupId, seq: PersistSeq },
@@ -60,31 +60,28 @@ pub enum Durable {
     Created { group: GroupId },
     /// The group's removal is durable. Only now may its snapshot files be deleted.
     Removed { group: GroupId },
-    /// The record that all orders to this node up to this number are finished is durable.
+    /// The record that the shard manager's orders to this node are finished up to this number is durable.
     Orders(OrderNumber),
 }
 
-/// A group whose live entries prevent the oldest segment from being freed.
+/// A group that keeps the oldest segment from being freed, with entries that no snapshot covers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Blocker {
     pub group: GroupId,
-    /// The first live entry that a carry would have to write again.
+    /// The first entry that would have to be copied to the newest segment to free the oldest.
     pub first: Index,
     /// The group's last recorded entry, whether it is written or still queued.
     pub last: Index,
 }
 
-/// A group's state including its queued records. The mirror reaches this state when the queue is empty.
+/// A group's state as it will be once all its queued records are written.
 #[derive(Clone, Debug)]
 pub(super) struct Recorded {
-    /// The newest snapshot.
     pub(super) snapshot: SnapshotRef,
-    /// The membership as of the snapshot.
     pub(super) membership: Arc<Membership>,
     pub(super) last: Index,
 }
 
-/// A record that waits for the next batch.
 #[derive(Debug)]
 pub(super) struct Pending {
     pub(super) group: GroupId,
@@ -108,7 +105,7 @@ pub enum Room {
 /// The allocation state of the next segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Ahead {
-    /// The segment has yet to be requested from the shell.
+    /// The segment's file has not been requested yet.
     Wanted,
     Requested,
     Ready,
@@ -116,7 +113,6 @@ pub(super) enum Ahead {
     Refused,
 }
 
-/// The log's write position.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Current {
     pub(super) segment: SegmentId,
@@ -124,12 +120,11 @@ pub(super) struct Current {
     pub(super) at: u32,
 }
 
-/// The writer of a node's log.
 #[derive(Debug)]
 pub struct Log {
     pub(super) options: LogOptions,
     pub(super) incarnation: u64,
-    /// The state as of the last sealed batch; durable whenever no batch is outstanding.
+    /// A summary of the records written so far. They are durable whenever no batch is being written.
     pub(super) mirror: Mirror,
     pub(super) pending: VecDeque<Pending>,
     pub(super) pending_bytes: usize,
@@ -139,14 +134,13 @@ pub struct Log {
     /// The number of the last shard manager's order that this node has executed or refused for good.
     pub(super) orders: OrderNumber,
     pub(super) next: BatchSeq,
-    /// The location of the last sealed batch.
     pub(super) previous: Spot,
     pub(super) outstanding: Option<BatchSeq>,
     /// True if the write of the outstanding batch found the disk full.
     pub(super) waits_for_room: bool,
     /// The notices to report once the outstanding batch is synced.
     pub(super) outcome: Vec<Durable>,
-    /// The number of pending records that are rewrites of the recovered tail.
+    /// The number of pending records that rewrite the possibly unsynced end of the recovered log.
     pub(super) recovered_left: usize,
     pub(super) started: bool,
     /// True if the log never writes: see [`Self::closed`].
@@ -158,7 +152,7 @@ pub struct Log {
     pub(super) ahead: Ahead,
     /// True if the disk was too full for the last requested segment, and none has been created since.
     pub(super) refused: bool,
-    /// See [`Self::set_tight`].
+    /// True if disk space is low, so that old segments should be freed as early as possible.
     is_tight: bool,
     /// The segment of each read that is under way.
     pub(super) being_read: Vec<SegmentId>,
@@ -166,7 +160,6 @@ pub struct Log {
 }
 
 impl Log {
-    /// Creates the log of a directory that never had one.
     #[must_use]
     pub fn create(options: LogOptions) -> Self {
         Self::restart(options, Recovered::nothing())
@@ -259,8 +252,8 @@ impl Log {
         self.started
     }
 
-    /// Frees the oldest segments that are neither needed nor retained. Does nothing while a batch is
-    /// outstanding: only otherwise are the mirror's state and the current segment's head durable.
+    /// Frees the oldest segments that no group or follower needs. Does nothing while a batch is being
+    /// written, since the records that make those segments unnecessary may not be durable yet.
     pub(crate) fn free(&mut self, effects: &mut Vec<impl From<LogEffect>>) {
         if !self.started || self.outstanding.is_some() {
             return;
@@ -342,7 +335,6 @@ impl Log {
         !self.waits_for_room && !self.closed && (!self.refused || self.fits_segment(bytes))
     }
 
-    /// Returns whether any entry may be recorded.
     #[must_use]
     pub fn writable(&self) -> bool {
         self.takes(0)
@@ -359,15 +351,15 @@ impl Log {
         self.is_started() && !self.writable()
     }
 
-    /// Returns the bytes at a segment's end that are kept for elections and cleaning until the next is ready.
+    /// Returns the bytes at a segment's end that are kept for votes and compaction until the next is ready.
     fn reserve(&self) -> usize {
         self.options.segment_bytes as usize / 8
     }
 
-    /// Returns the groups whose live entries pin the oldest segment, if the log is above its target or the
-    /// disk is full. Each should be carried ([`Self::carry`]) or take a snapshot. A group with such a record
-    /// queued is left out. None is returned while a segment is being created: only its outcome shows whether
-    /// a carry fits.
+    /// Returns the groups whose entries pin the oldest segment, if the log is above its target size or the
+    /// disk is full. Each should copy its entries forward ([`Self::carry`]) or take a snapshot. A group with
+    /// such a record queued is left out. The list is empty while a segment is being created: only the outcome
+    /// shows whether a copy fits.
     #[must_use]
     pub fn blockers(&self) -> Vec<Blocker> {
         let above = (self.is_tight || self.bytes() > self.options.target_bytes)
@@ -392,7 +384,6 @@ impl Log {
             .collect()
     }
 
-    /// Returns whether the disk was too full for the next segment.
     pub(crate) fn lacks_room(&self) -> bool {
         self.refused
     }
@@ -412,8 +403,8 @@ impl Log {
     }
 
     /// Returns whether a record of `len` bytes certainly fits the next batch, even without a next segment.
-    /// Until that is ready, half of the remaining space is kept for other records: a carry that did not fit
-    /// would block all records behind it, including votes.
+    /// Until that is ready, half of the remaining space is kept for other records: a large record that did
+    /// not fit would block all records behind it, including votes.
     pub(super) fn has_room_for(&self, len: usize) -> bool {
         let mut most = self.options.batch_bytes_max as usize;
         if self.ahead != Ahead::Ready {
@@ -425,13 +416,11 @@ impl Log {
         self.pending_bytes + len <= most
     }
 
-    /// Returns the total size of the segments that hold data.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.segments.len() as u64 * u64::from(self.options.segment_bytes)
     }
 
-    /// Returns the bytes of the records that wait for the next batch.
     #[must_use]
     pub fn pending_bytes(&self) -> usize {
         self.pending_bytes

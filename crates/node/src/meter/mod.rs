@@ -33,8 +33,8 @@ use kvorum_shard::limits::ENTRY_UNITS_PER_BYTE;
 
 use crate::event::CpuTime;
 
-/// The fixed costs, in units of about a nanosecond. A socket read includes the write of its replies, and an
-/// entry its frames and its sync.
+/// The fixed costs of the CPU model, in about nanoseconds. A socket read includes writing the replies, and a
+/// log entry includes its replication messages and its fsync.
 const SOCKET_UNITS: u64 = 6_000;
 const REQUEST_UNITS: u64 = 700;
 const READ_UNITS: u64 = 400;
@@ -72,7 +72,7 @@ pub(crate) struct Reader {
     pub(crate) is_at_primary: bool,
 }
 
-/// The parts of [`kvorum_cluster::Work`], in units.
+/// Work split into the part that every replica does and the part that only the primary does.
 #[derive(Clone, Copy, Default, Debug)]
 struct Units {
     replicated: u64,
@@ -104,11 +104,11 @@ pub(crate) struct Meter {
     /// The work that is left before the next sample.
     countdown: i64,
     quantum: u64,
-    /// The front end's mean cost for a request in the last span.
+    /// The mean work to read, parse and answer one request, in the last measured interval.
     front_units: u64,
     /// The work units of all reads and writes executed on the keyspaces.
     executed_units: u64,
-    /// The reads that replicas here have served for this node's one-Redis clients.
+    /// The number of reads that replicas here have served for clients that this node proxies.
     local_reads: u64,
     /// The counters and the total work at the beginning of the current interval.
     before: (Activity, u64),
@@ -149,7 +149,7 @@ impl Meter {
         }
     }
 
-    /// Counts a read, or a burst of reads, whose execution took `units` of work.
+    /// Counts a read, or a batch of pipelined reads, whose execution took `units` of work.
     #[inline]
     pub(crate) fn count_read(
         &mut self,
@@ -180,7 +180,8 @@ impl Meter {
         }
     }
 
-    /// Counts an applied command of size `bytes`. `has_sender`: a cluster client or a link sent it here.
+    /// Counts an applied command of size `bytes`. `has_sender` is true if a cluster client or another front
+    /// end sent it to this node.
     #[inline]
     pub(crate) fn count_write(
         &mut self,
@@ -199,7 +200,7 @@ impl Meter {
         }
     }
 
-    /// Counts the commands of a burst that this shard runs as a trial for another. Samples one of their keys.
+    /// Counts pipelined commands that this shard runs tentatively for another shard, and samples one key.
     pub(crate) fn count_trial(&mut self, origin: WorkOrigin<'_>, trial: &[u8]) {
         let writes = burst::epoch::len_of_trial(trial);
         let units = writes * WRITE_UNITS + trial.len() as u64 * ENTRY_UNITS_PER_BYTE;
@@ -210,7 +211,7 @@ impl Meter {
         }
     }
 
-    /// Samples a write. For a burst, one randomly chosen command represents all.
+    /// Samples a write. For a batch of pipelined commands, a randomly chosen one represents all.
     #[cold]
     fn sample_write(
         &mut self,
@@ -270,7 +271,7 @@ impl Meter {
                 primary,
             },
         });
-        // Too many samples: the load has risen, or the shell reports no CPU time. Sample less often.
+        // Too many samples: the load has risen, or no CPU measurement has ended the interval. Sample less.
         if self.samples.len() > SAMPLES && self.samples.len().is_multiple_of(SAMPLES) {
             self.quantum *= 4;
         }

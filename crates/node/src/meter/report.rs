@@ -10,7 +10,7 @@ use super::{Sample, Span, Units};
 
 /// A slot is hot if it has at least the node's sampled work divided by this. That bounds their number.
 const HOT_SLOT_DIVISOR: u64 = 200;
-/// A slot with at least the sampled work divided by this names its hot key, if one has 2/3 of its work.
+/// A slot with 1/this of the sampled work reports its hot key, if one key has 2/3 of the slot's work.
 const HOT_KEY_DIVISOR: u64 = 20;
 
 /// The conversion from work units to CPU time: `units` correspond to `used_us` per second.
@@ -35,7 +35,7 @@ pub(super) fn load_of(
     let mut samples: Vec<&Sample> = spans.iter().flat_map(|span| &span.samples).collect();
     let sampled_units = units_of(&samples).total();
     let scale = Scale {
-        // The CPU quota may have been higher earlier in the window.
+        // Cap the usage at the capacity: the CPU quota may have been higher earlier in the window.
         used_us: per_second(sum(|span| span.time.used_us)).min(capacity_us),
         units: sum(|span| span.units).max(sampled_units),
         sampled_units,

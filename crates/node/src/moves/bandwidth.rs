@@ -29,7 +29,6 @@ impl Bandwidth {
             .min(self.saved_max());
     }
 
-    /// Returns whether a chunk may be sent now.
     pub(crate) fn has_room(&self) -> bool {
         self.balance > 0
     }
@@ -49,7 +48,6 @@ impl Bandwidth {
         self.saved_max().min(MOVE_CHUNK_BYTES as i64) as usize
     }
 
-    /// Charges sent bytes to the balance.
     pub(crate) fn spend(&mut self, bytes: usize) {
         self.balance -= bytes as i64;
     }

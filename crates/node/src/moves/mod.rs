@@ -10,7 +10,6 @@ use kvorum_shard::moves::Moves;
 /// The state that the slot moves of all groups on a node share.
 #[derive(Default, Debug)]
 pub(crate) struct Moving {
-    /// The moves that the shard manager has ordered.
     pub(crate) orders: order::MoveOrders,
     pub(crate) bandwidth: bandwidth::Bandwidth,
     /// The replicated move state of each local replica, as of the last tick.

@@ -2,21 +2,17 @@
 
 use kvorum_base::{GroupId, MoveId, SlotSet};
 
-/// One open move.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MoveOrder {
     /// The move's number, which is never reused.
     pub id: MoveId,
     pub slots: SlotSet,
-    /// The source group.
     pub from: GroupId,
-    /// The target group.
     pub to: GroupId,
     /// True if the move should be aborted, if that is still possible.
     pub cancel: bool,
 }
 
-/// All open moves.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct MoveOrders {
     /// Every move up to this number is either in `open` or finished.
@@ -26,7 +22,6 @@ pub struct MoveOrders {
 }
 
 impl MoveOrders {
-    /// Returns the open moves in this state of the shard manager.
     #[must_use]
     pub fn of(cluster: &kvorum_cluster::State) -> Self {
         let order = |(id, open): (&MoveId, &kvorum_cluster::Move)| {
@@ -45,13 +40,11 @@ impl MoveOrders {
         }
     }
 
-    /// Returns the move with this number, if it is open.
     #[must_use]
     pub fn get(&self, id: MoveId) -> Option<&MoveOrder> {
         self.open.iter().find(|order| order.id == id)
     }
 
-    /// Returns whether the move is known to be finished.
     #[must_use]
     pub fn is_over(&self, id: MoveId) -> bool {
         id <= self.through && self.get(id).is_none()

@@ -25,14 +25,14 @@ use crate::limits::FRAME_BYTES_TARGET;
 use crate::status::PeerStatus;
 use witness::Witness;
 
-/// The level from which nodes filter messages, take the changes of the shard manager's state, and feed
-/// followers from their disks.
+/// The feature level from which nodes filter messages, accept deltas of the shard manager's state, and send
+/// followers old entries from the disk.
 pub(crate) const LEVEL_SCALED: u32 = LEVEL_FIRST + 3;
 
-/// The level from which nodes report their load, and the shard manager remembers its balancing.
+/// The feature level from which nodes report their load, and the shard manager persists its load balancing.
 pub(crate) const LEVEL_BALANCING: u32 = LEVEL_FIRST + 4;
 
-/// The level from which frames report what their senders have synced.
+/// The feature level from which each frame reports how far its sender has synced its log.
 pub(crate) const LEVEL_WITNESSING: u32 = LEVEL_FIRST + 5;
 
 #[derive(Debug, Default)]
@@ -44,9 +44,8 @@ struct Peer {
     memory_used: u64,
     /// The tick at which the peer became known as a member.
     known_tick: u64,
-    /// The tick at which the peer's last frame arrived.
     contact_tick: Option<u64>,
-    /// The highest level that the peer can apply; `None` before its first frame.
+    /// The highest feature level that the peer can apply; `None` before its first frame.
     level: Option<u16>,
     hold: Hold,
     /// The highest start count that the peer has reported.
@@ -61,8 +60,8 @@ struct Peer {
 }
 
 impl Peer {
-    /// Returns whether the peer can decode sync reports. Once their level is in use no older binary can
-    /// return, so even the first frame of a link has one.
+    /// Returns whether the peer can decode reports of synced log positions. Once any group is at the feature
+    /// level that has them, no older binary can rejoin, so even a new connection's first frame may carry one.
     fn reads_reports(&self, own_level: u16, level_in_use: u32) -> bool {
         let knows = |level: u16| u32::from(level) >= LEVEL_WITNESSING;
         let is_certain = level_in_use >= LEVEL_WITNESSING;
@@ -73,7 +72,6 @@ impl Peer {
     }
 }
 
-/// All other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
     own: NodeId,
@@ -86,13 +84,13 @@ pub(crate) struct Peers {
     pub(crate) witness: Witness,
     /// Messages of pub/sub that may be dropped, with their receivers.
     published: Vec<(Vec<NodeId>, Vec<PeerMessage>)>,
-    /// Loan messages between two groups on this node.
+    /// Messages about lent keys between two shards whose primaries are both on this node.
     pub(crate) loopback: Vec<LoanMessage>,
     /// The leader of each group in the highest term announced. Only a routing hint, never for a decision.
     primaries: BTreeMap<GroupId, (Term, NodeId)>,
     /// The primaries of the groups that have a replica here.
     pub(crate) local_primaries: BTreeMap<GroupId, NodeId>,
-    /// The highest level that any group is known to have.
+    /// The highest feature level that any group is known to have.
     pub(crate) level_in_use: u32,
     pub(crate) frames_sent: u64,
     pub(crate) heartbeats_sent: u64,
@@ -115,7 +113,6 @@ impl Peers {
         }
     }
 
-    /// Sends a message of one replica to another at the end of the turn.
     pub(crate) fn send(
         &mut self,
         node: NodeId,
@@ -160,7 +157,6 @@ impl Peers {
         }
     }
 
-    /// Notifies all peers that this node's disk is short of space.
     pub(crate) fn report_short_of_disk(&mut self) {
         let least = level_of(&PeerMessage::ShortOfDisk);
         let peers = self.peers.values_mut();
@@ -182,7 +178,6 @@ impl Peers {
         }
     }
 
-    /// Sends a replica the answer to its ReadIndex request.
     pub(crate) fn send_read_index(&mut self, node: NodeId, ask: ReplicaRequestId, index: Index) {
         self.push(node, Link::Urgent, PeerMessage::ReadIndex(ask, index));
     }
@@ -271,8 +266,8 @@ impl Peers {
         }
     }
 
-    /// Drops all messages of a suspended node. It sends only keep-alives with the groups in which it wrongly
-    /// voted, and only to peers that can decode sync reports.
+    /// Drops all messages of a node that is suspended for having outdated data. It sends only keep-alives
+    /// that list the groups in which it voted with that data, and only to peers that can decode them.
     fn keep_silence(&mut self) {
         self.published.clear();
         for (node, peer) in &mut self.peers {
@@ -289,14 +284,13 @@ impl Peers {
         }
     }
 
-    /// Passes a member's sync report to the witness, which detects nodes with old data.
+    /// Records how far a peer has synced its log, to detect nodes that restart with outdated data.
     pub(crate) fn receive_report(&mut self, node: NodeId, report: &SyncReport) {
         if self.peers.contains_key(&node) {
             self.witness.receive(node, report);
         }
     }
 
-    /// Updates a peer's status from the header of its frame.
     pub(crate) fn record_frame(&mut self, node: NodeId, header: &PeerHeader, now_tick: u64) {
         if let Some(peer) = self.peers.get_mut(&node) {
             (peer.contact_tick, peer.is_reset) = (Some(now_tick), false);
@@ -360,7 +354,7 @@ impl Peers {
         self.was_any_full || is_full(&self.header)
     }
 
-    /// Sends a loan message to the node that leads the other group, which may be this node.
+    /// Sends a message about lent keys to the node that leads the other shard, which may be this node.
     pub(crate) fn send_loan(&mut self, node: NodeId, message: LoanMessage) {
         match node == self.own {
             true => self.loopback.push(message),
@@ -368,19 +362,16 @@ impl Peers {
         }
     }
 
-    /// Sends a message to or from the shard manager's primary.
     pub(crate) fn send_manager(&mut self, node: NodeId, message: ManagerMessage) {
         self.push(node, Link::Bulk, PeerMessage::Manager(message));
     }
 
-    /// Sends a message about the shard manager's data to all other nodes.
     pub(crate) fn broadcast_manager(&mut self, message: &ManagerMessage) {
         for peer in self.peers.values_mut() {
             peer.bulk.push(PeerMessage::Manager(message.clone()));
         }
     }
 
-    /// Sets the memory limit that this node's frames report to the peers.
     pub(crate) fn set_memory_limit(&mut self, bytes: Option<u64>) {
         self.header.memory_limit = bytes.unwrap_or(0);
     }
@@ -393,7 +384,6 @@ impl Peers {
         })
     }
 
-    /// Returns the last known status of each peer.
     pub(crate) fn status(&self, now_tick: u64, tick_ms: u64) -> Vec<PeerStatus> {
         let peers = self.peers.iter().map(|(node, peer)| PeerStatus {
             node: node.get(),
@@ -404,7 +394,6 @@ impl Peers {
         peers.collect()
     }
 
-    /// Returns whether `node` is known to have lost acknowledged data.
     pub(crate) fn is_lost(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.lost)
     }
@@ -433,8 +422,8 @@ impl Peers {
         self.primaries.get(&group).copied()
     }
 
-    /// Returns the highest level that this node and all peers selected by `counts` can apply and allow;
-    /// `None` while one of them has sent no frame.
+    /// Returns the highest feature level that this node and all peers selected by `counts` can apply and
+    /// allow; `None` while one of them has sent no frame.
     pub(crate) fn common_level(&self, counts: impl Fn(NodeId) -> bool) -> Option<u16> {
         let allowed = |level: u16, hold| match hold {
             Hold::At(_) => level.min(self.level_in_use as u16),
@@ -447,7 +436,7 @@ impl Peers {
         })
     }
 
-    /// Returns whether this node, or a peer selected by `counts`, does not know yet if the upgrade is held.
+    /// Returns whether this node, or a peer selected by `counts`, does not know yet if upgrades are blocked.
     pub(crate) fn is_any_unsure(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         let is_unsure = |(node, peer): (&NodeId, &Peer)| peer.hold == Hold::Unsure && counts(*node);
         self.header.hold == Hold::Unsure || self.peers.iter().any(is_unsure)
@@ -468,23 +457,23 @@ impl Peers {
         }
     }
 
-    /// Returns whether this node and `node` both support level `wanted`. After a broken link the peer may run
-    /// an older binary, so its level counts only once it has sent another frame.
+    /// Returns whether this node and `node` both support feature level `wanted`. After a broken link the peer
+    /// may run an older binary, so its level counts only once it has sent another frame.
     pub(crate) fn shares_level(&self, node: NodeId, wanted: u32) -> bool {
         let peer = self.peers.get(&node).filter(|peer| !peer.is_reset);
         let level = peer.and_then(|peer| peer.level);
         level.is_some_and(|level| u32::from(level.min(self.header.level)) >= wanted)
     }
 
-    /// Returns whether `node` can apply entries of this level. True if its level is not known yet.
+    /// Returns whether `node` can apply entries of this feature level. True if its level is not known yet.
     pub(crate) fn can_apply(&self, node: NodeId, level: u32) -> bool {
         let heard = self.peers.get(&node).and_then(|peer| peer.level);
         heard.is_none_or(|heard| u32::from(heard) >= level)
     }
 
     /// Periodically sends an empty keep-alive frame to the peers that got no other. Two nodes that only
-    /// follow exchange no messages, yet each must know whether the other is alive and which level it can
-    /// apply.
+    /// follow exchange no messages, yet each must know whether the other is alive and which feature level it
+    /// supports.
     pub(crate) fn greet(&mut self, config: &Config, now_tick: u64) {
         let every_ticks = u64::from(config.election_ticks_min).div_ceil(2);
         if u32::from(config.level_max) > LEVEL_FIRST && now_tick.is_multiple_of(every_ticks) {
@@ -503,7 +492,7 @@ impl Peers {
     ) -> BTreeSet<NodeId> {
         let all_greet = self.level_in_use > LEVEL_FIRST;
         let has_failed = |(node, peer): &(&NodeId, &Peer)| {
-            // A binary of level 1 sends no keep-alives, so its silence means nothing.
+            // A binary of feature level 1 sends no keep-alives, so its silence means nothing.
             let greets = peer
                 .level
                 .map_or(all_greet, |level| u32::from(level) > LEVEL_FIRST);
@@ -522,7 +511,6 @@ impl Peers {
         (self.peers.get_mut(&node)).is_some_and(|peer| !std::mem::replace(&mut peer.lost, true))
     }
 
-    /// Returns this node's start count.
     pub(crate) fn incarnation(&self) -> u64 {
         self.header.incarnation
     }
@@ -543,7 +531,7 @@ fn frame_count(messages: &[PeerMessage]) -> usize {
     fits.count()
 }
 
-/// Returns the lowest level that a binary must support to decode a message.
+/// Returns the lowest feature level that a binary must support to decode a message.
 pub(crate) fn level_of(message: &PeerMessage) -> u32 {
     let level = match message {
         PeerMessage::Raft { message, .. } => {

@@ -42,7 +42,7 @@ use crate::config::Config;
 use crate::format::evidence::{Evidence, SyncReport, Watermark};
 use crate::log::BatchSeq;
 
-/// A pardon raises the offset to a multiple of this. No log has so many batches.
+/// Lifting a suspension advances the node's reported log positions to a multiple of this, past any real log.
 const PARDON_STEP: u64 = 1 << 48;
 
 #[derive(Default, Debug)]
@@ -53,7 +53,7 @@ pub(crate) struct Witness {
     found: BatchSeq,
     synced: BatchSeq,
     evidence: Evidence,
-    /// Whether the evidence differs from its file.
+    /// True if the synced log positions or the suspension have changed since they were last saved.
     has_changed: bool,
     /// For each member, the groups in which this process has voted since that member's last report. A report
     /// that exposes no lost data shows that the vote was sound, as far as that member knows.
@@ -129,8 +129,8 @@ impl Witness {
         }
     }
 
-    /// Returns whether a node reports less than its known watermark. A delayed frame of an earlier process
-    /// looks the same, which is why only the node itself decides on its suspension.
+    /// Returns whether a node reports a lower synced log position than it did before. A delayed frame of an
+    /// earlier process looks the same, which is why only the node itself decides on its suspension.
     pub(crate) fn convicts(&self, node: NodeId, report: &SyncReport) -> bool {
         let known = self.watermark_of(node);
         known.position
@@ -141,7 +141,7 @@ impl Witness {
             }
     }
 
-    /// Suspends this node if it lacks the batch that `witness` knows it to have synced.
+    /// Suspends this node if its log lacks a batch that it once reported to the peer `witness` as synced.
     fn judge(&mut self, witness: NodeId, watermark: Watermark) {
         let last = match watermark.life == self.life || self.planted.has(bugs::EVIDENCE_OF_ANY_LIFE)
         {
@@ -204,12 +204,12 @@ impl Witness {
         self.has_changed |= self.evidence.barred.remove(&replica);
     }
 
-    /// Forgets the watermarks of nodes that have left the cluster.
+    /// Forgets the synced log positions of nodes that have left the cluster.
     pub(super) fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
         (self.evidence.watermarks).retain(|node, _| *node == self.own || is_member(*node));
     }
 
-    /// Returns the new contents of the evidence file, if they have changed since the last call.
+    /// Returns the contents of the file of synced log positions, if they have changed since the last call.
     pub(crate) fn take_file(&mut self) -> Option<Bytes> {
         let is_due =
             std::mem::take(&mut self.has_changed) && !self.planted.has(bugs::EVIDENCE_NOT_KEPT);

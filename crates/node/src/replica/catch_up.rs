@@ -89,8 +89,8 @@ impl Replica {
             None if self.executor.is_loading() || self.snapshots.is_receiving() => {
                 (env.config.log_cache_bytes * LOADING_CACHE_FACTOR).min(env.buffer_bytes)
             }
-            // No limit: a new leader sends no snapshot before it has committed an entry, and may need this
-            // replica's acknowledgement for that.
+            // No limit on unapplied entries without a state: a new leader sends no snapshot before it has
+            // committed an entry, and may need this replica's acknowledgement for that.
             None => u64::MAX,
         };
         Pressure {
@@ -209,7 +209,7 @@ impl Replica {
         }
     }
 
-    /// Throttles writers for a follower that does not gain on them, and aborts stalled transfers.
+    /// Throttles writers if a follower cannot catch up otherwise, and aborts stalled snapshot transfers.
     fn follow_progress(&mut self, followers: &[Follower], log: &LeaderLog<'_>, out: &mut Outbox) {
         let rates = self.catch_ups.measure_second(followers, log);
         (self.throttle).follow(rates.written_bytes, rates.slowest_bytes);

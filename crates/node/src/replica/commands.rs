@@ -162,7 +162,6 @@ impl Applying<'_> {
         }
     }
 
-    /// Returns the client that awaits the next command's reply, if any.
     #[inline]
     fn next_client(&self) -> Option<ReplyTo> {
         self.waiting
@@ -310,15 +309,15 @@ impl Applying<'_> {
         }
     }
 
-    /// Stores the receipts of an epoch (pipelined writes of many front ends, run as one step), and queues its
-    /// replies for the `Reply` commands that follow in the same entry.
+    /// Caches the replies of an epoch (pipelined writes of many front ends, run as one step) for failovers,
+    /// and queues them for the `Reply` commands that follow in the same entry.
     fn end_epoch(&mut self, keyspace: &Keyspace, logged: &[u8], replies: Option<EpochReplies>) {
         self.epoch_replies.clear();
         let LoanStep::Epoch(epoch) = step_of(logged) else {
             return;
         };
         let Some(replies) = replies else {
-            // Unless a key has just moved, the commands exceeded a work or memory limit. So would a retry.
+            // The batch failed. Unless a key has moved, it hit a work or memory limit, as a retry would.
             if (keys_of_trial(epoch.own).iter()).all(|name| keyspace.serves(name)) {
                 (self.epoch_replies).resize(epoch.bursts.len(), Err(RequestRefusal::TOO_LARGE));
             }
@@ -432,9 +431,9 @@ impl Applying<'_> {
     }
 }
 
-/// Builds the refusal for a slot that this group does not serve. Cluster clients handle little besides
-/// redirects, so while the owner is unknown they are redirected to this node, which delays them until it is
-/// known. A front end's sub-request gets a retryable error, and waits at that front end.
+/// Builds the refusal for a slot that this group does not serve. While the owner is unknown, a cluster client
+/// is redirected to this node, which delays it: clients handle little besides redirects. A request that a
+/// front end forwarded gets a retryable error, and waits at that front end.
 fn refusal_of(refusal: &NotServed, to: ReplyTo, config: &Config, peers: &Peers) -> RequestRefusal {
     let primary = match refusal.whose {
         Some(Whereabouts::At(group)) => peers.primary_of(group),

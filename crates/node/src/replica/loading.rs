@@ -31,7 +31,7 @@ use crate::shared::Shared;
 pub(crate) const WRONG_INDEX: &str = "its index differs from the index in the log";
 
 impl Replica {
-    /// Replaces the shard and resets the cached replies (receipts). Returns the old ones, to be freed later.
+    /// Replaces the shard and resets the replies cached for failovers. Returns the old ones, to free later.
     pub(crate) fn replace_state(&mut self, shard: Option<Box<Shard>>) -> Discarded {
         let position = (shard.as_ref()).map(|shard| (shard.header().term, shard.applied()));
         let receipts = Receipts::after(position.unwrap_or_default());
@@ -149,7 +149,7 @@ impl Replica {
         let reason = match result {
             Ok(loaded) if is_of(&loaded, index, term) => {
                 let (bytes, base) = (loaded.bytes, loaded.base);
-                // Ignore the effect: the manifest got this feature level before the log referred to the file.
+                // Ignore the effect: this feature level was persisted before the log referred to the file.
                 self.raft.raise_level(loaded.keyspace.level());
                 let shard = Shard::new(loaded.header, loaded.keyspace, env.config.planted);
                 self.replace_state(Some(shard));

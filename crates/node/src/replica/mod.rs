@@ -76,7 +76,7 @@ pub(crate) struct Replica {
     pub(crate) ranges: RangeDriver,
     pub(crate) evictor: Evictor,
     pub(crate) members: MemberDriver,
-    /// True if the group was not overloaded when delayed requests were last retried. It then admits them all.
+    /// True if the group was not overloaded when delayed requests were last retried, so it accepts them all.
     pub(crate) admits_held: bool,
     /// A scratch buffer, reused between turns.
     raft_effects: Vec<raft::Effect>,
@@ -152,7 +152,6 @@ impl Replica {
             .is_some_and(|state| state.catalog().has_indexes() && !state.index_load().is_built)
     }
 
-    /// Returns whether any client waits for a write, a read or borrowed keys at this replica.
     pub(crate) fn is_busy(&self) -> bool {
         self.requests.batches.somebody_waits()
             || !self.requests.reads.is_idle()
@@ -281,7 +280,7 @@ impl Replica {
         self.run_reads(clients, env, shared);
         self.count_uses(true, env, shared);
         self.recall_awaited(&clients.front, env, shared);
-        // A deferred return of lent keys may wake a blocked client, so propose it now.
+        // Returning lent keys may wake a blocked client (`BLPOP`), so propose a postponed return now.
         let hurries = clients.front.has_waiters() && self.requests.batches.hurry();
         if self.mover(env, shared).drive_moves() | self.loans.end_reads() | hurries {
             self.drive_raft(effects, env, shared);
@@ -363,7 +362,7 @@ impl Replica {
         }
     }
 
-    /// Queues a record for the log. If it raises the feature level, returns the manifest write to do first.
+    /// Queues a record for the log. If it raises the feature level, returns the effect to persist that first.
     fn persist(
         &mut self,
         seq: raft::PersistSeq,
@@ -405,7 +404,7 @@ impl Replica {
         self.moves.reset(&mut self.executor);
         self.loans
             .follow_role(&self.raft, &self.executor, env, &mut shared.out);
-        // Unconfirmed reads depended on the previous leader, so they go back to admission.
+        // Reads that awaited ReadIndex depended on the previous leader, so they are routed anew.
         self.requests.void_reads(&mut shared.out);
         self.members = MemberDriver::default();
         (self.catch_ups, self.throttle) = Default::default();
@@ -434,7 +433,7 @@ impl Replica {
         }
         match wish {
             Wish::ReadIndex => match ask.term {
-                // The follower would mistake the index for that of an entry of its own term.
+                // Ignore another term's request: the follower would take the index for one of its own term.
                 Some(term) if term != self.raft.term() => {}
                 Some(term) if let Some(index) = self.raft.read_index_for(ask.replica, term) => {
                     shared.peers.send_read_index(from, ask, index);
@@ -451,7 +450,7 @@ impl Replica {
 
     /// Handles the preferred replica's request for the leadership.
     fn serve_homecoming(&mut self, replica: ReplicaId, env: &Env) {
-        // A change of leader would restart a move's stream or a snapshot transfer.
+        // Wait for slot moves and snapshot transfers, which a change of leader would restart.
         let is_free =
             self.moves.is_idle() && !self.snapshots.is_sending() && !self.raft.transferring();
         if is_free && self.raft.can_take_over(replica, env) {

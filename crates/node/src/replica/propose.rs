@@ -36,7 +36,7 @@ impl Replica {
             return;
         }
         let turn = shared.out.counters.turns;
-        // An entry is already queued behind the one that another thread applies, so sealing the next batch
+        // An entry is already queued behind the one that another thread applies, so proposing the next batch
         // now would only make it smaller.
         let is_applying =
             self.executor.is_away() && self.raft.commit() > self.raft.applied().next();
@@ -172,7 +172,7 @@ impl Replica {
     fn ceiling(&self, entry_bytes: u64, env: &Env, shared: &Shared) -> Option<u64> {
         let held = self.executor.summary()?.logical_bytes();
         if env.must_not_grow(&self.raft, &shared.peers) {
-            // Forbid growth at apply, since admission cannot know whether a script adds data.
+            // Disk space is short. Forbid growth at apply, since only then is it known if a script adds data.
             return Some(held);
         }
         // An upper bound on the growth from plain writes that are admitted, including this entry.
@@ -228,7 +228,7 @@ impl Replica {
         }
     }
 
-    /// Returns the context for work on loans, or `None` unless this replica leads and its shard is in memory.
+    /// Returns the context for lending keys between shards, if this replica leads and has its shard.
     fn loan_primary<'a>(&'a mut self, env: &'a Env, shared: &'a mut Shared) -> Option<Primary<'a>> {
         let may_act = self.may_drive() && self.loans.term() == self.raft.term();
         let (shard, queue) = self.executor.here().filter(|_| may_act)?;
@@ -265,13 +265,13 @@ impl Replica {
                 primary.drive();
             }
         }
-        // While a worker thread has the shard, the queue of lock waiters is not served and stays due.
+        // While a worker thread has the shard, requests that wait for locks are not served, so keep the flag.
         if !self.executor.is_away() {
             self.loans.mark_served();
         }
     }
 
-    /// Requests lent keys back if blocked clients (as of `BLPOP`) wait for them: only the return wakes those.
+    /// Asks other shards to return lent keys that clients are blocked on (`BLPOP`), which then wakes them.
     pub(crate) fn recall_awaited(&mut self, front: &Front, env: &Env, shared: &mut Shared) {
         if front.has_waiters()
             && env.now_tick.is_multiple_of(LOAN_CHECK_TICKS)

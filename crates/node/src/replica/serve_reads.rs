@@ -92,7 +92,7 @@ impl Replica {
         }
     }
 
-    /// Exposes this replica to speculative reads; `None` unless it can confirm a read index quickly.
+    /// Exposes this replica to scripts that read outside the log, if it can get a read index quickly.
     #[inline]
     pub(crate) fn as_readable(&self, env: &Env) -> Option<speculation::Replica<'_>> {
         let (state, is_primary) = (self.summary()?, self.leading());
@@ -121,7 +121,7 @@ impl Replica {
         }
         let now = self.raft.entry_clock(env);
         let keyspace = shard.keyspace_mut();
-        // A remaining time to live also accounts for the time since the clock was logged.
+        // Replies such as `TTL` must also count the time that has passed since the log's last timestamp.
         let since_clock_ms = now.get().saturating_sub(keyspace.clock().get());
         keyspace.set_since_clock(since_clock_ms);
         keyspace.set_own_headroom(Headroom::of(clients.front.reply_room()));
@@ -131,7 +131,7 @@ impl Replica {
         let is_clock_late = is_clock_late(keyspace, now);
         self.run_ready_reads(now, is_clock_late, clients, env, shared);
         if let Some((shard, _)) = self.executor.here() {
-            // A front end may just have subscribed to changed keys, and a worker thread may apply next.
+            // Client tracking may just have begun. Record changed keys before a worker takes the shard.
             let effects = shard.keyspace_mut().effects_mut();
             effects.list_changes(clients.front.has_feed(self.id));
         }
@@ -155,7 +155,7 @@ impl Replica {
             let (mut waits_since, is_served) = (None, at.serves(spec, args));
             let has_ended = || shows_expired(keyspace, spec, args, now, since_tick, env);
             let is_early = is_clock_late && spec.is_read() && has_ended();
-            // Decide on a delay first: `check_read` may already run and answer the read.
+            // Decide first whether the read must wait: `check_read` may already run and answer it.
             let is_slow = !spec.flags.has(Flags::FAST) && spec.is_read();
             let is_held = is_early || is_slow && clients.holds_back(read, env);
             let checked = match is_served && !is_held {
@@ -201,11 +201,11 @@ impl Replica {
         let left = &mut shared.budget.read_units;
         *left = left.saturating_sub(clients.spent(keyspace) - spent_before);
         self.give_back_reads_of(returning, &mut clients.front);
-        // A read that waits for a lock or for the clock needs no extra turn: the next entry triggers one.
+        // Reads that wait for a lock or an expiry need no extra turn: the next applied entry retries them.
         shared.out.more_to_do |= is_left && has_more;
     }
 
-    /// Sends all reads of these connections back to admission, with the arrival tick of the first one.
+    /// Hands these connections' reads back to the front end for a retry, with the first one's arrival tick.
     fn give_back_reads_of(&mut self, connections: Vec<(ConnId, u64)>, front: &mut Front) {
         for (conn, since_tick) in connections {
             let give_back = |to, spec, args: Args<'_>| front.give_back(to, spec, args, since_tick);
@@ -225,7 +225,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Returns whether the shard serves the keys. A poll (such as `RPOP` of nothing) checks that itself.
+    /// Returns whether the shard serves the keys. A write tried as a read, such as `RPOP`, checks that
+    /// itself.
     fn serves(&self, spec: &'static Spec, args: Args<'_>) -> bool {
         self.state.slot_not_served(spec, args).is_none() || spec.is_write() && spec.waits.is_none()
     }
@@ -244,8 +245,8 @@ impl<'a> Reading<'a> {
 }
 
 /// Answers a write such as `RPOP` or `BLPOP` as a read, if it still finds nothing. If data has arrived, the
-/// write goes back to admission, since it must be logged. For a cluster client this returns `since_tick`
-/// instead, and the caller sends the write back together with the later reads of its connection.
+/// front end must resubmit the write, to be logged. For a cluster client this returns `since_tick` instead,
+/// and the caller hands the write back together with the later reads of its connection.
 fn answer_write(keyspace: &Keyspace, read: ReadyRead<'_>, clients: &mut Clients) -> Option<u64> {
     let (to, spec, args, since_tick) = (read.to, read.spec, read.args, read.since_tick);
     let (front, blocked) = (&mut clients.front, Blocked { spec, args });
@@ -297,7 +298,7 @@ fn shows_expired(
         })
 }
 
-/// Decodes the refusal that `refuse_for_level` has stored in the arguments of a placeholder read.
+/// Decodes the error for a too low feature level, which `refuse_for_level` stored in a placeholder read.
 fn refusal_for_level(args: Args<'_>) -> RequestRefusal {
     match args.get(0) {
         [] => RequestRefusal::CROSS_SLOT,
@@ -305,7 +306,7 @@ fn refusal_for_level(args: Args<'_>) -> RequestRefusal {
     }
 }
 
-/// Exposes a replica to speculative reads, after a ReadIndex round has just proved it up to date.
+/// Exposes a replica to scripts that read outside the log, after ReadIndex has just proved it up to date.
 fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
     speculation::Replica {
         group: at.group,
@@ -317,7 +318,7 @@ fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
     }
 }
 
-/// Answers `KVORUM.LINK FEED` or `COPIES`.
+/// Answers a front end's internal `KVORUM.LINK FEED` (for client tracking) or `COPIES` (for `WAIT`).
 fn answer_front_end(at: Reading<'_>, raft: &Raft, read: ReadyRead<'_>, front: &mut Front) {
     match read.args.len() {
         3 => front.subscribe_to_feed(read.to, at.group, raft.term(), at.state.served()),

@@ -25,12 +25,10 @@ use crate::log::RecoveredGroup;
 use crate::replica::executor::{LoadPhase, Loading};
 use crate::shared::Shared;
 
-/// The parameters for starting a replica on this node.
 pub(crate) struct Hosted<'a> {
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
     pub(crate) slots: Arc<SlotSet>,
-    /// The node that should host the primary when all nodes are healthy.
     pub(crate) preferred: Option<NodeId>,
     /// The group's initial members; empty for a replica that joins later and does not know them.
     pub(crate) membership: Arc<Membership>,
@@ -39,7 +37,8 @@ pub(crate) struct Hosted<'a> {
 }
 
 impl<'a> Hosted<'a> {
-    /// Describes a replica found in the log. A founding one gets slots and preferred node from `config`.
+    /// Describes a replica found in the log. If it dates from the cluster's creation, its slots and preferred
+    /// primary come from `config`.
     pub(crate) fn found(group: GroupId, recovered: &'a RecoveredGroup, config: &Config) -> Self {
         let replica = recovered.replica;
         let made_with = |spec: &&GroupSpec| {
@@ -57,7 +56,6 @@ impl<'a> Hosted<'a> {
         }
     }
 
-    /// Describes a founding replica of a new cluster.
     pub(crate) fn first(spec: &GroupSpec, replica: ReplicaId) -> Self {
         Self {
             group: spec.group,
@@ -102,7 +100,7 @@ pub(crate) fn start_group(
     let read = snapshot
         .filter(|read| file.is_some() || read.is_ok())
         .or_else(missing);
-    // Only a founding replica starts with an empty state. One that joins later waits for a snapshot.
+    // Only a new cluster's replicas start with an empty state. One that joins later waits for a snapshot.
     let is_empty = read.is_none() && late_bytes.is_none() && !membership.voters.is_empty();
     let state = is_empty.then(|| empty_state(id, &slots, &env.config, membership));
     let mut group = Replica::new(Consensus::new(id, raft, preferred), slots, batch_bytes);
@@ -126,8 +124,8 @@ pub(crate) fn start_group(
         group.executor.set_loading(Loading { file, bytes, phase });
     }
     group.started(env, shared);
-    // After a restart of all nodes the preferred replica may be the only one with a state. If there is a
-    // primary, the pre-vote fails and disturbs nobody.
+    // Campaign immediately as the preferred replica: after a restart of all nodes it may be the only one with
+    // its state loaded. If there is a primary, the pre-vote fails and disturbs nobody.
     let is_awaited =
         recovered.is_some() && preferred_node(&env.config, id) == Some(env.config.node);
     if alone || is_awaited {
@@ -160,7 +158,7 @@ fn raft_of(
     Raft::new(raft_config, restored, prng)
 }
 
-/// Builds Raft's start state. Entries shed from memory count as compacted: [`crate::replay`] applies them.
+/// Builds Raft's start state. Entries dropped from memory count as compacted: [`crate::replay`] applies them.
 fn restored_of(group: &RecoveredGroup, loaded: Option<&Result<Loaded, String>>) -> Restored {
     let (shed, entries) = group.entries.split_at(group.shed_len());
     let (base_index, base_term, membership) = match (shed.last(), loaded) {

@@ -36,7 +36,6 @@ impl DiskWatch {
         }
     }
 
-    /// Returns for how many ticks the current log write has been outstanding.
     pub(super) fn waiting_ticks(&self, now_tick: u64) -> u64 {
         self.append_since_tick.map_or(0, |since| now_tick - since)
     }

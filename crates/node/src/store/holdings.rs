@@ -15,7 +15,7 @@ use crate::replica::leader::eviction::pressure::Load;
 
 #[derive(Default, Debug)]
 pub(super) struct Holdings {
-    /// Each node's last report on the sizes of groups without a local replica, and its tick.
+    /// Each node's last report on the sizes of shards that have no replica here, and the tick it arrived.
     reports: BTreeMap<NodeId, (u64, Vec<Holding>)>,
     /// The tick and the group sizes of the last report sent to each node that shares a group with this one.
     reported: BTreeMap<NodeId, (u64, Vec<Holding>)>,

@@ -61,7 +61,8 @@ impl Indexes {
                 restore_graphs(shard.keyspace(), loaded.index, loaded.files);
             }
             if let spent @ 1.. = do_upkeep(shard.keyspace(), *upkeep, &mut jobs) {
-                // Cap the charge: extra work caused by clients must not starve other background tasks.
+                // Cap the charge to the background budget, or client-driven indexing would starve other
+                // tasks.
                 let charged = spent.min(2 * budgeted_units(&env.config, shared).min(upkeep.units));
                 shared.background.spend(Chore::Upkeep, charged);
                 shared.out.more_to_do |= spent >= upkeep.units / 2;

@@ -22,7 +22,6 @@ use crate::shared::Shared;
 
 #[derive(Default, Debug)]
 pub(crate) struct Memory {
-    /// Seeds the sampling of keys.
     seed: u64,
     holdings: Holdings,
     /// A temporarily lowered memory limit, set when the process was nearly out of memory, and its tick.
@@ -143,8 +142,8 @@ impl Memory {
         }
     }
 
-    /// Updates each primary's view of free memory. Returns the positions of the primaries that should evict,
-    /// each with the full node and its load.
+    /// Updates what each primary knows of free memory. Returns the positions of the primaries that should
+    /// evict, each with the full node and its memory use.
     pub(crate) fn measure_room(
         &self,
         groups: &mut Replicas,

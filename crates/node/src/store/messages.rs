@@ -74,7 +74,7 @@ impl Store {
                 }
             }
             PeerMessage::LogFloor(group, floor) => self.receive_log_floor(group, floor),
-            // Ignored: the log defines the members, and only orders create or delete replicas.
+            // Ignored: only the log changes members, and only the shard manager deletes replicas.
             PeerMessage::Gone { .. } | PeerMessage::VotedInError(_) => {}
             PeerMessage::Hash {
                 group,
@@ -142,8 +142,8 @@ impl Store {
             return;
         };
         if group.raft.candidacy.is_barred() {
-            // The node still routes requests to the group's primary, which announces itself only to
-            // non-members.
+            // This replica is suspended, but its node still routes requests. Learn the primary from its
+            // heartbeats, since it announces itself only to non-members.
             if is_heartbeat(&message) {
                 self.shared.peers.record_primary(id, (message.term, from));
             }

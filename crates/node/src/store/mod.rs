@@ -69,7 +69,6 @@ struct LastSnapshot {
     at: UnixMillis,
     /// How many commands were applied before the snapshot.
     commands: u64,
-    /// True if a later snapshot has failed.
     has_failed: bool,
 }
 
@@ -261,8 +260,8 @@ impl Store {
         (self.hold).follow(front.catalog(), &self.groups, config, peers);
     }
 
-    /// Records whether the process is nearly out of memory. If so, drops the pinned views (as for backups),
-    /// since they keep deleted values in memory.
+    /// Records whether the process is nearly out of memory. If so, drops the in-memory snapshots pinned for
+    /// backups and the like, since they keep deleted values in memory.
     pub(crate) fn set_memory_exhausted(&mut self, is_exhausted: bool, effects: &mut Vec<Effect>) {
         self.env.is_memory_exhausted = is_exhausted;
         if is_exhausted {
@@ -338,7 +337,6 @@ impl Store {
     }
 }
 
-/// Returns the ids of a group's members that `node` hosts.
 fn replicas_on(group: &Replica, node: NodeId) -> impl Iterator<Item = ReplicaId> {
     let members = group.raft.membership().nodes.iter();
     members.filter_map(move |(replica, on)| (*on == node).then_some(*replica))

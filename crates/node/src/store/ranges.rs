@@ -31,14 +31,14 @@ impl Store {
         }
     }
 
-    /// Returns the slot of the range that contains a key position. Prefers a local primary to the table.
+    /// Returns the slot of the key range with this position. A local primary overrides the reported ranges.
     pub(crate) fn slot_at(&self, position: KeyPosition<'_>) -> Option<Slot> {
         let led = self.groups.leaders();
         let mut found = led.filter_map(|group| group.summary()?.range_at(position));
         (found.next().map(|(_, slot)| slot)).or_else(|| self.env.ranges.slot_at(position))
     }
 
-    /// Returns a key's slot: that of its range in an ordered database, as far as known, else its hash slot.
+    /// Returns a key's slot: its hash slot, or in a database sharded by key range, the slot of its range.
     #[inline]
     pub(crate) fn slot_of_key(&self, name: &[u8]) -> Slot {
         let table: &RangeTable = &self.env.ranges;

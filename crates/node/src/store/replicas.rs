@@ -28,7 +28,7 @@ pub(crate) struct Replicas {
     /// For each slot, the position of the serving replica, so that admission needs one look-up. A replica
     /// without a state serves no slot.
     slot_table: Box<[u16]>,
-    /// The rank and the slots of each replica when `slot_table` was built, to detect changes.
+    /// Each replica's precedence and slots when `slot_table` was built, to detect changes.
     made_of: Vec<(Rank, Arc<SlotSet>)>,
 }
 
@@ -49,7 +49,6 @@ fn rank(group: &Replica) -> Rank {
     }
 }
 
-/// The location of a slot that no local group serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Elsewhere {
     At(NodeId),
@@ -98,7 +97,6 @@ impl Replicas {
         Some(removed)
     }
 
-    /// Rebuilds the slot table if any replica's slots or rank have changed.
     pub(crate) fn update_slots(&mut self) {
         let groups = &self.sorted;
         let is_same = |(group, (known, set)): (&Replica, &(Rank, Arc<SlotSet>))| {
@@ -168,7 +166,6 @@ impl Replicas {
         all.find(|(_, state)| state.shows(view).is_some())
     }
 
-    /// Returns the replicas of data shards: all groups but the shard manager's.
     pub(super) fn shards(&self) -> impl Iterator<Item = &Replica> {
         self.iter().filter(|group| group.id != MANAGER)
     }
@@ -181,7 +178,7 @@ impl Replicas {
         self.iter().filter_map(Replica::summary)
     }
 
-    /// Returns whether a replica has applied a newer catalog than the one whose eviction policies are in use.
+    /// Returns whether a replica has newer cluster settings than those that gave the eviction policies.
     pub(crate) fn has_newer_policies(&self, eviction: &Eviction) -> bool {
         (self.summaries()).any(|state| state.catalog().version() > eviction.catalog_version())
     }
@@ -205,8 +202,8 @@ impl Replicas {
         (self.shards().map(|group| group.evictable_bytes(eviction))).sum()
     }
 
-    /// Returns the other nodes that share a group with this one. Includes the shard manager's view, since a
-    /// new replica knows no members before its snapshot, while its primary already evicts for it.
+    /// Returns the other nodes that share a group with this one. Also consults the shard manager's state: a
+    /// new replica knows no members before its snapshot, while its primary already evicts keys for it.
     pub(super) fn neighbours(&self, env: &Env) -> BTreeSet<NodeId> {
         let mut nodes = BTreeSet::new();
         for group in self.iter() {
@@ -228,7 +225,6 @@ impl Replicas {
         known.filter(move |(id, _)| !self.by_id(**id).is_some_and(has_state))
     }
 
-    /// Locates a slot that no local group serves.
     pub(super) fn elsewhere(&self, slot: Slot, env: &Env, peers: &Peers) -> Elsewhere {
         let known = (self.summaries()).filter_map(|state| state.moves().whereabouts(slot));
         // Local logs miss later moves between other shards, so ignore them if the manager knows a newer one.

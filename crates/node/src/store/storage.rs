@@ -73,8 +73,8 @@ impl Store {
         }
     }
 
-    /// Frees unneeded log segments. A group that pins the oldest one copies its live entries to the newest
-    /// segment, or else is scheduled for a snapshot.
+    /// Frees unneeded log segments. A group that still needs entries of the oldest one copies them to the
+    /// newest segment, or else is scheduled for a snapshot.
     pub(super) fn free_log(&mut self, effects: &mut Vec<Effect>) {
         let (groups, log) = (&mut self.groups, &mut self.shared.log);
         log.free(effects);
@@ -96,7 +96,6 @@ impl Store {
         log.request_again();
     }
 
-    /// Handles the result of reading entries for a follower from the disk.
     pub(crate) fn log_read(&mut self, read: LogRead) {
         let Self { groups, shared, .. } = self;
         shared.log.end_read(&read);

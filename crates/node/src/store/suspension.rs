@@ -9,7 +9,7 @@ use crate::format::evidence::SyncReport;
 use crate::format::peer::PeerMessage;
 
 impl Store {
-    /// Checks a frame's report on synced log positions. Returns false if its messages must be ignored.
+    /// Checks the synced log positions in a peer's frame. Returns false if its messages must be ignored.
     pub(super) fn receive_report(
         &mut self,
         from: NodeId,

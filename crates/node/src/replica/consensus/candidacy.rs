@@ -22,9 +22,7 @@ pub(crate) struct Candidacy {
     is_wanted: bool,
     /// True if the disk is responsive and has free space.
     disk_fit: bool,
-    /// The tick since which no leader has been known.
     leaderless_since_tick: Option<u64>,
-    /// Earliest tick for the next attempt at a leadership transfer.
     next_hand_over_tick: u64,
     /// The number of failed attempts to transfer this leadership, for the backoff.
     failed_hand_overs: u32,
@@ -120,7 +118,8 @@ impl Consensus {
         executor.has_state() && self.candidacy.is_willing()
     }
 
-    /// Updates whether Raft may campaign, after the state is loaded or dropped. Ticks add disk and clock.
+    /// Updates whether Raft may campaign, after the state is loaded or dropped. Disk and clock health are
+    /// checked separately, on each tick.
     pub(crate) fn update_can_campaign(&mut self, executor: &Executor) {
         self.raft.set_can_campaign(self.may_lead(executor));
     }
@@ -222,7 +221,7 @@ impl Consensus {
         executor.is_loading() && self.raft.leader().is_none() && is_able
     }
 
-    /// If this leader is still loading, hands over to `to`, or with `None` to each follower in turn.
+    /// Hands the leadership to `to`, or for `None` to each follower in turn, if the state is still loading.
     pub(crate) fn pass_on(&mut self, to: Option<ReplicaId>, executor: &Executor) {
         if executor.is_loading() && (to.is_some() || !self.raft.transferring()) {
             // Refused unless this replica leads.

@@ -14,7 +14,6 @@ use kvorum_raft::{Body, Message};
 
 use crate::limits::{INTAKE_MESSAGES_MAX, INTAKE_UNCOMMITTED_TICKS};
 
-/// The kinds of backlog that a follower has.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Pressure {
     /// True if too many entries wait to be applied.

@@ -52,8 +52,8 @@ impl Consensus {
         if !self.leading(executor) || self.has_proposed_level(executor) || !log.writable() {
             return;
         }
-        // Once any group has a level, no downgrade is possible, and a new shard gets no slots until it has
-        // that level too. So it waits only for its own members, and not for one that is silent.
+        // Once any group has a feature level, no downgrade is possible, and a new shard gets no slots until
+        // it has that level too. So it waits only for members whose binary is known to lack the level.
         let (members, in_use) = (&self.raft.membership().nodes, peers.level_in_use);
         let follows = members.values().all(|node| peers.can_apply(*node, in_use));
         let common = env
@@ -83,7 +83,7 @@ impl Consensus {
             .then_some(self.level)
     }
 
-    /// Records the feature level of a new entry or state. If it rose, returns the write of the manifest.
+    /// Records the feature level of a new entry or state. If it rose, returns the effect that persists it.
     pub(crate) fn raise_level(&mut self, level: u32) -> Option<Effect> {
         let before = self.level;
         self.level = before.max(level);

@@ -50,7 +50,6 @@ pub(crate) struct Consensus {
     level: u32,
     /// The term and index of this replica's last proposal to raise the feature level.
     level_proposed: Option<(Term, Index)>,
-    /// Earliest tick for the next warning about a lost majority.
     next_lost_note_tick: u64,
     /// The last entry recovered from the local disk at start-up. Entries up to it do not count as replicated.
     last_recovered: Index,
@@ -131,7 +130,6 @@ impl Consensus {
         has_primary && !self.raft.is_leader() && executor.has_state()
     }
 
-    /// Returns the node of the current term's leader, if known.
     pub(crate) fn primary(&self) -> Option<NodeId> {
         self.node_of(self.raft.leader()?)
     }
@@ -202,9 +200,9 @@ impl Consensus {
         }
     }
 
-    /// Returns whether this follower may delay AppendEntries to save memory. Unless memory is exhausted, it
-    /// may not if the leader runs an older version, which would send a whole snapshot instead. Nor may it
-    /// while it lacks its state, which can take minutes, and the group has no majority without it.
+    /// Returns whether this follower may delay AppendEntries to save memory. It may not if the leader runs an
+    /// older version, which would react with a whole snapshot, unless memory is exhausted. It also may not
+    /// while it lacks its state, which can take minutes, and the quorum needs it.
     pub(crate) fn may_hold_leader_up(&self, executor: &Executor, env: &Env, peers: &Peers) -> bool {
         let members = self.raft.membership();
         let others = (members.voters.iter()).filter(|voter| **voter != self.raft.id());
@@ -224,7 +222,7 @@ impl Consensus {
         executor: &Executor,
         env: &Env,
     ) -> Result<Index, ProposeRefused> {
-        // Never earlier than a time that a read has seen, or a transaction could see a TTL increase.
+        // The timestamp is never before one that a read has used, or a transaction could see a TTL increase.
         let now = self.entry_clock(env);
         let clock = executor.summary().map_or(now, |state| state.steadied(now));
         let data = encode(self.raft.term(), self.raft.next_index(), clock);
@@ -306,7 +304,6 @@ impl Consensus {
         out.groups_changed = true;
     }
 
-    /// Announces this replica's leadership to the nodes that host no replica of the group.
     pub(crate) fn announce(&self, peers: &mut Peers) {
         let members: Vec<_> = self.nodes().collect();
         peers.announce(self.group, self.raft.term(), &members);

@@ -27,9 +27,9 @@ pub(crate) struct Allowance {
 /// The log indexes after which a group's lagging members still need entries.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Needs {
-    /// The index for members that are down. They get entries only if that is cheaper than a snapshot.
+    /// The index after which members that are down need entries, if entries are cheaper than a snapshot.
     pub(crate) absent: Option<Index>,
-    /// The index for members that are catching up now.
+    /// The index after which the members that are catching up now need entries.
     pub(crate) receiving: Option<Index>,
 }
 
@@ -52,7 +52,7 @@ impl Needs {
 /// them since its election.
 #[derive(Default, Debug)]
 pub(crate) struct Retention {
-    /// The index up to which the last leader kept no entries for any member. Zero after a restart.
+    /// The index up to which no member needed entries, according to the last leader. Zero after a restart.
     floor: Index,
 }
 

@@ -51,7 +51,6 @@ enum State {
 /// A replica's state that is on the node's disk and not yet in memory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Loading {
-    /// The snapshot file to load, if any.
     pub(crate) file: Option<SnapshotRef>,
     /// The size of its largest file. It counts as memory in use, so that writes do not take that memory.
     pub(crate) bytes: u64,
@@ -60,11 +59,11 @@ pub(crate) struct Loading {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LoadPhase {
-    /// The shell is loading the state after the node's start.
+    /// Another thread is loading the state after the node's start.
     AtStart,
     /// No load is running, because a snapshot is arriving or the replica is paused.
     Unloaded,
-    /// The shell is loading the state again, since the transfer was aborted or the pause has ended.
+    /// Another thread is loading the state again, since a snapshot transfer was aborted or a pause has ended.
     Reloading,
 }
 
@@ -81,7 +80,6 @@ struct Step {
 pub(crate) struct Executor {
     state: State,
     queue: Queue,
-    /// When the replica last applied an entry, or a part of one.
     applied_tick: u64,
     /// True if apply must stop at the next entry boundary, so that the next tick can take a snapshot.
     awaits_whole: bool,
@@ -89,12 +87,12 @@ pub(crate) struct Executor {
     has_expiry_backlog: bool,
     /// The log positions of commands before which apply must stop. The replica has not begun their entries.
     pub(crate) pauses: BTreeSet<LogPosition>,
-    /// The applied index when a pause unloaded the state, if it then held no keys borrowed from other shards.
+    /// The applied index at which an operator's pause unloaded the state, unless it had other shards' keys.
     pub(crate) unborrowed_at: Option<Index>,
 }
 
 impl Executor {
-    /// Returns the shard's read-only summary, or `None` while the state is absent or loading.
+    /// Returns the shard's metadata, readable even while a worker thread has the shard; `None` if not loaded.
     #[inline]
     pub(crate) fn summary(&self) -> Option<&Summary> {
         match &self.state {
@@ -238,7 +236,6 @@ impl Executor {
             && !self.queue.holds_up_apply()
     }
 
-    /// Records that an entry was applied, fully or in part.
     pub(crate) fn note_applied(&mut self, is_whole: bool, now_tick: u64) {
         self.applied_tick = now_tick;
         if is_whole && let State::Here(shard) = &self.state {
@@ -329,8 +326,8 @@ impl Executor {
         self.step().is_some_and(|own| own.ticket == step.ticket)
     }
 
-    /// Takes the shard back from the worker thread. Returns the old summary if that may be slow to free: its
-    /// copy-on-write views hold all data that was overwritten meanwhile.
+    /// Takes the shard back from the worker thread. Returns the event loop's stand-in copy if that may be
+    /// slow to free: its copy-on-write snapshots hold all data that was overwritten meanwhile.
     pub(crate) fn end_step(
         &mut self,
         mut step: ShardStep,
@@ -344,7 +341,7 @@ impl Executor {
             let effects = step.shard.keyspace().effects();
             effects.reset_lookups(summary.lookups());
         }
-        // If memory ran out meanwhile, only the summary has dropped its pinned views. Drop the shard's too.
+        // If memory ran out while the worker had the shard, drop the shard's pinned snapshots now.
         let views = is_memory_exhausted.then(|| step.shard.take_view_contents());
         (self.state, self.queue.results) = (State::Here(step.shard), step.results);
         (summary.keys().is_some() || summary.has_views() || views.is_some())
@@ -370,8 +367,8 @@ impl Executor {
     }
 }
 
-/// Returns whether a shard's keys must stay readable while a worker thread has the shard. Eviction and the
-/// ranges of `ordered` databases read them at any time.
+/// Returns whether a shard's keys must stay readable while a worker thread has the shard. Eviction reads them
+/// at any time, as does range splitting in the databases of the bit set `ordered`.
 pub(crate) fn needs_keys(ordered: u16, env: &Env, eviction: &Eviction) -> bool {
     eviction.is_on() || ordered != 0 || env.now_tick < env.shows_keys_until_tick
 }

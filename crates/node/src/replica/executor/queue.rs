@@ -63,7 +63,7 @@ impl Queue {
         (self.jobs.read, self.results.read) = (None, None);
     }
 
-    /// Returns the serialized keys of a loan if they are ready. Otherwise queues a job to serialize them.
+    /// Returns the serialized keys lent to another shard, if they are ready. Otherwise queues a job for that.
     pub(crate) fn parcel(&mut self, lock: (LoanId, LockedAt)) -> Option<Bytes> {
         let packed = self.results.parcel.take_if(|(own, _)| *own == lock);
         if packed.is_none() {

@@ -17,7 +17,6 @@ use crate::log::EntryIndex;
 use crate::replica::consensus::retention::Needs;
 use crate::status::CatchUpStatus;
 
-/// A follower's replication status, as sampled by the leader.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Follower {
     pub(crate) id: ReplicaId,
@@ -70,7 +69,7 @@ impl Rate {
 struct Lag {
     seconds: u64,
     is_behind: bool,
-    /// Seconds left in which the follower counts as receiving without further progress.
+    /// Seconds left until the follower no longer counts as catching up, unless it makes progress.
     timeout_seconds: u64,
     /// The index after which the leader began to send entries from the disk.
     fed_after: Option<Index>,
@@ -85,7 +84,6 @@ struct Lag {
     rate: Rate,
 }
 
-/// A leader's progress records for its lagging followers.
 #[derive(Default, Debug)]
 pub(crate) struct CatchUps {
     lags: BTreeMap<ReplicaId, Lag>,
@@ -94,7 +92,6 @@ pub(crate) struct CatchUps {
     write_rate: Rate,
 }
 
-/// Bytes written and replicated in one second.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Throughput {
     pub(crate) written_bytes: u64,
@@ -150,7 +147,6 @@ impl Lag {
 }
 
 impl CatchUps {
-    /// Records the start of a snapshot transfer.
     pub(crate) fn begin_snapshot(&mut self, to: ReplicaId) {
         let lag = self.lags.entry(to).or_default();
         (lag.timeout_seconds, lag.snapshot_bytes) = (CATCH_UP_TIMEOUT_SECONDS, 0);
@@ -168,7 +164,7 @@ impl CatchUps {
         let lag = self.lags.entry(to).or_default();
         let position = index.position_after(after);
         let is_cheaper = position.is_some_and(|at| index.end_position() - at <= state_bytes);
-        // A new leader's first read is a guess, and the follower may turn out to lack far more.
+        // A new leader only guesses where the follower's log ends. If it lacks more, decide again.
         let was_guessed = lag.fed_after.is_some_and(|first| after < first);
         if was_guessed || !lag.is_receiving() {
             lag.timeout_seconds = if is_cheaper {
@@ -205,7 +201,7 @@ impl CatchUps {
             let received = lag.advance(follower, log);
             let needs_disk = follower.matched < log.cached_after;
             lag.is_behind = lag.is_in_transfer || follower.matched < commit_before;
-            // A follower that is less than a second behind counts too, or it would never close the gap.
+            // Count a follower that is under a second behind too, or throttling would end too early.
             if lag.is_receiving() && needs_disk && !lag.is_in_transfer && received > 0 {
                 let slowest = rates.slowest_bytes.get_or_insert(received);
                 *slowest = received.min(*slowest);
@@ -257,8 +253,8 @@ impl CatchUps {
             .lags
             .get(&id)
             .filter(|lag| lag.is_behind || is_throttled)?;
-        // The entries after a snapshot usually travel faster than the snapshot, at a rate that is not known
-        // yet.
+        // During a snapshot transfer, estimate without the writers: the later entries usually travel faster
+        // than the snapshot, at a rate that is not known yet.
         let gain = match lag.is_in_transfer {
             true => lag.rate.get(),
             false => lag.rate.get().saturating_sub(self.write_rate.get()),

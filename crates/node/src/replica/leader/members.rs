@@ -26,13 +26,13 @@ use crate::replica::snapshots::checkpoints::Checkpoints;
 /// A primary's progress on the shard manager's membership orders. Reset when the leadership changes.
 #[derive(Debug, Default)]
 pub(crate) struct MemberDriver {
-    /// The index of the last entry that accepts or refuses an order. The next waits until it is applied.
+    /// The last entry that accepts or refuses a membership order. The next order waits until it is applied.
     said: Index,
-    /// The pending promotion of a learner: order number, first checkpoint's index, latest checkpoint's tick.
+    /// A learner's pending promotion: the order's number, the index of the first state-hash check, and the
+    /// tick of the latest.
     requested: Option<(OrderNumber, Index, u64)>,
     /// For each learner, the last checkpoint at which its state hash matched the primary's.
     shown: BTreeMap<ReplicaId, Index>,
-    /// Earliest tick for the next attempt at a membership change.
     next_try_tick: u64,
     transfer: Option<Handover>,
 }
@@ -42,9 +42,7 @@ pub(crate) struct MemberDriver {
 struct Handover {
     order: OrderNumber,
     since_tick: u64,
-    /// True once Raft was told to start the transfer.
     is_requested: bool,
-    /// True if the transfer was refused or has timed out.
     has_failed: bool,
 }
 
@@ -99,8 +97,8 @@ impl MemberDriver {
         }
     }
 
-    /// Returns whether the shard manager knows of this group's last forced recovery. Its earlier orders were
-    /// meant for the old members, even if the ids match.
+    /// Returns whether the shard manager knows of this group's last forced recovery from quorum loss. Until
+    /// then its orders are meant for the old members, even if the ids match.
     fn is_recorded(&self, cluster: &State, raft: &Consensus) -> bool {
         let shard = cluster.shards().get(&raft.group());
         shard.is_some_and(|shard| shard.floor >= raft.membership().floor)
@@ -181,14 +179,14 @@ impl MemberDriver {
         let target = target_of(task, raft.membership());
         match raft.propose_membership(expected, &target) {
             Ok(_) => {}
-            // Temporary: retry later.
+            // The obstacle to the membership change is temporary, so retry later.
             Err(
                 MembershipRefused::NotLeader
                 | MembershipRefused::InProgress
                 | MembershipRefused::Transferring
                 | MembershipRefused::NotCaughtUp { .. },
             ) => {}
-            // Permanent: refuse the order.
+            // The membership change can never succeed, so refuse the order.
             Err(
                 MembershipRefused::Stale(_)
                 | MembershipRefused::NoVoters
@@ -226,7 +224,6 @@ impl MemberDriver {
         false
     }
 
-    /// Compares a learner's hash at a checkpoint with this replica's.
     pub(crate) fn learner_reported(
         &mut self,
         index: Index,
@@ -265,8 +262,8 @@ impl MemberDriver {
         }
     }
 
-    /// Attempts an ordered leadership transfer once, as soon as the target is ready. The preferred replica
-    /// still takes the leadership back later.
+    /// Attempts a leadership transfer that the shard manager has ordered, once, as soon as the target is
+    /// ready. The group's preferred replica still takes the leadership back later.
     fn try_transfer(
         &mut self,
         number: OrderNumber,

@@ -44,7 +44,7 @@ pub(crate) struct RangeDriver {
     proposed: BatchNumber,
     /// The shard's key count at the previous step, while a split or join is in progress.
     keys_at_step: Option<u64>,
-    /// True if the bounds have changed, so the next split or join need not wait for the next second.
+    /// True if a key range has just changed, so the next split or join need not wait for the next second.
     is_due: bool,
     /// Checksum of the ranges as last reported to the nodes.
     reported: Option<u64>,
@@ -78,7 +78,7 @@ impl Load {
         keys.sort_unstable();
         let middle = *keys.get(keys.len() / 2)?;
         let below = keys.partition_point(|key| *key < middle);
-        // Ascending keys from several clients arrive slightly out of order.
+        // Detect mostly ascending keys: those of several clients arrive slightly out of order.
         let only_grows = rises >= keys.len() * 7 / 8;
         (keys.len() == RANGE_SAMPLES && below >= keys.len() / 4 && !only_grows).then_some(middle)
     }
@@ -178,7 +178,7 @@ impl RangeDriver {
         })
     }
 
-    /// Counts an admitted request for a key of an ordered database.
+    /// Counts a request towards the load of its key range, in a database that is sharded by range.
     pub(crate) fn count_request(
         &mut self,
         name: &[u8],
@@ -202,7 +202,6 @@ impl RangeDriver {
         }
     }
 
-    /// Adds `requests` to the load of the range that holds the key.
     pub(crate) fn count_load(
         &mut self,
         name: &[u8],
@@ -255,7 +254,7 @@ impl RangeDriver {
                 .entry(slot)
                 .and_modify(|load| (load.busy_seconds, load.samples) = (0, Vec::new()));
         }
-        // A split or join moves a bound at each step, but within this shard, so report only start and end.
+        // Each step of a split or join moves a bound, but only within this shard. Report just start and end.
         let ranges = keyspace.ranges().in_order();
         let sum = ranges.fold(0u64, |sum, (slot, range)| {
             sum.wrapping_mul(65_599)

@@ -11,7 +11,7 @@ const SAVED_TICKS: u64 = 10;
 
 #[derive(Debug)]
 pub(crate) enum Throttle {
-    /// Not throttling. A follower has failed to gain for `seconds`, while `written_bytes` were written.
+    /// Not throttling. A follower has not reduced its lag for `seconds`, while `written_bytes` were written.
     Off { seconds: u64, written_bytes: u64 },
     /// Throttling with a token bucket: entries are proposed while `balance` is not negative.
     On {

@@ -27,14 +27,12 @@ use crate::turn::Now;
 /// The sequence number of a write batch within its group, from 1.
 pub(crate) type BatchNumber = u64;
 
-/// A batch of commands that will be proposed as one log entry.
 #[derive(Debug)]
 pub(crate) struct OpenBatch {
     pub(crate) builder: EntryBuilder,
     /// The client to answer for each command, in order.
     pub(crate) replies: Vec<ReplyTo>,
     pub(crate) number: BatchNumber,
-    /// When the first command arrived.
     since_tick: u64,
     /// True if some command should be proposed now, and not just with the next write or tick.
     is_urgent: bool,
@@ -42,7 +40,6 @@ pub(crate) struct OpenBatch {
     pub(crate) parts: (Term, usize),
 }
 
-/// A proposed entry whose outcome is not known yet.
 #[derive(Debug)]
 pub(crate) struct PendingBatch {
     pub(crate) index: Index,
@@ -75,7 +72,6 @@ pub(crate) struct Batches {
     /// Undecided batches that this replica proposed in earlier terms. A later batch may have the same or a
     /// lower index, since another leader wrote the log in between.
     orphans: Vec<PendingBatch>,
-    /// The size at which a batch is full.
     full_bytes: usize,
     /// Holds writes back for a consistent backup: batches after this number wait until this tick.
     held: (BatchNumber, u64),
@@ -140,7 +136,6 @@ impl Batches {
         self.open.number
     }
 
-    /// Adds a command whose encoding cannot fail. Returns the number of its batch.
     pub(crate) fn push(
         &mut self,
         to: ReplyTo,
@@ -191,7 +186,6 @@ impl Batches {
         self.held = (self.open.number - 1, tick);
     }
 
-    /// Ends [`Self::hold_until`].
     pub(crate) fn release(&mut self) {
         self.held = (0, 0);
     }
@@ -225,7 +219,6 @@ impl Batches {
         self.closed.is_empty() && self.open.is_empty()
     }
 
-    /// Returns the arrival tick of the oldest unproposed command.
     pub(crate) fn open_since(&self) -> Option<u64> {
         let first = self.closed.front().unwrap_or(&self.open);
         (!first.is_empty()).then_some(first.since_tick)
@@ -280,12 +273,11 @@ impl Batches {
         self.closed.push_front(batch);
     }
 
-    /// Returns whether the open batch is delayed by one turn, so the event loop must not sleep.
+    /// Returns whether the open batch waits one event-loop iteration to grow, so the loop must not sleep.
     pub(crate) fn waits_in(&self, turn: u64) -> bool {
         self.gathering.waits_in(turn)
     }
 
-    /// Records that the batch from [`Self::take_due`] is in the log.
     pub(crate) fn proposed(&mut self, batch: PendingBatch, now: Now) {
         let index = batch.index;
         if let Some(last) = self.pending.back() {

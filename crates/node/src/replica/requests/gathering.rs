@@ -11,26 +11,27 @@
 //! A ReadIndex round waits in the same way, since it costs a follower a wake-up. Its reads count as a batch's
 //! commands here. They stay linearizable: the round still begins after all of its reads have arrived.
 
-/// Do not wait if this batch and the previous one have more commands: the per-batch cost is then negligible.
+/// A batch is not delayed to grow if it and the previous one have more commands: batching gains no more.
 const COMMANDS_MAX: usize = 320;
-/// A wait is worthwhile if it gains one command per this number of replies.
+/// Delaying a batch is worthwhile if it gains one command per this many replies sent meanwhile.
 const REPLIES_PER_COMMAND: usize = 8;
-/// The cap on credit carried over from earlier successful waits, in replies. One turn alone is too noisy.
+/// The cap, in replies, on the credit that useful batch delays build up. Without such credit one useless
+/// delay would stop batches from waiting, although a single measurement is noisy.
 const CREDIT_MAX: usize = 512;
-/// Number of batches that do not wait after a wait has gained too little.
+/// The number of batches that are proposed without delay after a delay has gained too few commands.
 const PAUSE_BATCHES: u32 = 15;
 
-/// The one-turn delay of a batch, with the counts needed to judge whether it paid.
+/// The delay of a batch by one event-loop iteration, with the counts needed to judge whether it grew enough.
 #[derive(Clone, Copy, Debug)]
 struct Wait {
     turn: u64,
-    /// Number of commands in the batch that is answered in that turn.
+    /// The number of commands of the previous batch that are answered during the delay.
     answered: usize,
     /// Number of commands in the waiting batch when the wait began.
     open: usize,
 }
 
-/// Tracks whether waiting a turn makes batches larger.
+/// Tracks whether delaying batches by one event-loop iteration makes them larger.
 #[derive(Default, Debug)]
 pub(super) struct Gathering {
     wait: Option<Wait>,
@@ -54,7 +55,6 @@ impl Gathering {
         self.waits_in(turn)
     }
 
-    /// Returns whether a batch was delayed in `turn`.
     pub(super) fn waits_in(&self, turn: u64) -> bool {
         self.wait.is_some_and(|wait| wait.turn == turn)
     }
@@ -78,7 +78,8 @@ impl Gathering {
 mod tests {
     use super::*;
 
-    /// Counts how many of 160 batches wait, each behind 24 commands, if waits gain `brought` (cyclically).
+    /// Counts how many of 160 batches are delayed, if each follows one of 24 commands, and the delays gain
+    /// the numbers of commands in `brought`, in rotation.
     fn waits_of(open: usize, brought: &[usize]) -> usize {
         let (mut gathering, mut waits) = (Gathering::default(), 0);
         for turn in (0..320).step_by(2) {

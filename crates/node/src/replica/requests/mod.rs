@@ -43,7 +43,7 @@ pub(crate) struct Requests {
     /// The undelivered replies of the last applied epoch (the merged pipelined writes of many front ends).
     pub(super) epoch_replies: VecDeque<Result<Draft, RequestRefusal>>,
     read_index: ReadIndexRequests,
-    /// The keyspace's work counter before this turn's first local read, to limit the time that they take.
+    /// The work counter before this turn's first read without ReadIndex, to limit the time for such reads.
     pub(super) units_before_local_reads: Option<u64>,
     /// True if scripts that run speculatively, outside the log, may have read keys in this turn.
     pub(super) has_speculations: bool,
@@ -88,14 +88,14 @@ impl Requests {
         }
     }
 
-    /// Sends all unconfirmed reads back to admission for a retry, which is safe: they changed nothing.
+    /// Hands the reads that await ReadIndex back to the front end. A retry is safe: they changed nothing.
     pub(crate) fn void_reads(&mut self, out: &mut Outbox) {
         self.reads.void(|reply_to, spec, args, since_tick| {
             out.give_back(reply_to, spec, args, since_tick);
         });
     }
 
-    /// Sends all reads that wait here back to admission, also the confirmed ones.
+    /// Hands all waiting reads back to the front end for a retry, even those that have their read index.
     pub(crate) fn give_up_reads(&mut self, out: &mut Outbox) {
         self.reads.forget_confirmations();
         self.void_reads(out);

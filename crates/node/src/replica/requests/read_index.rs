@@ -94,7 +94,6 @@ impl Requests {
         }
     }
 
-    /// Requests a read index for the gathered reads from the primary.
     pub(crate) fn request_read_index(
         &mut self,
         raft: &Consensus,
@@ -153,7 +152,6 @@ impl Requests {
         );
     }
 
-    /// Handles the primary's answer to a read index request.
     pub(crate) fn receive_read_index(
         &mut self,
         ask: &ReplicaRequestId,

@@ -34,7 +34,7 @@ pub(crate) struct Read {
     pub(crate) spec: &'static Spec,
     /// The range of the read's arguments in the round's arena.
     args: Range<u32>,
-    /// When the read first reached this node. It may have passed admission several times since.
+    /// When the read first reached this node. It may have been retried several times since.
     since_tick: u64,
     pub(crate) size: Size,
 }
@@ -71,9 +71,8 @@ pub(crate) struct Round {
     since_tick: u64,
     /// When the oldest of its reads arrived.
     oldest_tick: u64,
-    /// True if the round runs even without reads, to keep the bounded-staleness local reads possible.
+    /// True if the round runs even without reads, so that later bounded-staleness reads find a recent one.
     is_renewal: bool,
-    /// When the round's confirmation was requested.
     requested_at: Now,
 }
 
@@ -203,7 +202,6 @@ pub(crate) struct Attempt {
 }
 
 impl Reads {
-    /// Adds a read, which arrived at `since_tick`, to the next ReadIndex round.
     #[inline]
     pub(crate) fn push(
         &mut self,
@@ -225,7 +223,6 @@ impl Reads {
         self.bytes <= READS_BYTES_MAX
     }
 
-    /// Adds a follower's read index request to the open round.
     pub(crate) fn push_request(&mut self, node: NodeId, ask: ReplicaRequestId, now_tick: u64) {
         if self.open.is_empty() {
             self.open.begin(now_tick);
@@ -233,7 +230,7 @@ impl Reads {
         self.open.requests.push((node, ask));
     }
 
-    /// Schedules a ReadIndex round even without reads, so that later local reads find a recent one.
+    /// Schedules a ReadIndex round even without reads, so that bounded-staleness reads find a recent one.
     pub(crate) fn renew(&mut self, now_tick: u64) {
         if self.open.is_empty() {
             self.open.begin(now_tick);
@@ -258,7 +255,6 @@ impl Reads {
         self.gathering.waits(turn, self.open.reads.len(), answered)
     }
 
-    /// Closes the open round and records it as requested under `number`.
     pub(crate) fn mark_requested(&mut self, by: By, number: u64, now: Now) {
         self.pacer.sent(number, now.us);
         self.gathering.closed(self.open.reads.len());
@@ -269,7 +265,6 @@ impl Reads {
         self.requested.push_back((by, number, round));
     }
 
-    /// Returns whether this follower has an unanswered ReadIndex request to the primary.
     pub(crate) fn awaits_primary(&self) -> bool {
         (self.requested.back()).is_some_and(|(by, _, _)| *by == By::Primary)
     }
@@ -360,8 +355,8 @@ impl Reads {
         self.maybe_clear_open();
     }
 
-    /// Removes a front end's reads from the first lagging round on: one whose read index is overdue, or has
-    /// been above `applied` for too long. Reads that a worker thread runs stay.
+    /// Removes the proxied reads from the first lagging ReadIndex round on: one whose read index is overdue,
+    /// or has been above `applied` for too long. Reads that a worker thread runs stay.
     pub(crate) fn take_lagging(
         &mut self,
         applied: Index,
@@ -473,7 +468,6 @@ mod tests {
         wall: kvorum_base::UnixMillis::ZERO,
     };
 
-    /// Adds a client's read that arrives in tick 5.
     fn push(reads: &mut Reads, index: u32, seq: u32, text: &str) {
         let reply_to = ReplyTo {
             conn: ConnId {
@@ -498,7 +492,7 @@ mod tests {
         push(&mut reads, 3, 0, "GET k");
         reads.confirmed(By::Majority, 1, Index(1), NOW, |_, _| {});
         assert!(reads.round_due(NOW) && reads.round_waits(2));
-        // A client's write moves its earlier read into the log, so the round is smaller after the wait.
+        // A read leaves the delayed ReadIndex round, as when its client writes, so the round shrinks.
         let conn = reads.open.reads[0].reply_to.conn;
         reads.take_of(conn, |_, _, _| {});
         assert!(reads.round_due(NOW) && !reads.round_waits(3));

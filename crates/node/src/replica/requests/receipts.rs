@@ -36,7 +36,7 @@ type Position = (Term, Index);
 struct Sender {
     /// The cached replies, by ascending request number. A reply that was too long is `None`.
     receipts: VecDeque<(u64, Option<Vec<u8>>)>,
-    /// Receipts with lower numbers may have been dropped.
+    /// The cached replies to requests with lower numbers may have been dropped.
     complete_from: u64,
     bytes: usize,
     /// Log position and tick of this front end's last applied write.
@@ -62,7 +62,7 @@ fn bytes_of(reply: Option<&Vec<u8>>) -> usize {
 }
 
 impl Sender {
-    /// Drops the receipts below a number. Returns the bytes freed.
+    /// Drops the cached replies to requests below this number. Returns the bytes freed.
     fn drop_below(&mut self, number: u64) -> usize {
         let before = self.bytes;
         self.complete_from = self.complete_from.max(number);
@@ -104,7 +104,7 @@ impl Receipts {
         sender
             .receipts
             .insert(earlier.map_or(0, |at| at + 1), (id.number, reply));
-        // Evict from the largest sender: a partitioned front end has few receipts, and needs them most.
+        // Evict from the front end with the most cached replies: a partitioned one has few, and needs them.
         while self.bytes > RECEIPTS_BYTES_MAX
             && let Some(largest) = self.senders.values_mut().max_by_key(|sender| sender.bytes)
             && let Some(next) = largest.receipts[0].0.checked_add(1)

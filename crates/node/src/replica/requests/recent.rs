@@ -15,16 +15,16 @@ use crate::turn::Now;
 
 #[derive(Default, Debug)]
 pub(crate) struct RecentRounds {
-    /// The start time of the newest round whose read index is applied.
+    /// The start time of the newest ReadIndex round whose index is applied.
     applied: Option<Now>,
-    /// Newer confirmed rounds with their indexes, the oldest first.
+    /// Newer confirmed ReadIndex rounds, each with its index and start time, the oldest first.
     confirmed: VecDeque<(Index, Now)>,
-    /// When the newest round began, confirmed or not.
+    /// When the newest ReadIndex round began, confirmed or not.
     newest: Now,
 }
 
-/// Returns a round's age as the maximum of three clocks: ticks, monotonic time and wall time. A stopped
-/// process misses its ticks, and a suspended machine its monotonic time.
+/// Returns a ReadIndex round's age as the maximum by three clocks: ticks, monotonic time and wall time. A
+/// stopped process misses its ticks, and a suspended machine its monotonic time.
 fn age_us(began: Now, read: &LocalRead<'_>, env: &Env) -> u64 {
     // The first tick may have come a moment after the round began.
     let by_ticks = (env.now_tick - began.tick).saturating_sub(1) * env.config.tick_ms * 1000;
@@ -48,7 +48,7 @@ impl RecentRounds {
         self.confirmed.push_back((index, began));
     }
 
-    /// Returns whether a state with this applied index is within the staleness bound of a local read.
+    /// Returns whether a state with this applied index is within the staleness bound that the read allows.
     #[inline]
     pub(crate) fn allow(&mut self, read: &LocalRead<'_>, applied: Index, env: &Env) -> bool {
         while let Some((_, began)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
@@ -59,7 +59,7 @@ impl RecentRounds {
         })
     }
 
-    /// Returns whether to start a ReadIndex round early, before the last one is too old for local reads.
+    /// Returns whether to start a ReadIndex round early, before the last one is too stale for such reads.
     #[inline]
     pub(crate) fn need_renewal(&self, read: &LocalRead<'_>, env: &Env) -> bool {
         age_us(self.newest, read, env) * RENEWAL_DIVISOR >= u64::from(read.age_ms_max) * 1000

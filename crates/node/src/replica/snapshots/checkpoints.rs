@@ -23,7 +23,6 @@ use crate::turn::Outbox;
 /// The number of checkpoints kept. A few suffice, since a divergence also shows at every later one.
 const KEPT: usize = 4;
 
-/// The result of comparing the hashes reported for a checkpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
     /// All reports agree, or too few have arrived.
@@ -57,7 +56,6 @@ impl Checkpoints {
         self.next_tick = tick;
     }
 
-    /// Records the hash of a replica, local or remote, at the checkpoint `index`.
     pub(crate) fn report(&mut self, index: Index, replica: ReplicaId, hash: u64) {
         self.reports.entry(index).or_default().insert(replica, hash);
         while self.reports.len() > KEPT {
@@ -147,7 +145,6 @@ impl Checkpoints {
         }
     }
 
-    /// Takes the checkpoint that this primary has applied, and whose hashes it has yet to compare.
     pub(crate) fn take_due(&mut self) -> Option<Index> {
         self.due.take()
     }
@@ -163,7 +160,7 @@ impl Checkpoints {
     ) -> bool {
         let membership = raft.membership();
         if membership.is_joint() {
-            // Two hashes could each have a majority in one of the two voter sets.
+            // Skip during a membership change: the old and new voters could each agree on a different hash.
             return false;
         }
         match self.judge(index, &membership.voters) {

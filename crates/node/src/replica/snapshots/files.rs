@@ -13,7 +13,7 @@ use crate::limits::{PATCH_OLD_PERCENT_MIN, SNAPSHOT_CHUNK_BYTES};
 
 #[derive(Debug)]
 pub(super) enum Form {
-    /// A full snapshot, with a summary of its content if it may become a base.
+    /// A full snapshot, with a summary of its content if incremental snapshots may be based on it.
     Whole(Option<Content>),
     /// An incremental snapshot, with the number and the size of the full file that it is based on.
     Patch(u64, u64),
@@ -51,7 +51,7 @@ impl Content {
     }
 }
 
-/// A replica's snapshot files. Invariant: `base` and the base of each patch are among them.
+/// A replica's snapshot files. Invariant: they include every full file that an incremental one is based on.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     /// The number of each existing file and, if it is incremental, the number of its base file.
@@ -90,7 +90,6 @@ impl Files {
         }
     }
 
-    /// Records a new file that the log refers to.
     pub(super) fn add(&mut self, number: u64, form: Form, index: Index, bytes: u64) {
         (self.index, self.bytes) = (index, bytes);
         match form {
@@ -105,7 +104,7 @@ impl Files {
             Form::Patch(base, base_bytes) => {
                 self.numbers.push((number, Some(base)));
                 self.bytes += base_bytes;
-                // This patch is over half the size of its base, and the next would be too. Write a full file.
+                // This incremental file is over half the size of its base, so write a full one next.
                 if bytes > base_bytes / 2 {
                     self.forget_base();
                 }
@@ -118,7 +117,6 @@ impl Files {
         self.numbers.push((number, base));
     }
 
-    /// Forces the next snapshot to be a full one.
     pub(super) fn forget_base(&mut self) {
         self.base = None;
     }
@@ -136,7 +134,7 @@ impl Files {
         outdated.map(|(file, _)| file).collect()
     }
 
-    /// Removes and returns all files, newest first, so that no patch outlives its base.
+    /// Removes and returns all files, newest first, so that no incremental file outlives its base.
     pub(super) fn take_all(&mut self) -> Vec<u64> {
         std::mem::take(self)
             .numbers

@@ -73,7 +73,6 @@ pub(crate) struct Snapshots {
     receiver: Option<Receiver>,
     /// The file that Raft is installing, between `begin_install` and `end_install`.
     installing: Option<u64>,
-    /// Earliest tick for the next snapshot after a failure.
     retry_tick: u64,
 }
 
@@ -104,7 +103,7 @@ impl Snapshots {
         waiting.map(|storing| storing.file.number)
     }
 
-    /// Records the snapshot file found at a restart, its base file if it is a patch, and their combined size.
+    /// Records the snapshot file found at a restart, its base file if it is incremental, and their size.
     pub(crate) fn file_found(
         &mut self,
         number: u64,
@@ -126,7 +125,6 @@ impl Snapshots {
         }
     }
 
-    /// Returns whether it is time to write a new snapshot file.
     pub(crate) fn wants_file(
         &mut self,
         raft: &Consensus,

@@ -14,7 +14,6 @@ use crate::format::chunk::{ChunkReader, Loaded};
 use crate::format::framing::ChunkError;
 use crate::limits::UNWRITTEN_CHUNKS_MAX;
 
-/// The reason why received chunks do not form a valid snapshot for this replica.
 #[derive(Debug)]
 pub(crate) enum Unreadable {
     Mixed,
@@ -66,7 +65,6 @@ impl Receiver {
         }
     }
 
-    /// Decodes the next chunk of a snapshot into the new state.
     pub(crate) fn load(&mut self, chunk: &Chunk, now_tick: u64) -> Result<(), Unreadable> {
         if (chunk.snapshot, chunk.seq) != (self.id, self.chunks) {
             return Err(Unreadable::Mixed);
@@ -77,7 +75,6 @@ impl Receiver {
         Ok(())
     }
 
-    /// Returns the effect that appends a chunk to the snapshot file.
     pub(crate) fn store(&self, chunk: Bytes, is_last: bool) -> Effect {
         Effect::StoreChunk {
             group: self.group,

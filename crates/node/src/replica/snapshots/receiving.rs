@@ -43,7 +43,6 @@ impl Snapshots {
             .expect("a log is replaced only by a stored snapshot")
     }
 
-    /// Returns whether a snapshot from the primary is arriving, or its file is still being written.
     pub(crate) fn is_receiving(&self) -> bool {
         self.receiver.is_some() || self.install().is_some()
     }
@@ -52,7 +51,6 @@ impl Snapshots {
         self.storing.as_ref()?.install.as_ref()
     }
 
-    /// Estimated memory of the state being received.
     pub(crate) fn received_bytes(&self) -> u64 {
         let install = self.install();
         self.receiver.as_ref().map_or(0, Receiver::memory_bytes)
@@ -191,7 +189,7 @@ impl Snapshots {
         raft.install_failed(id);
     }
 
-    /// Abandons the arriving snapshot if the shell has failed to write its file.
+    /// Abandons the arriving snapshot if its file could not be written.
     pub(crate) fn received_file_failed(
         &mut self,
         number: u64,
@@ -210,7 +208,6 @@ impl Snapshots {
         }
     }
 
-    /// Abandons the arriving snapshot, if there is one. The primary has to start over.
     pub(crate) fn abandon_received(&mut self, raft: &mut Consensus, out: &mut Outbox) {
         if let Some(receiver) = &self.receiver {
             raft.install_failed(receiver.id());
@@ -251,7 +248,6 @@ impl Snapshots {
         self.receiver.is_some()
     }
 
-    /// Records the file with which Raft is about to replace its log.
     pub(crate) fn begin_install(&mut self, number: u64) {
         (self.installing, self.state_wanted_tick) = (Some(number), None);
     }

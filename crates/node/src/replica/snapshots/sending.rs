@@ -24,7 +24,6 @@ use crate::replica::leader::catch_up::Transfer;
 use crate::shared::Schedule;
 use crate::turn::Outbox;
 
-/// A snapshot transfer to one follower.
 #[derive(Debug)]
 pub(crate) struct Sending {
     id: SnapshotId,
@@ -98,7 +97,7 @@ impl Snapshots {
         env: &Env,
         schedule: &mut Schedule,
     ) -> bool {
-        // Wait until a command that the operator skips is in the past: a new member would run it.
+        // Send no snapshot from before a command that the operator skips: its receiver would run the command.
         let precautions = &env.config.precautions;
         if executor.summary().is_none_or(|state| {
             precautions.skips_after(self.group, state.applied(), state.header().term)
@@ -147,7 +146,6 @@ impl Snapshots {
         true
     }
 
-    /// Takes the followers whose snapshot was postponed because an entry was partly applied.
     pub(crate) fn take_postponed(&mut self) -> BTreeSet<ReplicaId> {
         std::mem::take(&mut self.postponed)
     }

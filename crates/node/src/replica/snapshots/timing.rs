@@ -30,12 +30,12 @@ use crate::shared::Schedule;
 /// The urgency, in percent, at which a snapshot is due, and at which it stops waiting for other replicas.
 const DUE: u64 = 100;
 const OVERDUE: u64 = 125;
-/// Added to `OVERDUE` per rank of the replica, so that overdue replicas do not all start together.
+/// Added to `OVERDUE` per position in the replicas' order, so that they do not all snapshot at once.
 const OVERDUE_PER_RANK: u64 = 15;
-/// The urgency is scaled to this percentage for `MOVE_TICKS` after this node stores a chunk of a slot move.
+/// While slots move to this node, and for `MOVE_TICKS` after, a snapshot's urgency is scaled to this percent.
 const BESIDE_MOVE: u64 = 66;
 const MOVE_TICKS: u64 = 500;
-/// The ticks between announcements of a running snapshot, and the start delay per rank of a replica.
+/// The ticks between notices to peers that a snapshot is being written. Replicas also start this far apart.
 const ANNOUNCE_TICKS: u64 = 20;
 /// After this many ticks without writes, a snapshot is taken early, to speed up a restart.
 const UNWRITTEN_TICKS: u64 = 3000;
@@ -51,7 +51,7 @@ pub(super) struct Timing {
     crowding: u64,
     /// Until this tick another replica counts as writing a snapshot.
     others_until_tick: u64,
-    /// The tick since which a snapshot is due and no other replica writes one. Starts are staggered by rank.
+    /// The tick since which a snapshot is due and no other replica writes one. Replicas wait different times.
     free_since_tick: Option<u64>,
     next_announce_tick: u64,
     /// The work units of the entries applied since the last snapshot, which a restart would have to repeat.
@@ -117,7 +117,6 @@ impl Snapshots {
         }
     }
 
-    /// Records that another node is writing a snapshot of this group.
     pub(crate) fn stored_elsewhere(&mut self, now_tick: u64) {
         self.timing.others_until_tick = now_tick + 3 * ANNOUNCE_TICKS;
     }
@@ -147,7 +146,7 @@ impl Snapshots {
         if background.unwritten_ticks() >= UNWRITTEN_TICKS {
             enough /= PART;
         }
-        // Replicas take turns by rank. Rotate the ranks by group, so that nodes start with different groups.
+        // Replicas write snapshots in turn. Rotate their order by group, so each node starts with another.
         let replicas = &raft.membership().nodes;
         let rank = (replicas.range(..raft.id()).count() as u64 + self.group.get())
             % replicas.len().max(1) as u64;

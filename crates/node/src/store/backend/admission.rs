@@ -33,7 +33,6 @@ pub(super) const NO_PRIMARY_YET: Admission = Admission::Later(
     0,
 );
 
-/// Where an admitted request goes, and how.
 #[derive(Clone, Copy)]
 struct Route {
     /// The position of the group among this node's replicas.
@@ -50,8 +49,8 @@ pub(super) fn last_write(order: Option<&Order>, group: GroupId) -> BatchNumber {
     found.map_or(0, |(_, batch)| *batch)
 }
 
-/// Returns whether a write such as `RPOP` would find nothing now. It can then be served by ReadIndex, without
-/// an entry. A retried one is not checked again, since it may have come back for finding something.
+/// Returns whether a write such as `RPOP` would find nothing now, so that ReadIndex can serve it without a
+/// log entry. A retried write is not checked again: its first attempt may have found an element after all.
 #[inline]
 fn finds_nothing(group: &Replica, request: &Request<'_>, way: Way) -> bool {
     let Operation { spec, args, .. } = *request.operation;
@@ -109,8 +108,9 @@ impl Store {
         self.admit_to_slot(request, order, slot, has_many_slots)
     }
 
-    /// Admits `KVORUM.LINK RECEIPT`, `COPIES` and `FEED`. The last two go through ReadIndex, so that no
-    /// deposed primary answers them.
+    /// Accepts a front end's internal queries `KVORUM.LINK RECEIPT` (did a write run?), `COPIES` (for `WAIT`)
+    /// and `FEED` (for client tracking). The last two go through ReadIndex, so that no deposed primary
+    /// answers.
     pub(super) fn admit_question(&mut self, request: &Request<'_>) -> Admission {
         let args = request.operation.args;
         match args.len() {
@@ -235,7 +235,7 @@ impl Store {
         self.take(request, order, route)
     }
 
-    /// Counts a request for the range of its first key, or delays it if the group lacks that range.
+    /// Counts a request in the load of its first key's range. Delays it if the range has left this shard.
     fn count_in_range(&mut self, request: &Request<'_>, at: usize) -> Option<Admission> {
         let (group, peers) = (&mut self.groups[at], &mut self.shared.peers);
         let (state, name) = (group.summary()?, request.operation.names().next()?);
@@ -250,7 +250,7 @@ impl Store {
         None
     }
 
-    /// Counts each pipelined command of a burst in the request counters, and in the load of its key range.
+    /// Counts each command of a pipelined batch in the request counters, and in the load of its key range.
     fn count_members(&mut self, at: usize, burst: &Operation<'_>) {
         let (group, shared) = (&mut self.groups[at], &mut self.shared);
         if !burst::runs_members(burst.spec, burst.args) {

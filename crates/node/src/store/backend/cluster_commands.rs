@@ -36,14 +36,12 @@ use crate::replica::Replica;
 use crate::store::Store;
 use crate::store::replicas::Replicas;
 
-/// One shard as it is reported to clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct ShardFacts {
     group: GroupId,
     slots: Arc<SlotSet>,
     /// All replicas, including the primary.
     replicas: BTreeMap<ReplicaId, NodeId>,
-    /// The node of the last known primary.
     primary: Option<NodeId>,
     /// Whether `primary` is believed to lead now.
     primary_known: bool,
@@ -62,7 +60,6 @@ struct Endpoint<'a> {
     follows: Option<&'a ShardFacts>,
 }
 
-/// The data from which the `CLUSTER` replies are built.
 struct Facts<'a> {
     config: &'a Config,
     shards: &'a [ShardFacts],
@@ -149,7 +146,7 @@ fn in_slot(groups: &Replicas, args: Args<'_>, replies: &mut Replies<'_>) {
             let slot = Slot(slot as u16);
             replies.integer(state(slot).map_or(0, |state| state.slot_len(slot)) as i64);
         }
-        // A worker thread has the keys. The front end waits for them, but not inside a slow `MULTI`.
+        // A worker thread has the keys. The front end normally waits for them, but not within a slow `MULTI`.
         Some([0..SLOTS, (0..)]) if groups.iter().any(Replica::hides_keys) => {
             replies.error("TRYAGAIN a shard is busy: send this command outside MULTI");
         }
@@ -345,7 +342,7 @@ impl<'a> Facts<'a> {
             replies.array(endpoints.len());
             for one in endpoints {
                 let role = one.follows.map_or("master", |_| "replica");
-                // Online if any shard has a primary, or one election would hide the node's other slots.
+                // Report the node online if any of its shards has a primary, or one election would hide all.
                 let is_known = led.iter().any(|shard| shard.primary_known) || one.follows.is_some();
                 let is_online = is_known && !self.failed.contains(&one.node);
                 replies.map(7);

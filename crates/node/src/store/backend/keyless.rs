@@ -112,8 +112,8 @@ impl Store {
         }
     }
 
-    /// Admits a step of taking a mark (a consistent cut of all shards), and pauses loans or writes for it.
-    /// Safety does not depend on the pause: a shard that keeps changing only makes the mark fail.
+    /// Accepts a step of taking a consistent snapshot of all shards, and pauses key lending or writes for it.
+    /// Safety does not depend on the pause: a shard that keeps changing only makes the attempt fail.
     fn admit_for_mark(
         &mut self,
         request: &Request<'_>,

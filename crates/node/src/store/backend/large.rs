@@ -18,9 +18,7 @@ use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 
-/// The inputs that decide the maximum size of a command in a group's log.
 pub(super) struct CommandLimits<'a> {
-    /// See [`crate::config::command_bytes_max`].
     pub(super) bytes_max: usize,
     pub(super) raft: &'a Consensus,
     pub(super) executor: &'a Executor,

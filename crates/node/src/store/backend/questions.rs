@@ -13,7 +13,7 @@ use crate::log::Log;
 use crate::replica::Replica;
 use crate::replica::requests::receipts::TOO_LATE;
 
-/// Returns the term and slots of each group that this node leads and that caches replies (receipts).
+/// Returns the term and slots of each group that this node leads and that caches replies for failovers.
 pub(crate) fn leaderships(groups: &[Replica], log: &Log) -> Vec<Led> {
     let led = |group: &Replica| {
         Some(Led {

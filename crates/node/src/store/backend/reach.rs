@@ -63,7 +63,8 @@ pub(super) fn way_of(
         };
     }
     if std::ptr::eq(operation.spec, &raw const PROBE) {
-        // A blocking command's probe needs no loan: its reply lists the keys that are in other shards.
+        // The check whether a blocked client's keys have an element borrows nothing: its reply lists the keys
+        // that are in other shards.
         return Ok(Way::Plain);
     }
     let level = group.summary().map(Summary::level);
@@ -72,7 +73,7 @@ pub(super) fn way_of(
     }
     if request.is_routed && group.executor.lends() {
         let is_here = |name| group.summary().is_some_and(|state| state.serves(name));
-        // With ranges, a key and the key of the same name in another database may lie in two shards.
+        // With sharding by key range, the same key name in two databases may lie in two shards.
         let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
         let is_guarded = || operation.is_write() && group.loans.requests.guards(operation);
         // A script that uses only declared keys is never rolled back, so no replica needs an undo log.
@@ -123,7 +124,7 @@ fn way_of_burst(
     if !burst.is_write() {
         return if is_here { Ok(Way::Plain) } else { dissolved };
     }
-    // An older binary could not apply such a command. Split the burst, so that it is refused alone.
+    // An older binary could not apply some command here. Split the batch, so that only that one is refused.
     let level = state.level();
     if level < LEVEL_MAX && burst.has_member(&|member| !member.is_known_at(level)) {
         return dissolved;
@@ -188,8 +189,8 @@ pub(super) fn refuse_for_level(
     Admission::Refused(refusal.clone())
 }
 
-/// Refuses a cluster client's request if it uses a key of an ordered database, even as the target of `COPY`
-/// or `MOVE`.
+/// Refuses a cluster client's request if it uses a key of a database that is sharded by key range, even as
+/// the target of `COPY` or `MOVE`.
 #[inline]
 pub(super) fn refusal_by_order(request: &Request<'_>, env: &Env) -> Option<Admission> {
     let (table, operation) = (&env.ranges, request.operation);
@@ -219,8 +220,9 @@ fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
     level.map(u32::from).max(ahead)
 }
 
-/// Returns whether the cluster has enabled a feature, or is about to. In doubt it returns true: admission
-/// refuses features that a shard lacks, while a front end without bursts, say, would reorder pipelines.
+/// Returns whether the cluster has enabled a feature, or is about to. In doubt it returns true: a shard
+/// safely refuses a feature that it lacks, while a front end that wrongly avoids batching would reorder
+/// pipelines.
 pub(crate) fn is_followed(rule: Rule, groups: &[Replica], env: &Env, peers: &Peers) -> bool {
     let serving = groups.iter().filter(|group| !group.served().is_empty());
     let level = serving.map(|group| group.raft.level()).max();

@@ -74,7 +74,7 @@ impl Store {
             && request.operation.finds_keys()
             && self.cannot_grow(group)
         {
-            // Split the burst: a script with no key in this shard must not fail because this shard is full.
+            // Split the pipelined batch, so that scripts with no key in this full shard do not fail.
             Some(Admission::Later(DISSOLVED, 0))
         } else if (self.env.disk_space.is_short()
             || (self.env).lacks_space_elsewhere(&group.raft, &self.shared.peers))

@@ -14,7 +14,6 @@ use crate::store::replicas::Replicas;
 
 const METRIC: &[u8] = b"key-count";
 
-/// The slots that a `CLUSTER SLOT-STATS` request selects.
 #[derive(PartialEq, Eq, Debug)]
 enum Asked {
     Range(RangeInclusive<u16>),

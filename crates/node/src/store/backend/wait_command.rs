@@ -62,7 +62,6 @@ impl Waits {
         Admission::Taken
     }
 
-    /// Answers every `WAIT` that has enough replicas or has timed out.
     pub(crate) fn answer(&mut self, front: &mut Front, groups: &Replicas, now_tick: u64) {
         for mut wait in std::mem::take(&mut self.0) {
             let is_due = wait.until_tick.unwrap_or(u64::MAX) <= now_tick;
@@ -88,7 +87,7 @@ impl Waits {
     }
 }
 
-/// Counts the followers that have reached the commit index, which covers all writes of resolved batches.
+/// Counts the followers that have reached the commit index, and so have every acknowledged write.
 fn followers_up_to_date(group: &Replica) -> u64 {
     let (peers, commit) = (group.raft.status().peers, group.raft.commit());
     peers.iter().filter(|peer| peer.matched >= commit).count() as u64

@@ -26,7 +26,6 @@ pub(crate) struct Catalogs {
     newest: Arc<Catalog>,
     /// The version last announced to the other nodes.
     announced: u64,
-    /// Earliest tick for the next request for a catalog.
     next_request_tick: u64,
     /// The cluster-wide settings in force, and the node's own memory and move limits that they override.
     tuning: Tuning,
@@ -36,7 +35,7 @@ pub(crate) struct Catalogs {
 }
 
 impl Catalogs {
-    /// Spreads the newest catalog among the front end, the replicas and the other nodes. Called every tick.
+    /// Spreads the newest catalog (users, functions, settings) to front end, replicas and peers each tick.
     pub(crate) fn share(
         &mut self,
         front: &mut Front,

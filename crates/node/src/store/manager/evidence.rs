@@ -21,7 +21,7 @@ use crate::store::replicas::Replicas;
 pub(super) struct Evidences {
     moves: Pace<MoveId>,
     orders: Pace<OrderNumber>,
-    /// Earliest tick for the next report of recoveries.
+    /// The earliest tick for the next report of forced recoveries from quorum loss.
     recoveries_tick: u64,
 }
 
@@ -78,7 +78,7 @@ fn evidence_as_target(group: &Replica, id: MoveId, planted: Planted) -> Option<E
     }
 }
 
-/// Evidence that a move from this group was cancelled before it was sealed.
+/// Returns the proof, if any, that a slot move from this group was cancelled while it still served the slots.
 fn evidence_as_source(group: &Replica, id: MoveId) -> Option<Evidence> {
     let (by, at) = (group.id, group.may_drive().then(|| group.raft.applied())?);
     let cancelled = group.summary()?.moves().ended.get(&id) == Some(&Ended::Cancelled);

@@ -66,7 +66,6 @@ pub(crate) struct Manager {
 }
 
 impl Manager {
-    /// Runs the periodic work for the shard manager: reports, planning, state distribution and timeouts.
     pub(super) fn tick(
         &mut self,
         hosting: &Hosting,

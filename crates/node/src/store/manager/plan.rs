@@ -34,7 +34,7 @@ use crate::shared::Shared;
 pub(crate) struct Planner {
     /// The tick since which this node has been the shard manager's primary.
     since_tick: Option<u64>,
-    /// Earliest tick for the next plan.
+    /// The earliest tick at which the shard manager plans its next changes to the cluster.
     not_before_tick: u64,
     /// The current backoff after a plan was refused entirely.
     pause_ticks: u64,
@@ -51,7 +51,7 @@ pub(crate) struct Planner {
     hand_overs: BTreeMap<GroupId, HandOver>,
 }
 
-/// The backoff for a failing leadership transfer: older releases do not report that they are unhealthy.
+/// The backoff for a failing leadership transfer. An older target node does not report that it is unhealthy.
 #[derive(Debug)]
 struct HandOver {
     to: ReplicaId,
@@ -86,7 +86,7 @@ impl Planner {
             return Some(vec![Command::BeginTogether]);
         }
         let are_complete = reports.are_complete(cluster, since, now);
-        // An upgraded cluster first waits for the nodes' reports, so that its key ranges are known.
+        // Turn on the balancer's state. An upgraded cluster first waits for reports of its key ranges.
         if cluster.balancing().mode == BalanceMode::NotBegun
             && (are_complete || env.config.balances)
             && (primary.summary()).is_some_and(|state| state.level() >= LEVEL_BALANCING)
@@ -109,7 +109,7 @@ impl Planner {
         self.delay_retirements(&mut commands, now, env.config.retirement_delay_ticks);
         let is_idle = commands.is_empty();
         self.wait = is_idle.then(|| wait_for_room(cluster, &reported)).flatten();
-        // A saturated node misses ticks, so the balancer goes by the clock.
+        // A node with a saturated CPU misses ticks, so the balancer uses the monotonic clock.
         let (balancer, now_ms) = (&mut self.balancer, env.now_us / 1000);
         commands.extend(balancer.next_command(cluster, &reported, || ranges(env), is_idle, now_ms));
         commands.truncate(PLAN_COMMANDS_MAX);
@@ -123,12 +123,10 @@ impl Planner {
         Some(commands)
     }
 
-    /// Returns why slot moves wait for free space, if they do and this node is the manager's primary.
     pub(crate) fn wait_for_room(&self) -> Option<String> {
         self.wait.clone()
     }
 
-    /// Returns the balancer's reason for not moving load, if this node is the manager's primary.
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         self.since_tick.map(|_| self.balancer.verdict())
     }
@@ -192,7 +190,7 @@ impl Planner {
     }
 }
 
-/// Returns the slots that have a key range, or may have had one: those that were placed individually.
+/// Returns the slots that hold a key range, or may have held one because they were placed individually.
 fn slots_of_ranges(cluster: &State, env: &Env) -> SlotRuns {
     let placed = cluster.together().placed.runs().iter();
     let single = placed.filter(|(first, last)| first == last && env.ranges.ordered() != 0);

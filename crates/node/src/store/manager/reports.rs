@@ -30,7 +30,7 @@ const LOAD_FRESH_TICKS: u64 = 3 * REPORT_TICKS;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
-    /// Each node's last report to this node as the current or a former primary, and its tick.
+    /// On the shard manager's current or former primary: each node's last report, and the tick it arrived.
     by_node: BTreeMap<NodeId, (Report, u64)>,
     /// Each node's last load report, and its tick.
     loads: BTreeMap<NodeId, (NodeLoad, u64)>,
@@ -67,7 +67,7 @@ impl Reports {
             None => self.receive(own, report.clone(), now),
         }
         let is_heard = primary.is_some_and(|node| peers.silent_ticks(node, now) < 2 * REPORT_TICKS);
-        // A barred replica applies nothing, so its node needs the state from the other nodes.
+        // A replica that is suspended from Raft applies nothing, so its node must get the state from others.
         let is_barred = (groups.by_id(MANAGER)).is_some_and(|own| own.raft.candidacy.is_barred());
         if now.is_multiple_of(2 * REPORT_TICKS) && held.is_some() && (!is_heard || is_barred) {
             peers.broadcast_manager(&ManagerMessage::Report(report));
@@ -205,7 +205,7 @@ impl Reports {
         commands
     }
 
-    /// Returns the shard primaries that have also had no contact with a node for long enough to call it dead.
+    /// Returns the shard primaries that confirm a node's death, having not heard from it for long enough.
     fn witnesses(&self, silent: NodeId, env: &Env) -> Vec<Witness> {
         let dead_ms = env.config.node_dead_ticks * env.config.tick_ms;
         let mut witnesses = Vec::new();
@@ -310,8 +310,8 @@ fn large_slots(groups: &Replicas, cluster: &State) -> Vec<(Slot, u64)> {
     BTreeMap::from_iter(large).into_iter().collect()
 }
 
-/// Returns the large slots with over twice their shard's mean size, the largest first. When slots are
-/// co-located, the smaller ones should move to these. A full node gives these away first.
+/// Returns the large slots with over twice their shard's mean size, the largest first. To put two slots on
+/// one shard, the smaller should move to such a slot. A full node gives these slots away first.
 fn heavy_slots(groups: &Replicas) -> Vec<(Slot, u64)> {
     let mut heavy = Vec::new();
     for group in groups.leaders() {

@@ -14,20 +14,18 @@ use crate::format::manager::{Answer, ManagerMessage};
 use crate::shared::Shared;
 use crate::store::replicas::Replicas;
 
-/// The recipient of a request's answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Who {
     /// No answer is needed: the request is repeated until the state reflects it.
     Nobody,
     /// This primary's planner.
     Planner,
-    /// An operator, through this node's shell.
+    /// An operator on this node, with the token that identifies the request.
     Operator(u64),
     /// Another node, with the number under which it forwarded the request.
     Peer(NodeId, u64),
 }
 
-/// A request to the shard manager that is proposed and not applied yet.
 #[derive(Debug)]
 struct Proposed {
     index: Index,
@@ -36,7 +34,6 @@ struct Proposed {
     since_tick: u64,
 }
 
-/// A request that waits for a primary to be known, or for its answer.
 #[derive(Debug)]
 struct WaitingRequest {
     request: Request,
@@ -72,13 +69,11 @@ impl ManagerRequests {
         }
     }
 
-    /// Queues the reply to an operator's request that was handled locally.
     pub(crate) fn answer_operator(&mut self, token: u64, reply: Reply) {
         let answer = Answer::Replied(reply);
         self.answers.push((Who::Operator(token), answer));
     }
 
-    /// Handles another node's answer to a forwarded request.
     pub(super) fn answered(&mut self, from: NodeId, number: u64, answer: Answer) {
         let is_asked = |_: &u64, (asked, _): &mut (NodeId, WaitingRequest)| *asked == from;
         let Some((_, (_, held))) = self.forwarded.extract_if(number..=number, is_asked).next()
@@ -92,12 +87,10 @@ impl ManagerRequests {
         }
     }
 
-    /// Returns whether any proposal of the planner is outstanding.
     pub(super) fn has_open_plan(&self) -> bool {
         self.proposed.iter().any(|own| own.who == Who::Planner)
     }
 
-    /// Proposes a request to the shard manager, or forwards it to the manager's primary.
     pub(crate) fn submit(
         &mut self,
         request: Request,
@@ -151,7 +144,7 @@ impl ManagerRequests {
         }
         match held.who {
             Who::Operator(_) => self.held.push(held),
-            // Do not hold it here: the sender retries, and may know the primary by then.
+            // No primary is known. Do not queue another node's request: that node retries it.
             who => self.answers.push((who, Answer::NotDone)),
         }
     }
@@ -170,7 +163,7 @@ impl ManagerRequests {
         }
     }
 
-    /// Answers requests past their deadline: held ones as not done, the others as unknown.
+    /// Answers requests past their deadline: those never sent as not done, the others as unknown.
     pub(super) fn time_out(&mut self, env: &Env) {
         let Some(tick) = env.now_tick.checked_sub(env.config.deadline_ticks) else {
             return;

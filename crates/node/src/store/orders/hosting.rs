@@ -16,7 +16,6 @@ use crate::replica::start::{Hosted, start_group};
 use crate::shared::Shared;
 use crate::store::replicas::Replicas;
 
-/// A node's progress in creating and deleting replicas.
 #[derive(Debug)]
 pub(crate) struct Hosting {
     /// The number up to which the shard manager's orders to this node are durably finished.
@@ -112,7 +111,6 @@ impl Hosting {
         }
     }
 
-    /// Creates a replica, unless this node already hosts one of the group.
     fn create(
         &self,
         group: GroupId,
@@ -206,7 +204,7 @@ impl Hosting {
             // The replica counts as deleted only once its removal is durable.
             Task::DeleteReplica { .. } if self.leaving.contains_key(&order.group) => None,
             Task::DeleteReplica { .. } => Some(Outcome::Deleted),
-            // The group's primary reports the result of a recovery.
+            // A forced recovery has taken effect here. The group's primary reports its result.
             Task::Recover { floor, .. } if known_floor >= Some(floor) => None,
             Task::Recover { .. } => Some(Outcome::Refused),
             _ => None,

@@ -30,7 +30,6 @@ use crate::store::replicas::Replicas;
 /// Terms and ids from an operator must fit into this number of bits, so that incrementing them cannot wrap.
 const NUMBER_BITS: u32 = 60;
 
-/// Recovers the shard manager's group from the local replica.
 pub(crate) fn recover_manager(
     term: Term,
     groups: &mut Replicas,

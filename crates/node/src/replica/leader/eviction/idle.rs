@@ -22,7 +22,8 @@ const REPORT_TICKS: u64 = 20;
 /// The number of reads per interval that are reported immediately: their client may query the idle time next.
 const PROMPT_READS_MAX: usize = 8;
 
-/// A count-min-like sketch of the keys' last uses. Ticks wrap after 497 days, which only shortens estimates.
+/// A count-min-like sketch of when each key was last used. Ticks wrap after 497 days, which only shortens the
+/// estimated idle times.
 #[derive(Default, Debug)]
 pub(crate) struct IdleTimes {
     /// The tick of the last use in each cell. Empty until the first use.

@@ -49,7 +49,7 @@ pub(crate) struct Evictor {
     mean_bytes: Option<u64>,
     /// While the group's fullest node is over its limit: its lowest memory usage so far, and the tick of it.
     stall: Option<(u64, u64)>,
-    /// The load of the group's fullest node. Set on a primary while eviction can free memory for writes.
+    /// The memory use of the group's fullest node. Set on a primary while eviction can free memory.
     room: Option<pressure::Room>,
     /// The term in which this replica last measured `room` as primary.
     measured_term: Term,

@@ -33,7 +33,7 @@ pub(crate) struct Load {
     pub(crate) evictable_here: u64,
 }
 
-/// The load of a group's fullest node.
+/// The memory use of the fullest node that hosts a replica of a group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
     load: Load,

@@ -21,7 +21,6 @@ use crate::replica::executor::Executor;
 pub(super) struct UsageTransfers {
     /// The deadline for the next message with LRU/LFU statistics; `None` until they are requested.
     awaited_until_tick: Option<u64>,
-    /// The transfers that this replica is sending.
     giving: Vec<UsageTransfer>,
     last_move: MoveId,
 }

@@ -36,22 +36,21 @@ pub(crate) struct Plan {
     until_tick: u64,
     /// For each ranking (LRU, LFU, TTL, random), the minimum coldness at which a key is evicted.
     thresholds: [u64; RANKINGS],
-    /// This shard's share of the cold keys on the full node.
+    /// This shard's share, in thousandths, of the eviction candidates on the node whose memory is full.
     per_mille: u64,
 }
 
 /// The shards on a full node, among which a primary looks for the coldest keys.
 pub(crate) struct Candidates<'a> {
-    /// The flag marks this primary's own shard.
+    /// Each shard, with true for the one that this primary leads.
     pub(crate) shards: Vec<(&'a Summary, bool)>,
     /// The evictable bytes of this primary's own shard.
     pub(crate) own_bytes: u64,
-    /// True if eviction has stalled, so this primary does not rely on the others.
+    /// True if eviction has stalled, so this primary does not count on other shards to evict their share.
     pub(crate) is_alone: bool,
 }
 
 impl Plan {
-    /// Builds a plan by sampling the candidates.
     pub(crate) fn new(
         candidates: &Candidates<'_>,
         load: Load,

@@ -22,7 +22,7 @@ pub(crate) fn timeout_ticks(config: &Config) -> u64 {
     config.deadline_ticks / BURST_TIMEOUT_DIVISOR
 }
 
-/// A burst split by shard: the commands that run here, and the loans that carry the other shards' commands.
+/// A batch of pipelined commands, split into those that run here and those sent to each other shard.
 #[derive(Debug)]
 pub(super) struct Planned {
     pub(super) command: Vec<u8>,
@@ -32,7 +32,8 @@ pub(super) struct Planned {
 }
 
 impl Primary<'_> {
-    /// Splits a burst into local commands and one trial (a tentative run) per lender. Reuses requested loans.
+    /// Splits a batch of pipelined commands into local ones and, for each other shard, those that it runs
+    /// tentatively. Reuses the requests already sent to those shards.
     pub(super) fn plan_burst(
         &mut self,
         request: &Request,
@@ -64,8 +65,8 @@ impl Primary<'_> {
         }))
     }
 
-    /// Returns whether a burst's commands would be cheaper one by one: they keep discovering new keys, or
-    /// they need large values copied here, although each command could run at its value's shard.
+    /// Returns whether batched commands would be cheaper one by one: they keep discovering new keys, or they
+    /// need large values copied here, although each command could run at its value's shard.
     pub(super) fn is_wasteful(&self, burst: &Request) -> bool {
         burst.findings.max(burst.trips.runs() as u32) > BURST_FINDINGS_MAX
             || burst.travelling_bytes >= self.scaled(TRIAL_BYTES)

@@ -52,7 +52,7 @@ pub(crate) struct Burst {
     pub(crate) deadline_tick: u64,
 }
 
-/// The commands of an epoch that one shard runs.
+/// The commands that one shard runs in an epoch (the merged pipelined writes of all front ends).
 #[derive(Debug)]
 struct Share {
     group: GroupId,
@@ -65,17 +65,17 @@ struct Epoch {
     age: Age,
     bursts: Vec<Burst>,
     layouts: Vec<EpochBurst>,
-    /// The keys and commands of the home, the shard that coordinates the epoch.
+    /// The keys and commands of this shard, which coordinates the merged batch.
     own: Arc<Wants>,
-    /// The loan request for each other shard, with its keys and commands.
+    /// For each other shard, the keys to lock there and the commands to run on them.
     requests: Vec<(GroupId, Arc<Wants>)>,
-    /// The ids of the loans for `requests`; empty until they are first requested.
+    /// The ids under which the other shards lock their keys for `requests`; empty until they are first asked.
     loans: Vec<LoanId>,
-    /// The write batch that holds the epoch, once it is proposed.
+    /// The write batch (future log entry) that holds these merged writes, once they are proposed.
     batch: Option<BatchNumber>,
 }
 
-/// The epoch in progress at this shard, and the bursts that wait for the next one.
+/// The epoch (merged pipelined writes of all front ends) in progress, and the writes that await the next.
 #[derive(Debug, Default)]
 pub(crate) struct Epochs {
     waiting: VecDeque<Burst>,
@@ -105,20 +105,21 @@ impl Epochs {
         self.waiting.push_back(burst);
     }
 
-    /// Returns the lock priority of the running epoch, or `None` if there is none or it is already proposed.
+    /// Returns the lock priority of the merged batch in progress; `None` if there is none or it is proposed.
     pub(super) fn age(&self) -> Option<Age> {
         let running = self.running.as_ref();
         (running.filter(|epoch| epoch.batch.is_none())).map(|epoch| epoch.age)
     }
 
-    /// Ends the running epoch once its batch is applied or lost. Returns whether it did.
+    /// Ends the merged batch in progress once its log entry is applied or lost. Returns whether it did.
     pub(super) fn settle(&mut self, resolved: BatchNumber) -> bool {
         let is_over = |epoch: &mut Epoch| epoch.batch.is_some_and(|batch| batch <= resolved);
         self.running.take_if(is_over).is_some()
     }
 
-    /// Removes the unproposed bursts that match `is_meant`, and returns their clients. If one is in the
-    /// running epoch, that is cancelled: its other bursts are requeued, and its loans end without effect.
+    /// Removes the unproposed bursts (batches of pipelined writes) that match `is_meant`, and returns their
+    /// clients. If one is already merged with others, the merge is cancelled: the others are requeued, and
+    /// the keys locked for them are released unchanged.
     pub(super) fn take(&mut self, is_meant: impl Fn(&Burst) -> bool) -> Vec<ReplyTo> {
         let is_spoiled =
             |epoch: &mut Epoch| epoch.batch.is_none() && epoch.bursts.iter().any(&is_meant);
@@ -150,8 +151,9 @@ fn dissolve(bursts: impl IntoIterator<Item = ReplyTo>, why: &RequestRefusal, out
 }
 
 impl Primary<'_> {
-    /// Forms the next epoch if none is running. First refuses each burst whose front end has already queried
-    /// its outcome after a lost reply, since that burst could otherwise run twice.
+    /// Merges the waiting batches of writes, unless a merged batch is in progress. First refuses each batch
+    /// whose front end has already queried its outcome after a lost reply, since it could otherwise run
+    /// twice.
     pub(super) fn prepare_epoch(&mut self) {
         let (epochs, refusals) = (&mut self.work.requests.epochs, self.refusals);
         if epochs.is_empty() {
@@ -175,7 +177,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Injects a bug for the simulator: adds late bursts to an epoch whose loans are already requested.
+    /// Injects a bug for the simulator: adds writes to a merged batch after the other shards got their parts.
     fn join_late(&mut self, old: Epoch) {
         let waiting = &mut self.work.requests.epochs.waiting;
         (old.bursts.into_iter().rev()).for_each(|burst| waiting.push_front(burst));
@@ -184,7 +186,7 @@ impl Primary<'_> {
         self.work.requests.epochs.running = new;
     }
 
-    /// Merges the oldest waiting bursts into an epoch. Refuses those that need an unreachable shard.
+    /// Merges the oldest waiting batches of writes into one. Refuses those that need an unreachable shard.
     fn form_epoch(&mut self) -> Option<Epoch> {
         let cost_max = EPOCH_COST_MAX.min(self.step_bytes_max() / 2);
         let (mut shares, mut positions) = (vec![Share::new(self.group)], BTreeMap::new());
@@ -219,7 +221,7 @@ impl Primary<'_> {
                 shares[at].cost += cost_of(count, fragments);
                 layout.push((at as u64, count as u64));
             }
-            // The home's step has a few bytes for each burst and each part.
+            // This shard's log entry also needs a few bytes for each merged batch and each of its parts.
             shares[0].cost += EPOCH_FRAGMENT_COST + 4 * layout.len();
             layouts.push(EpochBurst {
                 id: burst.id,
@@ -246,8 +248,8 @@ impl Primary<'_> {
         })
     }
 
-    /// Returns the shard, command count and encoded commands of each part of a burst. `None` if a shard has
-    /// no primary or two parts, or if a part's slot is moving.
+    /// Returns the shard, command count and encoded commands of each part of a batch of pipelined writes.
+    /// `None` if a shard has no primary or two parts, or if a part's slot is moving.
     fn parts_of<'b>(&self, burst: &'b Burst) -> Option<Vec<(GroupId, usize, &'b [u8])>> {
         let (mut parts, mut groups) = (Vec::new(), BTreeSet::new());
         for part in epoch::parts(burst.args.as_args()) {
@@ -263,7 +265,7 @@ impl Primary<'_> {
         Some(parts)
     }
 
-    /// Validates and encodes this shard's commands of an epoch, lists their keys, and counts the requests.
+    /// Validates and encodes this shard's part of a merged batch, lists its keys, and counts the requests.
     pub(super) fn resolve_parts(&mut self, wants: &Wants) -> Option<Wants> {
         let fragments = (wants.parts()).filter(|_| self.keyspace.follows(Rule::Epochs))?;
         epoch::resolve(fragments, self.keyspace, |spec| {
@@ -271,7 +273,8 @@ impl Primary<'_> {
         })
     }
 
-    /// Proposes the epoch if it has all its keys, or refuses it. If it waits, returns the keys to reserve.
+    /// Proposes a merged batch that has all its keys, or refuses it. If it waits, returns the keys to
+    /// reserve.
     pub(super) fn serve_epoch<'r>(
         &mut self,
         requests: &'r mut WaitingRequests,
@@ -280,7 +283,7 @@ impl Primary<'_> {
             .is_some_and(|epoch| requests.guards_any_of(&epoch.own));
         let epochs = &mut requests.epochs;
         let epoch = epochs.running.as_mut()?;
-        // A backup or a move needs this shard free of loans. Release them and wait; that is brief.
+        // A backup or a slot move needs this shard without borrowed keys. Return them and wait briefly.
         if self.is_leaving() {
             epoch.loans.clear();
             return None;
@@ -303,8 +306,8 @@ impl Primary<'_> {
         None
     }
 
-    /// Requests the epoch's loans, and requests back the local keys that are lent out. Returns whether the
-    /// epoch can be proposed; `Err` if it would wait long or in vain.
+    /// Asks the other shards to lock their keys for a merged batch, and asks for local keys that are lent
+    /// out. Returns whether the batch can be proposed; `Err` if it would wait long or in vain.
     fn gather_epoch(&mut self, epoch: &mut Epoch) -> Result<bool, RequestRefusal> {
         let is_first_pass = epoch.loans.is_empty();
         for (at, (lender, wants)) in epoch.requests.iter().enumerate() {
@@ -320,7 +323,7 @@ impl Primary<'_> {
             }
         }
         let has_loans = self.borrow_all(&epoch.loans).or(Err(NOT_NOW))?.is_none();
-        // The first attempt has requested the lent local keys back, and they have been reserved since.
+        // Skip the lock check: the first attempt asked for the lent local keys, which stay reserved.
         if !has_loans && !is_first_pass {
             return Ok(false);
         }
@@ -334,7 +337,7 @@ impl Primary<'_> {
         Ok(is_ready)
     }
 
-    /// Adds the epoch to the open batch, followed by one `Reply` command for each waiting front end.
+    /// Adds the merged writes to the next log entry, then one `Reply` command for each waiting front end.
     fn propose_epoch(&mut self, epoch: &mut Epoch) {
         let step = LoanStep::Epoch(EpochStep {
             trials: epoch.loans.clone(),

@@ -21,20 +21,20 @@ use crate::limits::{
     LOAN_CHECK_TICKS, MANY_KEYS, TRAVEL_COPIES,
 };
 
-/// The retry timeout of a loan request grows by one tick per this many keys, for encoding and decoding them.
+/// The retry timeout of a request to borrow keys grows by one tick per this many keys, for encoding them.
 pub(super) const REQUESTED_KEYS_PER_TICK: u64 = 1000;
 
-/// The progress of a loan at the borrowing shard, counting steps that are proposed but not applied.
+/// How far this shard has got in borrowing keys from another, counting steps that are only proposed.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum Stage {
     #[default]
     Requested,
-    /// The lender has refused. The loan is kept briefly, as a backoff before the next request to that lender.
+    /// The keys' shard has refused to lend them. This state lasts briefly, as a backoff before a retry.
     NotHere,
     TooLarge,
-    /// The lender has refused, and listed its large values. The requests that need them plan again.
+    /// The keys' shard has refused to lend them and listed the large values, so the requests must plan again.
     Large,
-    /// The lent keys have arrived, and wait in memory for the request's other loans, to share one entry.
+    /// The borrowed keys have arrived. They wait in memory for those of other shards, to share one log entry.
     Offered,
     /// A chunk of the lent data is proposed, and more will follow.
     Arriving,
@@ -44,29 +44,29 @@ pub(super) enum Stage {
     Held,
 }
 
-/// A loan that this shard has requested in the current term, and not closed yet.
+/// A loan (keys borrowed from another shard) that this shard has requested in this term, and not returned.
 #[derive(Default, Debug)]
 pub(super) struct Loan {
     pub(super) lender: GroupId,
     pub(super) stage: Stage,
     pub(super) wants: Arc<Wants>,
-    /// True if the lender should send even large values. Otherwise it only lists them, in `large`.
+    /// True if the keys' shard should send even large values. Otherwise it only lists them, in `large`.
     knows_sizes: bool,
     pub(super) large: Vec<(Name, u64)>,
-    /// The priority (request age) and the tick of the last loan request sent to the lender.
+    /// The priority (request age) with which the keys were last requested from their shard, and the tick.
     requested: Option<(Age, u64)>,
-    /// The age of the oldest request for which the lender wants these keys back.
+    /// The age (lock priority) of the oldest request for which the keys' own shard wants them back.
     recalled: Option<Age>,
-    /// The age of the oldest local request that needs the loan. Recomputed in each scan of the queue.
+    /// The age of the oldest local request that needs these keys, as of the last scan of waiting requests.
     needed_by: Option<Age>,
-    /// The age of the request that created the loan, and whether another request has used it.
+    /// The age of the request for which the keys were borrowed, and whether another request has used them.
     made_for: Age,
     is_shared: bool,
-    /// The lender's lock position and the received data, at [`Stage::Offered`].
+    /// The log position of the lock in the keys' own shard, and the received data, at [`Stage::Offered`].
     offer: Option<(LockedAt, ParcelChunk)>,
-    /// The bytes of lent data received so far.
+    /// The bytes of borrowed keys and values received so far.
     pub(super) parcel_bytes: u64,
-    /// True if the loan request had to be resent.
+    /// True if the request to borrow the keys had to be resent.
     is_slow: bool,
     held_tick: u64,
     used_tick: u64,
@@ -76,27 +76,28 @@ pub(super) struct Loan {
 pub(super) struct Home {
     last_number: u64,
     loans: BTreeMap<LoanId, Loan>,
-    /// The loans that several requests may share, by key.
+    /// For each borrowed key that several requests may share, the loan under which it was borrowed.
     by_key: ByName<LoanId>,
     closing: BTreeSet<LoanId>,
-    /// Closed loans whose return the lender has confirmed, with the tick at which `Forget` was proposed.
+    /// The loans of keys that their own shard has confirmed as returned, and when `Forget` was proposed.
     returned: BTreeMap<LoanId, Option<u64>>,
 }
 
-/// Returns whether several requests may use a loan. Not if it locks all keys or carries commands to run.
+/// Returns whether several requests may use these borrowed keys. Not if a whole shard is locked, or if the
+/// keys' shard also runs commands on them.
 fn can_be_shared(wants: &Wants) -> bool {
     !wants.is_all() && wants.trial.is_empty()
 }
 
 impl Stage {
-    /// Returns whether all lent data has arrived from the lender.
+    /// Returns whether all borrowed data has arrived from the shard that owns it.
     pub(super) fn has_parcel(self) -> bool {
         matches!(self, Self::Offered | Self::Held)
     }
 }
 
 impl Loan {
-    /// Returns whether this loan is slow, and may be waiting for a key that is not in `wants`.
+    /// Returns whether this request to borrow keys is slow, perhaps because of a key that is not in `wants`.
     fn holds_up(&self, wants: &Wants) -> bool {
         self.is_slow
             && self.stage == Stage::Requested
@@ -129,32 +130,32 @@ impl Home {
         self.loans.get(&id)
     }
 
-    /// Returns the shareable loan that covers a key, even if it is only requested so far.
+    /// Returns the shareable loan under which a key is borrowed from its shard, or is being requested.
     pub(super) fn loan_with(&self, name: &[u8], needs_value: bool) -> Option<LoanId> {
         let id = *self.by_key.get(name)?;
         (!needs_value || self.loans[&id].wants.keys[name]).then_some(id)
     }
 
-    /// Returns whether the lender sends this loan's values even if they are large.
+    /// Returns whether the shard that lends keys under `id` sends their values even if they are large.
     pub(super) fn brings_large(&self, id: LoanId) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.knows_sizes || loan.stage.has_parcel())
     }
 
-    /// Returns whether a loan sends commands to large values at the lender, instead of copying the values.
+    /// Returns whether loan `id` sends commands to the shard of large values, instead of copying the values.
     pub(super) fn is_trip(&self, id: LoanId) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.wants.has_remote_trial())
     }
 
-    /// Returns whether a loan was refused as too large, and was created for the request of this `age`. Other
-    /// requests that share the loan retry with only their own keys.
+    /// Returns whether the keys were refused as too large to borrow, and were requested for the request of
+    /// this `age`. Other requests that wanted to share them retry with only their own keys.
     pub(super) fn is_too_large(&self, id: LoanId, age: Age) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.stage == Stage::TooLarge && loan.made_for == age)
     }
 
-    /// Marks a loan as still needed by the request of this `age`, so that `settle_loans` keeps it.
+    /// Marks borrowed keys as still needed by the request of this `age`, so that `settle_loans` keeps them.
     pub(super) fn need(&mut self, id: LoanId, age: Age) {
         if let Some(loan) = self.loans.get_mut(&id) {
             loan.needed_by.get_or_insert(age);
@@ -200,14 +201,15 @@ impl Home {
         loan.filter(|loan| loan.stage == Stage::Requested)
     }
 
-    /// Returns whether a loan still exists, and would not delay a request for `wants` with unrelated keys.
+    /// Returns whether the borrowing of keys under `id` is still in progress, and would not delay a request
+    /// for `wants` with unrelated keys.
     pub(super) fn is_of_use(&self, id: LoanId, wants: &Wants) -> bool {
         self.loan(id).is_some_and(|loan| !loan.holds_up(wants))
     }
 }
 
 impl Primary<'_> {
-    /// Creates a loan for a request. `settle_loans` sends the request for it to the lender later.
+    /// Records that a request needs to borrow keys. `settle_loans` asks the keys' shard for them later.
     pub(super) fn new_loan(
         &mut self,
         lender: GroupId,
@@ -237,7 +239,7 @@ impl Primary<'_> {
         id
     }
 
-    /// Returns the request's loan that has `lender` run the commands in `wants`, and creates it if needed.
+    /// Returns the loan in which the shard `lender` runs a request's commands in `wants`, or creates it.
     pub(super) fn own_loan(
         &mut self,
         request: &Request,
@@ -253,7 +255,7 @@ impl Primary<'_> {
         known.unwrap_or_else(|| self.new_loan(lender, wants.into(), age, true))
     }
 
-    /// Requests the loans that the last scan of the queue found needed, and closes the others.
+    /// Asks other shards for the keys that waiting requests need, and returns unneeded borrowed keys.
     pub(super) fn settle_loans(&mut self) {
         let (mut loans, mut ended) = (std::mem::take(&mut self.work.home.loans), Vec::new());
         let now_tick = self.env.now_tick;
@@ -275,7 +277,8 @@ impl Primary<'_> {
                     .requested
                     .is_some_and(|(_, tick)| now_tick < tick + LOAN_CHECK_TICKS),
                 (Stage::TooLarge | Stage::Large, _) => false,
-                // Yield to an older request (wound-wait). At equal age, this request needs a larger loan.
+                // The keys' shard may want them back. The older request wins (wound-wait); at equal age it is
+                // the same request, which needs to borrow more keys.
                 (_, Some(age)) => loan.recalled.is_none_or(|other| age < other),
                 (_, None) => loan.recalled.is_none() && loan.is_worth_keeping(now_tick),
             };
@@ -295,7 +298,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Handles a lender's offer, which carries a chunk of the lent data and also queries the loan's outcome.
+    /// Handles a chunk of data from the shard that lends keys. The message also asks what became of the keys.
     pub(super) fn offered(
         &mut self,
         id: LoanId,
@@ -342,7 +345,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Proposes the chunk of data that the lender has offered for a loan, if there is one.
+    /// Proposes the received chunk of borrowed keys to this shard's log, if there is one.
     pub(super) fn borrow(&mut self, id: LoanId) {
         if let Some(loan) = self.work.home.loans.get_mut(&id)
             && let Some((since, chunk)) = loan.offer.take()
@@ -358,8 +361,8 @@ impl Primary<'_> {
         }
     }
 
-    /// Proposes the data of these loans once all of it has arrived. Returns a lender that is still awaited;
-    /// `Err` if that may take long.
+    /// Proposes the borrowed keys of these loans to the log once all have arrived. Returns a shard whose keys
+    /// are still awaited; `Err` if that may take long.
     pub(super) fn borrow_all(&mut self, ids: &[LoanId]) -> Result<Option<Obstacle>, Obstacle> {
         let mut awaited = None;
         for loan in ids.iter().filter_map(|id| self.work.home.loan(*id)) {
@@ -376,7 +379,7 @@ impl Primary<'_> {
         Ok(awaited)
     }
 
-    /// Refuses a loan that waits for memory if its request's own loans exceed the limit: waiting is futile.
+    /// Stops waiting for memory to borrow keys if this one request alone needs more than the limit.
     fn refuse_if_alone_too_large(&mut self, id: LoanId, bytes_max: u64) {
         let loans = &mut self.work.home.loans;
         let request = loans[&id].made_for;
@@ -429,7 +432,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Resends unconfirmed returns of borrowed keys. Forgets loans once confirmed, or if the lender is gone.
+    /// Resends unconfirmed returns of borrowed keys. Forgets them once their shard confirms, or is gone.
     pub(super) fn check_borrowed(&mut self) {
         let (borrowed, mut forgotten) = (self.keyspace.loans().borrowed(), Vec::new());
         self.work

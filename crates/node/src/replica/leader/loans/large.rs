@@ -21,7 +21,7 @@ use crate::limits::{
     HOME_AT_BYTES, LOAN_BYTES_MAX, ROUND_TRIP_VALUES_MAX, TRAVEL_COPIES, TRIAL_BYTES,
 };
 
-/// A request's large values, each with the commands to run at its lender, or `None` if the value is copied.
+/// A request's large values in other shards, each with the commands to run there; `None` to copy it here.
 pub(super) type LargeKeys = BTreeMap<Name, Option<Vec<u8>>>;
 
 impl Primary<'_> {
@@ -55,8 +55,8 @@ impl Primary<'_> {
         (bytes, large)
     }
 
-    /// Decides how a request reaches the large values that lenders have reported. Returns a redirect if the
-    /// request should run at the largest value's shard instead.
+    /// Decides how a request reaches the large values that other shards have reported. Returns a redirect if
+    /// the request should run at the largest value's shard instead.
     pub(super) fn plan_for_large(&mut self, request: &mut Request) -> Option<RequestRefusal> {
         let named = request
             .loans
@@ -72,7 +72,7 @@ impl Primary<'_> {
             return Some(RequestRefusal::run_at(self.env.ranges.slot_of(largest)));
         }
         if request.large.is_empty() && request.trips.is_empty() {
-            // Extend the deadline for the transfer, even for the short attempt of a blocking command.
+            // Copying the values takes time, so extend the deadline, even a blocking command's short one.
             request.deadline_tick = request
                 .deadline_tick
                 .max(self.env.now_tick + self.env.config.deadline_ticks / 2);
@@ -113,7 +113,8 @@ impl Primary<'_> {
             .max(drawing.unwrap_or(0))
     }
 
-    /// Returns the loan that runs `trial` on a key at its lender, or creates it; `None` while the slot moves.
+    /// Returns the loan in which a key's own shard tentatively runs the commands in `trial`, creating it if
+    /// needed. `None` while the key's slot moves.
     pub(super) fn loan_for_trial(
         &mut self,
         request: &Request,
@@ -135,7 +136,8 @@ impl Primary<'_> {
         Some(self.new_loan(self.owner_of(name)?, wants.into(), age, true))
     }
 
-    /// Returns the request's loans that run transaction commands at a lender, except remote-key round trips.
+    /// Returns the loans in which other shards tentatively run commands of this transaction on their large
+    /// values. Loans for a script's round trips are left out.
     pub(super) fn trials_of<'a>(
         &'a self,
         request: &'a Request,
@@ -148,13 +150,13 @@ impl Primary<'_> {
         wants.filter(|(_, wants)| !wants.trial.is_empty() && !wants.has_remote_trial())
     }
 
-    /// Returns whether the lenders' replies to all of the request's tentative commands are applied here.
+    /// Returns whether the replies to all commands that other shards ran for this request are applied here.
     pub(super) fn has_trials_applied(&self, request: &Request) -> bool {
         let mut loans = self.trials_of(request).map(|(id, _)| self.borrowed(id));
         loans.all(|loan| loan.is_some_and(|loan| loan.phase != Phase::Arriving))
     }
 
-    /// Returns the transaction with lenders' replies in place of the commands they ran; `None` if one failed.
+    /// Returns the transaction with other shards' replies in place of the commands they ran, if none failed.
     pub(super) fn with_trials(&self, request: &Request) -> Option<Vec<u8>> {
         let replies = self.trials_of(request).map(|(id, wants)| {
             Some((

@@ -21,7 +21,7 @@ use crate::format::NUMBER_MAX;
 use crate::format::loans::{Age, LoanNote, LoanStep};
 use crate::limits::{FEW_KEYS, LOAN_RETRY_TICKS, MANY_KEYS};
 
-/// Another shard's request to borrow keys, waiting in the lender's queue.
+/// Another shard's request to borrow keys of this shard, while it waits for them to be free.
 #[derive(Debug)]
 struct LoanRequest {
     age: Age,
@@ -30,21 +30,21 @@ struct LoanRequest {
     contact_tick: u64,
     /// The locks that blocked this request at the last check, if it reserved its keys then.
     met: Option<BTreeSet<LoanId>>,
-    /// True once this request has let the lender's own requests go first.
+    /// True once this request from another shard has let this shard's own requests go first.
     has_yielded: bool,
-    /// True if this request is for an epoch, which the pipelined writes of all front ends wait for.
+    /// True if the keys are for a merged batch that the pipelined writes of all front ends wait for.
     is_of_epoch: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Lender {
     requests: BTreeMap<LoanId, LoanRequest>,
-    /// The loans whose locks are proposed but not applied, and an index of their keys.
+    /// The keys whose locks for other shards are proposed but not applied, by loan and by key.
     lending: BTreeMap<LoanId, Arc<Wants>>,
     lending_keys: ByName<LoanId>,
-    /// The loans with a proposed chunk of returned data, and whether that chunk is the last.
+    /// The loans for which a chunk of returned keys is proposed, and whether that chunk is the last.
     returning: BTreeMap<LoanId, bool>,
-    /// For each lock, the priority (request age) and the tick of the last `Recall` sent to the borrower.
+    /// For each lock, the priority (request age) and the tick with which its keys were last requested back.
     recalled: BTreeMap<LoanId, (Age, u64)>,
     /// The tick at which lent keys were last compared with the keys that blocked clients wait for.
     awaited_tick: u64,
@@ -60,7 +60,7 @@ impl Lender {
         self.requests.iter().map(|(id, ask)| (ask.age, *id))
     }
 
-    /// Returns the loan whose proposed, unapplied lock covers this key.
+    /// Returns the loan to another shard whose proposed, unapplied lock covers this key.
     pub(super) fn lending(&self, name: &[u8]) -> Option<LoanId> {
         match self.lending.first_key_value()? {
             (id, wants) if wants.is_all() => Some(*id),
@@ -159,10 +159,11 @@ impl Primary<'_> {
         }
     }
 
-    /// Returns whether a loan request for free keys lets this shard's younger requests go first. A script's
-    /// first round trip to remote keys does, or plain commands would wait for all trips of all older scripts.
+    /// Returns whether another shard's request for unlocked keys lets this shard's younger requests go first.
+    /// It does if it is a script's first round trip to a large value here. Otherwise plain commands would
+    /// wait for all round trips of all older scripts.
     ///
-    /// Writes need one more scan of the queue, and reads need the proposed return to be applied. Neither
+    /// Writes need one more scan of the queue, and reads need the proposed unlock to be applied. Neither
     /// depends on another request, so yielding cannot deadlock.
     fn yields(&mut self, ask: &mut LoanRequest, reads_wait: bool) -> bool {
         if RemoteTrial::of(&ask.wants).is_none_or(|trial| trial.fixed.clock != UnixMillis::ZERO) {
@@ -174,7 +175,7 @@ impl Primary<'_> {
         is_first_pass || reads_wait && ask.wants.keys.keys().any(is_returning)
     }
 
-    /// Requeues a loan request that must wait for these locks or for older requests, and recalls the locks.
+    /// Requeues another shard's request for locked or reserved keys, and asks for the locked keys back.
     fn keep_waiting(
         &mut self,
         id: LoanId,
@@ -199,8 +200,8 @@ impl Primary<'_> {
             && lender.returning.get(&id) != Some(&true)
     }
 
-    /// Returns whether this shard may run the tentative commands in `wants`, if any. Its feature level must
-    /// support them, and they must not write to slots whose move is holding writes back.
+    /// Returns whether this shard may tentatively run the commands in `wants` for a cross-shard request. Its
+    /// feature level must allow that, and they must not write to slots whose move is delaying writes.
     pub(super) fn may_try(&self, wants: &Wants) -> bool {
         let is_held_back = |name: &Name| {
             self.driver
@@ -286,7 +287,7 @@ impl Primary<'_> {
         self.send_parcel(id, id.home, self.keyspace.loans().locks()[&id].since);
     }
 
-    /// Handles a chunk of the changes that a borrower sends back at the end of a loan.
+    /// Handles a chunk of the changes that another shard sends back when it returns borrowed keys.
     pub(super) fn comes_back(&mut self, id: LoanId, since: LockedAt, chunk: ParcelChunk) {
         if self.work.lender.returning.contains_key(&id) {
             return;
@@ -294,7 +295,7 @@ impl Primary<'_> {
         match self.lock(id) {
             Some(lock) if lock.since == since && chunk.follows(lock.received()) => {
                 self.work.lender.returning.insert(id, chunk.is_last);
-                // If several shards borrow here, the next loan request comes soon; let it share the entry.
+                // Another shard that borrows keys here will soon ask again. Share a log entry with that.
                 let is_of_other_home = |other: &LoanId| {
                     other.home != id.home
                         && self.is_standing(*other)
@@ -324,14 +325,14 @@ impl Primary<'_> {
     fn answer_return(&mut self, id: LoanId, since: LockedAt) {
         let note = match self.lock(id).filter(|lock| lock.since == since) {
             Some(lock) => LoanNote::More(lock.received().0, lock.received().1),
-            // Do not confirm: this primary may be deposed, and may never have applied the lock.
+            // Do not confirm the return: this primary may be deposed, and may never have applied the lock.
             None if (self.work.term, self.applied) < since => return,
             None => LoanNote::Returned(since),
         };
         self.send_note(id.home, id, note);
     }
 
-    /// Resends the offers of keys that are still lent, and drops loan requests that are no longer repeated.
+    /// Asks the borrowing shards again about keys that are still lent, and drops their abandoned requests.
     pub(super) fn check_locks(&mut self) {
         let now_tick = self.env.now_tick;
         self.work.lender.requests.retain(|_, ask| {

@@ -76,20 +76,20 @@ pub(crate) struct LoanDriver {
     /// The term that this replica leads, or zero.
     term: Term,
     /// A Lamport clock that gives waiting requests their age, which is their priority for locks. It advances
-    /// for each request that begins to wait, and to the stamp of each received message.
+    /// for each request that begins to wait, and to the clock value in each received message.
     stamp: u64,
     pub(crate) requests: requests::WaitingRequests,
     reads: reads::LockedReads,
     home: home::Home,
     lender: lender::Lender,
     inbox: Vec<(NodeId, LoanMessage)>,
-    /// The proposed loan steps whose batches are neither applied nor lost yet, in order.
+    /// The proposed steps of lending or borrowing keys that are neither applied nor lost yet, in order.
     proposed: VecDeque<(BatchNumber, Proposed, LoanId)>,
     /// The serialized keys being sent: this shard's lent keys, and the borrowed keys that it is returning.
     outgoing: BTreeMap<LoanId, Parcel>,
-    /// Slots in which no loan may begin, and until which tick: a move or a backup needs them unlocked.
+    /// Slots whose keys must not be lent, and until which tick: a slot move or a backup needs them unlocked.
     sealing: Vec<(SlotSet, u64)>,
-    /// The last entry and batch that may hold loan steps of an earlier term, unknown to this driver.
+    /// The last entry and batch of earlier terms. Until they are applied, keys may get locks unknown here.
     inherited: (Index, BatchNumber),
     /// True if something has changed, so that the queue of lock waiters must be scanned again.
     needs_pass: bool,
@@ -103,12 +103,11 @@ impl LoanDriver {
     }
 
     #[inline]
-    /// Schedules a check of all loans for the next turn.
+    /// Makes the next turn of the event loop check all lent and borrowed keys.
     pub(crate) fn check_again(&mut self) {
         self.checked_tick = 0;
     }
 
-    /// Returns the term that this replica leads, or zero.
     pub(crate) fn term(&self) -> Term {
         self.term
     }
@@ -125,8 +124,8 @@ impl LoanDriver {
             && self.lender.is_idle()
     }
 
-    /// Queues a loan message from another primary. A replica that may not act for its group drops the
-    /// message, and the sender retries.
+    /// Queues another primary's message about lent keys. A replica that is not an up-to-date primary drops
+    /// the message, and the sender retries.
     pub(crate) fn receive(
         &mut self,
         from: NodeId,
@@ -148,7 +147,7 @@ impl LoanDriver {
         }
     }
 
-    /// Resets the loan state unless this replica still leads the same term, and redirects waiting requests.
+    /// Forgets the lending in progress and redirects waiting requests, if this replica's leadership changed.
     pub(crate) fn follow_role(
         &mut self,
         raft: &Consensus,
@@ -247,8 +246,8 @@ impl LoanDriver {
         self.term != raft.term() || index > raft.applied() || batch > batches.resolved()
     }
 
-    /// Prepares slots for the final phase of a move: requests their lent keys back and blocks new loans.
-    /// Returns whether the slots are free of locks, and so can be sealed now.
+    /// Prepares slots for the final phase of a move: asks other shards to return their keys, and lends no
+    /// more. Returns whether the slots are free of locks, so that the handover can begin.
     pub(crate) fn clear_for_seal(
         &mut self,
         slots: &SlotSet,
@@ -268,8 +267,8 @@ impl LoanDriver {
             .is_some_and(|state| lender.is_lending_any_of(state, slots))
     }
 
-    /// Blocks new loans of keys in `slots` for `ticks`, and requests the lent keys back. If these are all of
-    /// the group's slots, the group also stops borrowing.
+    /// Stops lending keys in `slots` to other shards for `ticks`, and asks for the lent keys back. If these
+    /// are all of the group's slots, the group also stops borrowing.
     pub(crate) fn calm(&mut self, slots: &SlotSet, now_tick: u64, ticks: u64) {
         let sealing = &mut self.sealing;
         sealing.retain(|(known, until_tick)| known != slots && *until_tick > now_tick);

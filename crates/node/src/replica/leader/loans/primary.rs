@@ -30,7 +30,7 @@ use crate::replica::requests::batch::{BatchNumber, Batches};
 use crate::replica::requests::receipts::Refusals;
 use crate::turn::Outbox;
 
-/// The kind of a loan step that is proposed and not applied yet.
+/// The kind of a proposed, unapplied step in lending keys between shards.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Proposed {
     Lend,
@@ -39,7 +39,7 @@ pub(super) enum Proposed {
     Return(LockedAt),
 }
 
-/// The serialized keys of a loan, while they are being sent to the other shard.
+/// Lent or returned keys in serialized form, while they are being sent to the other shard.
 #[derive(Debug)]
 pub(super) struct Parcel {
     to: GroupId,
@@ -81,7 +81,7 @@ impl<'a> Primary<'a> {
         self.keyspace.loans().borrowed().get(&id)
     }
 
-    /// Handles applied loan steps, received messages and timeouts, then serves the queue of lock waiters.
+    /// Advances lending between shards after applies, messages and timeouts, then serves the lock waiters.
     pub(crate) fn drive(&mut self) {
         let resolved = self.batches.resolved();
         self.settle_requests(resolved);
@@ -100,7 +100,7 @@ impl<'a> Primary<'a> {
         }
         let inbox = std::mem::take(&mut self.work.inbox);
         if !self.log.writable() {
-            // The log is full. Refuse loan requests, so that borrowers do not hold other keys meanwhile.
+            // The log is full. Refuse to lend keys, so that the asking shards release their other locks.
             for (_, ask) in inbox
                 .iter()
                 .filter(|(_, message)| matches!(message.note, LoanNote::Request(..)))
@@ -182,7 +182,7 @@ impl<'a> Primary<'a> {
         }
     }
 
-    /// Serializes a loan's keys and starts sending them, or resends the current chunk after a timeout.
+    /// Serializes lent or returned keys and starts sending them, or resends a chunk after a timeout.
     pub(super) fn send_parcel(&mut self, id: LoanId, to: GroupId, since: LockedAt) {
         match self
             .work
@@ -268,12 +268,12 @@ impl<'a> Primary<'a> {
         }
     }
 
-    /// Returns the maximum bytes of keys or values in one logged loan step.
+    /// Returns the most bytes of lent keys and values that one logged command may carry.
     pub(super) fn step_bytes_max(&self) -> usize {
         command_bytes_max(&self.env.config) / 2
     }
 
-    /// Caps a threshold for large values at the step size, for logs with small entries.
+    /// Caps a size threshold at the most that one logged command may carry, for logs with small entries.
     pub(super) fn scaled(&self, bytes: u64) -> u64 {
         bytes.min(self.step_bytes_max() as u64)
     }
@@ -287,7 +287,7 @@ impl<'a> Primary<'a> {
         self.env.reaches_primary_of(group, self.peers)
     }
 
-    /// Returns whether a move or backup is about to freeze all slots of this shard, which must not borrow.
+    /// Returns whether a slot move or backup is about to freeze this whole shard, so it must borrow no keys.
     pub(super) fn is_leaving(&self) -> bool {
         let mut sealing = self.work.sealing.iter();
         sealing.any(|(slots, _)| *slots == **self.keyspace.served())

@@ -38,7 +38,7 @@ use crate::replica::requests::reads::Size;
 pub(crate) struct LockedRead {
     pub(super) age: Age,
     wants: Arc<Wants>,
-    /// For a read of all keys: the last entry whose locks it waits for.
+    /// For a read of the whole keyspace: it waits only for locks taken up to this log index.
     upto: Option<Index>,
     /// True if the read waits for memory for its large reply. It reserves no keys meanwhile.
     lacks_room: bool,
@@ -51,7 +51,6 @@ pub(crate) struct LockedReads {
     before: BTreeMap<RequestKey, LockedRead>,
 }
 
-/// The result of checking a read against locks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Checked {
     Free,
@@ -93,9 +92,9 @@ impl LockedRead {
         }
     }
 
-    /// Returns how long a read may wait for locks. The timeout is short for a burst, whose other commands
-    /// should not wait for one key. It is also short for a blocking command's check of its keys, which holds
-    /// up later requests on an ordered link, and which its front end resends.
+    /// Returns how long a read may wait for locks. The timeout is short for a batch of pipelined reads, since
+    /// the others should not wait for one key. It is also short for a blocking command's check of its keys,
+    /// which delays later requests on its connection, and which its front end resends.
     fn timeout_ticks(&self, spec: &Spec, keyspace: &Keyspace, env: &Env, peers: &Peers) -> u64 {
         if spec.keys != Keys::Burst && !std::ptr::eq(spec, &raw const kvorum_kv::PROBE) {
             env.deadline_ticks()
@@ -125,7 +124,6 @@ impl LockedRead {
 }
 
 impl LoanDriver {
-    /// Starts this turn's retries of the reads that wait for locks.
     #[inline]
     pub(crate) fn begin_reads(&mut self) {
         std::mem::swap(&mut self.reads.now, &mut self.reads.before);
@@ -155,7 +153,7 @@ impl LoanDriver {
         let (spec, args) = (request.spec, request.args);
         let (keyspace, loans) = (at.state.keyspace(), at.state.keyspace().loans());
         if burst::is_shared(spec, args) {
-            // A read shared by several clients reports locked keys itself. Split it up if it is slow.
+            // Reads of several clients, batched together, report locked keys themselves. Split a slow batch.
             if !is_step(keyspace, spec, args, clients) {
                 return Checked::Free;
             }

@@ -24,20 +24,19 @@ use super::requests::{Obstacle, Request};
 use crate::format::loans::Age;
 use crate::limits::{REQUESTING_RIVALS_MAX, ROUND_TRIPS_MAX, TRIAL_BYTES};
 
-/// One request's state for its remote keys: large values that stay at their lenders, which run the commands.
+/// One request's state for large values in other shards, to which it sends commands instead of copying them.
 #[derive(Debug, Default)]
 pub(super) struct RoundTrips {
-    /// The commands to run tentatively in the next round trip, for all lenders together.
+    /// The commands that the other shards run tentatively in the next round trip.
     trial: RemoteTrial,
-    /// The encoded size of `trial`, cached because each scan of the queue needs it.
+    /// The encoded size of `trial`, cached because each scan of the waiting requests needs it.
     trial_bytes: usize,
     /// The logical bytes of each key of `trial`.
     sizes: BTreeMap<Name, u64>,
-    /// Until the request's first run: the number of older requests here with the same largest remote key.
+    /// Before the request's first run: how many older requests here need the same large key of another shard.
     rivals: u64,
-    /// The number of times the request has run so far.
     runs: u64,
-    /// The bytes that lenders have sent for these runs.
+    /// The bytes that other shards have sent for this request's runs.
     parcel_bytes: u64,
 }
 
@@ -58,20 +57,21 @@ impl RoundTrips {
         Some(self.sizes.iter().max_by_key(|(_, bytes)| **bytes)?.0)
     }
 
-    /// Sets `rivals`, the number of older requests for the same large key, from the current scan's `counts`.
+    /// Sets `rivals`, the number of older requests for the same large key, from the per-key `counts`.
     pub(super) fn see_rivals(&mut self, counts: &BTreeMap<Name, u64>) {
         let count = self.largest().and_then(|name| counts.get(name));
         self.rivals = count.filter(|_| self.runs == 0).map_or(0, |count| *count);
     }
 
-    /// Counts this request under its largest remote key.
+    /// Adds this request to the count for its largest key in another shard.
     pub(super) fn count_as_rival(&self, counts: &mut BTreeMap<Name, u64>) {
         if let Some(largest) = self.largest() {
             *counts.entry(largest.clone()).or_default() += 1;
         }
     }
 
-    /// Counts a run and the bytes that lenders sent for it. Returns the fixed time and random seed to use.
+    /// Counts a run of the request and the bytes that other shards sent for it. Returns the time and random
+    /// seed, which are the same in every run.
     pub(super) fn begin_run(&mut self, parcel_bytes: u64) -> Fixed {
         self.runs += 1;
         self.parcel_bytes += parcel_bytes;
@@ -80,12 +80,13 @@ impl RoundTrips {
 }
 
 impl Primary<'_> {
-    /// Plans to send commands to these large values, except where the command needs the value copied here.
+    /// Plans to run commands at the shards of these large values, unless they need the value copied here.
     pub(super) fn add_remote(&mut self, request: &mut Request, mut large: BTreeMap<Name, u64>) {
         large.retain(|name, _| !request.trips.has(name) && !request.large.contains_key(name));
         let (command, trips) = (Command::decode(&request.command), &mut request.trips);
         if trips.is_empty() {
-            // The seed's last three digits are the microseconds of `TIME`. Each script of a burst adds one.
+            // Fix the random seed for all reruns. Its last three digits are also the microseconds of `TIME`,
+            // to which each script of a pipelined batch adds one.
             let numbers = [
                 self.keyspace.clock().get(),
                 self.group.get(),
@@ -103,7 +104,7 @@ impl Primary<'_> {
         self.let_travel(request, |name| large.contains_key(name));
     }
 
-    /// Prepares the next round trip from the commands that a rolled-back run wanted to send to remote keys.
+    /// Prepares the next round trip from the commands that a rolled-back run wanted to run in other shards.
     pub(super) fn end_trip(&self, request: &mut Request, wants: &Wants) {
         if let Some(mut next) = RemoteTrial::of(wants) {
             request.trips.trial.fixed = next.fixed;
@@ -112,8 +113,9 @@ impl Primary<'_> {
         }
     }
 
-    /// Switches to copying all of a request's remote values here, if that is cheaper than another round trip.
-    /// A request that locks all keys always copies, since a lender can then grant no second loan.
+    /// Stops sending a request's commands to large values in other shards, and copies the values here, if
+    /// that is cheaper. A request that locks whole shards always copies, since it can get no second lock
+    /// there.
     pub(super) fn maybe_end_trips(&self, request: &mut Request) {
         let trips = &request.trips;
         if trips.is_empty() {
@@ -129,7 +131,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Returns whether a request must delay its loan requests: too many older ones use the same remote key.
+    /// Returns whether a request must wait: too many older ones use the same large key of another shard.
     pub(super) fn waits_for_rivals(&self, trips: &RoundTrips) -> bool {
         let home = &self.work.home;
         let comes = |name: &Name| {
@@ -152,7 +154,7 @@ impl Primary<'_> {
         request.trips.trial_bytes = trial.wants().bytes();
     }
 
-    /// Returns the loans for the next round trip to these remote keys, one per lender, and creates new ones.
+    /// Returns one loan (a lock request) per shard for the next round trip to these keys; creates new ones.
     pub(super) fn loans_for_trip(
         &mut self,
         request: &Request,

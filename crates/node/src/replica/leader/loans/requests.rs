@@ -40,11 +40,10 @@ use crate::turn::Outbox;
 const FINDINGS_TO_GUARD: u32 = 2;
 const FINDINGS_TO_FIX: u32 = 3;
 const FINDINGS_TO_EXCLUDE: u32 = 4;
-/// Number of round trips on remote keys after which a request also blocks all younger scripts: scripts may
-/// write keys that they do not name.
+/// The round trips to other shards' large values after which a request also blocks all younger scripts, since
+/// scripts may write keys that they do not name.
 const ROUND_TRIPS_TO_EXCLUDE: u64 = 16;
 
-/// The reason why a request waits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Obstacle {
     Others,
@@ -74,7 +73,7 @@ impl Obstacle {
 pub(crate) struct Unfinished {
     pub(crate) to: ReplyTo,
     pub(crate) id: Option<ReceiptId>,
-    /// The encoded command; `None` if the logged form had lenders' replies in place of the client's commands.
+    /// The encoded command; `None` if it was logged with other shards' replies in place of some commands.
     pub(crate) command: Option<Vec<u8>>,
     pub(crate) reach: Reach,
     pub(crate) wants: Wants,
@@ -92,7 +91,8 @@ pub(super) struct Request {
     /// The logical bytes of the values in `large`.
     pub(super) travelling_bytes: u64,
     pub(super) trips: RoundTrips,
-    /// The slot of a very large value that had to be copied here. The shard manager may co-locate that slot.
+    /// The slot of a very large value that was copied here. The shard manager may move that slot and the
+    /// request's other slots onto one shard.
     pub(super) hauled: Option<Slot>,
     /// True if the request was redirected to this shard because a large value is here.
     pub(super) has_moved: bool,
@@ -102,7 +102,7 @@ pub(super) struct Request {
     is_burst: bool,
     planned: Option<Planned>,
     fixed: Option<Fixed>,
-    /// The loans that cover all of the request's keys in other shards. Valid until one of them ends.
+    /// The loans under which the request borrows its keys from other shards. Valid until one of them ends.
     pub(super) loans: Vec<LoanId>,
     /// The write batch that holds the request, once it is proposed.
     batch: Option<BatchNumber>,
@@ -118,12 +118,12 @@ pub(crate) struct WaitingRequests {
     pub(crate) unfinished: Vec<Unfinished>,
     pub(super) epochs: Epochs,
     guarded: Guarded,
-    /// The number of requests seen in the current scan of the queue, by their largest remote key.
+    /// For each large key of another shard, the requests seen so far in this scan whose largest key it is.
     rivals: BTreeMap<Name, u64>,
     bytes: usize,
 }
 
-/// The keys that repeatedly rolled-back requests keep younger requests away from, to avoid starvation.
+/// The keys that younger requests must not use, so that a repeatedly rolled-back request does not starve.
 #[derive(Debug, Default)]
 struct Guarded {
     keys: BTreeSet<Name>,
@@ -165,7 +165,8 @@ impl Request {
         }
     }
 
-    /// Returns whether the request has timed out. A burst gets no extension for a busy shard it may not need.
+    /// Returns whether the request has timed out. A pipelined batch gets no extra time while some shard is
+    /// busy, since it may not need that shard.
     fn is_overdue(&self, env: &Env) -> bool {
         self.deadline_tick + if self.is_burst { 0 } else { env.paused_ticks } <= env.now_tick
     }
@@ -243,8 +244,9 @@ impl WaitingRequests {
         self.epochs.refuse_overdue(env.now_tick, out);
     }
 
-    /// Starts a scan of the queue, and returns the ages of the requests to visit. These include proposed
-    /// scripts, which may need their loans again, and proposed requests that still guard remote keys.
+    /// Starts a scan of the waiting requests, and returns the ages of those to visit. They include proposed
+    /// scripts, which may need their borrowed keys again, and proposed requests that still block younger
+    /// ones.
     pub(super) fn begin_pass(&mut self) -> impl Iterator<Item = Age> {
         self.guarded = Guarded::default();
         self.rivals.clear();
@@ -274,8 +276,8 @@ impl Primary<'_> {
                 if !request.loans.is_empty() && !request.wants.is_all() {
                     let meetings = &mut self.co_access;
                     match request.is_burst {
-                        // Count keys used together per command, not per burst. Otherwise pipelines of random
-                        // keys would make the shard manager co-locate all slots.
+                        // Count keys used together per command, not per pipelined batch. Otherwise pipelines
+                        // of random keys would make the shard manager move all slots onto one shard.
                         true => Command::decode(&request.command)
                             .each_member(|names| meetings.count(names, None)),
                         false => meetings.count(request.names(), request.hauled),
@@ -303,7 +305,7 @@ impl Primary<'_> {
             wants,
         } in std::mem::take(&mut requests.unfinished)
         {
-            // Always queue for a cluster client, which has at most one such request. Front ends can retry.
+            // A cluster client may exceed the queue limit: it has at most one such request. Proxies retry.
             let has_room = to.origin == Origin::Client || requests.len() < WAITING_REQUESTS_MAX / 2;
             let age = match (ages.get(&to.key()), command) {
                 (Some(age), _) => *age,
@@ -405,7 +407,7 @@ impl Primary<'_> {
             return Some(TOO_LATE);
         }
         if !self.keyspace.served().contains(slot) {
-            // Redirect to this node: admission will look up the slot's new owner.
+            // Redirect the client to this node, which will look up the slot's new owner.
             return Some(redirect(config, slot, Some(config.node)));
         }
         if request.is_overdue(self.env) {
@@ -418,13 +420,13 @@ impl Primary<'_> {
             .then_some(RequestRefusal::TOO_LARGE)
     }
 
-    /// Requests loans of a request's foreign keys, and requests its lent-out local keys back. Returns the
-    /// remaining obstacle, if any. `Err` means a long wait, during which the request must hold no keys.
+    /// Asks to borrow a request's keys from other shards, and asks for its lent-out local keys back. Returns
+    /// what it still waits for, if anything. `Err` means a long wait, during which it must hold no keys.
     fn gather(&mut self, request: &mut Request, age: Age) -> Result<Option<Obstacle>, Obstacle> {
         if self.is_leaving() || self.env.now_tick < request.not_before_tick {
             return Err(Obstacle::Move);
         }
-        // Skip the costly lock check: the first attempt recalled the lent keys, which stay reserved.
+        // Skip the costly lock check: the first attempt asked for the lent keys back, and they stay reserved.
         let is_asked = |id: &LoanId| {
             self.work
                 .home
@@ -460,14 +462,14 @@ impl Primary<'_> {
         Ok(obstacle.or((!is_ready).then_some(Obstacle::Others)))
     }
 
-    /// Returns the loans that a request needs: existing ones, and a new one per lender for the other keys.
+    /// Returns the loans that borrow a request's keys from other shards: existing ones, or one new per shard.
     fn loans_for(&mut self, request: &Request, age: Age) -> Result<Vec<LoanId>, Obstacle> {
         let (wanted, mut loans) = match &request.planned {
             Some(planned) => (&planned.wants, planned.trials.clone()),
             None => (&*request.wants, Vec::new()),
         };
         let (keys, questions) = (&wanted.keys, &wanted.questions);
-        // Values known to be large get a separate loan, so that the lender still reports other large values.
+        // Borrow values known to be large separately, so that their shard still warns of other large values.
         let (mut missing, mut remote) = (BTreeMap::<(GroupId, bool), Vec<_>>::new(), Vec::new());
         for (name, needs_value) in keys {
             if self.keyspace.serves(name) {
@@ -518,7 +520,7 @@ impl Primary<'_> {
         Ok(loans)
     }
 
-    /// Creates a loan that copies values here, which other requests may share.
+    /// Prepares to borrow keys by copying their values here, where other requests may use them too.
     fn loan_of_values(
         &mut self,
         request: &Request,
@@ -538,7 +540,7 @@ impl Primary<'_> {
         id
     }
 
-    /// Adds a request to the open batch. If its commands failed at a lender, borrows the values instead.
+    /// Adds a request to the next log entry. If its commands failed at another shard, borrows the values.
     fn run(&mut self, request: &mut Request, age: Age) -> Option<BatchNumber> {
         let (mut trials, tried) = if let Some(planned) = request.planned.take() {
             (planned.trials, Some(Some(planned.command)))

@@ -61,7 +61,7 @@ pub(crate) struct Mover<'a> {
 }
 
 impl MoveDriver {
-    /// Checks that no stream outlives its move: it would keep the slots' old data in memory.
+    /// Checks that no data stream outlives its slot move: it would keep the slots' old data in memory.
     ///
     /// # Panics
     /// If one does.
@@ -107,7 +107,6 @@ impl Mover<'_> {
             .moves()
     }
 
-    /// Advances this group's moves as far as possible. Returns whether an entry was proposed.
     pub(crate) fn drive_moves(&mut self) -> bool {
         if !self.raft.may_drive(self.executor) || self.executor.is_away() {
             return false;
@@ -157,7 +156,7 @@ impl Mover<'_> {
                 });
             }
         }
-        // If the shard manager has closed a move whose data is still staged here, the source cancelled it.
+        // If the shard manager has closed a move whose data still waits here, the source has cancelled it.
         let given_up = moves
             .incoming
             .keys()
@@ -203,7 +202,6 @@ impl Mover<'_> {
         }
     }
 
-    /// Handles a message from the primary of a move's other group.
     pub(crate) fn move_message(&mut self, from: NodeId, message: &MoveMessage) {
         if !self.raft.may_drive(self.executor) {
             // Do not answer from a stale state: the sender would trust it. It retries at the primary.

@@ -37,9 +37,9 @@ use crate::status::MoveStatus;
 pub(crate) struct OutgoingStream {
     attempt: u32,
     slots: SlotSet,
-    /// The changes that the current pass streams.
+    /// The data being sent now: at first all keys, then in each later pass the changes since the last.
     pass: Option<Delta>,
-    /// True if the current pass is the final one: the source had stopped serving the slots when it began.
+    /// True if the changes being sent are the last, taken after the source stopped serving the slots.
     pass_is_last: bool,
     pass_bytes: usize,
     pass_tick: u64,
@@ -52,13 +52,13 @@ pub(crate) struct OutgoingStream {
     scratch: Vec<u8>,
     /// The per-key work of the encoded changes that is not yet charged to the background budget.
     unpaid_work: u64,
-    /// The copy-on-write view that the last completed pass sent, and that the next pass is diffed against.
+    /// The copy-on-write snapshot of the slots that was sent last; the next changes are computed against it.
     /// Dropping it frees all data removed since, so it must be released incrementally.
     streamed: Option<Frozen>,
-    /// The view before `streamed`, waiting to be released.
+    /// The copy-on-write snapshot before `streamed`, waiting to be released.
     outdated: Option<Frozen>,
     passes: u32,
-    /// True once all chunks of the final pass have been produced.
+    /// True once all chunks of the move, including the final changes, have been produced.
     is_made: bool,
     /// The source's feature level, and the number of the first chunk that was encoded at that level.
     level: u32,
@@ -96,9 +96,9 @@ impl OutgoingStream {
         is_late && self.is_reachable(now_tick) && self.slots.contains(slot)
     }
 
-    /// Returns whether the next chunk is rate-limited by the background budget. The first pass is. So is the
-    /// second while it is far smaller, or it would be a load spike after a long first pass. Other passes
-    /// ignore the budget, or they would not shrink.
+    /// Returns whether the next chunk is rate-limited as background work. The first pass (all data) is. So is
+    /// the second (the changes since) while it is far smaller, or it would be a load spike. Later passes are
+    /// not, or they would never shrink.
     fn yields(&self) -> bool {
         let before = self.sent_bytes.saturating_sub(self.pass_bytes as u64);
         let has_time = MOVE_SEAL_BYTES as u64..before / MOVE_SHRINKING;
@@ -110,7 +110,7 @@ impl OutgoingStream {
         !self.yields() || background.has_room(Chore::Move)
     }
 
-    /// Charges a chunk to the background budget. An unthrottled pass has no `factor`, and pays only for its
+    /// Charges a chunk to the background budget. An unthrottled chunk has no `factor`, and pays only for its
     /// bytes: charging all its work would leave a debt that delays the next move.
     fn pay(&mut self, bytes: usize, factor: Option<u64>, background: &mut Background) {
         let work = bytes as u64 + std::mem::take(&mut self.unpaid_work);
@@ -136,7 +136,7 @@ impl OutgoingStream {
     fn may_seal(&self, now_tick: u64) -> bool {
         let is_small = self.pass_bytes <= MOVE_SEAL_BYTES
             && self.unconfirmed.len() * MOVE_CHUNK_BYTES <= MOVE_SEAL_BYTES;
-        // The older the last pass, the more changes have accumulated.
+        // The changes must have been taken recently, or many more may have accumulated since.
         let is_fresh = now_tick - self.pass_tick <= MOVE_CONTACT_TICKS;
         // Require an acknowledged chunk of this feature level: a target below it answers but stores nothing.
         let is_staging = self.next - self.unconfirmed.len() as u64 > self.level_from;
@@ -235,7 +235,7 @@ impl OutgoingStream {
 }
 
 impl MoveDriver {
-    /// Starts or restarts a move's stream, once the `Sending` entry that this primary proposed is applied.
+    /// Starts or restarts sending a move's data, once this primary's `Sending` entry is applied.
     pub(crate) fn begin_stream(&mut self, id: MoveId, state: &mut Summary, now_tick: u64) {
         self.end_stream(id, Some(state));
         if let Some(out) = state.moves().outgoing.get(&id) {
@@ -244,7 +244,7 @@ impl MoveDriver {
         }
     }
 
-    /// Drops a move's stream, if any. Its views may hold all data of the slots, so they are freed in steps.
+    /// Stops sending a move's data. Its snapshots may hold all data of the slots, so they are freed in steps.
     pub(crate) fn end_stream(&mut self, id: MoveId, state: Option<&mut Summary>) {
         if let Some(source) = self.sources.remove(&id)
             && let Some(state) = state
@@ -254,7 +254,8 @@ impl MoveDriver {
         }
     }
 
-    /// Returns whether a move may block this node's event loop. An election would only repeat the stall.
+    /// Returns whether a huge element of a slot move may block this node's event loop. Peers should then
+    /// wait, since a new leader would stall in the same way.
     pub(crate) fn may_stall(&self, now_tick: u64) -> bool {
         self.sources.values().any(|source| {
             source.may_stall
@@ -353,7 +354,7 @@ impl Mover<'_> {
         let (mut room, level) = (0, keyspace.level());
         for (slot, bytes) in keyspace.memory_by_slot(&out.slots) {
             room += bytes;
-            // Element sizes are not tracked, so guess: from a large mean key size, or a restarted stream.
+            // Guess whether an element is huge: the mean key size is large, or the move was restarted.
             source.may_stall |= bytes > VALUE_BYTES_MAX as u64
                 && (out.attempt > 1
                     || bytes / keyspace.table().slot_len(slot).max(1) > VALUE_BYTES_MAX as u64 / 8);
@@ -368,7 +369,7 @@ impl Mover<'_> {
             return;
         }
         let is_last = out.sealed.is_some();
-        // Never throttle a pass that writers wait for.
+        // Never rate-limit the move while writers wait for it.
         let somebody_waits = is_last || source.passes >= MOVE_PASSES_FREE;
         let bytes_max = match somebody_waits {
             true => MOVE_CHUNK_BYTES,
@@ -382,7 +383,7 @@ impl Mover<'_> {
             && (somebody_waits || self.moving.bandwidth.has_room() && source.fits(self.background))
         {
             if source.is_pass_over() {
-                // Start another pass only if the previous one is acknowledged, and too large to seal.
+                // Send newer changes only once the previous ones are acknowledged, and too many to finish.
                 let has_arrived =
                     source.unconfirmed.is_empty() && source.is_reachable(self.env.now_tick);
                 let is_worth_it = has_arrived && !source.may_seal(self.env.now_tick);
@@ -466,7 +467,6 @@ impl Mover<'_> {
         }
     }
 
-    /// Handles a progress report from the target's primary.
     pub(crate) fn target_said(&mut self, id: MoveId, progress: Progress) {
         let Some(out) = self.moves().outgoing.get(&id) else {
             return;
@@ -502,8 +502,8 @@ impl Mover<'_> {
     }
 }
 
-/// Returns the multiplier for a move's cost in the background budget. Moves for load or size count more, so
-/// they run slower; those for memory or a growing range are urgent.
+/// Returns the multiplier for a move's cost in the background budget. Moves that even out load or size cost
+/// more, so they run slower. Moves for a full node or a growing key range are urgent.
 fn factor_of(out: &Outgoing, cluster: Option<&State>) -> u64 {
     let has_first = |slots: &SlotRuns| out.slots.iter().take(1).any(|slot| slots.contains(slot));
     let target = cluster.and_then(|cluster| cluster.shards().get(&out.to));

@@ -64,8 +64,8 @@ impl Mover<'_> {
         let own_level = self.executor.summary().map(|state| state.level());
         if Some(level) > own_level {
             self.peers.level_in_use = self.peers.level_in_use.max(level);
-            // This group's feature level will rise soon, since all binaries support it. Until then the source
-            // resends the chunk.
+            // The chunk needs a higher feature level, which this group will soon have, since all binaries
+            // support it. Until then the source resends the chunk.
             return self.report_progress(node, source, id);
         }
         // Apply never refuses moved data, since it must equal the source's. So check the memory before each
