@@ -12,7 +12,6 @@ pub struct Address {
     pub(crate) server: String,
     pub(crate) login: Login,
     pub(crate) database: u32,
-    /// Whether the URL asks for TLS.
     pub is_encrypted: bool,
 }
 

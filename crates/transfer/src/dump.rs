@@ -24,7 +24,7 @@ use crate::streams::Argv;
 use crate::target::is_unfinished;
 use crate::{fields, parts};
 
-/// A collection up to this size is read by one command, and so atomically. One batch requests about as much.
+/// A collection up to this size is read by one command, and so atomically. Also the size of one pipeline.
 const WHOLE_BYTES: u64 = 4 << 20;
 /// The maximum number of rereads of a key that clients keep replacing.
 const TIMES_AGAIN: u32 = 100;
@@ -84,7 +84,7 @@ pub(crate) struct Dump<'a> {
     counted: u64,
     /// Keys that were read in parts while clients changed them.
     pub(crate) changed: Named,
-    /// Streams that only servers of the chosen dialect can read.
+    /// Streams whose encoding differs between server versions, so that only the chosen server can read them.
     pub(crate) unportable: Named,
     /// Hashes whose fields' expiry times this RDB version cannot hold.
     pub(crate) endless: Named,
@@ -92,7 +92,7 @@ pub(crate) struct Dump<'a> {
     pub(crate) simplified: Named,
     /// The modules of the server that will load the file.
     pub(crate) modules: Modules,
-    /// Keys that need another module.
+    /// Keys whose type needs a module that the loading server is not known to have.
     pub(crate) module_keys: Named,
     /// Keys that have to be read again.
     again: Argv,
@@ -148,7 +148,7 @@ impl<'a> Dump<'a> {
         })
     }
 
-    /// Writes all keys in these pages of a view. A deleted key is written as one that expired at [`GONE`].
+    /// Writes all keys in these pages of a shard snapshot. A deleted key gets the expiry time [`GONE`].
     pub(crate) fn add_pages(&mut self, mut pages: Pages<'_, '_>) -> Result<()> {
         while let Some(head) = pages.key()? {
             let (database, key) = parts_of(&head.name);
@@ -185,7 +185,6 @@ impl<'a> Dump<'a> {
         Ok(())
     }
 
-    /// Writes a library of functions.
     pub(crate) fn add_library(&mut self, source: &[u8]) {
         self.writer.library(source);
     }
@@ -286,7 +285,7 @@ impl<'a> Dump<'a> {
         Ok(())
     }
 
-    /// Notes a key whose module the server may lack. Returns whether the key stays out.
+    /// Reports a key whose module the loading server may lack. Returns true if the key must be left out.
     fn skips(&mut self, kind: kvorum_rdb::Kind, key: &[u8]) -> bool {
         if !self.modules.lacks(kind) {
             return false;
@@ -309,7 +308,7 @@ impl<'a> Dump<'a> {
     }
 
     fn large(&mut self, store: &mut impl Store, large: LargeKey<'_>, time: u32) -> Result<()> {
-        // An RDB file states at the start of a hash whether its fields expire, so such a hash is rewritten.
+        // An RDB file states at the start of a hash whether its fields expire. So start over if one does.
         match self.in_parts(store, large, time, None) {
             Err(Error::FieldExpiry) => {
                 self.writer.take_back();

@@ -14,10 +14,10 @@ use crate::store::parsed;
 use crate::streams::{Argv, texts};
 
 const OPTION: &[u8] = b"EF_RUNTIME";
-/// The default of Redis and of kvorum.
+/// The default EF_RUNTIME of a vector index, in Redis and in kvorum.
 const DEFAULT: u32 = 10;
 
-/// The operator's value for one index or for all, written as `[INDEX=]N`.
+/// The operator's EF_RUNTIME for one vector index or for all, written as `[INDEX=]N`.
 #[derive(Clone, Debug)]
 pub struct EfRuntime {
     index: Option<String>,
@@ -82,7 +82,7 @@ impl Import {
         Ok(())
     }
 
-    /// Gives the operator's values to the indexes that the cluster has already.
+    /// Sets the operator's EF_RUNTIME values in the vector indexes that the cluster already has.
     pub(crate) async fn change_ef_runtime(&mut self, given: &[EfRuntime]) -> Result<()> {
         let mut indexes = Indexes::default();
         for name in texts(&self.target.read(b"", &[b"FT._LIST"]).await?) {

@@ -58,12 +58,12 @@ fn is_near(one: f64, other: f64) -> bool {
     one.to_bits().abs_diff(other.to_bits()) <= STEPS_MAX
 }
 
-/// Returns true if `exact` is a value of a narrow type, and `printed` is that value with fewer digits.
+/// Returns true if `exact` is a 16- or 32-bit float, and `printed` is the same value with fewer digits.
 fn is_narrow_spelling(printed: f64, exact: f64) -> bool {
     let shortened =
         |value: f64, decimals: usize| format!("{value:.decimals$e}").parse().unwrap_or(value);
     let is_spelled = |short: f64, value: f64| {
-        // The next double rounds a tie the other way.
+        // Try both neighbouring doubles, since a value halfway between two decimals may round either way.
         let ties = [value.next_down(), value.next_up()];
         (0..NARROW_DIGITS_MAX).any(|decimals| {
             ties.iter()
@@ -74,7 +74,8 @@ fn is_narrow_spelling(printed: f64, exact: f64) -> bool {
         let exponent = (printed.abs().log2().floor() as i32).max(exponent_min);
         let step = 2f64.powi(exponent + 1 - bits);
         let stored = (printed / step).round_ties_even() * step;
-        // The option FPHA leaves kvorum the digits of a float32. Whole numbers of 16 bits are printed whole.
+        // With the option FPHA of JSON.SET, kvorum stores a 16-bit float with the digits of a float32.
+        // Integers of the 16-bit types are never shortened.
         let is_stored = match bits {
             24 => is_near(stored, exact),
             _ => (stored as f32).to_bits() == (exact as f32).to_bits() && stored.fract() != 0.0,

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use kvorum_client::reply_text;
 
-/// The result of a transfer, or of a step of one.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a transfer has failed. The text is for the operator.
@@ -46,7 +45,7 @@ pub enum Error {
     /// The cluster's memory is full; with its error reply.
     #[error("the target refuses to write: {0}")]
     OutOfMemory(String),
-    /// No node still has a pinned view, or the earlier view that a differential backup builds on.
+    /// No node still has the shard snapshot to read, or the earlier one that a differential backup needs.
     #[error(
         "no node has the view of a shard any more: its replicas were restarted or replaced, or the shard \
          was removed. Run the command again"
@@ -61,7 +60,7 @@ pub enum Error {
     /// The source's stream cannot be followed from the stored position, for this reason.
     #[error("{0}")]
     NeedsSnapshot(String),
-    /// The stored position is not the one that this importer wrote.
+    /// Another importer or a client has changed the replication position that is stored in the cluster.
     #[error(
         "another 'ctl import --follow' has taken over, or a client has removed the position from the cluster"
     )]
@@ -69,7 +68,7 @@ pub enum Error {
     /// A batch of a journal is missing or damaged, so reading it again will not help.
     #[error("{0}")]
     BrokenJournal(String),
-    /// A replica of an export cannot take the cluster's writes, so a new snapshot will not help.
+    /// A Redis replica that `ctl export --serve` feeds cannot apply the writes. A resync will not help.
     #[error("{0}")]
     UnfitReplica(String),
     /// Only the operator can help; the text says how.
@@ -77,7 +76,6 @@ pub enum Error {
     Failed(String),
 }
 
-/// Formats an [`Error::Failed`].
 macro_rules! failed {
     ($($text:tt)*) => { $crate::Error::Failed(format!($($text)*)) };
 }

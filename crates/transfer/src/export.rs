@@ -31,7 +31,6 @@ use crate::report::Named;
 use crate::store::Cluster;
 use crate::target::Target;
 
-/// The options of an export.
 pub struct Options {
     /// Client addresses of routers or nodes.
     pub from: Vec<String>,
@@ -44,11 +43,9 @@ pub struct Options {
     pub modules: Modules,
 }
 
-/// How an export ended.
 #[derive(Serialize)]
 pub struct Report {
     pub keys: u64,
-    /// The number of function libraries in the file.
     pub libraries: usize,
     pub bytes: u64,
     pub seconds: f64,
@@ -56,7 +53,7 @@ pub struct Report {
     pub no_moment: Option<String>,
     /// Keys that were read in parts while clients changed them.
     pub changed: Named,
-    /// Streams for which `--for` matters.
+    /// Streams whose encoding depends on the server version that `--for` names.
     pub unportable: Named,
     /// Hashes that are written without the expiry times of their fields.
     pub endless: Named,

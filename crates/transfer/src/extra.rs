@@ -9,8 +9,8 @@ use crate::store::{Cluster, each_page};
 use crate::streams::Argv;
 use crate::target::is_unfinished;
 
-/// Fails if the cluster has keys, before they are pruned for a source that has none. Such a source has more
-/// likely lost its data, or is the wrong one.
+/// Fails if the cluster has keys. Called before `--prune` would delete them all because the source is empty:
+/// such a source has more likely lost its data, or is the wrong one.
 pub(crate) fn refuse_any(cluster: &mut Cluster<'_>, databases: Range<u8>) -> Result<()> {
     for database in databases {
         cluster.target.select(database);

@@ -66,11 +66,11 @@ pub(crate) fn loading(name: &[u8], cursor: u64, chunk: &[u8]) -> impl Iterator<I
         })
 }
 
-/// Returns a chunk's term of a digest that does not depend on the chunk boundaries.
+/// Returns a chunk's summand of a Bloom filter's digest. The sum does not depend on the chunk boundaries.
 pub(crate) fn digest(cursor: u64, chunk: &[u8]) -> u64 {
     const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
-    // The bits per item are a logarithm of the error rate, whose last bit depends on the server's C library.
-    // The rate counts, and so do the numbers of bits and hashes that follow from it.
+    // Leave the bits per item out of the digest: they are a logarithm whose last bit depends on the server's
+    // C library. The error rate and the numbers of bits and hashes still count.
     let header = (cursor == HEADER_CURSOR).then(|| Header::decode(chunk));
     let header = header.flatten().map(|mut header| {
         (header.layers.iter_mut()).for_each(|layer| layer.bits_per_item = 0.0);

@@ -36,11 +36,9 @@ const NAMED_MAX: usize = 3;
 
 pub(crate) const TOO_LONG: &str = "a value exceeds kvorum's size limit";
 
-/// The options of an import.
 pub struct Options {
     /// Client addresses of routers or nodes.
     pub to: Vec<String>,
-    /// The login at the target cluster.
     pub login: Login,
     /// Only keys that match this SCAN pattern are copied, and no libraries.
     pub pattern: Option<String>,
@@ -58,17 +56,15 @@ pub struct Options {
     pub ef_runtime: Vec<EfRuntime>,
 }
 
-/// What a pass does with the keys.
+/// What one pass over the source's keys does with each key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Task {
     Copy,
     Compare,
 }
 
-/// A running import.
 pub(crate) struct Import {
     pub(crate) target: Target,
-    /// True if existing keys are overwritten.
     pub(crate) replaces: bool,
     /// True if the target has keys, so each key is compared first and not written again if it is equal.
     pub(crate) compares_first: bool,
@@ -99,7 +95,6 @@ impl Import {
         failed!("{error}\n{copied}; run the command with --replace to resume")
     }
 
-    /// Formats a key of the selected database for a message.
     pub(crate) fn name_of(&self, key: &[u8]) -> String {
         name_in(self.target.database().into(), key)
     }
@@ -185,7 +180,6 @@ impl Import {
         Ok(())
     }
 
-    /// Compares all keys, and rechecks those that differ.
     pub(crate) async fn compare(
         &mut self,
         source: &mut Source,
@@ -360,7 +354,7 @@ impl Import {
     }
 
     /// Copies a large collection part by part. Returns false if another value replaced it meanwhile; true if
-    /// it was copied, or the reason against that was reported.
+    /// it was copied, or was reported as not copied.
     async fn copy_large(&mut self, source: &mut Source, head: &Head) -> Result<bool> {
         if self.compares_first && self.is_same(source, head).await? {
             self.report.same += 1;
@@ -421,7 +415,6 @@ impl Import {
         self.target.expiries(key, source.end(key).await?).await
     }
 
-    /// Returns true if a large collection is the same at the target.
     async fn is_same(&mut self, source: &mut Source, head: &Head) -> Result<bool> {
         let (key, kind) = (&head.key[..], head.kind);
         let end = source.end(&head.key).await?;

@@ -108,8 +108,8 @@ pub(crate) fn replicated(command: &[&[u8]]) -> Option<Argv> {
 }
 
 impl Import {
-    /// Defines indexes in the cluster. An existing one with another definition ends the import before any key
-    /// is copied, unless the import replaces or `skips`.
+    /// Defines indexes in the cluster. If one exists with another definition, the import fails before any key
+    /// is copied, unless `--replace` or `skips` is set.
     pub(crate) async fn copy_indexes(&mut self, indexes: &Indexes, skips: bool) -> Result<()> {
         for (name, args) in &indexes.definitions {
             match self.index_in_target(name).await? {
@@ -161,7 +161,6 @@ impl Import {
         Ok(())
     }
 
-    /// Reports the indexes that the cluster lacks.
     pub(crate) async fn compare_indexes(&mut self, indexes: &Indexes) -> Result<()> {
         for name in indexes.definitions.keys() {
             if self.index_in_target(name).await?.is_none() {
@@ -177,9 +176,9 @@ impl Import {
     }
 }
 
-/// Defines the indexes, aliases and dictionaries among a backup's rows that a cluster in use lacks, and
-/// returns their names. A restore of only some keys defines none, since an index may have been dropped on
-/// purpose. Every one that stays missing or different gets a warning.
+/// Defines the search indexes, aliases and dictionaries of a backup that a cluster in use lacks, and returns
+/// their names. A restore of only some keys defines none, since an index may have been dropped on purpose.
+/// Every one that stays missing or different gets a warning.
 pub(crate) fn restore_missing(
     nodes: &mut Nodes<'_>,
     backed_up: &[(Vec<u8>, Vec<u8>)],
@@ -270,7 +269,6 @@ pub(crate) fn commands_of(catalog: &Catalog) -> Vec<u8> {
     out
 }
 
-/// Formats an index's name for a report's list of keys.
 fn shown(name: &[u8]) -> String {
     format!("{} (index)", name_of(name))
 }

@@ -25,14 +25,12 @@ const TOO_MANY: &str = "this library would take the libraries over kvorum's size
 #[derive(Default)]
 pub(crate) struct Libraries {
     sources: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The size of all sources together.
     bytes: usize,
     /// The name of the first library that exceeded `HELD_BYTES_MAX`.
     dropped: Option<Vec<u8>>,
 }
 
 impl Libraries {
-    /// Fetches the libraries of a cluster.
     pub(crate) async fn of_cluster(target: &mut Target) -> Result<Self> {
         let (reply, mut libraries) = (target.read(b"", &LIST).await?, Self::default());
         libraries
@@ -95,8 +93,8 @@ impl Libraries {
 }
 
 impl Import {
-    /// Loads libraries into the cluster. An existing one with other code ends the import before it has begun,
-    /// unless the import replaces or `skips`.
+    /// Loads libraries into the cluster. If one exists with other code, the import fails before any key is
+    /// copied, unless `--replace` or `skips` is set.
     pub(crate) async fn copy_libraries(
         &mut self,
         libraries: &Libraries,
@@ -125,7 +123,7 @@ impl Import {
                 ));
             }
         }
-        // Retry refusals: a function that changed its library is free only once the former one is replaced.
+        // Retry refusals: a function that moved between libraries clashes until the old one is replaced.
         let mut refused = Vec::new();
         for (name, source) in due {
             if self.load_library(source).await?.is_some() {
@@ -161,7 +159,6 @@ impl Import {
     }
 }
 
-/// Formats a library's name for a report's list of keys.
 fn shown(name: &[u8]) -> String {
     format!("{} (library)", name_of(name))
 }

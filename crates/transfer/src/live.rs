@@ -137,7 +137,8 @@ impl<'a> Live<'a> {
         Ok(keys == 0 && self.pairs.len() == 1)
     }
 
-    /// Selects a database on both sides for a pass. `done` is the verb in the progress line.
+    /// Selects a database on both sides, to copy or compare its keys. `done` is the verb in the progress
+    /// line.
     async fn begin(&mut self, pair: Pair, done: &'static str) -> Result<()> {
         let mut total = 0;
         self.import.target.select(pair.to);

@@ -114,8 +114,8 @@ pub(crate) fn expiry_of_restore(life: &[u8], options: &[&[u8]]) -> Result<Option
         .transpose()
 }
 
-/// Translates XADD or XTRIM, dropping the options of Redis 8 that change no entry. IDMP cannot be combined
-/// with the logged id, so its request gets a command of its own.
+/// Translates XADD or XTRIM, dropping the options of Redis 8 that change no entry. The option IDMP cannot be
+/// combined with an explicit entry id, so it becomes a separate command.
 fn add_or_trim(args: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
     let (mut plain, mut rest, mut sender) = (args[..2].to_vec(), &args[2..], None);
     while let Some(option) = rest.first() {
@@ -125,7 +125,7 @@ fn add_or_trim(args: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
             b"IDMP" => (3, false),
             b"NOMKSTREAM" | b"DELREF" | b"ACKED" => (1, true),
             b"MAXLEN" | b"MINID" => (2 + usize::from(matches!(rest, [_, b"=" | b"~", ..])), true),
-            // The server has made the threshold exact, and kvorum accepts no LIMIT with that.
+            // The server logs an exact trim threshold instead of `~`, and kvorum accepts no LIMIT with that.
             b"LIMIT" => (2, false),
             _ => break,
         };
@@ -138,7 +138,7 @@ fn add_or_trim(args: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
     let add = plain.iter().chain(rest).collect();
     match (sender, rest) {
         (None, _) => Ok(vec![add]),
-        // The server logs a repeated request as it came, although it has added nothing.
+        // The server logs a duplicate XADD IDMP unchanged, with `*` as its id, although it added nothing.
         (Some(_), [b"*", ..]) => Ok(Vec::new()),
         (Some((producer, name)), [id, fields @ ..]) => {
             let pairs = fields.chunks_exact(2).map(|pair| (pair[0], pair[1]));

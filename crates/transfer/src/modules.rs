@@ -6,7 +6,6 @@ use kvorum_rdb::Kind;
 
 use crate::error::Error;
 
-/// The modules of the server that gets an export.
 #[derive(Clone, Debug)]
 pub struct Modules {
     /// The types for which the server has a module.
@@ -39,7 +38,7 @@ pub(crate) fn kind_of(command: &[u8]) -> Option<Kind> {
     }
 }
 
-/// Returns the error for a key that a replica may be unable to hold.
+/// Returns the error for a key whose type needs a module that the Redis replica may lack.
 pub(crate) fn needs_module(name: &str) -> Error {
     Error::UnfitReplica(format!(
         "the key {name} is a JSON document or a Bloom filter, which a replica holds only with a module. The \

@@ -29,7 +29,7 @@ pub(crate) struct LargeKey<'a> {
     pub(crate) bytes: u64,
 }
 
-/// Reads a large value of about `bytes` bytes. Returns true if a client changed it meanwhile.
+/// Reads a large value in parts, and passes them to `visit`. Returns true if a client changed it meanwhile.
 pub(crate) fn read(store: &mut impl Store, large: LargeKey<'_>, visit: Visit<'_>) -> Result<bool> {
     let LargeKey { key, kind, bytes } = large;
     let mut reading = Reading {
@@ -150,8 +150,8 @@ impl<S: Store> Reading<'_, S> {
         self.store.field_expiries_in(&reply)
     }
 
-    /// Reads the last part together with the length. A collection that has become small is returned whole,
-    /// whatever the cursor, and only its length in the same step shows that members have come twice.
+    /// Reads a collection's last part atomically with its length. A scan returns a collection that has become
+    /// small whole, whatever the cursor, and only the length reveals that members were then read twice.
     fn last_part(&mut self, kind: PlainType, requests: &[Request; 2]) -> Result<Vec<u8>> {
         let commands = requests.each_ref().map(Request::args);
         let both = lists(&self.store.query(Request::step(self.key, &[], &commands))?);
@@ -218,7 +218,7 @@ impl<S: Store> Reading<'_, S> {
         )
     }
 
-    /// Repeats a range command with two ids among its arguments, until it has read all entries up to `last`.
+    /// Repeats a stream range command, `before start end behind`, until it has read all entries up to `last`.
     fn range(
         &mut self,
         before: &[&[u8]],

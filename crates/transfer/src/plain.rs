@@ -22,7 +22,6 @@ impl PlainType {
         of.copying.as_ref().map(|copying| Self { of, copying })
     }
 
-    /// Returns the type that TYPE calls by this name.
     pub(crate) fn of(name: &[u8]) -> Option<Self> {
         Self::new(ValueType::named(name)?)
     }
@@ -53,7 +52,6 @@ impl PlainType {
         self.copying.has_expiries
     }
 
-    /// Returns the number of arguments that make up one element.
     pub(crate) fn width(self) -> usize {
         self.copying.width
     }
@@ -62,14 +60,12 @@ impl PlainType {
         (self.copying.part)(element, expiry)
     }
 
-    /// Appends the request that reads the whole value.
     pub(crate) fn put_read(self, key: &[u8], out: &mut Vec<u8>) {
         let (command, options) = self.copying.read;
         let options = options.iter().map(|option| option.as_bytes());
         put_args(out, &request(command, key, options));
     }
 
-    /// Appends the request for the number of elements.
     pub(crate) fn put_len(self, key: &[u8], out: &mut Vec<u8>) {
         put_args(out, &self.of.len_request(key));
     }
@@ -115,7 +111,7 @@ impl PlainType {
         request(command, key, args)
     }
 
-    /// Appends the request that reads the same elements from the other side; for a list, from `index` on.
+    /// Appends the request that reads these elements back from the copy; for a list, from `index` on.
     pub(crate) fn put_read_back(self, key: &[u8], args: &[&[u8]], index: usize, out: &mut Vec<u8>) {
         if self.is_single() {
             put_args(out, &[self.copying.lookup.as_bytes(), key]);
@@ -138,7 +134,7 @@ impl PlainType {
             && elements.all(|element| confirms(&mut reply, element))
     }
 
-    /// Like [`Self::is_same`], but a document may differ as it does after the same commands in RedisJSON.
+    /// Like [`Self::is_same`], but tolerates the float rounding by which RedisJSON and kvorum differ.
     pub(crate) fn is_equivalent(self, args: &[&[u8]], reply: &[u8]) -> bool {
         self.is_same(args, reply)
             || self.of.rdb == Kind::Json

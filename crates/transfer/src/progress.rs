@@ -7,14 +7,13 @@ use kvorum_base::words::counted;
 
 use crate::units::amount;
 
-/// A progress event for the operator.
 #[derive(Clone, Copy)]
 pub enum Event<'a> {
-    /// A line that replaces the last such line.
+    /// A progress line, which overwrites the previous one.
     Advanced(&'a str),
-    /// The pass that those lines were about is over.
+    /// The work that the progress lines were about is over.
     Ended,
-    /// A line that should stay.
+    /// A message that should stay on the screen.
     Notice(&'a str),
 }
 
@@ -41,7 +40,6 @@ fn report(event: Event<'_>) {
 pub(crate) struct Progress {
     /// The verb for the progress line, such as "copied".
     done: &'static str,
-    /// The total number of keys, if it is known.
     total: Option<u64>,
     pub(crate) keys: u64,
     pub(crate) bytes: u64,

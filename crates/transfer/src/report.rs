@@ -11,7 +11,7 @@ use crate::units::amount;
 
 /// The maximum number of names that are printed of each list. `--json` prints all.
 const NAMES_MAX: usize = 100;
-/// The maximum number of names kept in each list about a file, so that memory does not grow with it.
+/// The maximum number of key names in each list of a file import's report, which bounds its memory.
 const KEPT_NAMES_MAX: usize = 1000;
 /// The maximum bytes of a key that are shown.
 const NAME_BYTES_MAX: usize = 1024;
@@ -54,7 +54,6 @@ struct Unnamed {
     different: usize,
 }
 
-/// How an import ended.
 #[derive(Default, Debug, Serialize)]
 pub struct Report {
     /// Keys that were written, and their bytes.
@@ -62,9 +61,7 @@ pub struct Report {
     pub(crate) bytes: u64,
     /// Keys that were the same at the target already.
     pub(crate) same: u64,
-    /// Libraries of functions that were loaded.
     pub(crate) libraries: u64,
-    /// Search indexes that were defined.
     pub(crate) indexes: u64,
     pub(crate) seconds: f64,
     /// Keys that the target already had with other values, and that were left unchanged.
@@ -209,7 +206,6 @@ impl Report {
     }
 }
 
-/// Formats the report as lines of text.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (copied, seconds) = (self.copied, self.seconds);

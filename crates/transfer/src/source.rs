@@ -27,8 +27,8 @@ pub(crate) const GROUP_BYTES: u64 = 2 << 20;
 pub(crate) const PART_BYTES: u64 = 256 << 10;
 /// The maximum number of elements in one part of a large collection.
 pub(crate) const PART_ELEMENTS_MAX: u64 = 4096;
-/// The most arguments of a value that is written in one step: small ones take little memory, but as much
-/// time.
+/// The most arguments of a value that is written by one command. A limit on bytes is not enough: short
+/// arguments take as much time as long ones.
 pub(crate) const ARGS_MAX: usize = 32 * 1024;
 /// The size of an element if the source denies MEMORY USAGE. A high guess only makes the parts smaller.
 const GUESSED_ELEMENT_BYTES: u64 = 512;
@@ -52,7 +52,6 @@ pub(crate) struct Head {
     is_large: bool,
 }
 
-/// A key with its whole value.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
     pub(crate) key: Vec<u8>,
@@ -99,14 +98,14 @@ pub(crate) struct Walk {
     index: usize,
     /// The approximate number of elements per part.
     count: usize,
-    /// True if the walk ended early because the key now has another type.
+    /// True if the reading ended early because the key now has another type.
     pub(crate) is_broken: bool,
 }
 
 pub(crate) struct Source {
     server: String,
     link: Link,
-    /// All slots, unless it is a primary of a cluster.
+    /// The slots that the server owns: all, unless it is a primary of a Redis Cluster.
     slots: SlotSet,
     database: u32,
     /// True if the server has PEXPIRETIME (Redis 7). Older ones report only the remaining TTL.
@@ -167,13 +166,12 @@ impl Source {
         put_args(&mut request, &[b"PEXPIRETIME", b"kvorum"]);
         fields::put_expiry_query(b"kvorum", &[b"field", b""], &mut request);
         let replies = source.exchange(&request, 2).await?;
-        // In a cluster, another node may own the probe's key. A redirect also shows that the command exists.
+        // In a cluster, another node may own the test key. A redirect also shows that the command exists.
         source.has_expiretime = replies[0].starts_with(b":") || replies[0].starts_with(b"-MOVED");
         source.has_field_expiries = !replies[1].starts_with(b"-ERR");
         Ok(source)
     }
 
-    /// Sends all further requests to this database.
     pub(crate) async fn select(&mut self, database: u32) -> Result<()> {
         if database != self.database {
             self.query(&[b"SELECT", database.to_string().as_bytes()])
@@ -556,7 +554,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the next values, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Load>> {
         loop {
             if let Some(head) = self.heads.pop_front_if(|head| head.is_large) {
@@ -579,7 +576,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Fetches the type and size of the next keys.
     async fn describe(&mut self) -> Result<()> {
         let rest = self.keys.split_off(self.keys.len().min(KEYS_AT_ONCE));
         let keys = std::mem::replace(&mut self.keys, rest);

@@ -30,7 +30,7 @@ pub(crate) trait Store {
     }
 
     /// Passes a stream's parts to the visitor, if the store can do that without commands. No command lists
-    /// the IDMP requests of producers, or the order of released entries.
+    /// the requests remembered for XADD IDMP, or the order of the entries that XNACK released.
     fn read_stream(&mut self, _key: &[u8], _visit: Visit<'_>) -> Option<Result<()>> {
         None
     }
@@ -58,7 +58,6 @@ pub(crate) trait Store {
     }
 }
 
-/// A blocking client of a cluster.
 pub(crate) struct Cluster<'a> {
     pub(crate) runtime: &'a Runtime,
     pub(crate) target: &'a mut Target,
@@ -72,7 +71,7 @@ impl Cluster<'_> {
         }
         let (sign, mut next, mut count) = (sign_of(self.target.database()), Some(0), 0);
         while let Some(first) = next {
-            // A shard counts all its runs of slots, so the first request only finds where this run ends.
+            // A shard counts all its slot ranges together, so the first request only finds this one's end.
             let (last, _) = self.sweep(&[b"COUNT", &sign], first..=SLOT_COUNT - 1, &[])?;
             let (last, keys) = self.sweep(&[b"COUNT", &sign], first..=last, &[])?;
             count += number(&keys)?;
@@ -81,8 +80,8 @@ impl Cluster<'_> {
         Ok(count)
     }
 
-    /// Sends KVORUM.SLOTS to the first slot's owner. Returns the end of the first covered run, and the
-    /// result.
+    /// Sends KVORUM.SLOTS to the shard that owns the first of `slots`. Returns the last slot of the first
+    /// contiguous range that its reply covers, and the result.
     fn sweep(
         &mut self,
         before: &[&[u8]],
@@ -176,7 +175,6 @@ fn slot_behind(slot: u16) -> Option<u16> {
     (slot < SLOT_COUNT - 1).then(|| slot + 1)
 }
 
-/// Parses a reply that is a count.
 pub(crate) fn number(reply: &[u8]) -> Result<u64> {
     let number = Elements::new(reply)
         .integer()

@@ -305,7 +305,6 @@ async fn groups(
     Ok(groups)
 }
 
-/// Returns true if a stream is the same at the target.
 pub(crate) async fn compare(source: &mut Source, target: &mut Target, key: &[u8]) -> Result<bool> {
     let asked: [&[u8]; 3] = [b"XINFO", b"STREAM", key];
     let (here, there) = (source.query(&asked).await?, target.read(key, &asked).await?);

@@ -9,7 +9,6 @@ use crate::streams::Making;
 use crate::target::{Put, Target};
 use crate::{filters, streams};
 
-/// Copies a value; `None` if it is not there any more.
 pub(crate) async fn copy(
     source: &mut Source,
     target: &mut Target,
@@ -33,7 +32,6 @@ pub(crate) async fn copy(
     }
 }
 
-/// Returns true if a value and its expiry time are the same at the target.
 pub(crate) async fn is_same(
     source: &mut Source,
     target: &mut Target,

@@ -163,7 +163,7 @@ fn why_refused(name: &str) -> Option<&'static str> {
     }
     let container = name.split('|').next()?.as_bytes();
     let reason = refused::reason(name.as_bytes()).or_else(|| refused::reason(container));
-    // Some commands read their subcommand as an argument.
+    // A command without subcommands in kvorum's table takes them as plain arguments, so all count as known.
     let is_known = table::lookup(container).is_some_and(|spec| spec.subcommands.is_empty());
     reason.or((!is_known).then_some("kvorum does not know it"))
 }
@@ -184,7 +184,6 @@ async fn has_long_element(source: &mut Source, head: &Head) -> Result<bool> {
     Ok(false)
 }
 
-/// Formats the survey as lines of text.
 impl fmt::Display for Survey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (size, planned) = (amount(self.bytes), amount(self.bytes / 5 * 9));

@@ -27,34 +27,31 @@ use crate::store::number;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long writes are retried that all get OOM: nodes report free memory to each other with a delay.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause between two attempts.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 /// Expiry times this close count as equal: older servers report only a TTL, which ages in transit.
 pub(crate) const END_TOLERANCE_MS: u64 = 1000;
-/// The TTL of an unfinished collection; each part renews it.
+/// The TTL of a large collection while it is copied under a temporary name; each part renews it.
 const UNFINISHED_MS: &[u8] = b"3600000";
 /// The prefix of an unfinished collection's temporary name.
 const UNFINISHED_PREFIX: &[u8] = b"kvorum-import:{";
-/// The suffix of that temporary name in an ordered database, where the name begins with the key.
+/// The suffix of a half-copied collection's temporary name in a database with sorted keys.
 const UNFINISHED_SUFFIX: &[u8] = b"\0kvorum-import";
-/// How long a session is used before a new one is opened.
+/// How long a client session, which makes retries idempotent, is used before a new one is opened.
 const SESSION_USE: Duration = Duration::from_secs(3600);
 const SESSION_SECONDS: &[u8] = b"86400";
 
-/// Makes a node route keys to their shards, for an ordered database. A server that refuses this has none.
+/// Makes a node forward each key to its shard. Needed for databases with sorted keys, whose slots a client
+/// cannot compute. A server that refuses this command has no such database.
 const ROUTED: &[&[u8]] = &[b"KVORUM.ROUTED"];
 
-/// Returns true if this is the name of an unfinished collection.
 pub(crate) fn is_unfinished(name: &[u8]) -> bool {
     name.starts_with(UNFINISHED_PREFIX) || name.ends_with(UNFINISHED_SUFFIX)
 }
 
-/// Returns the patterns that match the temporary names of unfinished collections.
 pub(crate) fn unfinished_patterns() -> [Vec<u8>; 2] {
     [[UNFINISHED_PREFIX, b"*"], [b"*", UNFINISHED_SUFFIX]].map(|parts| parts.concat())
 }
 
-/// The outcome of writing a value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Put {
     Done,
@@ -64,7 +61,7 @@ pub(crate) enum Put {
     Refused(String),
 }
 
-/// A session for the parts of large collections.
+/// A client session, which makes each part of a large collection apply exactly once.
 struct Session {
     token: Vec<u8>,
     opened: Instant,
@@ -76,11 +73,11 @@ pub(crate) struct Target {
     cluster: Cluster,
     /// True if connected to a node's cluster port, which counts and serves only its own slots.
     pub(crate) is_node: bool,
-    /// The ordered databases, as bits.
+    /// A bit for each database that keeps its keys sorted.
     pub(crate) ordered: u16,
     /// For each slot, a hash tag that maps to it.
     tags: Arc<[String]>,
-    /// The number of requests of this client and its siblings that got another reply than OOM.
+    /// The number of requests that got a reply other than OOM, over all parallel clients of this import.
     accepted: Arc<AtomicUsize>,
     session: Option<Session>,
 }
@@ -142,12 +139,11 @@ impl Target {
         self.cluster.database
     }
 
-    /// Sends all further requests to this database.
     pub(crate) fn select(&mut self, database: u8) {
         self.cluster.database = database;
     }
 
-    /// Sets the client name of all further connections, by which a closed cluster admits a tool.
+    /// Sets the client name of further connections. A cluster that is closed to clients admits tools by it.
     pub(crate) fn call(&mut self, name: &'static str) {
         self.cluster.set_name(name);
     }
@@ -158,7 +154,6 @@ impl Target {
         Ok(!self.is_node && reply[0] == b":0\r\n")
     }
 
-    /// Returns those of `keys` that exist.
     pub(crate) async fn there(&mut self, mut keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>> {
         let requests = keys.iter().map(|key| Request::new(key, &[b"EXISTS", key]));
         let replies = self.query(&requests.collect::<Vec<_>>()).await?;
@@ -363,7 +358,8 @@ impl Target {
             .map(drop)
     }
 
-    /// Returns a temporary name in the key's slot. In an ordered database a boundary may rarely part them.
+    /// Returns a temporary name in the key's slot. In a database with sorted keys the name sorts right after
+    /// the key, so in rare cases a range boundary puts it into another slot.
     fn name_beside(&self, key: &[u8], more: &[u8]) -> Vec<u8> {
         if is_among(self.ordered, self.cluster.database) {
             let key = &key[..key.len().min(KEY_BYTES_MAX / 2)];
@@ -388,7 +384,7 @@ impl Target {
     pub(crate) async fn query(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
         let mut replies = self.cluster.query(requests, TIMEOUT).await?;
         // A pipeline gets only a share of the free memory at a time, so OOM is final only if it lasts. A
-        // sibling may take that share again and again.
+        // parallel client of this import may take that share again and again.
         let (mut sent, mut accepted_before, mut progressed) = (requests.len(), 0, Instant::now());
         loop {
             let refused =

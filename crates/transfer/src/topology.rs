@@ -18,14 +18,14 @@ pub struct Topology {
     pub nodes: Vec<Node>,
     /// The shards that have slots and a primary.
     pub shards: Vec<Shard>,
-    /// Whether a shard or the shard manager has no primary.
+    /// Whether any shard, or the Raft group that assigns slots to shards, has no primary.
     pub lacks_primary: bool,
     /// The bytes that `--max-memory` counts for one replica of each shard.
     pub memory_bytes: u64,
     /// The uncompressed size of the shards' data, which is about that of their backup files.
     pub logical_bytes: u64,
     pub ordered: Vec<u8>,
-    /// The lowest level (feature version) of any shard.
+    /// The lowest feature level of any shard: the version that decides which features it may use.
     pub level: u32,
 }
 
@@ -33,7 +33,7 @@ pub struct Node {
     pub id: u64,
     /// The address for cluster clients.
     pub client: String,
-    /// The address of its one-Redis port, if it has one.
+    /// The address of the node's proxy port, which serves the whole cluster as a single Redis, if any.
     pub one_redis: Option<String>,
     /// The slots of all its replicas.
     pub slots: SlotSet,
@@ -41,7 +41,6 @@ pub struct Node {
     pub memory_max_bytes: u64,
 }
 
-/// A shard that has a primary.
 pub struct Shard {
     pub slots: SlotSet,
     /// The client address of the primary.

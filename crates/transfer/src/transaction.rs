@@ -3,7 +3,7 @@
 use kvorum_client::Request;
 use kvorum_resp::ArgsBuf;
 
-/// A transaction accepts no further unit from this many commands on: it locks its keys until it ends.
+/// A transaction counts as full from this many commands on, since it locks its keys until it ends.
 const COMMANDS_FULL: usize = 8192;
 const BYTES_FULL: usize = 4 << 20;
 
@@ -50,7 +50,6 @@ impl Transaction {
         }
     }
 
-    /// Returns the position after the last command.
     pub(crate) fn end(&self) -> Boundary {
         Boundary {
             arguments: self.arguments.as_args().len(),

@@ -2,13 +2,11 @@
 
 use kvorum_base::words::counted;
 
-/// Returns the wall clock, in milliseconds since 1970.
 pub fn now_ms() -> i64 {
     let since = std::time::UNIX_EPOCH.elapsed();
     since.map_or(0, |since| since.as_millis() as i64)
 }
 
-/// Formats a duration for a message.
 pub fn time(ms: u64) -> String {
     let seconds = match ms / 1000 {
         seconds @ ..600 => seconds,
@@ -17,7 +15,6 @@ pub fn time(ms: u64) -> String {
     humantime::format_duration(std::time::Duration::from_secs(seconds)).to_string()
 }
 
-/// Formats a number of bytes for a message.
 pub fn amount(bytes: u64) -> String {
     match bytes {
         0..10_000 => counted(bytes, "bytes"),

@@ -9,7 +9,6 @@ use super::location::{LIST, Location};
 use crate::error::Result;
 use crate::journal::{Producer, files};
 
-/// The result of an [`audit`].
 #[derive(Default)]
 pub struct Audit {
     /// What is missing or damaged, if anything is.
@@ -18,8 +17,8 @@ pub struct Audit {
     pub requests: u32,
 }
 
-/// Checks that a location still has a backup, the backups that it depends on, and the batches that `journal`
-/// has written since. An error means only that the location did not answer.
+/// Checks that a backup location still has a backup, the backups that it depends on, and the later batches of
+/// changes that `journal` has written. An error means only that the location did not answer.
 pub fn audit(location: &Path, name: &str, journal: Option<&Producer>) -> Result<Audit> {
     let (location, mut audit) = (Location::new(location)?, Audit::default());
     let mut next = Some(name.to_owned());

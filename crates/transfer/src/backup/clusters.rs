@@ -19,15 +19,15 @@ use crate::journal::is_late;
 use crate::progress::notice;
 use crate::units::now_ms;
 
-/// The longest time that a takeover waits to see whether the other cluster still writes.
+/// The longest wait to see whether another cluster still writes to a backup location that this one claims.
 const WATCH_MS_MAX: u64 = 30_000;
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// A cluster's last scheduled write to the location: a mark of its journal, or a backup.
+/// A cluster's last scheduled write to the backup location: an entry of its change journal, or a backup.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Activity {
     moment_ms: u64,
-    /// The interval after which the next one was due.
+    /// The interval after which the cluster's next scheduled write was due.
     every_ms: u64,
 }
 
@@ -41,21 +41,19 @@ pub(super) struct Claim<'a> {
 }
 
 impl Backup {
-    /// Returns the id of the backup's cluster, for a message.
     pub fn cluster_name(&self) -> &str {
         name_of(self.cluster.as_deref())
     }
 }
 
 impl Folder {
-    /// Returns the ids of the clusters that have a backup here.
     pub fn clusters(&self) -> BTreeSet<Option<&str>> {
         let all = self.backups.values();
         all.map(|backup| backup.cluster.as_deref()).collect()
     }
 
-    /// Keeps only the backups of the `chosen` cluster. Without a choice, fails if another cluster wrote
-    /// concurrently with the one that a restore up to `until_ms` would use.
+    /// Keeps only the backups of the `chosen` cluster. Without a choice, fails if two clusters wrote here at
+    /// the same time, and a restore up to `until_ms` would use a backup of one of them.
     pub fn choose_cluster(mut self, chosen: Option<&str>, until_ms: Option<u64>) -> Result<Self> {
         let all = Vec::from_iter(self.clusters().into_iter().map(name_of)).join(", ");
         if let Some(chosen) = chosen {
@@ -90,7 +88,8 @@ impl Folder {
         Ok(self)
     }
 
-    /// Finds an earlier cluster that kept writing here after the cluster of `last` had taken over.
+    /// Finds a cluster that kept writing to this location after the cluster that made `last` had taken it
+    /// over.
     fn writer_beside<'a>(&'a self, last: &'a Backup) -> Option<&'a str> {
         let earlier = || self.backups.range(..=last.name()).map(|(_, backup)| backup);
         let own = earlier()
@@ -105,7 +104,7 @@ impl Folder {
         others.into_iter().find(went_on).map(name_of)
     }
 
-    /// Refuses a backup that would take the location from the schedule or the journal of another cluster.
+    /// Refuses a backup into a location that another cluster still uses for scheduled backups or its journal.
     pub(super) fn check_claim(&self, claim: &Claim<'_>) -> Result<()> {
         let (location, journals) = (&self.location, Archive::clusters(&self.location)?);
         let own_ms = (self.newest_first(claim.cluster).first()).map(|own| own.moment_ms);
@@ -138,12 +137,12 @@ impl Folder {
         Ok(())
     }
 
-    /// Waits until the next write of a cluster is overdue, and fails if one arrives. Returns false if its
-    /// interval is too long to wait for.
+    /// Waits until another cluster's next write to this location is overdue, and fails if that write arrives.
+    /// Returns false if the cluster writes too rarely to wait for it.
     fn await_silence(&self, cluster: Option<&str>, seen: Activity) -> Result<bool> {
         let began = Instant::now();
         loop {
-            // The moment may lie in the future.
+            // The time of the last write may lie in the future, so the time spent waiting here counts too.
             let age_ms = (now_ms() as u64).saturating_sub(seen.moment_ms);
             let silent_ms = age_ms.max(began.elapsed().as_millis() as u64);
             if is_late(silent_ms, seen.every_ms) {
@@ -168,7 +167,7 @@ impl Folder {
     fn activity_of(&self, cluster: Option<&str>) -> Option<Activity> {
         let own = self.newest_first(cluster);
         let scheduled = own.into_iter().find(|backup| backup.every_ms.is_some());
-        // An old journal may be unreadable, as in an archive tier. Its base backups still show the activity.
+        // An old journal may be unreadable, as in cold storage. Then the times of the backups are used.
         let mark = Archive::new(self.location.clone(), cluster).last_readable_mark();
         let mark = mark.ok().flatten().filter(|mark| {
             scheduled.is_none_or(|last| last.journal.is_some() || last.moment_ms <= mark.moment_ms)

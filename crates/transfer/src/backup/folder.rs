@@ -21,7 +21,7 @@ use crate::file::open::Opened;
 use crate::journal::batch::BatchId;
 use crate::moment::View;
 
-/// The number of concurrent requests to a location. A chain has hundreds of files, and a store may be far.
+/// The number of concurrent requests to a backup location, which may be far away and have hundreds of files.
 pub(crate) const REQUESTS_AT_ONCE: usize = 32;
 pub(super) const FORMAT: u32 = 1;
 
@@ -31,7 +31,6 @@ pub struct Backup {
     pub(super) format: u32,
     /// The moment that the backup shows, in Unix milliseconds.
     pub moment_ms: u64,
-    /// The id of the cluster that was backed up.
     #[serde(default)]
     pub cluster: Option<String>,
     /// The interval of the schedule that made the backup, if one did.
@@ -40,11 +39,11 @@ pub struct Backup {
     /// The slots of shards that had no primary. The backup has none of their keys.
     #[serde(default)]
     pub missing: Vec<(u16, u16)>,
-    /// The slots with keys that were lent to another shard: a transaction may be incomplete there.
+    /// The slots whose keys a cross-shard transaction had borrowed. The backup may have only part of it.
     #[serde(default)]
     pub uncertain: Vec<(u16, u16)>,
-    /// The ordered databases. If there is one, a file's slots say nothing about its keys, so the backup is
-    /// always full, and is no parent of a differential backup.
+    /// The databases that keep their keys sorted. Their keys move between slots, so a backup with such a
+    /// database is always full, and is no parent of a differential backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) ordered: Vec<u8>,
     /// The name of the backup that this differential backup builds on.
@@ -52,18 +51,19 @@ pub struct Backup {
     /// About how many keys the cluster had, and how many bytes `--max-memory` counted for them.
     pub keys: u64,
     pub(super) memory_bytes: u64,
-    /// The last backups before sharp drops in keys. Manifests of 0.2.0 lack them, so reading fills them in.
+    /// The earlier backups after which the key count fell sharply. Computed for manifests of version 0.2.0.
     #[serde(default)]
     pub(super) peaks: Option<Vec<Peak>>,
-    /// The journal batch that ends at the backup's moment. With one, the backup is a *base*, and always full.
+    /// The journal batch that ends at the backup's moment. If set, the backup is a *base*: a full backup on
+    /// which the journal's later changes build.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) journal: Option<BatchId>,
-    /// The views that the backup was read from, unless they belong to the journal.
+    /// The views (shard snapshots) that the backup was read from; empty if the journal owns them.
     pub(super) views: Vec<View>,
     pub(super) functions: RdbFile,
     /// The RDB files with the keys. Each slot that is not missing is in exactly one of them.
     pub(crate) files: Vec<RdbFile>,
-    /// The names and values of the catalog's rows for users and settings.
+    /// The users and settings, as names and values of rows in the cluster's system catalog.
     pub(super) rows: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -93,7 +93,6 @@ impl Backup {
         name_of_moment(self.moment_ms)
     }
 
-    /// Returns the total size of the backup's files.
     pub fn bytes(&self) -> u64 {
         self.rdb_files().map(|rdb_file| rdb_file.bytes).sum()
     }
@@ -176,7 +175,6 @@ impl RdbFile {
     }
 }
 
-/// Bytes of the CRC64 at the end of an RDB file.
 pub(super) const CHECKSUM_BYTES: usize = 8;
 
 /// The backups in a folder or an object store.
@@ -188,7 +186,7 @@ pub struct Folder {
     pub(super) damaged: BTreeMap<String, String>,
     /// The names of the backups that have no manifest yet, in an object store.
     pub(super) unfinished: Vec<String>,
-    /// Local copies of the files, for a restore that could not pin its backup against retention.
+    /// Local copies of the backups' files, for a restore that could not protect the originals from pruning.
     pub(super) copies: OnceLock<Copies>,
     lock: Option<File>,
 }
@@ -205,7 +203,6 @@ impl Folder {
         Self::of(location, lock)
     }
 
-    /// Releases the folder's lock, so that other backups can write.
     pub(super) fn unlock(&mut self) {
         drop(self.lock.take());
     }
@@ -281,19 +278,18 @@ impl Folder {
         names
     }
 
-    /// Returns the journals' base backups, each with the batch that ends at it, the newest first.
+    /// Returns the full backups that journals build on, newest first, each with the batch that ends at it.
     pub(crate) fn bases(&self) -> impl Iterator<Item = (&Backup, BatchId)> {
         let all = self.backups.values().rev();
         all.filter_map(|backup| Some((backup, backup.journal?)))
     }
 
-    /// Returns the name of the oldest backup.
     pub fn first(&self) -> Result<&str> {
         let first = self.names().into_iter().next();
         first.ok_or_else(|| failed!("{} has no backup", self.location))
     }
 
-    /// Returns the name of the last backup, or the last up to `until_ms`. A partial one counts only if named.
+    /// Returns the name of the last backup up to `until_ms`. A partial one counts only at exactly that time.
     pub fn last(&self, until_ms: Option<u64>) -> Result<&str> {
         let (first, location, mut names) = (self.first()?, &self.location, self.names());
         names.retain(|name| until_ms.is_none() || moment_of_name(name) <= until_ms);
@@ -338,7 +334,7 @@ impl Folder {
         !opened.contains(&false)
     }
 
-    /// Returns the still existing backups that `backup` records as the last before a sharp drop in keys.
+    /// Returns the earlier backups after which the key count fell sharply, as far as they still exist.
     pub fn peaks_of<'a>(&self, backup: &'a Backup) -> impl Iterator<Item = &'a Peak> {
         let exists = |name| self.backups.contains_key(name) || self.damaged.contains_key(name);
         backup
@@ -348,7 +344,7 @@ impl Folder {
             .filter(move |peak| exists(&peak.name))
     }
 
-    /// Returns the largest backup before a sharp drop from which the number of keys has not recovered.
+    /// Returns the largest backup before a sharp drop in the key count, if `backup` is still far below it.
     pub fn peak_above<'a>(&self, backup: &'a Backup) -> Option<&'a Peak> {
         let above = self
             .peaks_of(backup)
@@ -376,7 +372,6 @@ impl Folder {
         Ok(())
     }
 
-    /// Returns the backups of one cluster, the newest first.
     pub(super) fn newest_first(&self, cluster: Option<&str>) -> Vec<&Backup> {
         let all = self.backups.values().rev();
         all.filter(|backup| backup.cluster.as_deref() == cluster)
@@ -398,7 +393,7 @@ pub(crate) fn concurrently<T: Sync, A: Send>(items: &[T], ask: impl Fn(&T) -> A 
             )
         };
         let started = Vec::from_iter(shares.map(start));
-        // A node must survive a failure to spawn a thread, so that share runs here.
+        // A node must survive a failure to spawn a thread, so this thread does that share of the items.
         let answers = started
             .into_iter()
             .flat_map(|(share, thread)| match thread {

@@ -38,7 +38,7 @@ const CLOCK_SKEW_MS: i64 = 120_000;
 /// A key's database and name.
 type KeyName = (u64, Vec<u8>);
 
-/// The state of a reader or a writer: its connections and its report.
+/// The state of one reader or writer thread of a restore: its connections and its report.
 struct Worker {
     runtime: Runtime,
     import: Import,
@@ -51,7 +51,7 @@ struct Worker {
 #[derive(Clone)]
 pub(super) struct Expiries {
     began_ms: i64,
-    /// The numbers of keys, by the binary logarithm of their time to live at the beginning.
+    /// The key counts, by the binary logarithm of the TTL that the keys had at `began_ms`.
     counts: [u64; 64],
 }
 
@@ -70,7 +70,7 @@ pub(super) fn readers_for(nodes: usize) -> usize {
     nodes.clamp(4, 12).min(160 / nodes.max(1)).max(1)
 }
 
-/// Reads all files of the chain to their ends, and verifies their checksums.
+/// Reads all files of a backup and of the backups that it builds on, and verifies their checksums.
 pub(super) fn check_all(folder: &Folder, chain: &[&Backup], readers: usize) -> Result<()> {
     let pool = Pool::default();
     let mut parts = Vec::from_iter(Progress::new("checked", None).into_parts().take(readers));
@@ -92,13 +92,13 @@ pub(super) struct Plan<'a> {
     pub(super) options: &'a Options,
     pub(super) folder: &'a Folder,
     pub(super) chain: &'a [&'a Backup],
-    /// Describes the result: the chosen backup, or the manifest that a backup of the chosen mark would have.
+    /// The manifest of the state to restore: a real backup's, or a synthetic one for a point in the journal.
     pub(super) backup: &'a Backup,
     pub(super) readers: usize,
 }
 
-/// Writes the keys with the settings of `import`, and adds to its report. The keys that were `replayed`
-/// replace those of the chain. `may_write` is called before each write.
+/// Writes a backup's keys with the settings of `import`, and adds to its report. The keys that were
+/// `replayed` from the journal replace those in the backup's files. `may_write` is called before each write.
 pub(super) fn load(
     plan: Plan<'_>,
     import: &mut Import,
@@ -210,7 +210,7 @@ impl Expiries {
         }
     }
 
-    /// Counts a key that expires `later_ms` after `end`. One that has already expired is not written.
+    /// Counts a key whose expiry time is `end` plus `later_ms`, unless that time has already passed.
     fn add(&mut self, end: Option<i64>, later_ms: i64) {
         let end_ms = end.map(|end| end.saturating_add(later_ms));
         if let Some(end_ms) = end_ms.filter(|end_ms| *end_ms >= self.began_ms) {
@@ -247,7 +247,7 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Returns the files to read, interleaved: neighbouring files mostly go to the same shard.
+    /// Returns the files to read, interleaved to spread the load: neighbouring files mostly go to one shard.
     fn files<'b>(&self, backup: &'b Backup, readers: usize) -> impl Iterator<Item = &'b RdbFile> {
         let needed = backup
             .files

@@ -34,10 +34,11 @@ pub use self::write::{Made, Order, make, request_base};
 use crate::error::{Result, failed};
 use crate::progress::Progress;
 
-/// The check of a file reports its progress every this many bytes.
+/// The number of bytes between two progress reports while a file is verified.
 const PROGRESS_BYTES: u64 = 64 << 10;
 
-/// Verifies all backups, or the chain of the last one up to `until_ms`. `tell` gets each name and result.
+/// Verifies all backups or, with `until_ms`, those that a restore to that time needs. `tell` gets each
+/// result.
 pub fn verify(
     folder: &Folder,
     until_ms: Option<u64>,

@@ -23,7 +23,7 @@ use crate::progress::notice;
 use crate::units::now_ms;
 
 const PREFIX: &str = "restoring.";
-/// How long a pin holds. The pin of a killed restore must not keep a journal for ever.
+/// How long a pin protects a backup from pruning. That of a killed restore must not last for ever.
 const LIFE_MS: u64 = 24 * 3_600_000;
 const COPY_BUFFER_BYTES: usize = 1 << 20;
 
@@ -37,7 +37,7 @@ pub(crate) struct Pin<'a> {
     name: Option<String>,
 }
 
-/// Local copies of the files of backups. They share one file, since a chain may have thousands.
+/// Local copies of backup files. They share one temporary file, since a restore may need thousands.
 pub(super) struct Copies(Mutex<Option<Scratch>>);
 
 struct Scratch {
@@ -48,7 +48,7 @@ struct Scratch {
 }
 
 impl Folder {
-    /// Pins the files that a restore into `cluster` needs; `last` is the last backup up to the restored time.
+    /// Protects from pruning the files that a restore into `cluster` needs; `last` is its newest backup.
     pub(crate) fn pin(&self, last: &Backup, cluster: Option<&str>) -> Pin<'_> {
         let stem = format!("{PREFIX}{}.{}.", cluster.unwrap_or_default(), last.name());
         let name = format!("{stem}{}", now_ms());
@@ -68,7 +68,8 @@ impl Folder {
         }
     }
 
-    /// Returns the backups that running restores have pinned, and their bases. Removes expired pins.
+    /// Returns the backups that running restores have protected from pruning (pinned), and the full backups
+    /// that their journals build on. Removes expired pins.
     pub(super) fn pinned(&self) -> Result<Vec<&Backup>> {
         let mut pinned = Vec::new();
         for name in files::list(&self.location, "")? {
@@ -111,7 +112,7 @@ impl Pin<'_> {
 impl Drop for Pin<'_> {
     fn drop(&mut self) {
         if let Some(name) = &self.name {
-            // A pin that stays expires by itself.
+            // A failure is harmless: a pin file that is left behind expires by itself.
             drop(files::remove(self.location, name));
         }
     }

@@ -27,7 +27,8 @@ impl Folder {
     }
 
     /// Removes a cluster's backups, except the retained ones and those that they depend on. Returns the
-    /// removed names. The journal is cut first, so that no batch is left without its base.
+    /// removed names. Old journal batches are removed first, so that none outlives the full backup that it
+    /// builds on.
     pub(super) fn thin(&self, cluster: Option<&str>, keep: Retention) -> Result<Vec<String>> {
         let (archive, own) = (
             Archive::new(self.location.clone(), cluster),
@@ -40,7 +41,7 @@ impl Folder {
             archive.first_number()?
         };
         bases.retain(|_| first_batch.is_some());
-        // Pins are read anew before each step, since a restore may begin at any time.
+        // A restore may begin at any time, so the list of backups in use is read anew before each removal.
         let spared = || {
             let mut spared = self.pinned()?;
             spared.retain(|backup| backup.cluster.as_deref() == cluster);

@@ -7,10 +7,10 @@ use crate::error::Result;
 use crate::moment::nodes::Nodes;
 use crate::units::now_ms;
 
-/// The maximum length of a failure's text in the catalog.
+/// The maximum length of a failed backup's error text, which is stored in the cluster's system catalog.
 const WHY_CHARS_MAX: usize = 500;
 
-/// The outcomes of the latest backups, stored as a row of the catalog.
+/// The outcomes of the latest backups, stored as a row of the cluster's system catalog.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
@@ -18,13 +18,13 @@ pub struct Record {
     pub last: Option<Good>,
     /// The last attempt, if it failed.
     pub failure: Option<Failure>,
-    /// The journal's last base backup.
+    /// The last base backup: a full backup on which the journal of changes builds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base: Option<Good>,
-    /// The sequence number of the operator's last request for a base backup.
+    /// The sequence number of the operator's last request for a new full backup as the journal's base.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_requested: Option<u64>,
-    /// The number of the last such request that the schedule has answered, with a base or a failure.
+    /// The number of the last request for a base backup that the scheduler has handled, successfully or not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_answered: Option<u64>,
 }
@@ -48,7 +48,6 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Creates a failure with the current time.
     #[must_use]
     pub fn now(why: &str) -> Self {
         Self {
@@ -81,7 +80,6 @@ pub fn for_all_to_read(text: &str) -> String {
 }
 
 impl Record {
-    /// Reads the record from a catalog.
     #[must_use]
     pub fn of(catalog: &Catalog) -> Self {
         let row = catalog.rows().get(LAST_BACKUP_ROW);
@@ -89,7 +87,7 @@ impl Record {
             .unwrap_or_default()
     }
 
-    /// Changes the record in the catalog, and returns the new record.
+    /// Changes the record of the latest backups in the cluster's system catalog, and returns the new record.
     pub(super) fn update(nodes: &mut Nodes<'_>, change: impl Fn(&mut Self)) -> Result<Self> {
         let catalog = nodes.change_row(LAST_BACKUP_ROW, |catalog| {
             let mut record = Self::of(catalog);

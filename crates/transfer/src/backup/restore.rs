@@ -46,13 +46,14 @@ use crate::target::{TIMEOUT, Target, unfinished_patterns};
 use crate::topology::{Connector, Topology};
 use crate::units::{amount, now_ms};
 
-/// A change of the catalog has reached all nodes and routers after this time.
+/// The time within which a change of the system catalog reaches all nodes and routers.
 pub(crate) const SPREAD: Duration = Duration::from_secs(1);
 
-/// A cluster opens at most one session in this time, on average. This maps the clock to session numbers.
+/// A cluster opens at most one client session in this time, on average. So the clock divided by this gives a
+/// session number that no earlier cluster has reached.
 pub(crate) const MS_PER_SESSION: u64 = 4;
 
-/// The maximum number of attempts to count the restored keys. A count misses keys that move between ranges.
+/// The maximum number of attempts to count the restored keys. A count misses keys that are changing slots.
 const COUNTS_MAX: u32 = 5;
 
 const ROLLED_BACK: &str = "The backup does not fit, so the restore was undone: the cluster has no keys \
@@ -62,14 +63,14 @@ const IN_USE: &str = "the cluster has keys, so nothing was restored. Restore int
 const CLOSED: &str = "Clients get LOADING errors. Run the same command to resume, or run 'kvorum \
      ctl restore --give-up' to leave the cluster empty";
 
-/// The options of a restore.
 pub struct Options {
     pub from: PathBuf,
-    /// The last backup or mark up to this Unix time in milliseconds is restored; `None` for the last one.
+    /// The last backup or journal state up to this Unix time in milliseconds is restored; `None` for the
+    /// newest.
     pub at: Option<u64>,
     /// Only the backups of the cluster with this id count.
     pub of_cluster: Option<String>,
-    /// Only keys that match this SCAN pattern are restored, and the cluster stays open.
+    /// Only keys that match this SCAN pattern are restored, and the cluster keeps serving clients meanwhile.
     pub pattern: Option<String>,
     /// With a pattern: only keys of this database.
     pub database: Option<u8>,
@@ -77,7 +78,7 @@ pub struct Options {
     pub replace: bool,
     /// Keys get the time to live that they had at the moment of the backup.
     pub shifts_expiries: bool,
-    /// Without a pattern: the cluster opens although it has evicted restored keys.
+    /// Without a pattern: the restore succeeds even if the cluster has evicted some of the restored keys.
     pub allows_eviction: bool,
 }
 
@@ -88,24 +89,22 @@ impl Options {
     }
 }
 
-/// The result of a restore.
 pub struct Restored {
-    /// The restored backup's manifest or, for a mark of the journal, the manifest that it would have.
+    /// The restored backup's manifest or, for a point in the journal, a synthetic one.
     pub backup: Backup,
-    /// The outcome for the keys.
     pub report: Report,
     /// The search indexes and aliases that a restore with a pattern has defined.
     pub indexes: Vec<String>,
 }
 
-/// The chosen backup or mark, and the cluster that gets it.
+/// A running restore: the state to restore, and the cluster that gets it.
 struct Restore<'a> {
     runtime: &'a Runtime,
     connector: &'a Connector,
     plan: Plan<'a>,
 }
 
-/// Restores a backup or a mark of the journal.
+/// Restores a backup, or a point in time from the journal of changes.
 pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
     let (began, runtime) = (Instant::now(), &Runtime::new()?);
     let (mut nodes, topology) = Nodes::find(runtime, connector)?;
@@ -143,7 +142,7 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
         },
     };
     let (libraries, replayed) = restore.read_all(changes).map_err(untouched)?;
-    // Reading may have taken hours, in which another command has changed the cluster.
+    // Check again: reading the files may have taken hours, in which the cluster may have changed.
     let catalog = may_begin(&mut nodes, &topology, &backup, is_whole)?;
     let done = if is_whole {
         let goes_on = catalog.rows().contains_key(RESTORING_ROW);
@@ -172,7 +171,7 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
 }
 
 impl Restore<'_> {
-    /// Checks all files, and replays the changes. Returns the libraries, and the keys that the changes name.
+    /// Checks all files, and replays the journal. Returns the function libraries and the replayed keys.
     fn read_all(&self, changes: Option<Changes<'_>>) -> Result<(Libraries, Option<Replayed>)> {
         let plan = self.plan;
         check_all(plan.folder, plan.chain, plan.readers)?;
@@ -194,7 +193,7 @@ impl Restore<'_> {
         Ok((libraries, Some(changes.replay(plan.folder, plan.options)?)))
     }
 
-    /// Fills a closed cluster and opens it. `goes_on` is true if it has keys of an interrupted restore.
+    /// Fills a cluster that is closed to clients, and reopens it. `goes_on` resumes an interrupted restore.
     fn whole(
         &self,
         nodes: &mut Nodes<'_>,
@@ -259,8 +258,7 @@ fn check_report(report: &Report) -> Result<()> {
     complaint.map_or(Ok(()), |complaint| Err(failed!("{report}{complaint}")))
 }
 
-/// Fails if the closed cluster lacks keys that were written. With an eviction policy a full node refuses no
-/// write.
+/// Fails if the cluster lacks restored keys: with an eviction policy, a full node drops keys silently.
 fn check_count(
     nodes: &mut Nodes<'_>,
     report: &Report,
@@ -300,13 +298,13 @@ fn order_and_connect(
     let mut target = runtime.block_on(Target::connect(&nodes.addresses, &connector.login))?;
     target.call(RESTORER);
     for database in ordered {
-        // The node that was queried may not know yet that the database is ordered.
+        // The node that was queried may not know yet that the database keeps its keys sorted.
         (target.ordered, target.is_node) = (target.ordered | 1 << database, false);
     }
     Ok(target)
 }
 
-/// Returns the manifest that a backup at the last mark of these changes would have, without its own files.
+/// Returns a synthetic manifest, without files, for the state after these changes from the journal.
 fn list_after(folder: &Folder, changes: &Changes<'_>) -> Backup {
     let mut list = Backup {
         moment_ms: changes.last.moment_ms,
@@ -348,7 +346,7 @@ pub(crate) fn count_keys(nodes: &mut Nodes<'_>) -> Result<u64> {
     shards.iter().map(|shard| number(&shard.result)).sum()
 }
 
-/// Refuses a cluster that cannot take the backup. Returns the catalog on which this decision is based.
+/// Refuses a cluster that cannot take the backup. Returns the system catalog as it was read for this check.
 fn may_begin(
     nodes: &mut Nodes<'_>,
     topology: &Topology,
@@ -395,7 +393,8 @@ fn close(nodes: &mut Nodes<'_>, seen: &Catalog, backup: &Backup) -> Result<Claim
     Ok(claim)
 }
 
-/// Has the shards count sessions from a number that no earlier cluster has reached, and refuse lower ones.
+/// Invalidates all client sessions: the shards continue from a session number that no earlier cluster has
+/// reached, and refuse lower ones.
 pub(crate) fn end_sessions(nodes: &mut Nodes<'_>, moment_ms: u64) -> Result<()> {
     let by_clock = (now_ms() as u64).max(moment_ms) / MS_PER_SESSION;
     let first = |catalog: &Catalog| by_clock.max(catalog.first_session()).to_string().into();
@@ -440,7 +439,8 @@ fn roll_back(nodes: &mut Nodes<'_>, claim: &mut Claim) -> Result<u64> {
     } else if claim.owns_keys() {
         nodes.cover(&[b"KVORUM.SLOTS", b"FLUSH"])?;
     }
-    // Only some shards may have ended the sessions; they would refuse the new tokens of the others.
+    // The restore may have raised the first valid session number on only some shards, which would refuse the
+    // sessions that the others open. So give all shards the current system catalog, which has that number.
     let catalog = nodes.put_rows(&[])?;
     nodes.install(&catalog)?;
     let keys = count_keys(nodes)?;

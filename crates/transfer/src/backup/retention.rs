@@ -21,10 +21,10 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// 1970 began on a Thursday, and weeks begin on Monday.
 const WEEK_OFFSET_MS: u64 = 3 * DAY_MS;
-/// How long the backup before a sharp drop is kept, even if the number of keys has recovered.
+/// How long the last backup before a sharp drop in the key count is kept, even if the count recovers.
 const PEAK_LIFE_MS: u64 = 30 * DAY_MS;
-/// The maximum number of backups that are kept for sharp drops, which a cluster with queues may have hourly.
-/// Beyond it, the smallest older one goes.
+/// The maximum number of backups that are kept because the key count fell sharply after them, which may
+/// happen hourly with queues. Beyond it, the smallest of the older ones is removed.
 const PEAKS_MAX: usize = 3;
 
 /// The retention rules. Each rule keeps its own backups; without any rule, all are kept.
@@ -49,8 +49,8 @@ pub struct Peak {
 }
 
 impl Retention {
-    /// Returns the names to keep of one cluster's `backups`, given newest first. Partial ones displace no
-    /// complete one.
+    /// Returns the names to keep of one cluster's `backups`, given newest first. A partial backup never
+    /// displaces a complete one.
     pub(super) fn kept(self, backups: &[&Backup]) -> BTreeSet<String> {
         let count = |rule: Option<NonZeroUsize>| rule.map_or(0, NonZeroUsize::get);
         let last = if self == Self::default() {
@@ -74,9 +74,10 @@ impl Retention {
         kept
     }
 
-    /// Returns the base backups whose journal is kept: those among the last `backups`, given newest first.
-    /// Two always stay, or a new base would leave no second before it, and no batch for a lagging standby.
-    /// Returns none without any rule, and then the journal is not cut.
+    /// Returns the full backups from which on the journal is kept: those among the last `backups`, given
+    /// newest first. Two always stay, or a new one would remove all earlier restore points, and the batches
+    /// that a lagging standby needs. Without any retention rule it returns none, and the whole journal is
+    /// kept.
     pub(super) fn journal_bases<'a>(self, backups: &[&'a Backup]) -> Vec<&'a Backup> {
         let is_base = |backup: &&&Backup| backup.journal.is_some() && self != Self::default();
         let last = backups.iter().take(self.last.map_or(0, NonZeroUsize::get));

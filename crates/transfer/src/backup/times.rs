@@ -10,18 +10,15 @@ fn ms_of(time: &str) -> Option<u64> {
     Some(time.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64)
 }
 
-/// Returns a moment as RFC 3339, in UTC.
 pub fn time_of(moment_ms: u64) -> String {
     let moment = UNIX_EPOCH + Duration::from_millis(moment_ms.min(MOMENT_MS_MAX));
     humantime::format_rfc3339_millis(moment).to_string()
 }
 
-/// Returns the name of the backup of this moment.
 pub fn name_of_moment(moment_ms: u64) -> String {
     time_of(moment_ms).replace(':', "-")
 }
 
-/// Returns the moment of the backup of this name.
 pub(super) fn moment_of_name(name: &str) -> Option<u64> {
     let (date, time) = name
         .split_once('T')
@@ -39,7 +36,7 @@ pub(crate) fn since_of(text: &str) -> Result<u64, &'static str> {
     moment_of(text, ["00:00", ":00", ""])
 }
 
-/// Parses a time. A text that stops at the day, the minute or the second is completed by these suffixes.
+/// Parses a time. A text that stops at the day, the minute or the second is completed by the matching suffix.
 fn moment_of(text: &str, [of_day, of_minute, of_second]: [&str; 3]) -> Result<u64, &'static str> {
     const FORM: &str = "give the name of a backup, or a time such as 2026-03-01, '2026-03-01 14:30' or \
         2026-03-01T14:30:00+01:00; without an offset it is UTC";

@@ -35,7 +35,7 @@ use crate::units::{amount, now_ms, time};
 
 /// The maximum number of differential backups that build on one full backup.
 const DIFFERENTIALS_MAX: usize = 100;
-/// The approximate size limit of a backup's file. One for an object store is written to this machine first.
+/// The approximate size limit of a backup file. Files for an object store must fit on the local disk first.
 const FILE_BYTES: u64 = 256 << 20;
 /// The pause between two polls while a shard has no primary.
 const POLL: Duration = Duration::from_millis(500);
@@ -45,7 +45,7 @@ pub struct Order {
     pub to: PathBuf,
     /// True to write all keys, even if a differential backup is possible.
     pub full: bool,
-    /// How long the cluster keeps the views afterwards, so that the next backup can be differential.
+    /// How long the shards keep their snapshots afterwards, so that the next backup can be differential.
     pub hold: Duration,
     /// How long to wait for a shard without a primary.
     pub wait: Duration,
@@ -53,21 +53,19 @@ pub struct Order {
     pub keep: Retention,
     /// A folder for the file that is on its way to an object store.
     pub scratch: PathBuf,
-    /// The interval of the schedule that gives the order.
+    /// The interval of the backup schedule, if a schedule has made this request.
     pub every_ms: Option<u64>,
-    /// The journal whose base the backup becomes.
+    /// The journal of changes that will build on this backup, if any.
     pub journal: Option<Arc<Producer>>,
-    /// True if the backup is useless unless it becomes the journal's base. It would only push older ones out.
+    /// True if the backup must fail unless the journal can build on it. It would only push older backups out.
     pub needs_base: bool,
-    /// The number of the operator's request for a base that this backup answers.
+    /// The number of the operator's `ctl backup base` request that this backup answers.
     pub request: Option<u64>,
     /// True if the operator has confirmed that the location's previous cluster is gone.
     pub takes_over: bool,
 }
 
-/// The result of a backup that was written.
 pub struct Made {
-    /// The backup's manifest.
     pub backup: Backup,
     took: Duration,
     /// Points to an earlier backup, if the number of keys has dropped sharply.
@@ -77,7 +75,6 @@ pub struct Made {
 }
 
 impl Made {
-    /// Returns a one-line summary.
     pub fn line(&self) -> String {
         let Self { backup, took, .. } = self;
         let (keys, bytes) = (backup.keys_written(), amount(backup.bytes()));
@@ -126,7 +123,7 @@ pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
     let is_base = last.is_some_and(|backup| backup.journal.is_some());
     let last = last.map(|backup| Good {
         name: backup.name(),
-        // A name may be later than now, if a clock was set back.
+        // The backup's time may lie in the future, if a clock was set back.
         moment_ms: backup.moment_ms.min(now_ms() as u64),
         place: for_all_to_read(&order.to.to_string_lossy()),
     });
@@ -141,12 +138,12 @@ pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
     made
 }
 
-/// Requests a base backup from the cluster's schedule. Returns the number of the request.
+/// Asks the backup scheduler for a full backup for the journal to build on. Returns the request's number.
 pub fn request_base(connector: &Connector) -> Result<Option<u64>> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, connector)?;
     let record = Record::update(&mut nodes, |record| {
-        // The numbers follow the clock, since an older version that writes the row drops them.
+        // Derive the request number from the clock, since an older version may erase the stored number.
         let next = record
             .base_requested
             .map_or(0, |last| last.saturating_add(1));
@@ -183,7 +180,7 @@ fn back_up(
     let (began, not_made) = (Instant::now(), |why| format!("no backup was made: {why}"));
     let mut folder = open_location(nodes, topology, order).map_err(not_made)?;
     let last = folder.backups.values().next_back().cloned();
-    // Do this before the mark: reading the location may take long, and nothing would renew the views.
+    // Choose the parent backup before the shards take snapshots, which could expire during this slow read.
     let parent = last
         .as_ref()
         .filter(|last| !order.full && is_fit_parent(&folder, last));
@@ -198,11 +195,11 @@ fn back_up(
     };
     let mut backup = list_of(moment.map_err(not_made)?, topology, last.as_ref(), order);
     backup.journal = lent.as_ref().map(|(batch, _)| *batch);
-    // Query this after the moment: a database may have become ordered just before it.
+    // Query this after the snapshot: a database may have been switched to sorted keys just before it.
     backup.ordered = connector.topology().map_err(not_made)?.ordered;
     backup.peaks = Some(peaks_before(&backup, &folder.backups));
     let parent = parent.filter(|_| backup.ordered.is_empty() && lent.is_none());
-    // A shard without a primary would hold up the renewal of the other views.
+    // Skip the snapshots of shards without a primary: renewing them would hold up the other renewals.
     let missing = SlotSet::of_runs(backup.missing.iter().copied());
     let earlier = parent
         .iter()
@@ -223,7 +220,7 @@ fn back_up(
         // Report the first failure, not that of the cleanup.
         .inspect_err(|_| drop(folder.location.remove(&backup.name())))
     });
-    // The journal drops its own views.
+    // If the shard snapshots were borrowed from the journal, the journal releases them.
     backup.views.retain(|_| lent.is_none());
     let written = filled.and_then(|()| folder.publish(backup.clone(), &order.scratch));
     if written.is_err() || order.hold.as_secs() == 0 || !backup.ordered.is_empty() {
@@ -261,7 +258,7 @@ fn open_location(nodes: &mut Nodes<'_>, topology: &Topology, order: &Order) -> R
     if let Some((last, every_ms)) = last.zip(order.every_ms) {
         check_schedule(&folder, last, topology, every_ms)?;
     } else if order.every_ms.is_none() && last.is_none_or(|last| last.cluster != topology.cluster) {
-        // The check may wait for the other cluster's next backup, which needs the lock.
+        // The check below may wait for another cluster's next backup into this folder, which needs the lock.
         folder.unlock();
         folder.check_claim(&Claim {
             cluster: topology.cluster.as_deref(),
@@ -294,7 +291,7 @@ fn check_schedule(
             last.cluster_name()
         ));
     }
-    // A failure is retried soon, and that many partial backups would fill the location.
+    // A failed backup is retried soon, and a partial backup for each retry would fill the location.
     match last.is_partial()
         && topology.lacks_primary
         && (now_ms() as u64) < last.moment_ms + every_ms
@@ -315,7 +312,7 @@ fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &O
     }
     Backup {
         format: FORMAT,
-        // The names keep their order even if a clock was set back.
+        // Backups are named by this time, so keep it increasing even if a clock was set back.
         moment_ms: moment
             .clock_ms
             .max(last.map_or(0, |last| last.moment_ms + 1)),
@@ -330,8 +327,8 @@ fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &O
     }
 }
 
-/// Returns true if `last` can be the parent of a differential backup. A restore remembers the name of every
-/// key in the chain's differential files, so the chain ends when those are half as many as all keys.
+/// Returns true if `last` can be the parent of a differential backup. A restore holds the names of all keys
+/// of the differential backups in memory, so a full backup is due once they are half as many as all keys.
 fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
     folder.chain(&last.name()).is_ok_and(|chain| {
         let files = chain.iter().flat_map(|backup| &backup.files);
@@ -403,7 +400,6 @@ fn fill(
     Ok(())
 }
 
-/// Writes the files of one backup.
 struct Files<'a> {
     location: &'a Location,
     backup: String,

@@ -27,17 +27,18 @@ pub(crate) struct Builder<'a> {
     held_bytes: usize,
     /// The ids of the pending entries after the last entry that was added.
     pending: BTreeSet<Id>,
-    /// The number of placeholders before the first entry. `deleted` has the ids of the others.
+    /// The number of dummy entries, added for deleted but still pending ids, before the stream's first real
+    /// entry. `deleted` has the ids of the later dummy entries.
     trimmed: u64,
     deleted: Vec<Id>,
-    /// The number of entries and placeholders from the first entry on.
+    /// The number of the stream's entries, real and dummy, from its first real entry on.
     len: u64,
     counters: Counters,
     group: Vec<u8>,
 }
 
 impl<'a> Builder<'a> {
-    /// Starts building a value under `name`, which must be unused. `pending` comes from the value's outline.
+    /// Starts building a value under the unused key `name`. `pending` has a stream's unacknowledged ids.
     pub(crate) fn new(
         name: &'a [u8],
         kind: kvorum_rdb::Kind,
@@ -92,7 +93,7 @@ impl<'a> Builder<'a> {
                 self.add_placeholders(counters.last)?;
                 self.set_counters(counters.added.max(self.trimmed + self.len))
             }
-            // The outline has already reported these.
+            // The first read of the value has already reported these problems.
             Part::Foreign(_) | Part::TooLarge => return Ok(()),
             _ => return self.put_behind_counters(part),
         };
@@ -157,7 +158,7 @@ impl<'a> Builder<'a> {
             Part::Request(producer, request, id) if id <= self.counters.last => {
                 args_from(&[b"XIDMPRECORD", name, producer, request, &text(&id)])
             }
-            // No command sets the counters of IDMP requests, or records a request beyond the last id.
+            // No command sets XADD IDMP's counters, or records an IDMP request beyond the last entry id.
             _ => return Ok(()),
         };
         (self.run)(command)

@@ -31,7 +31,7 @@ pub(crate) struct Loader<'a> {
     pub(super) import: &'a mut Import,
     /// By database: small values that are not written yet, and their bytes. A file may mix its databases.
     held: [(Vec<Record>, u64); DATABASES as usize],
-    /// Expiry times before this have passed. Both reads of a value must use the same time.
+    /// The time before which keys count as expired. A large value is read twice, with the same time.
     now_ms: i64,
     /// The offset that is added to every expiry time in the file.
     pub(crate) later_ms: i64,
@@ -177,7 +177,8 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Reports any data that a key loses. Returns its database and name if it is to be copied.
+    /// Reports any part of a key that cannot be imported. Returns its database and name if it is to be
+    /// copied.
     fn admit<'k>(&mut self, key: &'k Key, outline: &mut Outline) -> Option<(u8, &'k [u8])> {
         let report = &mut self.import.report;
         if key.end.is_some_and(|end| end < self.now_ms)
@@ -331,7 +332,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Records a comparison. A difference is excused if one of `expiries`, the expiry times, may have passed.
+    /// Records whether a key's copy is equal. A difference is excused if one of `expiries` may have passed.
     fn compared(&mut self, key: &[u8], expiries: &[i64], is_same: bool) {
         let may_have_passed =
             |end: &i64| *end != NO_END && *end <= now_ms() + END_TOLERANCE_MS as i64;

@@ -75,7 +75,6 @@ struct Contents<'a> {
     /// The digests of the keys that the replay could not rebuild.
     lost: Vec<u64>,
     pattern: &'a [u8],
-    /// How many keys there are, if that is known.
     total: Option<u64>,
     /// Whether the files have neither keys nor commands.
     is_empty: bool,
@@ -247,7 +246,6 @@ pub(crate) fn matches(pattern: &[u8], key: &[u8]) -> bool {
     pattern == b"*" || glob::matches(pattern, key)
 }
 
-/// Returns the database of this number, if kvorum has it.
 pub(crate) fn known_database(number: u64) -> Option<u8> {
     u8::try_from(number)
         .ok()

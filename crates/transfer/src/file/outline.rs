@@ -28,7 +28,7 @@ pub(crate) struct Outline {
     pub(super) args: Option<Argv>,
     pub(super) parts: u64,
     pub(super) bytes: u64,
-    /// A digest of the value that does not depend on the order of its members. It omits the times of streams.
+    /// A digest of the value that ignores the order of its members, and a stream's delivery and seen times.
     pub(super) digest: u64,
     /// The digest of the consumer group that the next parts belong to.
     group: u64,
@@ -51,7 +51,6 @@ impl Outline {
         }
     }
 
-    /// Returns a callback that consumes the parts of a value. It never fails.
     pub(crate) fn visitor(&mut self) -> impl FnMut(Part<'_>) -> Result<()> {
         |part| {
             if !has_expired(part, self.now_ms) {
@@ -98,7 +97,7 @@ impl Outline {
             Part::Pending { .. } | Part::TooLarge => {
                 self.loss = Some(Loss::Refused(TOO_LONG.into()));
             }
-            // IDMP requests expire, so they are not compared.
+            // The requests that a stream remembers for XADD IDMP expire, so they are not compared.
             Part::Retention(..) | Part::Request(..) | Part::RequestCounters(..) => {}
             Part::Foreign(name) => self.loss = Some(Loss::Type(name.into())),
         }
@@ -128,7 +127,6 @@ impl Outline {
     }
 }
 
-/// Returns true if `part` is a hash field that has expired.
 pub(super) fn has_expired(part: Part<'_>, now_ms: i64) -> bool {
     matches!(part, Part::Field(_, _, Some(end)) if end < now_ms)
 }

@@ -20,21 +20,21 @@ use crate::transaction::{Boundary, Transaction};
 /// At most this many keys that cannot be copied get a warning. The comparison at the end names all.
 const NAMED_MAX: usize = 100;
 
-/// The index of a feed, with its new offset and database.
+/// The index of a source server's replication stream, with its new offset and selected database.
 pub(super) type Advance = (usize, (u64, u64));
 
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) transaction: Transaction,
-    /// The points at which the transaction may be split: after each unit of the stream and each fresh copy.
+    /// Where the transaction may be split: after each source command or MULTI block, and each recopied key.
     pub(super) cuts: Vec<(Boundary, Option<Advance>)>,
     pub(super) tracker: Tracker,
-    /// FUNCTION and FT.* commands, which no transaction can hold. They are idempotent, and run just before
-    /// it.
+    /// FUNCTION and FT.* commands, which cannot be part of a transaction. They are idempotent, and run just
+    /// before the batch's transaction.
     pub(super) definitions: Vec<Argv>,
-    /// For each command on keys: the index of its reply, its keys, and whether it is a fresh copy.
+    /// For each command on keys: the index of its reply, its keys, and whether it recopies a key.
     commands: Vec<(usize, Argv, bool)>,
-    /// The stale keys that cannot be copied again from the source.
+    /// The keys whose copies may be wrong, but that cannot be copied again from the source.
     abandoned: BTreeSet<Vec<u8>>,
 }
 
@@ -56,8 +56,8 @@ impl Batch {
         let name = || command[0].escape_ascii();
         let reload = || Err(Error::NeedsSnapshot(format!("the source ran {}", name())));
         if let Some(command) = crate::indexes::replicated(command) {
-            // A flush at the source may have dropped an index of this name. One in a transaction here does
-            // not.
+            // Drop any index of this name first. A flush drops indexes at the source, but not in the cluster,
+            // where it runs inside a transaction.
             if let [verb, name, ..] = &command[..]
                 && verb == b"FT.CREATE"
             {
@@ -108,7 +108,7 @@ impl Batch {
         Ok(())
     }
 
-    /// Overwrites a stale key with a payload of DUMP and its expiry time, or deletes it.
+    /// Overwrites a key whose copy may be wrong with a payload of DUMP and its expiry time, or deletes it.
     pub(super) fn refresh(&mut self, name: Vec<u8>, payload: Option<&[u8]>, expiry: Option<i64>) {
         let ((database, key), end) = (parts_of(&name), expiry.unwrap_or(0).to_string());
         let at = match payload {
@@ -136,7 +136,7 @@ impl Batch {
         self.cuts.push((self.transaction.end(), advance));
     }
 
-    /// Stops trying to repair a stale key, and leaves it to the comparison at the end.
+    /// Stops trying to recopy a key whose copy may be wrong. The final comparison will check it.
     pub(super) fn abandon(&mut self, name: &[u8], why: &str) {
         self.tracker.overwrite(name, None);
         if self.abandoned.insert(name.to_vec()) && self.abandoned.len() <= NAMED_MAX {
@@ -148,8 +148,7 @@ impl Batch {
         }
     }
 
-    /// Handles the `failures` of a transaction that committed before the cluster's `now_ms`, and begins the
-    /// next.
+    /// Handles the `failures` of a transaction that committed before `now_ms`, and begins the next one.
     pub(super) fn settle(&mut self, failures: Vec<(usize, String)>, now_ms: i64) {
         self.tracker.settle(now_ms);
         self.transaction = Transaction::default();
@@ -189,7 +188,7 @@ impl Batch {
         let mut names = Vec::from_iter(kvorum_kv::keys_of(spec, args).map(name));
         names.extend(destination(&command));
         self.track(&command, &names);
-        // An expired field would otherwise request again the copy that cannot be made.
+        // Otherwise each expired field would request a new copy of a key that cannot be copied.
         for name in names.iter().filter(|name| self.abandoned.contains(*name)) {
             self.tracker.forget_field_expiries(name);
         }
@@ -211,7 +210,7 @@ impl Batch {
                 return tracker.add_field_expiries(&names[0], FieldExpiries::of_payload(payload));
             }
             [b"HDEL", ..] => tracker.expose(names, false),
-            // These replace their fields, so only the expiry time of the hash can be lost.
+            // These ignore the old values of their fields, so an early expiry can lose only the hash's TTL.
             [b"HSET" | b"HMSET", ..] | [b"HSETEX", _, b"PXAT" | b"FIELDS", ..] => {
                 tracker.expose(names, tracker.expiry(&names[0]).is_some());
             }
@@ -273,7 +272,7 @@ fn destination(command: &[&[u8]]) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// The stale keys after these commands have committed at the time 5000.
+    /// Returns the keys that must be copied again after these commands have committed at the time 5000.
     fn stale_after(lines: &str) -> String {
         let mut batch = Batch::default();
         for line in lines.split("; ") {

@@ -17,7 +17,8 @@ use crate::units::now_ms;
 pub(super) struct Committer<'a> {
     ledger: &'a mut Ledger,
     source: &'a str,
-    /// The most stream units in one transaction. A refusal halves it; each batch raises it again.
+    /// The most source commands or MULTI blocks in one transaction. A refusal halves it; each batch raises
+    /// it.
     units_max: usize,
 }
 
@@ -74,7 +75,6 @@ impl<'a> Committer<'a> {
         Ok(())
     }
 
-    /// Removes the checkpoint.
     pub(super) fn end(self, cluster: &mut Cluster<'_>) -> Result<()> {
         let mut last = Transaction::default();
         last.add(0, &[b"DEL", STALE_KEY]);
@@ -94,7 +94,7 @@ impl<'a> Committer<'a> {
             let (cuts, rest) = left.split_at(left.len().min(self.units_max));
             let to = cuts.last().map_or(from, |cut| cut.0);
             let mut part = batch.transaction.part(from, to);
-            // The set of stale keys may be too large after a kill, but never too small.
+            // Store the keys to recopy first: after a kill that set must never be too small.
             change_set(&mut part, b"SADD", stale);
             let mut next = Checkpoint::new(
                 self.source,
@@ -147,7 +147,7 @@ fn change_set(transaction: &mut Transaction, command: &[u8], names: &[Vec<u8>]) 
     }
 }
 
-/// Retries a request while the cluster is down or full. Failing would discard the spooled stream.
+/// Retries a request while the cluster is down or full. Failing would lose the buffered replication data.
 fn with_retries<T>(mut request: impl FnMut() -> Result<T>) -> Result<T> {
     loop {
         match request() {

@@ -21,14 +21,15 @@ use crate::source::Source;
 use crate::store::number;
 use crate::streams::lists;
 
-/// The maximum number of stale keys that are read in one request.
+/// The maximum number of keys that one request reads from the source in order to copy them again.
 const COPIES_MAX: usize = 2048;
-/// The size limit of a fresh copy: it must fit into one write of 32 MiB, beside a full transaction.
+/// The size limit of a key that is copied again: it must fit into a write of 32 MiB beside a full
+/// transaction.
 const COPY_BYTES_MAX: usize = 24 << 20;
-/// Limits the load of copies on both sides: a large hash may become stale again and again.
+/// The rate limit for copying keys again, since a large hash may need a new copy over and over.
 const COPY_BYTES_PER_MS: usize = 5000;
 
-/// A fresh copy: a key as it was at a replication offset of the source.
+/// A key that was read from the source again, as it was at a replication offset.
 struct Fresh {
     offset: u64,
     name: Vec<u8>,
@@ -70,7 +71,7 @@ impl Feed {
         }
     }
 
-    /// Returns the stream position after the last unit that was taken.
+    /// Returns the position in the replication stream after the last command or MULTI block that was taken.
     pub(super) fn position(&self) -> Position {
         Position {
             slots: self.upstream.slots.runs().collect(),
@@ -85,7 +86,7 @@ impl Feed {
         (self.parser.offset, self.parser.database)
     }
 
-    /// Adds the copies that are due to the batch, and takes the next unit if one is there and has room.
+    /// Adds the recopied keys that are due to the batch. Returns the next command or MULTI block, if it fits.
     pub(super) fn next(&mut self, batch: &mut Batch) -> Result<Option<Unit>> {
         while !batch.transaction.is_full() {
             let offset = self.parser.offset;
@@ -126,7 +127,7 @@ impl Feed {
         }))
     }
 
-    /// Fetches fresh copies and the current offset from the server. All units taken so far must be committed.
+    /// Fetches the keys to recopy and the current offset. All commands taken so far must be committed.
     pub(super) async fn poll(&mut self, batch: &mut Batch) -> Result<()> {
         match self.query_server(batch).await {
             Err(error) if !error.is_transient() => return Err(error),

@@ -21,18 +21,18 @@ use crate::source::NO_KEY;
 use crate::store::{Cluster, Store, each_page};
 use crate::units::now_ms;
 
-/// The interval between transactions that are not full. With ten small ones in a second, the shard manager
-/// would move their slots to one shard.
+/// The interval between transactions that are not full. At ten small ones a second, the cluster would move
+/// all their slots to one shard, to make them cheaper.
 const STEP_INTERVAL: Duration = Duration::from_millis(125);
 /// How far the cluster's clock may be ahead of the source's.
 const CLOCK_MARGIN: Duration = Duration::from_secs(5);
 /// The interval at which long-passed expiry times are forgotten.
 const TIDY: Duration = Duration::from_secs(60);
 
-/// Which of the cluster's keys the tracker knows the expiry times of.
+/// For which of the cluster's keys the importer knows the expiry times.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Knowledge {
-    /// None of them: the importer has resumed after a restart.
+    /// For no key: the importer has resumed after a restart.
     None,
     /// The keys that had not expired at this time.
     Since(Instant),
@@ -112,12 +112,11 @@ impl<'a, 'c> Follower<'a, 'c> {
             .flatten()
     }
 
-    /// Removes the checkpoint, so that no importer resumes from it.
     pub(super) fn end(self) -> Result<()> {
         self.committer.end(self.cluster)
     }
 
-    /// Takes one unit from each feed. Returns true if any feed had one.
+    /// Takes one command or MULTI block from each source server's stream. Returns true if any had one.
     fn take_units(&mut self) -> Result<bool> {
         let mut has_taken = false;
         for at in 0..self.feeds.len() {
@@ -167,7 +166,7 @@ impl<'a, 'c> Follower<'a, 'c> {
                         .integer()
                         .ok_or_else(|| Error::of_reply(&reply))?;
                     if end != NO_KEY {
-                        // A fresh copy in the open transaction is newer.
+                        // A known expiry time is newer: it is from a key that was just recopied.
                         let name = name_of(database, key);
                         tracker
                             .set_expiry(&name, tracker.expiry(&name).or((end >= 0).then_some(end)));
@@ -189,7 +188,7 @@ impl<'a, 'c> Follower<'a, 'c> {
         let Some(applied) = self.applied_until() else {
             return;
         };
-        // The keys that expired unseen are gone at the source by now, or have become stale.
+        // Keys that expired while no importer ran are by now gone at the source too, or marked for recopying.
         if matches!(self.knowledge, Knowledge::Since(read) if applied > read + CLOCK_MARGIN) {
             (self.knowledge, self.batch.tracker.known) = (Knowledge::All, None);
         }
@@ -212,7 +211,7 @@ fn distrust_fields(
     let requests = Vec::from_iter(keys.iter().map(|key| Request::new(key, &[b"TYPE", key])));
     for (key, reply) in keys.iter().zip(cluster.exchange(&requests)?) {
         match &reply[..] {
-            // A hash may have lost its last field just now.
+            // A missing key may be a hash whose last field has expired just now.
             b"+hash\r\n" | b"+none\r\n" => {
                 tracker.add_field_expiries(&name_of(database, key), Some(FieldExpiries::UNKNOWN));
             }

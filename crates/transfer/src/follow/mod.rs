@@ -54,7 +54,6 @@ const STILL_WRITTEN: &str =
     "clients still write to the source. Stop them, and run the command again";
 const NO_PORT: &str = "--follow needs a one-Redis port or a router: name one with --to";
 
-/// The options of `ctl import --follow`.
 pub struct Order {
     pub from: Address,
     /// The encryption of the source's connections.
@@ -67,7 +66,6 @@ pub struct Order {
     pub ignore_unsupported: bool,
 }
 
-/// The importer's progress and lag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct Status {
     /// The commands that were applied since the last snapshot or start.
@@ -76,12 +74,12 @@ pub struct Status {
     pub lag_bytes: Option<u64>,
     /// The oldest write that is not applied is at most this old, or older than this run.
     pub lag_ms: Option<u64>,
-    /// The keys that wait to be copied again.
+    /// The number of keys that must be copied again, because they may have expired too early in the cluster.
     pub stale_keys: usize,
 }
 
-/// Follows until the process ends, or with [`Order::finish`] until the comparison. `tell` is called after
-/// each transaction, and several times a second while there are none.
+/// Follows the source until the process ends or, with [`Order::finish`], until both sides are compared.
+/// `tell` is called after each transaction, and several times a second while there are none.
 pub fn run(
     mut order: Order,
     connector: &Connector,
@@ -158,7 +156,7 @@ fn finish(
     order: &Order,
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
-    // Keys of the source keep expiring, so the stream may never be idle. Only client writes count.
+    // Keys keep expiring at the source, so the stream may never be idle. Wait only for client writes to stop.
     let mut writes = None;
     let mut catch_up = || {
         let began = Some(Instant::now());

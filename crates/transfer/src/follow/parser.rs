@@ -7,18 +7,18 @@ use crate::plain::elements_of;
 use crate::store::parsed;
 use crate::streams::{Argv, args_from};
 
-/// Commands with their databases. Names are in upper case.
+/// One command or one MULTI block of the replication stream, with databases. Names are in upper case.
 pub(super) type Unit = Vec<(u64, Argv)>;
 
 #[derive(Default)]
 pub(super) struct Parser {
-    /// The replication offset and the selected database after the last complete unit.
+    /// The replication offset and the selected database after the last complete command or MULTI block.
     pub(super) offset: u64,
     pub(super) database: u64,
     input: Vec<u8>,
     taken: usize,
     scanner: Scanner,
-    /// The incomplete unit: its commands, its bytes, and the database that it has selected.
+    /// The unfinished MULTI block or command: its commands, its bytes, and the database that it has selected.
     open: Unit,
     open_bytes: u64,
     selected: Option<u64>,
@@ -39,7 +39,7 @@ impl Parser {
         &mut self.input
     }
 
-    /// Returns the next unit, if all its bytes have arrived. The unit is empty if it changes no data.
+    /// Returns the next command or MULTI block, if all its bytes have arrived; empty if it changes no data.
     pub(super) fn unit(&mut self) -> Result<Option<Unit>> {
         while let Some(len) = self
             .scanner

@@ -14,7 +14,6 @@ pub(super) const STALE_KEY: &[u8] = b"kvorum-import:{follow}:stale";
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
     pub(super) slots: Vec<(u16, u16)>,
-    /// The replication id.
     pub(super) id: String,
     pub(super) offset: u64,
     /// The database that the stream has selected there.
@@ -30,7 +29,7 @@ pub(super) struct Checkpoint {
     pub(super) source: String,
     /// The position in each server's stream; empty while a snapshot is loaded.
     pub(super) positions: Vec<Position>,
-    /// True if no hash field has had an expiry time up to these positions. 0.3.0 does not record that.
+    /// True if no hash field has had a TTL so far in the streams. Version 0.3.0 does not record this.
     #[serde(default)]
     pub(super) no_field_deadlines: bool,
 }

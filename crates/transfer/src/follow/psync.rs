@@ -28,16 +28,16 @@ use crate::progress::{Progress, notice};
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The pause between two acknowledgements, and between two attempts to connect.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Keeps the connection open and confirms no write. The source counts a replica for WAIT, and makes it
-/// the primary in a FAILOVER, once the replica has acknowledged its offset. A new source has the offset 0,
-/// and every command is longer than one byte, so no source has the offset 1.
+/// Keeps the connection open without confirming any write. If the importer acknowledged the real offset, the
+/// source would count it for WAIT, and could promote it in a FAILOVER. No source has the offset 1: a new one
+/// has 0, and every command is longer than one byte.
 const KEEP_ALIVE: &str = "REPLCONF ACK 1";
 /// After a read of fewer bytes, the thread sleeps briefly instead of waking for every command.
 const SHORT_READ_BYTES: usize = 4096;
 /// The length limit of a line. A longer one cannot be of this protocol.
 const LINE_BYTES_MAX: usize = 4096;
 
-/// The handle of the thread, which ends soon after this is dropped.
+/// The handle of the thread that receives the replication stream. It ends soon after this is dropped.
 #[derive(Clone)]
 pub(super) struct Receiver(Arc<Mutex<Shared>>);
 
@@ -46,7 +46,7 @@ pub(super) struct Shared {
     pub(super) spool: Spool,
     /// The replication id. A failover of the source gives the same history a new one.
     pub(super) id: String,
-    /// Why the thread has ended.
+    /// Why the receiving thread has ended.
     pub(super) failure: Option<Error>,
 }
 
@@ -89,7 +89,7 @@ impl Receiver {
 struct Thread {
     receiver: Receiver,
     upstream: Upstream,
-    /// The offset of the last byte in the spool; `None` before the snapshot.
+    /// The replication offset of the last byte received; `None` before the snapshot.
     received: Option<u64>,
 }
 
@@ -129,7 +129,7 @@ impl Thread {
         Ok((link, snapshot))
     }
 
-    /// Receives the stream, and reconnects by itself: once the spool is applied, the backlog may be gone.
+    /// Receives the replication stream. Reconnects immediately, before the source's backlog moves on.
     async fn run(&mut self, mut link: Link) -> Result<()> {
         loop {
             match self.receive(&mut link).await {
@@ -200,7 +200,6 @@ async fn command(link: &mut Link, command: &str) -> Result<String> {
     })
 }
 
-/// Reads the next line that is not empty.
 async fn line(link: &mut Link) -> Result<String> {
     loop {
         match link.unread().iter().position(|byte| *byte == b'\n') {

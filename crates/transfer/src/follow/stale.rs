@@ -23,33 +23,35 @@ use crate::file::outline::digest_of;
 
 /// How far the clocks of the shards may be ahead of the node whose time the importer reads.
 const CLOCK_MARGIN_MS: i64 = 1000;
-/// No transaction commits later than this after its importer was killed.
+/// The longest time that a transaction may still take to commit after its importer was killed.
 const HORIZON_MS: i64 = 120_000;
-/// A pseudo expiry time for a value that is in doubt whatever the time.
+/// A pseudo expiry time that has always passed, for a key that must be copied again in any case.
 const ALWAYS: i64 = i64::MIN;
 
 #[derive(Default)]
 pub(super) struct Tracker {
     /// The expiry time of each key, by the digest of its name.
     expiries: HashMap<u64, i64>,
-    /// The bounds of each hash's field expiry times, by name digest. They only widen until it is overwritten.
+    /// The earliest and latest field expiry time of each hash, by name digest. Only an overwrite narrows
+    /// them.
     field_expiries: HashMap<u64, FieldExpiries>,
     /// True if any field has had an expiry time since the snapshot, also under an earlier importer.
     has_seen_field_expiries: bool,
-    /// After a restart: the digests of the keys that are known. Any other key may have expired while no
-    /// importer ran.
+    /// After a restart: the digests of the keys whose expiry times are known. Any other key may have expired
+    /// while no importer ran.
     pub(super) known: Option<HashSet<u64>>,
     stale: BTreeSet<Vec<u8>>,
-    /// The keys that the open transaction may make stale, each with the earliest expiry time it depends on.
+    /// The keys that the open transaction builds on, each with its earliest expiry time. They must be copied
+    /// again if that time passes before the commit.
     exposed: BTreeMap<Vec<u8>, i64>,
-    /// The names in the cluster's persistent set of stale keys.
+    /// The names in the set of keys to recopy that is stored in the cluster, for the next importer.
     stored: HashSet<Vec<u8>>,
-    /// The names that may have to enter or leave that set.
+    /// The names that may have to be added to the stored set of keys to recopy, or removed from it.
     changed: BTreeSet<Vec<u8>>,
 }
 
 impl Tracker {
-    /// Resumes with the set of stale keys that an earlier importer has left.
+    /// Resumes with the set of keys to recopy that an earlier importer has left.
     pub(super) fn resume(stored: Vec<Vec<u8>>, has_seen_field_expiries: bool) -> Self {
         Self {
             has_seen_field_expiries,
@@ -98,7 +100,8 @@ impl Tracker {
         self.field_expiries.remove(&digest_of(name));
     }
 
-    /// Records that a command sets or deletes a key regardless of its old value, so the key is not stale.
+    /// Records that a command sets or deletes a key regardless of its old value, so the key needs no new
+    /// copy.
     pub(super) fn overwrite(&mut self, name: &[u8], expiry: Option<i64>) {
         self.set_expiry(name, expiry);
         self.forget_field_expiries(name);
@@ -130,12 +133,13 @@ impl Tracker {
         self.changed.insert(name.to_vec());
     }
 
-    /// Records that a flush of database 0 has removed the cluster's set of stale keys.
+    /// Records that a flush of database 0 has removed the stored set of keys to recopy.
     pub(super) fn forget_stored(&mut self) {
         self.changed.extend(self.stored.drain());
     }
 
-    /// Returns the names that the open transaction must add to the stored stale set, and those it may remove.
+    /// Returns the names that the open transaction must add to the stored set of keys to recopy, and may
+    /// remove.
     pub(super) fn changes(&mut self, now_ms: i64) -> [Vec<Vec<u8>>; 2] {
         let soon = self
             .exposed
@@ -154,7 +158,7 @@ impl Tracker {
         [add, remove]
     }
 
-    /// Marks the exposed keys as stale that may have expired before the transaction's commit at `now_ms`.
+    /// Marks for recopying the keys that the transaction built on, if they may have expired by `now_ms`.
     pub(super) fn settle(&mut self, now_ms: i64) {
         for (name, expiry) in std::mem::take(&mut self.exposed) {
             if expiry <= now_ms + CLOCK_MARGIN_MS {

@@ -28,8 +28,8 @@ use crate::streams::texts;
 use crate::target::Target;
 use crate::transaction::Transaction;
 
-/// The keys of a snapshot are written without a guard. So an importer checks at this interval whether another
-/// one has taken over, and that one waits three times as long.
+/// The interval at which an importer that loads a snapshot checks whether another one has taken over, since
+/// those writes are not fenced. The new importer waits three times as long before it writes.
 const POLL: Duration = Duration::from_millis(500);
 
 const OLDER_NODES: &str = "a node runs an older version: upgrade all nodes and routers first";
@@ -161,7 +161,8 @@ async fn read_indexes(
     Ok(indexes)
 }
 
-/// Refuses to remove keys that may exist nowhere else. `snapshots` are their positions and their keys.
+/// Refuses to delete keys that may exist only in the cluster. `snapshots` has the replication positions and
+/// the key count of the snapshots that would replace them.
 fn check_overwrite(
     cluster: &mut Cluster<'_>,
     earlier: Option<&Checkpoint>,

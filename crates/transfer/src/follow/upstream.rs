@@ -54,12 +54,10 @@ impl Upstream {
         !self.seeds.is_empty()
     }
 
-    /// Opens a connection for commands.
     pub(super) async fn source(&self) -> Result<Source> {
         Source::connect(&self.locate().await?, &self.address, &self.tls).await
     }
 
-    /// Opens a connection for the replication stream.
     pub(super) async fn link(&self) -> Result<Link> {
         let link = Link::connect_with(&self.tls, &self.locate().await?, &self.address.login).await;
         link.map_err(Error::Source)

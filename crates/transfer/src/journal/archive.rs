@@ -27,7 +27,7 @@ use crate::error::{Error, Result, failed};
 
 const ROOT: &str = "journal";
 const BATCHES_PER_FOLDER: u64 = 1000;
-/// A batch with more compressed bytes stores its frames in a separate file, the body.
+/// A batch with more compressed bytes than this stores its commands in a separate file, called its body.
 const INLINE_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Clone)]
@@ -47,7 +47,6 @@ impl Archive {
         }
     }
 
-    /// Returns the journal of a backup's cluster.
     pub(crate) fn of(folder: &Folder, backup: &Backup) -> Self {
         Self::new(folder.location.clone(), backup.cluster.as_deref())
     }
@@ -59,7 +58,7 @@ impl Archive {
         Ok(names)
     }
 
-    /// Returns the newest base backup of a journal in the folder.
+    /// Returns the newest full backup in the folder that a journal of changes builds on.
     pub(crate) fn newest_base(folder: &Folder) -> Result<&Backup> {
         let (base, _) = folder.bases().next().ok_or_else(|| {
             failed!(
@@ -71,8 +70,8 @@ impl Archive {
         Ok(base)
     }
 
-    /// Publishes a batch, unless another one has its number. Returns true if it did. After an error the
-    /// outcome is unknown, and the call may be retried.
+    /// Writes a batch, unless another one has its number. Returns true if it did. After an error the outcome
+    /// is unknown, and the call may be retried.
     pub(super) fn publish(
         &self,
         header: &mut Header,
@@ -111,13 +110,13 @@ impl Archive {
         )
     }
 
-    /// Reads the file `idle`: the latest mark without changes, which may belong to an old batch.
+    /// Reads the file `idle`, which records the latest time at which nothing had changed since some batch.
     pub(crate) fn idle(&self) -> Result<Option<Header>> {
         let bytes = files::read(&self.location, &self.idle_name())?;
         Ok(bytes.and_then(|bytes| Some(Batch::decode(String::new(), &bytes).ok()?.header)))
     }
 
-    /// Returns `header`, or the later idle mark of the same batch if there is one.
+    /// Returns `header`, with a later time if the file `idle` shows that nothing has changed since its batch.
     pub(crate) fn with_idle(&self, header: Header) -> Result<Header> {
         Ok(self
             .idle()?
@@ -125,13 +124,13 @@ impl Archive {
             .unwrap_or(header))
     }
 
-    /// Returns the journal's last mark; `None` if its batch is missing or damaged.
+    /// Returns the header of the journal's last restore point; `None` if its batch is missing or damaged.
     pub(crate) fn last_mark(&self) -> Result<Option<Header>> {
         let last = self.last_header()?;
         last.map(|header| self.with_idle(header)).transpose()
     }
 
-    /// Like [`Self::last_mark`], but accepts the idle mark even if its batch is missing.
+    /// Like [`Self::last_mark`], but accepts the heartbeat file `idle` even if the batch it names is missing.
     pub(crate) fn last_readable_mark(&self) -> Result<Option<Header>> {
         let headers = self.last_header()?.into_iter().chain(self.idle()?);
         Ok(headers.max_by_key(|header| header.moment_ms))
@@ -154,7 +153,6 @@ impl Archive {
         Ok(Some(batch))
     }
 
-    /// Reads a batch that must exist.
     pub(crate) fn batch(&self, number: u64) -> Result<Batch> {
         let missing =
             || Error::BrokenJournal(format!("the batch {} is missing", self.path_of(number)));
@@ -186,7 +184,7 @@ impl Archive {
         firsts.filter_map(Result::transpose).next().transpose()
     }
 
-    /// Returns the number of the last published batch, even if only the idle mark shows it.
+    /// Returns the number of the last written batch, even if only the heartbeat file `idle` shows it.
     pub(crate) fn last_number(&self) -> Result<Option<u64>> {
         let idle = self.idle()?.map(|idle| idle.id.number);
         let lasts = self
@@ -201,7 +199,7 @@ impl Archive {
             .max(idle))
     }
 
-    /// Checks that the files of these batches and these bodies exist.
+    /// Checks that these batches exist, and so do the separate data files of the large batches in `bodies`.
     pub(super) fn audit(
         &self,
         numbers: RangeInclusive<u64>,
@@ -232,7 +230,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Removes the batches before `number`, and the leftovers of interrupted producers among them.
+    /// Removes the batches before `number`, and any files that interrupted writers have left among them.
     pub(crate) fn remove_before(&self, number: u64) -> Result<()> {
         let end = format!("{}/{number:012}", self.folder_of(number));
         for folder in self.folders()?.iter().filter(|folder| **folder < end) {

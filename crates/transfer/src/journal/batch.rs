@@ -26,18 +26,18 @@ pub(super) const FORMAT: u32 = 1;
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct BatchId {
     pub(crate) number: u64,
-    /// A random number, which tells batches of different producers or journals apart.
+    /// A random number, which tells apart batches with the same number from different writers or journals.
     pub(crate) nonce: u32,
 }
 
-/// The header of a batch, which also describes the mark at its end.
+/// The header of a batch of changes. It also describes the cluster's state after those changes.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(super) format: u32,
     pub(crate) id: BatchId,
     /// The previous batch; `None` for the first batch of an unbroken chain (a span), which has no commands.
     pub(crate) parent: Option<BatchId>,
-    /// The number of the first batch of its span.
+    /// The number of the first batch in this batch's unbroken chain.
     pub(crate) span_start: u64,
     /// The time until which the previous batch's state is known to have lasted.
     pub(crate) previous_ms: u64,
@@ -45,21 +45,23 @@ pub(crate) struct Header {
     pub(crate) every_ms: u64,
     /// About how many keys the cluster had.
     pub(crate) keys: u64,
-    /// The ordered databases, as bits.
+    /// A bit for each database that keeps its keys sorted.
     pub(crate) ordered: u16,
-    /// The catalog's closed row, if the cluster was closed to clients at this mark.
+    /// The value of the system catalog's row that closes the cluster to clients, if it was closed at this
+    /// batch.
     pub(crate) closed: Option<String>,
-    /// A checksum of the cluster's last forced recovery, or 0 without one. Version 0.4.0 writes none.
+    /// Identifies the cluster's last forced recovery from a lost majority; 0 if none. Absent in 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) recovery: Option<u32>,
-    /// The cluster's last [stamp](super::history), or 0. Versions before 0.6.0 write none.
+    /// The last timestamp in the cluster's [history](super::history), to detect rollbacks; 0 before 0.6.0.
     #[serde(default)]
     pub(crate) stamp_ms: u64,
-    /// The functions, users and settings. Present if they have changed, and in the batch of a base.
+    /// The functions, users and settings. Present if they have changed, or a full backup is made at this
+    /// batch.
     pub(crate) definitions: Option<Definitions>,
-    /// The views of this mark, from which the next producer continues.
+    /// The shard snapshots at the end of this batch. The next writer of the journal diffs against them.
     pub(super) views: Vec<View>,
-    /// The names of earlier views that the producer had yet to drop.
+    /// The names of earlier shard snapshots that the journal's writer had yet to release.
     pub(super) retired: Vec<String>,
     pub(crate) delete_frames: u64,
     pub(crate) frames: u64,
@@ -71,10 +73,10 @@ pub(crate) struct Header {
 pub(crate) struct Definitions {
     /// The sources of the libraries of functions.
     pub(crate) libraries: Vec<Vec<u8>>,
-    /// The names and values of the catalog's rows for users and settings.
+    /// The users and settings, as names and values of rows in the cluster's system catalog.
     pub(crate) rows: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The SHA-256 of the producing node's `--password` in hexadecimal digits, or empty without one. Only a
-    /// standby uses it. Version 0.4.0 writes none.
+    /// The SHA-256 of the `--password` of the node that wrote this, in hexadecimal digits; empty without one.
+    /// Only a standby cluster uses it. Version 0.4.0 writes none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) password_hash: Option<String>,
     /// Where the cluster's data came from. Versions before 0.6.0 write none.
@@ -82,7 +84,6 @@ pub(crate) struct Definitions {
     pub(crate) history: History,
 }
 
-/// A batch whose header has been verified.
 pub(crate) struct Batch {
     pub(crate) header: Header,
     path: String,
@@ -91,14 +92,13 @@ pub(crate) struct Batch {
 }
 
 impl Header {
-    /// Returns the cluster's history, if this is the batch of a base.
+    /// Returns where the cluster's data came from. Only a batch with `definitions` records that.
     pub(crate) fn history(&self) -> History {
         (self.definitions.as_ref())
             .map(|all| all.history.clone())
             .unwrap_or_default()
     }
 
-    /// Encodes the start of the batch's file: all but the frames of commands.
     pub(super) fn encode(&self) -> Vec<u8> {
         [MAGIC, &pack(serde_json::json!(self).to_string().as_bytes())].concat()
     }
@@ -131,7 +131,7 @@ impl Batch {
         })
     }
 
-    /// Verifies the frames one by one, and passes their decompressed bytes to `take`.
+    /// Verifies a batch's compressed blocks of commands one by one, and passes them decompressed to `take`.
     pub(crate) fn each_frame(&self, mut take: impl FnMut(Vec<u8>) -> Result<()>) -> Result<()> {
         let mut from: Box<dyn Read> = match &self.body {
             Some(body) => Box::new(body.rest(0)),

@@ -32,7 +32,6 @@ const WARNING_PAUSE_MS_MAX: u64 = 600_000;
 
 const READ_ANEW: &str = "Read the keys anew, and continue with --since TIME";
 
-/// The options of `ctl changes`.
 pub struct Options {
     pub from: PathBuf,
     /// The cluster whose journal is read, if the location has several.
@@ -41,7 +40,6 @@ pub struct Options {
     pub pattern: Option<String>,
     /// Where to begin; `None` for the oldest batch.
     pub since: Option<Since>,
-    /// Whether to wait for further batches.
     pub follows: bool,
 }
 
@@ -70,7 +68,8 @@ struct Feed<'a> {
 struct Watch<'a> {
     options: &'a Options,
     cluster: Option<String>,
-    /// The last mark with its interval, and when it was first seen.
+    /// The time of the journal's last entry and the interval between entries; `seen` is when it was first
+    /// read.
     mark: (u64, u64),
     seen: Instant,
     /// No further warning is due until the journal has been silent for this long.
@@ -150,7 +149,8 @@ pub fn print(options: &Options, out: &mut dyn Write) -> Result<()> {
 }
 
 impl Watch<'_> {
-    /// Warns while marks are overdue, and fails once another cluster has taken the location over.
+    /// Warns while the journal's next entry is overdue. Fails once another cluster has taken over the
+    /// location.
     fn check(&mut self, archive: &Archive) -> Result<()> {
         let mark = archive
             .last_readable_mark()?
@@ -259,7 +259,7 @@ impl Feed<'_> {
             self.next.1
         };
         let line = |index: u64| json!({ "position": format!("{number}-{index}-{nonce:08x}"), "time": time });
-        // A line waits until it is known whether it is the last one of its batch.
+        // Each output line is held back until it is known whether it is the last one of its batch.
         let mut held = None;
         if first == 0
             && (header.parent.is_none()
@@ -292,7 +292,6 @@ impl Feed<'_> {
     }
 }
 
-/// Converts bytes to a JSON string, or to an object with base64 if they are not UTF-8.
 fn shown(bytes: &[u8]) -> Value {
     str::from_utf8(bytes).map_or_else(
         |_| json!({ "base64": BASE64_STANDARD.encode(bytes) }),

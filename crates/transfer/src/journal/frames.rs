@@ -19,9 +19,9 @@ use crate::error::{Error, Result};
 use crate::file::known_database;
 use crate::store::parsed;
 
-/// A frame accepts no further command once it has this size.
+/// A frame (a block of commands that is compressed as a unit) takes no more commands once it has this size.
 const FRAME_BYTES: usize = 512 << 10;
-/// The size limit of a frame, which its last command may reach with one large element of a request.
+/// The hard size limit of a block of commands, which one huge element in its last command may reach.
 const FRAME_BYTES_MAX: u32 = 640 << 20;
 /// A spool keeps this many compressed bytes in memory before it spills to a file.
 const SPOOL_MEMORY_BYTES: usize = 1 << 20;
@@ -38,13 +38,12 @@ pub(crate) struct Frame {
     database: Option<u8>,
 }
 
-/// A buffer for any number of frames, in memory or in an unnamed file.
 pub(crate) struct Spool {
     scratch: PathBuf,
     file: Option<File>,
     packed: Vec<u8>,
     open: Frame,
-    /// The number of frames, with the open one.
+    /// The number of frames (blocks of commands), including the unfinished one.
     pub(crate) frames: u64,
 }
 

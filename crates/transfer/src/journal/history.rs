@@ -19,14 +19,14 @@ use crate::error::Result;
 use crate::moment::nodes::Nodes;
 use crate::units::now_ms;
 
-/// The maximum number of blanks (periods of lost history). Beyond it, the two oldest are merged.
+/// The maximum number of recorded periods of lost writes. Beyond it, the two oldest are merged.
 const BLANKS_MAX: usize = 32;
 
-/// The part of the history row that a batch carries with its definitions. Times are Unix milliseconds.
+/// Where a cluster's data came from, and which writes it may have lost. Times are Unix milliseconds.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct History {
-    /// The periods whose writes the cluster may have lost, each as the stamps before and after it.
+    /// The periods whose writes a rollback may have lost, each as the recorded times before and after it.
     blanks: Vec<(u64, u64)>,
     /// The id of each cluster that the data came from, and when it was taken over.
     ancestors: BTreeMap<String, u64>,
@@ -40,12 +40,13 @@ pub(crate) struct Row {
 }
 
 impl History {
-    /// Returns true if the cluster has lost the batches with this stamp.
+    /// Returns true if the writes of the time `stamp_ms` lie in a period that the cluster has lost.
     pub(crate) fn has_lost(&self, stamp_ms: u64) -> bool {
         (self.blanks.iter()).any(|(before, behind)| *before < stamp_ms && stamp_ms < *behind)
     }
 
-    /// Returns true if this cluster continued from the data of cluster `id`, which has taken over none since.
+    /// Returns true if this cluster took over the data of cluster `id`, and that cluster, whose history is
+    /// `other`, has not been promoted or restored since.
     pub(crate) fn has_left_behind(&self, id: Option<&str>, other: &Self) -> bool {
         let taken_ms = id.and_then(|id| self.ancestors.get(id));
         taken_ms.is_some_and(|ms| *ms >= other.last_takeover_ms())
@@ -82,7 +83,7 @@ impl Row {
     }
 }
 
-/// Stamps the cluster's history with the time of a mark.
+/// Records the time of a snapshot in the cluster's history, so that a later rollback can be detected.
 pub(super) fn stamp(nodes: &mut Nodes<'_>, moment_ms: u64, begins_span: bool) -> Result<Row> {
     Row::change(nodes, |row| row.stamp(moment_ms, begins_span))
 }
@@ -108,7 +109,7 @@ mod tests {
         let mut row = Row::default();
         row.stamp(100, true);
         row.stamp(200, false);
-        // The stamps 300 and 400 went into another copy of this row.
+        // The times 300 and 400 were recorded only in a copy of the history that a rollback has lost.
         row.stamp(500, true);
         row.stamp(600, true);
         let lost = [0, 100, 200, 300, 400, 500, 600].map(|stamp| row.history.has_lost(stamp));

@@ -29,27 +29,27 @@ use crate::moment::nodes::Nodes;
 use crate::topology::Connector;
 use crate::units::now_ms;
 
-/// The interval at which a waiting producer checks whether it should still produce.
+/// The interval at which a waiting node checks whether it is still the one that writes the journal.
 const POLL: Duration = Duration::from_millis(50);
-/// The interval between marks while the cluster is closed: a planned promotion waits for a fresh one.
+/// The interval between snapshots while the cluster is closed to clients: a planned switchover waits for one.
 const CLOSED_EVERY: Duration = Duration::from_millis(500);
-/// How long the last durable mark outlives its producer, so that a successor can continue.
+/// How long the shards keep the journal's last snapshot after its writer has died, for a successor.
 const LAST_MARK_LIFE: Duration = Duration::from_secs(600);
-/// How long a failover or a move may delay a batch.
+/// How long a failover or a slot migration may delay a batch.
 const SLACK_MS: u64 = 10_000;
 /// A failure that lasts is logged again after this time.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
-/// After the location refuses to replace the file `idle`, empty batches replace it for this long.
+/// If the backup location refuses to overwrite the heartbeat file `idle`, empty batches serve for this long.
 const IDLE_RETRY: Duration = Duration::from_secs(600);
 
-/// The interval between history stamps while the data changes. Each stamp spreads to all nodes.
+/// The interval at which the time is recorded in the cluster's history while the data changes. Each such
+/// record is sent to all nodes.
 const STAMP_EVERY_MS: u64 = 30_000;
 
 const CANNOT_WRITE: &str = "cannot write the journal";
 const CANNOT_MARK: &str = "the journal gets no mark";
 const CANNOT_RUN: &str = "the journal has stopped";
 
-/// A node's writer of the journal.
 #[derive(Debug)]
 pub struct Producer {
     location: PathBuf,
@@ -59,33 +59,32 @@ pub struct Producer {
     shared: Mutex<Shared>,
 }
 
-/// Whether a node's producer should currently write the journal.
+/// Whether this node should currently write the cluster's journal of changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Duty {
-    /// Another node produces, or none does.
+    /// Another node writes the journal, or none does.
     Rest,
-    /// This node produces.
+    /// This node writes the journal.
     Produce {
-        /// The catalog row that closes the cluster. Its change triggers a mark immediately, since clients
-        /// wait.
+        /// The system catalog's row that closes the cluster to clients. Its change triggers a snapshot
+        /// immediately, since clients wait for the switchover.
         closed: Option<String>,
-        /// A checksum of the cluster's last forced recovery, or 0 without one.
+        /// Identifies the cluster's last forced recovery from a lost majority; 0 if there was none.
         recovery: u32,
         /// The SHA-256 of the node's password in hexadecimal digits, or empty without one.
         password_hash: String,
     },
 }
 
-/// The progress of a journal's producer.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
     pub every_ms: u64,
-    /// The last durable mark that this node knows, in Unix milliseconds.
+    /// The time of the journal's last durable restore point that this node knows, in Unix milliseconds.
     pub moment_ms: Option<u64>,
-    /// The catalog's closed row, if the cluster was closed to clients at that mark.
+    /// The system catalog's row that closes the cluster to clients, if it was closed at `moment_ms`.
     pub closed: Option<String>,
-    /// True if the current span has no base backup yet, and so cannot be restored.
+    /// True if the current chain of batches has no full backup to build on yet, and so cannot be restored.
     pub lacks_base: bool,
     /// Why the last try has failed, if it has.
     pub failure: Option<String>,
@@ -94,30 +93,32 @@ pub struct Status {
 #[derive(Default, Debug)]
 struct Shared {
     status: Status,
-    /// The numbers of the current span's first batch, and of the last base's batch.
+    /// The number of the first batch since the last gap; `base` is that of the last full backup's batch.
     span_start: u64,
     base: u64,
-    /// The number of this node's last batch. `bodies` lists the batches since the base that have a body.
+    /// The number of this node's last batch. `bodies` lists those since `base` that have a separate data
+    /// file.
     last: u64,
     bodies: Vec<BatchId>,
-    /// When this node took the last mark, or first read of it.
+    /// When this node took the journal's last snapshot, or first read of it.
     marked: Option<Instant>,
-    /// The kind of the failure that was logged last, and when; `None` after a good mark.
+    /// The kind of the failure that was logged last, and when; `None` after a success.
     logged: Option<(&'static str, Instant)>,
-    /// The channel to a backup that waits for a mark, in order to become a base.
+    /// The channel to a backup that waits for the journal's next snapshot, so that the journal can build on
+    /// it.
     borrower: Option<Sender<(BatchId, Arc<Mark>)>>,
 }
 
-/// One uninterrupted run of a producer, from its start to a failure or the end of its duty.
+/// One uninterrupted run of the journal's writer, until it fails or another node takes over.
 struct Term<'a> {
     producer: &'a Producer,
     duty: &'a dyn Fn() -> Duty,
     archive: Archive,
     tracker: Tracker<'a>,
     cluster: (&'a Runtime, &'a Connector),
-    /// The last stamp of this term, or 0.
+    /// The time that this run last recorded in the cluster's history, or 0.
     stamp_ms: u64,
-    /// The last durable mark. Without views, the next batch begins a span.
+    /// The header of the last durable batch. If it has no shard snapshots, the next batch begins a new chain.
     last: Header,
     definitions: Option<Definitions>,
     /// When the location last refused to replace the file `idle`.
@@ -131,7 +132,7 @@ pub fn is_late(age_ms: u64, every_ms: u64) -> bool {
 }
 
 impl Producer {
-    /// Creates an idle producer. Large batches pass through the folder `scratch`, and `log` gets warnings.
+    /// Creates an idle journal writer. Large batches pass through the folder `scratch`; `log` gets warnings.
     #[must_use]
     pub fn new(location: &Path, every: Duration, scratch: &Path, log: fn(&str)) -> Self {
         Self {
@@ -153,8 +154,8 @@ impl Producer {
         }
     }
 
-    /// Returns the age of the last durable mark. A cluster's clock never steps back, so a mark may lie in the
-    /// future; it ages all the same.
+    /// Returns the age of the journal's last durable restore point. A cluster's clock never steps back, so
+    /// that point may lie in the future; it ages all the same.
     #[must_use]
     pub fn age_ms(&self) -> Option<u64> {
         let shared = self.shared();
@@ -178,7 +179,8 @@ impl Producer {
         (shared.last, shared.bodies, shared.logged) = (0, Vec::new(), None);
     }
 
-    /// Waits for a new mark and its batch. The views stay while the caller holds the mark and renews them.
+    /// Waits for the journal's next cluster snapshot and its batch, so that a backup can read the same state.
+    /// The shards keep the snapshot while the caller holds and renews it.
     pub(crate) fn lend_mark(&self, timeout: Duration) -> Option<(BatchId, Arc<Mark>)> {
         let (sender, marks) = channel();
         self.shared().borrower = Some(sender);
@@ -191,12 +193,12 @@ impl Producer {
         shared.bodies.retain(|id| id.number >= batch.number);
     }
 
-    /// Records that the journal since the last base is broken, so a new base is needed.
+    /// Records that the journal since the last full backup is broken, so a new full backup is needed.
     pub fn forget_base(&self) {
         self.shared().base = 0;
     }
 
-    /// Checks that all batches from `base` to the last mark exist.
+    /// Checks that all batches from the backup `base` to the end of the journal exist.
     pub(crate) fn audit(
         &self,
         location: &Location,
@@ -218,7 +220,7 @@ impl Producer {
 
     fn fail(&self, kind: &'static str, error: &Error, pause: Duration) {
         let why = for_all_to_read(&error.to_string());
-        // Every failover and move makes some marks fail, which is not worth logging.
+        // Every failover and slot migration makes some snapshots fail, which is not worth logging.
         let every_ms = self.every.as_millis() as u64;
         let is_usual =
             kind == CANNOT_MARK && !self.age_ms().is_some_and(|ms| is_late(ms, every_ms));
@@ -314,7 +316,7 @@ impl<'a> Term<'a> {
                     due = began + closed.map_or(every, |_| every.min(CLOSED_EVERY));
                 }
                 Err(Error::ViewLost) => {
-                    // The last producer may have replaced its idle mark after this one had read it.
+                    // The previous writer may have taken newer snapshots since the journal was read.
                     if self.archive.with_idle(self.last.clone())?.moment_ms > self.last.moment_ms {
                         return Ok(());
                     }
@@ -331,7 +333,7 @@ impl<'a> Term<'a> {
     }
 
     fn publish(&mut self, mut mark: Mark, mut spools: [Spool; 2], is_for_base: bool) -> Result<()> {
-        // Query this after the mark, which may show the state after a recovery.
+        // Query this after the snapshot, which may already show the state after a forced recovery.
         let Duty::Produce {
             recovery,
             password_hash,
@@ -341,7 +343,7 @@ impl<'a> Term<'a> {
             return Ok(());
         };
         mark.definitions.password_hash = Some(password_hash);
-        // Marks keep their order even if a clock was set back.
+        // Keep the times of the snapshots increasing, even if a clock was set back.
         mark.moment.clock_ms = mark.moment.clock_ms.max(self.last.moment_ms + 1);
         let is_unchanged = spools.iter().all(|spool| spool.frames == 0);
         self.maybe_stamp(&mut mark, is_unchanged)?;
@@ -377,8 +379,8 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// Stamps the history at the beginning of a span, and before a term's first changes. So the writes after
-    /// a restart have a stamp that no copy of the stopped cluster has.
+    /// Records the time in the cluster's history: after a gap, before this run's first changes, and then
+    /// periodically. So the writes after a restart carry a time that no copy of the stopped cluster has.
     fn maybe_stamp(&mut self, mark: &mut Mark, is_unchanged: bool) -> Result<()> {
         let (moment_ms, begins_span) = (mark.moment.clock_ms, self.last.views.is_empty());
         if begins_span || !is_unchanged && moment_ms >= self.stamp_ms + STAMP_EVERY_MS {
@@ -390,7 +392,7 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// Tries to publish a mark without changes as the idle mark of the last batch.
+    /// Tries to record a snapshot without changes in the heartbeat file `idle`, instead of in a new batch.
     fn try_idle(&mut self, header: &mut Header) -> bool {
         if (self.idle_refused).is_some_and(|refused| refused.elapsed() < IDLE_RETRY) {
             return false;
@@ -412,7 +414,8 @@ impl<'a> Term<'a> {
         published.is_ok()
     }
 
-    /// Publishes a batch. A failed write may have arrived, so it retries the same batch and keeps both marks.
+    /// Writes a batch. A failed write may have arrived, so it retries the same batch, and keeps the snapshots
+    /// before and after it meanwhile.
     fn write_batch(&self, header: &mut Header, spools: &mut [Spool; 2]) -> Result<()> {
         loop {
             match self.archive.publish(header, spools, &self.producer.scratch) {

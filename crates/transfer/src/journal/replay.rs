@@ -34,7 +34,7 @@ use crate::units::{now_ms, time};
 const PARTITIONS: usize = 64;
 const THREADS: usize = 4;
 
-/// The commands from a base to a mark.
+/// The journal's commands from a full backup up to the time that is restored.
 pub(crate) struct Changes<'a> {
     pub(crate) base: &'a Backup,
     /// The header of the last batch.
@@ -44,10 +44,10 @@ pub(crate) struct Changes<'a> {
     partitions: Vec<Spool>,
 }
 
-/// The keys that the batches have changed, with their values at a mark.
+/// The keys that the journal has changed, with their values at the time that is restored.
 pub(crate) struct Replayed {
     pub(crate) files: Vec<Opened>,
-    /// The keys of the base that `files` replace.
+    /// The keys of the full backup that `files` replace.
     pub(crate) named: KeySet,
 }
 
@@ -71,7 +71,7 @@ impl<'a> Changes<'a> {
         let is_newest_base = folder
             .bases()
             .all(|(other, _)| other.moment_ms <= base.moment_ms);
-        // Retention keeps some bases for longer than their batches.
+        // Retention keeps some full backups for longer than the journal batches that follow them.
         let is_cut =
             (archive.first_number()?).is_none_or(|first| first > id.number && !is_newest_base);
         if is_cut
@@ -132,7 +132,7 @@ impl<'a> Changes<'a> {
             let header = &batch.header;
             let known_ms = header.previous_ms.max(self.last.moment_ms).max(backup_ms);
             if header.id != first && header.parent != Some(self.last.id) {
-                // A backup that was made during the gap is the best state for the rest of it.
+                // A time in a gap of the journal can be restored only from a backup made in that gap.
                 let is_covered = until_ms <= header.previous_ms || backup_ms > header.previous_ms;
                 return match header.parent.is_none() && is_covered {
                     true => check_age(options, known_ms, header.every_ms, None),
@@ -166,7 +166,7 @@ impl<'a> Changes<'a> {
         spread(&mut self.partitions, command)
     }
 
-    /// Runs the commands on the keys of the base.
+    /// Applies the journal's commands to the keys of the full backup.
     pub(crate) fn replay(self, folder: &Folder, options: &Options) -> Result<Replayed> {
         let mut replayed = Replayed {
             files: Vec::new(),
@@ -198,8 +198,9 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// Warns if marks or backups that were due every `every_ms` are missing between `known_ms` and the time of
-/// `--at`. A much older state overwrites existing keys only if `--at` names it. `next_ms` is the next mark.
+/// Warns if `--at` lies in an outage: restore points were due every `every_ms`, but none lies between
+/// `known_ms` and `--at`. With `--replace`, a much older state is an error. `next_ms` is the next restore
+/// point.
 pub(crate) fn check_age(
     options: &Options,
     known_ms: u64,

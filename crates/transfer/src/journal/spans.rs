@@ -10,26 +10,25 @@ use crate::backup::{Backup, Folder};
 use crate::error::{Error, Result};
 use crate::progress::{Progress, notice};
 
-/// A restorable period: the marks from a base up to the next base, a gap, or the end of the journal.
+/// A restorable period: from a full backup up to the next one, a gap, or the end of the journal.
 #[derive(Clone, Debug, Serialize)]
 pub struct Span {
-    /// The moment of the base, in Unix milliseconds.
+    /// The moment of the full backup that begins the period, in Unix milliseconds.
     pub from_ms: u64,
     /// The last moment that can be restored.
     pub until_ms: u64,
-    /// Whether the span ends at the next base.
+    /// Whether the period ends at the next full backup.
     pub reaches_next: bool,
-    /// The batch that is missing or damaged, if that ends the span.
+    /// The batch that is missing or damaged, if that ends the period.
     pub error: Option<String>,
-    /// The moment of the next base, if the span reaches it.
+    /// The moment of the next full backup, if the period reaches it.
     #[serde(skip)]
     pub next_ms: Option<u64>,
-    /// The id of its cluster.
     #[serde(skip)]
     pub cluster: Option<String>,
 }
 
-/// A base, and the batches up to the next one.
+/// The journal's batches from one full backup to the next.
 struct Stretch<'a> {
     archive: &'a Archive,
     /// The numbers of all batches of the archive.
@@ -38,7 +37,7 @@ struct Stretch<'a> {
     last_number: u64,
 }
 
-/// Returns the spans of all bases that still have batches, the oldest first. Only a few headers are read.
+/// Returns the restorable period after each full backup, the oldest first. Only a few headers are read.
 pub fn spans(folder: &Folder) -> Result<Vec<Span>> {
     each_base(folder, |_| true, |stretch, good| stretch.find_end(good))
 }
@@ -64,7 +63,7 @@ pub fn verify(folder: &Folder, until_ms: Option<u64>) -> Result<Vec<Span>> {
     spans
 }
 
-/// Computes the span of each wanted base. `follow` advances a header to the last good batch of a stretch.
+/// Computes the restorable period after each wanted full backup. `follow` finds its last good batch.
 fn each_base(
     folder: &Folder,
     is_wanted: impl Fn(&Backup) -> bool,
@@ -128,7 +127,7 @@ impl Stretch<'_> {
         let (mut low, last) = (self.first.number, self.last_number);
         let absent = (low..=last).find(|number| self.numbers.binary_search(number).is_err());
         let mut high = absent.unwrap_or(last + 1);
-        // Most stretches have no gap, and one read at their end shows that.
+        // Probe the end first: mostly the batches have no gap, and that one read shows it.
         let mut middle = high.saturating_sub(1);
         while low < high {
             match sound(self.archive.batch(middle))? {

@@ -28,17 +28,17 @@ use crate::topology::{Connector, Shard};
 
 /// The pause after a failed attempt, in which clients write unhindered.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// Once attempts to take a mark have failed for this long, they may pause writes for longer.
+/// Once attempts at a cluster snapshot have failed for this long, they may pause writes for longer.
 const LONGER_HOLD_AFTER: Duration = Duration::from_secs(3);
-/// Views count as lost when no node has had them for this long. A replica may only be lagging or loading.
+/// Shard snapshots count as lost when no node has had them for this long. A replica may only be lagging.
 const LOST_AFTER: Duration = Duration::from_secs(3);
 
-/// Views of all shards at one moment, with the cluster-wide state at that moment.
+/// A consistent cluster snapshot: snapshots of all shards at one moment, and the cluster-wide state then.
 pub(crate) struct Mark {
     pub(crate) moment: Moment,
-    /// The ordered databases, as bits.
+    /// A bit for each database that keeps its keys sorted.
     pub(crate) ordered: u16,
-    /// The catalog's closed row, if the cluster is closed to clients.
+    /// The system catalog's row that closes the cluster to clients, if it is closed.
     pub(crate) closed: Option<String>,
     pub(crate) definitions: Definitions,
 }
@@ -49,11 +49,11 @@ pub(crate) struct Tracker<'a> {
     scratch: &'a Path,
     link: Option<Link<'a>>,
     keeper: Keeper,
-    /// How long an accepted mark's views stay pinned at least, if this tracker ends.
+    /// How long the shards keep the last accepted snapshot at least, if this tracker stops renewing it.
     pub(super) life: Duration,
-    /// The last accepted mark.
+    /// The last accepted cluster snapshot, against which the next changes are computed.
     last: Option<Arc<Mark>>,
-    /// Earlier marks. A backup may still read them.
+    /// Earlier cluster snapshots. A backup may still read them.
     retired: Vec<Arc<Mark>>,
     failing_since: Option<Instant>,
     missing_since: Option<Instant>,
@@ -63,7 +63,7 @@ pub(crate) struct Tracker<'a> {
 struct Link<'a> {
     nodes: Nodes<'a>,
     shards: Vec<Shard>,
-    /// The catalog of each shard at the last mark.
+    /// Each shard's copy of the system catalog, as of the last snapshot.
     catalogs: Vec<Catalog>,
 }
 
@@ -83,7 +83,7 @@ impl<'a> Tracker<'a> {
         }
     }
 
-    /// Continues from the views of another tracker.
+    /// Continues from the shard snapshots that another tracker has left.
     pub(super) fn adopt(&mut self, views: Vec<View>) {
         let moment = Moment {
             views,
@@ -100,7 +100,7 @@ impl<'a> Tracker<'a> {
         })));
     }
 
-    /// Returns the view names of the accepted mark, unless a backup reads it: those expire by themselves.
+    /// Returns the names of the last accepted shard snapshots; none while a backup still reads them.
     pub(super) fn held_names(&self) -> Vec<String> {
         let marks = self.last.iter().filter(|mark| Arc::strong_count(mark) == 1);
         marks
@@ -109,8 +109,8 @@ impl<'a> Tracker<'a> {
             .collect()
     }
 
-    /// Tries once to take a mark. Returns the deletes and the writes since the accepted mark, if there is
-    /// one. Only [`Error::ViewLost`] is final. Both marks are kept until the next [`Self::accept`].
+    /// Tries once to take a cluster snapshot. Also returns the deletes and the writes since the last accepted
+    /// one. Only [`Error::ViewLost`] is final. Both snapshots are kept until the next [`Self::accept`].
     pub(crate) fn next(&mut self) -> Result<(Mark, [Spool; 2])> {
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let hold_ms = match since.elapsed() < LONGER_HOLD_AFTER {
@@ -164,7 +164,7 @@ impl<'a> Tracker<'a> {
         Ok((mark, spools))
     }
 
-    /// Makes `mark` the starting point of the next changes, and drops earlier marks that are not in use.
+    /// Makes the snapshot `mark` the starting point of the next changes, and releases unused earlier ones.
     pub(crate) fn accept(&mut self, mark: Option<Arc<Mark>>) {
         self.retired.extend(std::mem::replace(&mut self.last, mark));
         if let Some(Link { nodes, .. }) = &mut self.link {
@@ -181,8 +181,8 @@ impl<'a> Tracker<'a> {
         }
     }
 
-    /// Leaves the marks to a successor. If the cluster has become a standby, drops their views instead: they
-    /// would keep the old data beside the copy.
+    /// Leaves the shard snapshots to a successor. If the cluster has become a standby, releases them instead:
+    /// they would keep its old data in memory beside the data that it copies.
     pub(super) fn end(self) -> Result<()> {
         let mut nodes = Link::find(self.runtime, self.connector)?.nodes;
         nodes.call(STANDBY_WRITER);
@@ -206,7 +206,8 @@ impl<'a> Link<'a> {
         })
     }
 
-    /// Completes a mark. Libraries come from the views; users and settings reach no shard, and are read now.
+    /// Adds the cluster-wide state to a snapshot. Function libraries come from the shard snapshots; users and
+    /// settings are not stored in shards, so their current values are read.
     fn describe(&mut self, mut moment: Moment) -> Result<Mark> {
         let replies = self.nodes.query_primaries(&moment.views, |at, view| {
             let known = self.catalogs[at].version().to_string();
@@ -263,7 +264,7 @@ impl<'a> Link<'a> {
     }
 }
 
-/// Adds the changes of the slots that two views have in common.
+/// Adds the changes between two shard snapshots, for the slots that both have.
 fn read_changes(
     nodes: &mut Nodes<'_>,
     old: &View,
@@ -290,7 +291,7 @@ fn read_changes(
             &[b"SINCE", old.name.as_bytes()],
             &mut add,
         ) {
-            // No replica has both views: the slots have moved.
+            // No replica has both snapshots, since the slots have moved to another shard. Compare by digests.
             Err(Error::ViewLost) => {
                 each_page(nodes, "DIGESTS", old, run, &[], &mut |nodes, mut page| {
                     let digests = page.text().ok_or(Error::Protocol)?;
@@ -303,8 +304,8 @@ fn read_changes(
     Ok(())
 }
 
-/// Reads all pages of a KVORUM.VIEW subcommand from the first node that can answer it. [`Error::ViewLost`]
-/// means that none could, before any page.
+/// Reads all pages of a KVORUM.VIEW subcommand from the first node that has the shard snapshot.
+/// [`Error::ViewLost`] means that no node has it, and that no page was read.
 fn each_page(
     nodes: &mut Nodes<'_>,
     verb: &str,

@@ -11,13 +11,13 @@ use super::nodes::Nodes;
 
 const LIFE: Duration = Duration::from_millis(MARK_LIFE_MS);
 
-/// The handle of the renewing thread. Dropping it ends the thread.
+/// The handle of the thread that keeps shard snapshots from expiring. Dropping it ends the thread.
 pub(crate) struct Keeper(Sender<(Vec<String>, Vec<View>)>);
 
 impl Keeper {
     pub(crate) fn start(login: Login) -> Self {
         let (sender, orders) = channel::<(Vec<String>, Vec<View>)>();
-        // If the thread cannot start, the views expire, and their reader reports that.
+        // If the thread cannot start, the shard snapshots expire, and their reader reports that.
         let _ = std::thread::Builder::new().spawn(move || {
             let (Ok(runtime), Ok(mut order)) = (Runtime::new(), orders.recv()) else {
                 return;
@@ -39,7 +39,7 @@ impl Keeper {
         Self(sender)
     }
 
-    /// Replaces the set of views to renew. The first set is renewed immediately.
+    /// Replaces the set of shard snapshots to renew. The first set is renewed immediately.
     pub(crate) fn keep(&self, addresses: &[String], views: Vec<View>) {
         drop(self.0.send((addresses.to_vec(), views)));
     }

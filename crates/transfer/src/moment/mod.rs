@@ -17,18 +17,18 @@ use crate::topology::{Connector, Shard};
 
 pub(crate) const OLDER_NODE: &str = "a node runs an older version: upgrade all nodes first";
 
-/// A pinned view, or the part of one that has some of its slots.
+/// A named snapshot that all replicas of a shard keep, or the part of it that has some of its slots.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct View {
     pub(crate) name: String,
     pub(crate) slots: Vec<(u16, u16)>,
-    /// The node that led the view's shard. Readers prefer the others, which are less busy.
+    /// The primary of the shard when the snapshot was taken. Readers prefer other nodes, which are less busy.
     #[serde(skip)]
     pub(crate) primary: String,
 }
 
 impl View {
-    /// Creates a view with only a name, which suffices to renew or drop it.
+    /// Creates a handle of a shard snapshot from its name alone, which suffices to renew or drop it.
     pub(crate) fn named(name: String) -> Self {
         Self {
             name,
@@ -41,7 +41,6 @@ impl View {
         SlotSet::of_runs(self.slots.iter().copied())
     }
 
-    /// Returns the same view, restricted to `slots`.
     pub(crate) fn of(&self, slots: &SlotSet) -> Self {
         Self {
             slots: slots.runs().collect(),
@@ -50,20 +49,20 @@ impl View {
     }
 }
 
-/// A successful mark: pinned views of all shards that show one moment.
+/// A consistent cluster snapshot: snapshots of all shards that show one moment.
 #[derive(Clone)]
 pub(crate) struct Moment {
     pub(crate) views: Vec<View>,
-    /// The latest clock of any view, in milliseconds since 1970.
+    /// The latest clock of any shard at its snapshot, in milliseconds since 1970.
     pub(crate) clock_ms: u64,
-    /// About how many keys the views have.
+    /// About how many keys the shard snapshots have together.
     pub(crate) keys: u64,
-    /// The slots with keys that were lent to another shard, and so may miss a part of a transaction.
+    /// The slots whose keys a cross-shard transaction had borrowed. They may miss a part of its writes.
     pub(crate) uncertain: SlotSet,
 }
 
 impl Moment {
-    /// Takes a mark that covers all slots, with no key lent to another shard.
+    /// Takes a consistent snapshot of all slots, at a moment when no cross-shard transaction holds a key.
     pub(crate) fn take(nodes: &mut Nodes<'_>) -> Result<Self> {
         Self::take_of(nodes, false, |nodes| {
             let shard = |part: ShardReply| Shard {
@@ -79,7 +78,7 @@ impl Moment {
         })
     }
 
-    /// Takes a partial mark of the shards that have a primary, even if they have lent keys.
+    /// Takes a partial snapshot of the shards that have a primary, even amid cross-shard transactions.
     pub(crate) fn force(nodes: &mut Nodes<'_>, connector: &Connector) -> Result<Self> {
         Self::take_of(nodes, true, |_| {
             let shards = connector.topology()?.shards;
@@ -104,7 +103,7 @@ impl Moment {
         }
     }
 
-    /// Tries once to take a mark of already known shards. Writes are paused for at most `hold_ms`.
+    /// Tries once to take a consistent snapshot of these shards. Writes are paused for at most `hold_ms`.
     pub(crate) fn try_once(nodes: &mut Nodes<'_>, shards: &[Shard], hold_ms: u64) -> Result<Self> {
         match SlotSet::of_runs(shards.iter().flat_map(|shard| shard.slots.runs())) == SlotSet::all()
         {

@@ -17,7 +17,7 @@ use crate::streams::{Argv, args_from};
 use crate::target::TIMEOUT;
 use crate::topology::{Connector, Topology};
 
-/// How long a request about a view is retried. A view that is not renewed expires by itself.
+/// How long a request about a shard snapshot is retried. A snapshot that is not renewed expires by itself.
 const BRIEFLY: Duration = Duration::from_secs(5);
 
 /// Some slots, the node whose primary answered for them, and its result.
@@ -60,7 +60,7 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Sets the client name of all further connections, by which a closed cluster admits a tool.
+    /// Sets the client name of further connections. A cluster that is closed to clients admits tools by it.
     pub fn call(&mut self, name: &'static str) {
         self.cluster.set_name(name);
     }
@@ -72,12 +72,11 @@ impl<'a> Nodes<'a> {
             .block_on(self.cluster.query_at(address, args))?)
     }
 
-    /// Shortens the reply timeout to a few seconds, for a caller that retries.
     pub(crate) fn shorten_timeout(&mut self) {
         self.cluster.reply_timeout = BRIEFLY;
     }
 
-    /// Tries once to take a mark: see [`mark::try_once`].
+    /// Tries once to take a consistent snapshot of these shards: see [`mark::try_once`].
     pub(super) fn mark(
         &mut self,
         shards: &[mark::Shard],
@@ -88,8 +87,8 @@ impl<'a> Nodes<'a> {
         self.runtime.block_on(marked)
     }
 
-    /// Sends a short request to the primary of each view, and only then waits for the replies. `request` gets
-    /// the view with its index.
+    /// Sends a short request to the primary of each shard snapshot in `views`, and only then waits for the
+    /// replies. `request` gets the snapshot with its index.
     pub(crate) fn query_primaries(
         &mut self,
         views: &[View],
@@ -117,7 +116,7 @@ impl<'a> Nodes<'a> {
                 .runtime
                 .block_on(self.cluster.query_from(first, args, timeout))?
             {
-                // Only a node with a replica of the view's shard knows where its primary is.
+                // Try the next node: only one with a replica of the snapshot's shard knows its primary.
                 (_, reply) if reply.starts_with(b"-NOVIEW ") => {}
                 (_, reply) if reply.starts_with(b"-") => return Err(Error::of_reply(&reply)),
                 answer => return Ok(answer),
@@ -137,8 +136,8 @@ impl<'a> Nodes<'a> {
                 .chain(ends.iter().map(Vec::as_slice))
                 .collect();
             let (address, reply) = self.query_primary(&args, TIMEOUT)?;
-            // The seam is ignored: marks have their own proof, and a restore counts and empties a cluster
-            // that no client uses.
+            // Ignore the checksum that reveals keys moving between slots: snapshots have their own check, and
+            // a restore counts and empties a cluster that no client uses.
             let Covered { slots, result, .. } = Covered::read(&reply)
                 .filter(|covered| !covered.slots.is_empty())
                 .ok_or(Error::Protocol)?;
@@ -152,13 +151,13 @@ impl<'a> Nodes<'a> {
         Ok(parts)
     }
 
-    /// Changes catalog rows by compare-and-swap; each is given as name, old value and new value. Returns the
-    /// resulting catalog, so a call without rows only reads it.
+    /// Changes rows of the system catalog by compare-and-swap; each is given as name, old value and new
+    /// value. Returns the resulting catalog, so a call without rows only reads it.
     pub fn put_rows(&mut self, rows: &[[Vec<u8>; 3]]) -> Result<Catalog> {
         self.put_rows_within(rows, TIMEOUT)
     }
 
-    /// Updates one catalog row with a short timeout, retrying on conflicts. `change` computes the new value.
+    /// Updates one row of the system catalog, retrying on conflicts. `change` computes the new value.
     pub fn change_row(
         &mut self,
         name: &[u8],
@@ -188,7 +187,7 @@ impl<'a> Nodes<'a> {
         Ok(Catalog::decode(catalog).unwrap_or_default())
     }
 
-    /// Renews views for `life` from now. Ignores shards that do not answer.
+    /// Keeps these shard snapshots alive for `life` from now. Ignores shards that do not answer.
     pub(crate) fn keep(&mut self, views: &[View], life: Duration) {
         let seconds = life.as_secs().to_string();
         for view in views {
@@ -202,14 +201,14 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Releases views. Ignores shards that do not answer.
+    /// Releases these shard snapshots. Ignores shards that do not answer.
     pub(crate) fn let_go(&mut self, views: &[View]) {
         for view in views {
             drop(self.query_primary(&[b"KVORUM.VIEW", b"DROP", view.name.as_bytes()], BRIEFLY));
         }
     }
 
-    /// Combines [`Self::let_go`] and [`Self::keep`], in one commit per shard unless its primary has changed.
+    /// Releases the shard snapshots `dropped` and renews `kept`, normally with one Raft commit per shard.
     pub(crate) fn replace_views(&mut self, dropped: &[View], kept: &[View], life: Duration) {
         let seconds = life.as_secs().to_string();
         let replies = self.query_primaries(&[dropped, kept].concat(), |at, view| {
@@ -229,14 +228,15 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Runs `work`, and keeps renewing `views` meanwhile.
+    /// Runs `work`, and keeps the shard snapshots `views` from expiring meanwhile.
     pub(crate) fn keeping<T>(&mut self, views: &[View], work: impl FnOnce(&mut Self) -> T) -> T {
         let keeper = Keeper::start(self.login.clone());
         keeper.keep(&self.addresses, views.to_vec());
         work(self)
     }
 
-    /// Sets rows in the catalog and in the shards' copies of it, unless they have changed since `before`.
+    /// Sets rows in the system catalog and in the shards' copies of it, unless they have changed since
+    /// `before`.
     pub(crate) fn set_rows(&mut self, before: &Catalog, rows: &[(&[u8], &[u8])]) -> Result<()> {
         let value_in = |catalog: &Catalog, name: &[u8]| {
             catalog
@@ -257,7 +257,7 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Has every shard install this catalog.
+    /// Has every shard replace its copy of the system catalog by this one.
     pub(crate) fn install(&mut self, catalog: &Catalog) -> Result<()> {
         self.cover(&kvorum_kv::installing(catalog.encoded()))
             .map(drop)

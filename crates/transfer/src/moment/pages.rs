@@ -13,7 +13,7 @@ use super::nodes::Nodes;
 use crate::error::{Error, Result, failed};
 use crate::target::TIMEOUT;
 
-/// The keys of a view, or those that differ from an earlier view of the same shard.
+/// A paged reader of the keys in a shard snapshot, or of those that differ from an earlier snapshot.
 pub(crate) struct Pages<'a, 'r> {
     nodes: &'a mut Nodes<'r>,
     view: &'a View,
@@ -106,8 +106,8 @@ impl<'a, 'r> Pages<'a, 'r> {
         Ok(())
     }
 
-    /// Fetches the next page. Waits for nodes that are down and may have the view, except when it reads the
-    /// differences from an earlier view.
+    /// Fetches the next page. Waits for nodes that are down and may have the shard snapshot, except when it
+    /// reads only the differences from an earlier snapshot.
     fn query(&mut self) -> Result<Vec<u8>> {
         let ends = <[u16; 2]>::from(self.runs[0]).map(|slot| slot.to_string());
         let mut args = vec![&b"KVORUM.VIEW"[..], b"DUMP", self.view.name.as_bytes()];

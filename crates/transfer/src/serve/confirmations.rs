@@ -9,7 +9,8 @@ use std::collections::VecDeque;
 
 use crate::error::{Error, Result};
 
-/// The number of GETACK requests in each transaction. None stays in the sockets' buffers for as many seconds.
+/// The number of GETACK requests in each transaction. A replica's own acknowledgements, one a second, cannot
+/// add up to this number: no data stays in the sockets' buffers for that many seconds.
 pub(super) const REQUESTS: u32 = 16;
 
 #[derive(Default)]

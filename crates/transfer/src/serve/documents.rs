@@ -22,7 +22,7 @@ pub(super) fn is_ambiguous(args: &[&[u8]]) -> bool {
     args.get(2).is_some_and(|path| path.contains(&b'\\'))
 }
 
-/// Returns the text of a document at a mark.
+/// Returns the text of a JSON document as of the cluster snapshot `mark`.
 pub(super) fn text_at(
     nodes: &mut Nodes<'_>,
     mark: &Mark,

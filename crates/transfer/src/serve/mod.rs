@@ -28,13 +28,11 @@ use crate::topology::Connector;
 
 /// The maximum number of connections. Further ones are closed immediately.
 const CONNECTIONS_MAX: usize = 64;
-/// The maximum number of replicas. Each pins two of the few views that a shard allows.
+/// The maximum number of Redis replicas. Each holds two of the few snapshots that a shard can keep.
 const REPLICAS_MAX: usize = 4;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The options of `ctl export --serve`.
 pub struct Options {
-    /// The address to listen on.
     pub address: String,
     /// The password that replicas must send. Without one the address must be a loopback address.
     pub password: Option<String>,
@@ -44,12 +42,11 @@ pub struct Options {
     pub pattern: Option<String>,
     /// The version of the replicas.
     pub server: Server,
-    /// The modules of the replicas.
     pub modules: Modules,
 }
 
-/// Serves until a replica turns out to be unfit for the cluster's writes. The caller then ends the process.
-/// `connect` is called on the thread of each replica.
+/// Serves Redis replicas until one turns out unable to apply the cluster's writes. The caller then ends the
+/// process. `connect` is called on the thread of each replica.
 pub fn run(
     connect: impl Fn() -> Connector + Send + Sync + 'static,
     options: Options,

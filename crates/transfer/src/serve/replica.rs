@@ -138,7 +138,7 @@ fn keeping_alive<T>(mut sign: impl FnMut() + Send, work: impl FnOnce() -> T) -> 
     })
 }
 
-/// Takes the next mark, retrying through failovers and moves.
+/// Takes the next cluster snapshot, with the changes up to it. Retries through failovers and slot migrations.
 fn next_mark(tracker: &mut Tracker<'_>) -> Result<(Mark, [Spool; 2])> {
     let began = Instant::now();
     loop {
@@ -193,7 +193,7 @@ impl Replica<'_> {
         }
         match dump.module_keys.first() {
             Some(_) if self.modules.skips_others => self.omit(MODULE_KEYS),
-            // Only warn for a file. A replica would drop its own keys before it fails to load this snapshot.
+            // Just warn if the RDB file is only saved. A replica would drop its keys, then fail to load.
             Some(name) if wish.is_snapshot_only => notice(&format!(
                 "{}: warning: a server needs modules to load this snapshot, for keys such as {name}",
                 self.name
@@ -231,7 +231,7 @@ impl Replica<'_> {
         find_nodes: FindNodes<'_, '_>,
     ) -> Result<()> {
         let socket = &self.out.get_ref().socket().try_clone().map_err(lost)?;
-        // A replica reads nothing while it loads.
+        // A replica reads nothing while it loads the snapshot, so writes must not time out.
         socket
             .set_write_timeout(None)
             .and(socket.set_read_timeout(Some(SILENCE_MAX)))
@@ -332,8 +332,8 @@ impl Replica<'_> {
         }
     }
 
-    /// Checks that the replica has this database. One that refuses a SELECT writes into the database that it
-    /// had selected before. Here that touches a watched key, so the replica discards the transaction.
+    /// Checks that the replica has this database. If it refuses the SELECT, the SET below hits a watched key
+    /// in database 0, so the replica discards the next transaction, which its acknowledgements reveal.
     fn check_database(&mut self, database: u8) -> Result<()> {
         let key = format!("kvorum-export:{}", to_hex(&random::<8>())).into_bytes();
         self.send(&[b"SELECT", b"0"])?;
@@ -392,14 +392,14 @@ impl Replica<'_> {
                 && !self.server.has_extended_streams =>
             {
                 self.omit(SIMPLIFIED);
-                // As in the snapshot, a released entry goes to the consumer with the empty name.
+                // As in the RDB file, an entry that XNACK released goes to the consumer with the empty name.
                 if let [b"XNACK", _, group, _, _, _, id, _, times, _] = *args {
                     let command = claim([key, group, b""], id, 0, times);
                     self.queue_in(database, &Vec::from_iter(command.iter().map(Vec::as_slice)))?;
                 }
             }
-            // Redis refuses the request of a trimmed entry, and a replica may stop at an error of its
-            // primary.
+            // Use `pcall`: Redis refuses XIDMPRECORD for a trimmed entry, and a replica may stop if a command
+            // from its primary fails.
             None if args[0] == b"XIDMPRECORD" => {
                 let script: [&[u8]; 3] = [
                     b"EVAL",

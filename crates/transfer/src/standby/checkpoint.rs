@@ -18,38 +18,40 @@ pub(super) const DEFINITIONS_KEY: &[u8] = b"kvorum-import:{standby}:definitions"
 pub(super) struct Checkpoint {
     /// A random number that makes each checkpoint unique.
     pub(super) stamp: u64,
-    /// A random id of the operator's last command to follow.
+    /// A random id of the operator's last `ctl standby follow` or `resume` command.
     pub(super) order: u32,
     /// The journal's backup location. `source` is the id of its cluster.
     pub(super) from: String,
     pub(super) source: Option<String>,
-    /// The source's mark that the standby's keys reflect, unless `work` is in progress.
+    /// The point in the source's journal that the standby's keys reflect, unless `work` is in progress.
     pub(super) applied: Option<Position>,
-    /// The number of frames that may be staged, that is, stored in keys before they are applied.
+    /// The number of blocks of commands (frames) that may be staged: stored in keys before they are applied.
     pub(super) staged: u64,
-    /// Set once all frames are staged. From then on they must be applied.
+    /// Set once all commands of an update are stored in the standby. From then on they must be applied.
     pub(super) work: Option<Work>,
-    /// The first command that has failed since the last base.
+    /// The first command of the journal that has failed here since the last full backup was loaded.
     pub(super) flaw: Option<String>,
-    /// True if `ctl` has taken over or the standby is paused, so the follower rests. 0.4.0 obeys this too.
+    /// True if the journal must not be applied: `ctl` has taken over, or the standby is paused. 0.4.0 obeys
+    /// it too.
     #[serde(rename = "is_promoting")]
     pub(super) is_resting: bool,
-    /// The follower rests until the operator resumes it.
+    /// True if the journal must not be applied until the operator resumes the standby.
     #[serde(default)]
     pub(super) is_paused: bool,
-    /// The keys are still those that the cluster had before the command to follow.
+    /// True if the keys are still those that the cluster had before `ctl standby follow`.
     #[serde(default)]
     pub(super) has_old_keys: bool,
     /// The cluster of which the old keys are a complete copy, if any.
     #[serde(default)]
     pub(super) old_source: Option<String>,
-    /// The [recoveries](Header::recovery) of the source that the follower may pass without pausing.
+    /// The source's known [forced recoveries](Header::recovery). An unknown one pauses the standby.
     #[serde(default)]
     pub(super) recoveries: Vec<u32>,
-    /// The source's last recovery, if the follower has paused by itself. 0.5.0 then asks for consent too.
+    /// The source's last forced recovery, if the standby has paused itself to avoid losing data. Version
+    /// 0.5.0 knows only this field, and then also waits for the operator's consent.
     #[serde(default)]
     pub(super) new_recovery: Option<u32>,
-    /// Why the follower has paused by itself.
+    /// Why the standby has paused itself: the data that it would lose by going on.
     #[serde(default)]
     pub(super) loss: Option<String>,
     /// The applied batch whose data the operator has agreed to lose.
@@ -57,7 +59,7 @@ pub(super) struct Checkpoint {
     pub(super) given_up: Option<BatchId>,
 }
 
-/// A mark of the source.
+/// A point in the source cluster's journal of changes.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
     pub(super) batch: BatchId,
@@ -69,20 +71,20 @@ pub(super) struct Position {
     pub(super) stamp_ms: u64,
 }
 
-/// The progress of applying the staged frames.
+/// The progress of applying an update whose commands are all stored in keys of the standby.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Work {
     pub(super) leads_to: Position,
-    /// True if the frames are a base backup, and the old keys have yet to be deleted.
+    /// True if the update is a full backup, and the old keys have yet to be deleted.
     pub(super) must_wipe: bool,
-    /// The number of frames with deletes. Databases become ordered after them, before the writes.
+    /// The number of command blocks with deletes. After them, databases may be switched to sorted keys.
     pub(super) delete_frames: u64,
-    /// The next frame, and the next command in it.
+    /// The index of the next block of commands, and of the next command in it.
     pub(super) next: (u64, usize),
 }
 
 impl Checkpoint {
-    /// Returns the source's mark that a promotion would reach.
+    /// Returns the point in the source's journal whose data the standby would have if it were promoted now.
     pub(super) fn reachable(&self) -> Option<Position> {
         self.work.map(|work| work.leads_to).or(self.applied)
     }
@@ -91,7 +93,7 @@ impl Checkpoint {
         (self.is_paused, self.is_resting) = (true, true);
     }
 
-    /// Pauses before a mark until the operator accepts a loss.
+    /// Pauses the standby before the batch with this header, until the operator accepts the loss of data.
     pub(super) fn pause_before(&mut self, header: &Header, loss: String) {
         (self.new_recovery, self.loss) = (Some(header.recovery.unwrap_or(0)), Some(loss));
         self.pause();
@@ -111,12 +113,12 @@ impl Position {
     }
 }
 
-/// Returns the key of a staged frame. The frames spread over all shards.
+/// Returns the key that stores a block of commands until it is applied. These keys spread over all shards.
 pub(super) fn staged_key(frame: u64) -> Vec<u8> {
     format!("{OWN_PREFIX}-{frame}}}").into_bytes()
 }
 
-/// Returns the database with the standby's own keys; `None` if the cluster is no standby.
+/// Returns the database that holds the standby's bookkeeping keys; `None` if the cluster is no standby.
 pub(super) fn own_database(catalog: &Catalog) -> Option<u8> {
     known_database(parsed(catalog.rows().get(STANDBY_ROW)?)?)
 }

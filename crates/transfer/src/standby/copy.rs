@@ -53,7 +53,6 @@ impl<'r> Access<'r> {
         })
     }
 
-    /// Reads the checkpoint in this database.
     pub(super) fn open<'a>(
         &'a mut self,
         database: u8,
@@ -78,12 +77,11 @@ impl DataCopy<'_, '_> {
         self.ledger.current.clone().unwrap_or_default()
     }
 
-    /// Changes only the checkpoint.
     pub(super) fn update(&mut self, change: impl FnOnce(&mut Checkpoint)) -> Result<()> {
         self.commit(&Transaction::default(), change)
     }
 
-    /// Runs frames as one transaction. Returns false if that exceeds a limit of the cluster.
+    /// Runs blocks of commands as one transaction. Returns false if that exceeds a limit of the cluster.
     pub(super) fn try_apply(&mut self, frames: &[Vec<u8>], leads_to: Position) -> Result<bool> {
         let mut transaction = Transaction::default();
         for plain in frames {
@@ -98,8 +96,8 @@ impl DataCopy<'_, '_> {
         }
     }
 
-    /// Runs a frame from command `done` on, halving the transaction while the cluster refuses it. Records the
-    /// progress in the checkpoint.
+    /// Runs a block of commands from index `done` on, halving the transaction while the cluster refuses it.
+    /// Records the progress in the checkpoint.
     pub(super) fn apply(&mut self, plain: &[u8], mut done: usize) -> Result<()> {
         let mut all = Transaction::default();
         let mut ends = vec![all.end()];
@@ -135,20 +133,20 @@ impl DataCopy<'_, '_> {
         Ok(())
     }
 
-    /// Stores the next frame in a key, without running it.
+    /// Stores the next block of commands in a key, without running it.
     pub(super) fn stage(&mut self, plain: &[u8]) -> Result<()> {
         let (mut transaction, key) = (Transaction::default(), staged_key(self.checkpoint().staged));
         transaction.add(self.ledger.database, &[b"SET", &key, &pack(plain)]);
         let staged = self.commit(&transaction, |next| next.staged += 1);
         if staged.as_ref().is_err_and(|error| error.is_reply("OOM")) {
-            // Free the staged frames, since a promotion needs memory for its checkpoint.
+            // Delete the commands stored so far, since a promotion needs free memory to write its checkpoint.
             let removal = self.unstaging();
             self.ledger.run(&mut self.cluster, &removal)?;
         }
         staged
     }
 
-    /// Applies the staged frames if they are complete, and otherwise removes them.
+    /// Applies the update that is stored in keys of the standby if it is complete, and otherwise removes it.
     pub(super) fn finish(&mut self) -> Result<()> {
         while let Checkpoint {
             work: Some(work),
@@ -188,7 +186,8 @@ impl DataCopy<'_, '_> {
         }
     }
 
-    /// Deletes all keys but the standby's own. FLUSHALL would delete those too, and could arrive late.
+    /// Deletes all but the standby's bookkeeping keys. FLUSHALL would delete those too, and could arrive
+    /// late.
     pub(super) fn wipe(&mut self) -> Result<()> {
         for database in 0..DATABASES {
             self.cluster.target.select(database);
@@ -226,7 +225,6 @@ impl DataCopy<'_, '_> {
         Ok(())
     }
 
-    /// Returns the number of keys, without the standby's own.
     pub(super) fn count_keys(&mut self) -> Result<u64> {
         let own = u64::from(self.ledger.current.is_some())
             + u64::from(self.get(DEFINITIONS_KEY)?.is_some());
@@ -243,7 +241,7 @@ impl DataCopy<'_, '_> {
             .unwrap_or_default())
     }
 
-    /// Builds the frame that stores the source's libraries, users and settings.
+    /// Builds the block of commands that stores the source's function libraries, users and settings in a key.
     pub(super) fn frame_of(&self, definitions: &Definitions) -> Option<Vec<u8>> {
         let (mut frame, json) = (Frame::default(), serde_json::json!(definitions).to_string());
         let full = frame.add(
@@ -253,7 +251,6 @@ impl DataCopy<'_, '_> {
         full.or(frame.finish())
     }
 
-    /// Removes the standby's own keys.
     pub(super) fn end(mut self) -> Result<()> {
         let mut transaction = self.unstaging();
         transaction.add(self.ledger.database, &[b"DEL", DEFINITIONS_KEY]);

@@ -28,16 +28,16 @@ use crate::journal::replay::break_before;
 use crate::journal::{base, is_late};
 use crate::topology::Connector;
 
-/// The interval at which the follower polls for the next batch.
+/// The interval at which a standby polls for the next batch of the source's journal.
 const POLL: Duration = Duration::from_millis(200);
-/// After this time without a batch, the follower lists the journal to find out whether one is missing.
+/// After this time without a batch, a standby lists the journal to find out whether one is missing.
 const LISTING_AFTER: Duration = Duration::from_secs(3);
-/// The interval at which the follower lists the backups while the journal gets no marks.
+/// The interval at which the standby lists the backups, to find out why the journal has stopped growing.
 const EXPLANATION_PAUSE: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after running out of memory, which must stay free for a promotion most of the time.
+/// The pause after running out of memory. It is long, so that a promotion mostly finds free memory.
 const FULL_PAUSE: Duration = Duration::from_secs(60);
-/// A batch with more frames is staged without first trying it as one transaction.
+/// A batch with more blocks of commands is stored in keys first, without trying it as one transaction.
 const DIRECT_FRAMES_MAX: u64 = 8;
 
 /// The part of a node that applies the source's journal to a standby.
@@ -47,16 +47,15 @@ pub struct Follower(Mutex<Option<Report>>);
 #[derive(Debug)]
 struct Report {
     status: Status,
-    /// When the status last got a new mark.
+    /// When the standby last advanced to a newer point in the source's journal.
     marked: Instant,
 }
 
-/// One run of a follower, between two failures.
+/// One run of the thread that applies the source's journal to the standby, between two failures.
 struct Term<'a, 'r> {
     follower: &'a Follower,
     copy: DataCopy<'a, 'r>,
     archive: Archive,
-    /// The hash of this node's password.
     password_hash: &'a str,
     /// When the journal was last known to be sound.
     checked: Option<Instant>,
@@ -64,13 +63,12 @@ struct Term<'a, 'r> {
 }
 
 impl Follower {
-    /// Returns the follower's status, while this node follows.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         self.lock().as_ref().map(|report| report.status.clone())
     }
 
-    /// Returns how long the mark has not changed. Unlike its age, this does not depend on any wall clock.
+    /// Returns how long the standby has not advanced in the journal, measured without any wall clock.
     #[must_use]
     pub fn unchanged_ms(&self) -> u64 {
         (self.lock().as_ref()).map_or(0, |report| report.marked.elapsed().as_millis() as u64)
@@ -165,7 +163,7 @@ impl Follower {
         let position = checkpoint.reachable();
         self.update_status(|status| {
             if status.order != checkpoint.order {
-                // Reset the status: the command that gave the new order waits for progress made since.
+                // Reset the status after a new `follow` or `resume`, which waits for fresh progress.
                 *status = Status {
                     order: checkpoint.order,
                     ..Status::default()
@@ -175,7 +173,7 @@ impl Follower {
             status.is_source_recovered = checkpoint.new_recovery.is_some();
             status.loss.clone_from(&checkpoint.loss);
             status.from = for_all_to_read(&checkpoint.from);
-            // An idle mark may be later than the checkpoint.
+            // The status may be ahead of the checkpoint, which omits an idle source's heartbeats.
             status.moment_ms = position.map(|at| at.moment_ms.max(status.moment_ms.unwrap_or(0)));
             status.every_ms = position.map_or(0, |at| at.every_ms);
             status.is_source_closed = position.is_some_and(|at| at.is_closed);
@@ -214,7 +212,7 @@ impl Term<'_, '_> {
         self.follower.update_status(|status| {
             (status.moment_ms, status.waits) = (status.moment_ms.max(idle_ms), status.waits + 1);
         });
-        // Clients wait while the source is closed, and a promotion waits for the listing.
+        // List the journal more often while the source is closed: clients wait for the promotion.
         let trust = if applied.is_closed {
             POLL
         } else {
@@ -257,7 +255,7 @@ impl Term<'_, '_> {
                 return Ok(());
             }
         } else {
-            // Verify first, or a damaged batch would be staged again and again.
+            // Verify the batch first, or a damaged one would be copied into the cluster again and again.
             batch.each_frame(|_| {
                 self.follower.update_status(|status| status.steps += 1);
                 Ok(())
@@ -275,7 +273,7 @@ impl Term<'_, '_> {
         self.copy.finish()
     }
 
-    /// Replaces the data by the newest base backup, if that is newer. `why` it is needed goes into any error.
+    /// Replaces the data by the newest full backup, if that is newer. Any error quotes the reason `why`.
     fn load_base(&mut self, why: &str) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
         let (folder, applied) = (
@@ -321,7 +319,8 @@ impl Term<'_, '_> {
         loaded
     }
 
-    /// Replaces all keys by the frames that `read` yields. They are staged first only if a copy exists.
+    /// Replaces all keys by the commands that `read` yields. If the standby already has a copy of the source,
+    /// all commands are stored in keys first, so that an interruption leaves a complete state.
     fn replace(
         &mut self,
         header: &Header,
@@ -352,8 +351,9 @@ impl Term<'_, '_> {
         self.copy.finish()
     }
 
-    /// Pauses before a mark that the source took after a recovery. A copy that 0.4.0 has made does not
-    /// know which recoveries are old; it passes one if the mark `continues` its own.
+    /// Pauses before a batch from after a forced recovery of the source, which may have lost writes. A
+    /// standby set up by 0.4.0 does not know which recoveries are old; it goes on if the batch `continues`
+    /// its data.
     fn check_recovery(&mut self, header: &Header, continues: bool) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
         let is_new = |recovery: &u32| !checkpoint.recoveries.contains(recovery);
@@ -368,7 +368,7 @@ impl Term<'_, '_> {
         self.pause_for(Loss::Recovered, header)
     }
 
-    /// Pauses before a base that is older than the standby's copy, or that would replace it by no data.
+    /// Pauses before loading a full backup that is older than the standby's data, or is empty.
     fn check_base(&mut self, header: &Header) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
         let Some(applied) = (checkpoint.applied).filter(|at| Some(at.batch) != checkpoint.given_up)
@@ -398,7 +398,7 @@ impl Term<'_, '_> {
         Err(Error::TakenOver)
     }
 
-    /// Explains in the status why the journal gets no marks, as far as its backup location shows.
+    /// Explains in the status why the journal has stopped growing, as far as its backup location shows.
     fn explain_silence(&mut self, applied: Position) -> Result<()> {
         let (checkpoint, mut moment_ms) = (self.copy.checkpoint(), applied.moment_ms);
         self.follower
@@ -443,8 +443,8 @@ impl Term<'_, '_> {
         Ok(())
     }
 
-    /// Checks that the standby can reach a mark, and takes over its users and settings. Returns the frame
-    /// that stores its definitions, if they have changed.
+    /// Checks that the standby can apply a batch, and adopts its users and settings. Returns the commands
+    /// that store its libraries, users and settings, if they have changed.
     fn prepare(&mut self, header: &Header) -> Result<Option<Vec<u8>>> {
         let own = self.copy.ledger.database;
         if is_among(header.ordered & !self.copy.cluster.target.ordered, own) {
@@ -466,7 +466,7 @@ impl Term<'_, '_> {
         Ok(self.copy.frame_of(&new).filter(|_| old != new))
     }
 
-    /// Changes the rows that the source has changed, so that the standby keeps its other settings.
+    /// Applies only the users and settings that the source has changed, so the standby keeps its other ones.
     fn follow_rows(&mut self, old: &Definitions, new: &Definitions) -> Result<()> {
         let mut wanted = BTreeMap::from_iter(old.rows.iter().map(|(name, _)| (&name[..], &[][..])));
         for row @ (name, value) in &new.rows {
@@ -478,7 +478,7 @@ impl Term<'_, '_> {
         let nodes = &mut *self.copy.nodes;
         let before = nodes.put_rows(&[])?;
         self.copy.ledger.check(&mut self.copy.cluster)?;
-        // The standby row acts as a precondition: a late change must not reach a promoted cluster.
+        // Require that the cluster is still a standby: a late change must not reach a promoted cluster.
         wanted.insert(
             STANDBY_ROW,
             before.rows().get(STANDBY_ROW).ok_or(Error::TakenOver)?,

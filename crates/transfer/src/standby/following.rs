@@ -28,7 +28,7 @@ use crate::progress::notice;
 use crate::topology::Connector;
 use crate::units::now_ms;
 
-/// A cluster at this level may run 0.4.0, or be rolled back to it.
+/// A cluster at this feature level may run version 0.4.0, which misreports a pause, or go back to it.
 const LEVEL_WITHOUT_PAUSES: u32 = 4;
 
 const HAS_KEYS: &str =
@@ -37,12 +37,11 @@ const OTHER_SOURCE: &str =
     "this standby has a copy of another cluster. Add --replace to delete that copy";
 const UNFINISHED: &str = "'kvorum ctl standby follow' has not ended: run it again first";
 
-/// Why a follower of 0.5.0 has paused by itself, and the operator's choices.
+/// The message for a standby that version 0.5.0 has paused to avoid losing data, with the operator's choices.
 pub(super) const RECOVERED: &str = "the source was recovered from a lost majority, so the standby may have \
     writes that the source has lost. To keep them, run 'kvorum ctl standby promote'. To discard them, run \
     'kvorum ctl standby resume --i-accept-loss'";
 
-/// The options of [`follow`].
 pub struct Options<'a> {
     /// The backup location of the journal.
     pub from: &'a Path,
@@ -50,19 +49,19 @@ pub struct Options<'a> {
     pub of_cluster: Option<&'a str>,
     /// The cluster may have keys, which the copy replaces.
     pub replaces: bool,
-    /// True to replace the keys even from a journal that gets no new marks.
+    /// True to replace the keys even if the source's journal has stopped growing.
     pub allows_stopped: bool,
     /// True to replace the keys even by older data, or by none.
     pub accepts_loss: bool,
 }
 
-/// The result of an order to the follower.
+/// The result of `ctl standby follow` or `resume`.
 pub struct Ordered {
     /// The number that [`Status::order`](super::Status::order) will show.
     pub order: u32,
-    /// The source's last mark at that time, in Unix milliseconds, if it is known.
+    /// The time of the last entry in the source's journal, in Unix milliseconds, if it is known.
     pub moment_ms: Option<u64>,
-    /// Why the follower begins paused, if it does.
+    /// Why the standby begins paused, if it does.
     pub pause: Option<String>,
 }
 
@@ -139,7 +138,8 @@ fn absolute(location: &Location, given: &Path) -> Result<PathBuf> {
     }
 }
 
-/// Refuses a journal that is older than the cluster's keys. For an empty one, returns why the standby pauses.
+/// Refuses a journal whose data is older than this cluster's. If the source is empty instead, returns why the
+/// standby will pause.
 fn check_replacement(
     access: &mut Access<'_>,
     catalog: &Catalog,
@@ -174,7 +174,8 @@ fn check_replacement(
         _ if keys == 0 => return Ok(None),
         Some(_) if last.recovery.is_some_and(is_recovered) => Loss::Recovered,
         Some(at) if theirs.has_lost(at.stamp_ms) || last.moment_ms < at.moment_ms => Loss::PutBack,
-        // An older release records no promotion, so only its being closed shows that it had none.
+        // A source before version 0.6.0 records no promotions. It can be known to have had none only if it is
+        // still closed to clients.
         None if ours.has_left_behind(id, &theirs)
             && (last.stamp_ms > 0 || last.closed.is_some()) =>
         {
@@ -194,7 +195,7 @@ fn check_replacement(
     ))
 }
 
-/// Stops the follower where it is. Returns the mark that a promotion would give, in Unix milliseconds.
+/// Pauses the standby. Returns the time of the source's data that it has, in Unix milliseconds.
 pub fn pause(connector: &Connector) -> Result<Option<u64>> {
     let paused = change_checkpoint(connector, |_| Ok(()), Checkpoint::pause)?;
     if connector
@@ -209,7 +210,7 @@ pub fn pause(connector: &Connector) -> Result<Option<u64>> {
     Ok(paused.reachable().map(|position| position.moment_ms))
 }
 
-/// Resumes a paused follower. If it has paused by itself, that needs `accepts_loss`.
+/// Resumes a paused standby. If it has paused itself to avoid losing data, that needs `accepts_loss`.
 pub fn resume(connector: &Connector, accepts_loss: bool) -> Result<Ordered> {
     let check = |found: &Checkpoint| match found.new_recovery {
         Some(_) if !accepts_loss => {
@@ -262,7 +263,7 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             }
             copy.end()
         })?;
-        // Do not use a promotion's row, which `promote` would finish and report as a success.
+        // Do not use the value that marks a promotion, or `promote` would finish it and report success.
         let rows = [(CLOSED_ROW, &b"cancelling"[..]), (STANDBY_ROW, b"")];
         let catalog = nodes.put_rows(&[])?;
         nodes.set_rows(&catalog, &rows)?;
@@ -278,8 +279,8 @@ fn checkpoint_of(access: &mut Access<'_>, catalog: &Catalog) -> Result<Option<Ch
     }
 }
 
-/// Closes the cluster, and with `replaces` forgets an earlier copy. `deletes` says that it may have keys.
-/// Returns the database for the checkpoint.
+/// Closes the cluster to clients, and with `replaces` forgets the source that it followed before. `deletes`
+/// says that the cluster may have keys. Returns the database for the standby's checkpoint.
 fn become_standby(
     access: &mut Access<'_>,
     catalog: &Catalog,
@@ -288,7 +289,7 @@ fn become_standby(
     deletes: bool,
 ) -> Result<u8> {
     let ordered = last.map_or(0, |last| last.ordered);
-    // Only an empty database can become ordered.
+    // Keep the checkpoint out of databases that must switch to sorted keys: only an empty one can.
     let stays =
         |number: &u8| !is_among(ordered, *number) || access.topology.ordered.contains(number);
     let earlier = own_database(catalog).or(opening_database(catalog));

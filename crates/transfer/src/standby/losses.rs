@@ -5,7 +5,7 @@ use kvorum_base::words::counted;
 use crate::backup::time_of;
 use crate::journal::batch::Header;
 
-/// Why a replacement may lose data.
+/// Why replacing a standby's data by the source's may lose writes.
 #[derive(Clone, Copy)]
 pub(super) enum Loss {
     Recovered,
@@ -14,7 +14,7 @@ pub(super) enum Loss {
     Empty,
 }
 
-/// The data on one side of a replacement.
+/// A summary of the standby's data, or of the source's data that would replace it.
 pub(super) struct Side<'a> {
     pub(super) cluster: Option<&'a str>,
     pub(super) moment_ms: u64,
@@ -62,7 +62,7 @@ impl Loss {
     }
 }
 
-/// Appends the operator's choices at a standby that has paused by itself. The command `keep` keeps its keys.
+/// Appends the operator's choices to the reason for a pause. `keep` is the subcommand that keeps the keys.
 pub(super) fn choices(loss: &str, keep: &str) -> String {
     format!(
         "{loss}. To keep the keys here, run 'kvorum ctl standby {keep}'. To discard them, run 'kvorum ctl \

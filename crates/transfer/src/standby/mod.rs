@@ -30,46 +30,46 @@ pub use following::{Options, Ordered, cancel, follow, pause, resume};
 pub use source::test_location;
 pub use switch::{Promoted, close, promote};
 
-/// The progress of a standby's follower.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
     /// The backup location of the journal.
     pub from: String,
-    /// The id of the [`follow`] or [`resume`] command that the follower obeys.
+    /// The id of the last [`follow`] or [`resume`] command that the standby has acted on.
     pub order: u32,
-    /// The source's mark that a promotion would give, in Unix milliseconds; `None` before the first base.
+    /// The time of the source's data that the standby has, in Unix milliseconds; `None` before the first full
+    /// copy.
     pub moment_ms: Option<u64>,
-    /// The time between two marks of the source.
+    /// The interval at which the source writes to its journal.
     pub every_ms: u64,
-    /// Whether the source was closed to its clients at that mark.
+    /// Whether the source was closed to its clients at `moment_ms`.
     pub is_source_closed: bool,
-    /// True if the follower waits for [`resume`].
+    /// True if the standby applies nothing until [`resume`].
     pub is_paused: bool,
-    /// True if the follower has paused by itself, since the source may have less data than the standby.
+    /// True if the standby has paused itself, since the source may have less data than it has.
     pub is_source_recovered: bool,
-    /// Why it has paused by itself, with the operator's choices. Versions before 0.6.0 do not report this.
+    /// Why the standby has paused itself, with the operator's choices. Absent before version 0.6.0.
     pub loss: Option<String>,
-    /// Why the journal gets no marks, as far as its location shows, once the standby has applied all of it.
+    /// Why the source's journal has stopped growing, as far as is known, once the standby has applied all of
+    /// it.
     pub silence: Option<String>,
-    /// The name of the base backup that is being copied.
+    /// The name of the source's full backup that is being loaded.
     pub base: Option<String>,
-    /// A progress counter: the frames that this follower has verified, plus its committed transactions.
+    /// A progress counter: the blocks of commands that were verified, plus the committed transactions.
     pub steps: u64,
-    /// The number of failed attempts.
     pub failures: u64,
-    /// How often the follower has confirmed the end of the journal by a listing.
+    /// How often the standby has confirmed the end of the source's journal by listing its files.
     pub ends_reached: u64,
-    /// How often the follower has found no next batch, without confirming that by a listing.
+    /// How often the standby has found no next batch, without confirming that by listing the journal's files.
     pub waits: u64,
     /// Why the last try has failed, if it has.
     pub failure: Option<String>,
-    /// The first command that has failed since the last base, so that the copy may differ.
+    /// The first command that has failed since the last full backup was loaded, so that the copy may differ.
     pub flaw: Option<String>,
 }
 
 impl Status {
-    /// Returns why the follower has paused by itself, if it has, and the operator's choices.
+    /// Returns why the standby has paused itself, if it has, and the operator's choices.
     #[must_use]
     pub fn why_paused(&self) -> Option<&str> {
         let told = self.loss.as_deref();

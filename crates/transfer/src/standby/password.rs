@@ -11,8 +11,8 @@ use crate::journal::batch::Definitions;
 
 const DEFAULT_USER_ROW: &[u8] = b"udefault";
 
-/// Adds the password to the user `default`, unless the source's rows give that user other passwords or switch
-/// it off. `own_hash` is empty if this node has no password.
+/// Gives the source's `--password` to the ACL user `default`, unless the source has set other passwords for
+/// that user or disabled it. `own_hash` is empty if this node has no password.
 pub(super) fn add_to_rows(definitions: &mut Definitions, own_hash: &str) {
     let Definitions {
         password_hash: Some(hash),

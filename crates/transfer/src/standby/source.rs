@@ -29,13 +29,13 @@ use crate::progress::notice;
 use crate::topology::Connector;
 
 const POLL: Duration = Duration::from_millis(500);
-/// How much longer `follow` waits for a base while marks arrive.
+/// How much longer `follow` waits for a usable full backup while the source's journal keeps growing.
 const BASE_TIMEOUT_MS: u64 = 50_000;
 
-/// The advice for a standby that lacks a base backup.
+/// The advice for a standby whose source has no full backup for the journal to build on.
 pub(super) const FORCE_BASE: &str = "run 'kvorum ctl backup base' at the source";
 
-/// Returns why the batches after `base` do not lead to the source's current data, if that is known.
+/// Returns why the journal after the backup `base` does not lead to the source's current data, if known.
 pub(super) fn why_outdated(
     archive: &Archive,
     base: &Backup,
@@ -57,8 +57,8 @@ pub(super) fn why_outdated(
     }))
 }
 
-/// Waits until the newest base is not outdated and, with `must_advance`, until a new mark arrives. `read`
-/// lists the backup location. Returns the last listing.
+/// Waits until the newest full backup is not outdated and, with `must_advance`, until the journal grows.
+/// `read` lists the backup location. Returns the last listing.
 pub(super) fn await_current(
     read: impl Fn() -> Result<Folder>,
     must_advance: bool,
@@ -94,8 +94,8 @@ pub(super) fn await_current(
     }
 }
 
-/// Checks that the files of a base exist, and reads all batches from it to the last mark. The follower
-/// verifies the files' checksums before it deletes a key.
+/// Checks that the files of the full backup `base` exist, and reads all journal batches after it. The standby
+/// verifies the files' checksums later, before it deletes a key.
 pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>) -> Result<()> {
     let refusal = |why: &dyn std::fmt::Display| {
         failed!("nothing was done: {why}. For a new base, {FORCE_BASE}")
@@ -108,9 +108,9 @@ pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>)
     (spans.iter().find_map(|span| span.error.as_ref())).map_or(Ok(()), |why| Err(refusal(why)))
 }
 
-/// Tests whether a standby could write its backups to a location, and marks its earlier base there as
-/// outdated. The inner result is the outcome; the outer one fails if the cluster does not answer or is no
-/// standby.
+/// Tests whether a standby could write backups to a location once promoted, and marks the full backup that it
+/// made there earlier as outdated. The inner result is the test's outcome; the outer one fails if the cluster
+/// does not answer or is no standby.
 pub fn test_location(
     connector: &Connector,
     location: &Path,
@@ -124,7 +124,7 @@ pub fn test_location(
         Folder::read(location)
     };
     let (listed, runtime) = (list(), Runtime::new()?);
-    // Query this after the listing: a node that has missed the promotion must not mark the new base.
+    // Check this after the listing, so that a backup made after a promotion is never marked as outdated.
     let (mut nodes, topology) = Nodes::find(&runtime, connector)?;
     nodes.call(STANDBY_WRITER);
     if !nodes.put_rows(&[])?.is_standby() {

@@ -28,13 +28,14 @@ use crate::store::{Store, parsed};
 use crate::topology::{Connector, Topology};
 use crate::units::now_ms;
 
-/// The prefix of the closed row during step 3 of a promotion. The checkpoint's database number follows.
+/// Marks a promotion's last steps, in the system catalog's row that closes the cluster to clients. The number
+/// of the checkpoint's database follows.
 const OPENING: &[u8] = b"opening ";
-/// How long a promotion waits for a follower that makes no progress.
+/// How long a promotion waits for a standby that makes no progress in applying the journal.
 const STALL: Duration = Duration::from_secs(10);
-/// The number of follower failures after which a promotion stops waiting, even with progress in between.
+/// The number of failures to apply the journal after which a promotion stops waiting, despite any progress.
 const FAILURES_MAX: u32 = 8;
-/// A mark that is further ahead of this machine's clock says nothing about the follower's lag.
+/// A journal time that is further ahead of this machine's clock says nothing about the standby's lag.
 const CLOCK_SKEW_MS: u64 = 1000;
 const POLL: Duration = Duration::from_millis(100);
 const NOTICE_PAUSE: Duration = Duration::from_secs(5);
@@ -51,7 +52,6 @@ const FLAWED: &str = "a command of the journal has failed here, so the standby w
     'kvorum ctl standby status'. Run 'cancel' at the source and 'follow --replace' here, or promote \
     without --planned";
 
-/// The result of a promotion.
 #[derive(Serialize)]
 pub struct Promoted {
     /// The source's moment that the cluster shows, in Unix milliseconds.
@@ -64,7 +64,7 @@ pub struct Promoted {
     pub memory_shortage: Option<String>,
 }
 
-/// Closes a source to its clients. Returns the value of the row, which the journal's next mark will show.
+/// Closes a source cluster to its clients. Returns a token that its journal will show once it is closed.
 pub fn close(connector: &Connector) -> Result<String> {
     let runtime = Runtime::new()?;
     let (mut nodes, topology) = Nodes::find(&runtime, connector)?;
@@ -79,9 +79,9 @@ pub fn close(connector: &Connector) -> Result<String> {
         .map(|()| row)
 }
 
-/// Opens a standby with the last mark that it can reach. `is_planned` refuses to lose any write. `look`
-/// fetches the follower's status, and `find_shortage` checks the nodes' memory. Returns `None` if only the
-/// last steps of an earlier promotion were left.
+/// Opens a standby to clients, with the newest data that it can reach. `is_planned` refuses to lose any
+/// write. `look` fetches the standby's status, and `find_shortage` checks the nodes' memory. Returns `None`
+/// if only the last steps of an earlier promotion were left.
 pub fn promote(
     connector: &Connector,
     is_planned: bool,
@@ -106,7 +106,7 @@ pub fn promote(
     if found.is_paused && is_planned {
         return Err(PAUSED.into());
     } else if found.is_resting && !found.is_paused {
-        // The source may have served clients since that attempt.
+        // An interrupted promotion has stopped the standby. Restart it: the source may have had writes since.
         take_over(&mut access, database, &|_| Ok(()), |mut copy| {
             copy.update(|next| next.is_resting = next.is_paused)
         })?;
@@ -135,7 +135,8 @@ pub fn promote(
     leave_standby(&mut access, database).map(|()| Some(promoted))
 }
 
-/// Stops the follower and completes the copy, unless a planned promotion would lose a write.
+/// Stops applying the journal and completes the standby's data, unless a planned promotion would lose a
+/// write.
 fn take_copy(
     copy: &mut DataCopy<'_, '_>,
     is_planned: bool,
@@ -179,12 +180,11 @@ fn take_copy(
     })
 }
 
-/// Waits while the follower makes progress. Returns its status, and whether it has all of the source's
-/// writes.
+/// Waits while the standby makes progress. Returns its status, and whether it has all of the source's writes.
 ///
-/// A closed mark at the journal's end does not prove that: the source may have opened again while it could
-/// not publish. So two further closed marks must arrive. The first may have waited, but the second
-/// is taken only after it.
+/// A last journal entry that shows the source as closed does not prove that: the source may have reopened
+/// while it could not write the journal. So two further such entries must arrive. The first may be an old one
+/// that was delayed, but the second is made only after it.
 fn await_follower(look: &dyn Fn() -> Option<Status>) -> (Status, bool) {
     let (began_ms, mut last) = (now_ms() as u64, look().unwrap_or_default());
     let (mut progressed, mut told, mut ends, mut failures) = (Instant::now(), Instant::now(), 0, 0);
@@ -236,7 +236,7 @@ fn is_due(told: &mut Instant) -> bool {
     is_due
 }
 
-/// Retries `work` on the checkpoint until it wins the race against the follower.
+/// Retries `work` until it changes the checkpoint before the node that applies the journal does.
 pub(super) fn take_over<T>(
     access: &mut Access<'_>,
     database: u8,
@@ -248,7 +248,7 @@ pub(super) fn take_over<T>(
             Err(Error::TakenOver) => {}
             done => return done,
         }
-        // A busy follower always wins against a distant `ctl`. It rests when this row changes.
+        // A busy standby would always win the checkpoint race against `ctl`. Changing this row stops it.
         let (catalog, row) = (access.nodes.put_rows(&[])?, random_row());
         if catalog.is_standby() {
             access
@@ -302,7 +302,7 @@ pub(super) fn opening_database(catalog: &Catalog) -> Option<u8> {
     parsed(catalog.rows().get(CLOSED_ROW)?.strip_prefix(OPENING)?)
 }
 
-/// Returns the catalog, or fails if the cluster cannot be closed now.
+/// Returns the system catalog, or fails if the cluster cannot be closed to clients now.
 pub(super) fn fit_catalog(nodes: &mut Nodes<'_>, topology: &Topology) -> Result<Catalog> {
     if !Rule::Standby.holds_at(topology.level) {
         return Err("the cluster has not finished its upgrade: upgrade all nodes first".into());

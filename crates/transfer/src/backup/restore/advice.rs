@@ -13,13 +13,13 @@ use crate::progress::notice;
 /// Without `--at`, a restore refuses a backup whose key count has dropped by more than this factor.
 const REFUSED_DROP_FACTOR: u64 = 10;
 
-/// Names the last backup or mark before a sharp drop from which this backup has not recovered.
+/// Returns advice that names the last state before a sharp drop in keys, if this backup still shows the drop.
 pub fn advice_after_drop(folder: &Folder, backup: &Backup) -> Option<String> {
     last_before_drop(folder, backup, None).map(|(_, advice)| advice)
 }
 
-/// Returns the number of keys before a sharp drop, and the advice. `replayed` is the mark before a drop in
-/// the batches since the last base, if those were read.
+/// Returns the number of keys before a sharp drop, and advice to restore that state. `replayed` is the last
+/// state before such a drop in the journal, if the journal was read.
 fn last_before_drop(
     folder: &Folder,
     backup: &Backup,

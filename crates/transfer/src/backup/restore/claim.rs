@@ -20,14 +20,14 @@ use super::SPREAD;
 use crate::error::Result;
 use crate::moment::nodes::Nodes;
 
-/// The phase and the token of the last claim. Release 0.4.0 ignores this row.
+/// The system catalog's row with the phase and the lease token of the last restore. 0.4.0 ignores it.
 const CLAIM_ROW: &[u8] = b"brestorer";
 /// The first phase: nothing is written yet, and the cluster may not be empty. Any keys belong to clients.
 const CLOSING: &str = "closing";
 const WRITING: &str = "writing";
 const ENDED: &str = "ended";
 
-/// How long a command may write after it has seen its token.
+/// How long a restore may keep writing after it last saw its own token in the system catalog.
 const LEASE: Duration = Duration::from_secs(1);
 const RENEWAL_PAUSE: Duration = Duration::from_millis(250);
 const POLL: Duration = Duration::from_millis(10);
@@ -42,8 +42,9 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// Closes the cluster for the backup of this name, or takes its restore over, unless another command has
-    /// done so since the catalog was `seen`. Returns when no client and no earlier command writes any more.
+    /// Closes the cluster to clients in order to restore the backup `name`, or takes over a running restore.
+    /// Fails if another command has done so since `seen` was read. Returns once all other writers have
+    /// stopped.
     pub(super) fn take(nodes: &mut Nodes<'_>, seen: &Catalog, name: &str) -> Result<Self> {
         let takes_over = seen.rows().contains_key(RESTORING_ROW);
         let has_written = takes_over && !value_in(seen, CLAIM_ROW).starts_with(CLOSING.as_bytes());
@@ -73,14 +74,14 @@ impl Claim {
         self.advance(nodes, WRITING, &[]).map(drop)
     }
 
-    /// Returns true if another command has replaced this claim.
+    /// Returns true if another restore command has taken over the right to write.
     pub(super) fn is_lost(&self, nodes: &mut Nodes<'_>) -> Result<bool> {
         let catalog = nodes.put_rows(&[])?;
         Ok(!self.is_in(&catalog) || !catalog.rows().contains_key(RESTORING_ROW))
     }
 
-    /// Renews the claim while `work` runs. Before each write, `work` calls its argument, which waits while
-    /// the claim is in doubt and fails once it is lost.
+    /// Renews this restore's lease while `work` runs. Before each write, `work` calls its argument, which
+    /// waits while the renewal is overdue, and fails once another command has taken over.
     pub(super) fn holding<T: Send>(
         &self,
         nodes: &mut Nodes<'_>,
@@ -132,15 +133,16 @@ impl Claim {
         let rows = Vec::from_iter(rows.chain([(RESTORING_ROW, &[][..])]));
         let catalog = self.advance(nodes, ENDED, &rows)?;
         if catalog.has_search_rows() {
-            // Clients may have written by now, so a failure must not undo the restore. A search repairs the
-            // shards.
+            // Ignore a failure to send the index definitions to the shards: clients may have written by now,
+            // so the restore must not be undone. The next search sends them again.
             _ = nodes.install(&catalog);
         }
         sleep(SPREAD);
         Ok(())
     }
 
-    /// Enters a phase and sets rows in one change of the catalog, if the claim still holds.
+    /// Moves the restore to `phase` and sets system catalog rows atomically, unless another command took
+    /// over.
     fn advance(
         &mut self,
         nodes: &mut Nodes<'_>,
@@ -177,7 +179,7 @@ fn value_in(catalog: &Catalog, name: &[u8]) -> Vec<u8> {
         .map_or(Vec::new(), |row| row.to_vec())
 }
 
-/// Sets all these catalog rows by compare-and-swap: none is set if one has changed since `seen`.
+/// Sets these rows of the system catalog by compare-and-swap: none is set if one has changed since `seen`.
 fn change(nodes: &mut Nodes<'_>, seen: &Catalog, rows: &[(&[u8], &[u8])]) -> Result<Catalog> {
     let changes =
         (rows.iter()).map(|(name, value)| [name.to_vec(), value_in(seen, name), value.to_vec()]);

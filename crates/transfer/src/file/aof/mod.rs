@@ -25,7 +25,7 @@ use crate::libraries::Libraries;
 use crate::progress::Progress;
 use crate::report::Report;
 
-/// The approximate size of the data that one pass holds in memory.
+/// The approximate size of the data that is held in memory during one pass over the AOF's files.
 const PASS_BYTES: u64 = 256 << 20;
 /// The approximate memory overhead of one argument, besides its bytes.
 const ARG_BYTES: u64 = 24;
@@ -119,7 +119,7 @@ impl<'a> Log<'a> {
         self.bytes == 0
     }
 
-    /// Returns the final database of a key of the base; `None` if it is flushed, or left to the replay.
+    /// Returns the final database of a key of the AOF's base file; `None` if a command flushes or names it.
     pub(super) fn database_of_unchanged(&self, database: u64, key: &[u8]) -> Option<u64> {
         let is_flushed = self.is_all_flushed || self.flushed.contains(&database);
         (!is_flushed && self.pass_of(key, 1).is_none()).then(|| self.swaps.present(database))

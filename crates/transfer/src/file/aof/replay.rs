@@ -105,7 +105,7 @@ impl Replay {
             None => self.select(write.database).and_then(|()| self.apply(&args)),
         };
         let Err(loss) = done else { return };
-        // Keys that the command only reads are not harmed.
+        // Only the keys that the failed command writes become wrong, not those that it only reads.
         let harmed = match name {
             b"DEL" => &[],
             b"COPY" | b"SORT" => &write.keys[write.keys.len() - 1..],
@@ -121,13 +121,13 @@ impl Replay {
             .for_each(|key| self.lose(database, key, loss.clone()));
     }
 
-    /// Runs a command of a journal, which must succeed.
+    /// Runs a command from a backup's journal of changes. The command must succeed.
     pub(crate) fn run_in(&mut self, database: u8, args: &[&[u8]]) -> Result<()> {
         self.database = database;
         self.translate(args)
     }
 
-    /// Selects a database for reading out. Returns true if it has keys.
+    /// Selects a database, so that its replayed keys can be read. Returns true if it has keys.
     pub(crate) fn select_if_used(&mut self, database: u8) -> Result<bool> {
         self.database = database;
         Ok(number(&self.reply(&[b"DBSIZE"]))? > 0)
@@ -237,7 +237,6 @@ impl Replay {
         })?)
     }
 
-    /// Runs a command of kvorum that must succeed.
     fn run(&mut self, args: &[&[u8]]) -> Result<()> {
         let reply = self.reply(args);
         if reply.starts_with(b"-") {
@@ -266,7 +265,7 @@ impl Replay {
         }
         let mut command = Vec::new();
         kvorum_kv::resolve(spec, args, &mut command)?;
-        // As for a client of one Redis, the patterns of SORT may name keys of any slot.
+        // As in a standalone Redis, the patterns of SORT may name keys of any slot.
         let run = |keyspace: &mut Keyspace| kvorum_kv::apply(keyspace, &command, replies);
         self.keyspace
             .step(Reach::Cluster, None, run)

@@ -11,10 +11,11 @@ use crate::backup::{Backup, Folder, is_sharp_drop};
 use crate::journal::archive::Archive;
 use crate::journal::batch::{BatchId, Header};
 
-/// A mark continues a fall if it has lost more than one in this many keys. Expiry alone is mostly slower.
+/// A fall in the key count continues if a batch loses more than one in this many keys. Expiry is mostly
+/// slower.
 const FALL_SHARE: u64 = 100;
 
-/// A mark and its number of keys.
+/// A restore point in the journal, and the cluster's number of keys then.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct CountedMark {
     pub(crate) moment_ms: u64,
@@ -26,9 +27,9 @@ pub(crate) struct CountedMark {
 pub(crate) struct DropFinder {
     last: CountedMark,
     has_indexes: bool,
-    /// The mark at which the current run of falling key counts began.
+    /// The restore point at which the key count began its current fall.
     top: Option<CountedMark>,
-    /// The last mark before a drop from which the number of keys has not recovered.
+    /// The last restore point before a drop from which the number of keys has not recovered.
     pub(crate) found: Option<CountedMark>,
 }
 
@@ -55,7 +56,7 @@ impl DropFinder {
     }
 }
 
-/// Returns the bases of the cluster of `state`, the newest first.
+/// Returns the full backups that the journal of `state`'s cluster builds on, the newest first.
 fn bases_of<'a>(folder: &'a Folder, state: &'a Backup) -> impl Iterator<Item = (u64, BatchId)> {
     let own = folder
         .bases()
@@ -63,8 +64,8 @@ fn bases_of<'a>(folder: &'a Folder, state: &'a Backup) -> impl Iterator<Item = (
     own.map(|(base, id)| (base.moment_ms, id))
 }
 
-/// Searches for a drop between the two bases around `time_ms`, up to the moment of `state`. The search ends
-/// at an unreadable batch, so the mark that it finds can be restored.
+/// Searches the journal between the two full backups around `time_ms` for a sharp drop in keys, up to the
+/// moment of `state`. It stops at an unreadable batch, so the point that it finds can be restored.
 pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Option<CountedMark> {
     let (archive, mut finder) = (Archive::of(folder, state), DropFinder::default());
     let (_, first) = bases_of(folder, state).find(|(base_ms, _)| *base_ms <= time_ms)?;
@@ -78,7 +79,7 @@ pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Opti
     for batch in archive.batches(first.number..=last).map_while(Result::ok) {
         let header = batch.header;
         let continues = header.id == first || parent.is_some() && header.parent == parent;
-        // The first mark after a gap shows a drop within the gap.
+        // The first batch after a gap in the journal reveals a drop that happened within the gap.
         if continues || header.parent.is_none() && header.previous_ms > 0 {
             finder.add(&header);
         }
@@ -90,8 +91,8 @@ pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Opti
     finder.found
 }
 
-/// Returns the time of an earlier mark with more than `keys` keys, from a sample of the marks before the last
-/// base. Keys that came and went between two backups show in no backup.
+/// Samples the journal before the last full backup for a time at which the cluster had more than `keys` keys.
+/// Keys that came and went between two backups show in no backup.
 pub(crate) fn sample_above(folder: &Folder, state: &Backup, keys: u64) -> Option<u64> {
     let archive = Archive::of(folder, state);
     let (_, end) = bases_of(folder, state).find(|(base_ms, _)| *base_ms <= state.moment_ms)?;
@@ -111,8 +112,8 @@ mod tests {
     use super::*;
     use crate::journal::batch::Definitions;
 
-    /// The index of the mark that is found among these numbers of keys. `=` is an idle mark, and `i` gives a
-    /// mark an index.
+    /// Returns the index of the entry before a sharp drop among these key counts. `=` is an entry without
+    /// changes, and the suffix `i` means that the cluster has a search index.
     fn found(marks: &str) -> Option<u64> {
         let mut finder = DropFinder::default();
         for (moment_ms, mark) in (0_u64..).zip(marks.split(' ')) {
