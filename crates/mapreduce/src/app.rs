@@ -22,7 +22,7 @@ pub struct App {
     pub(crate) built_in: bool,
     /// True if a record whose value is an empty cell or a JSON `null` is skipped.
     pub(crate) skips_nulls: bool,
-    /// The operation of an app on tables, which runs instead of `map` and `reduce`.
+    /// For the table apps `group` and `join`: the operation that runs instead of `map` and `reduce`.
     pub(crate) operation: Option<Operation>,
 }
 

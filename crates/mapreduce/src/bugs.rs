@@ -1,7 +1,7 @@
 //! The bugs that the simulation can plant in a coordinator. See [`kvorum_base::planted`].
 
 kvorum_base::bugs! {
-    /// The simulation must find each of these.
+    /// Deliberate bugs that can be switched on, to check that the simulation finds each of them.
     OF_COORDINATOR:
     /// A task that has a winning attempt accepts a second one.
     LATE_ATTEMPT_COMMITS = "late-attempt-commits",

@@ -36,14 +36,12 @@ impl Counters {
         self.0.get(name).copied().unwrap_or(0)
     }
 
-    /// Adds all of another's counters.
     pub fn merge(&mut self, other: &Self) {
         for (name, amount) in &other.0 {
             self.add(name, *amount);
         }
     }
 
-    /// Names and sums, by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i64)> {
         self.0.iter().map(|(name, sum)| (name.as_str(), *sum))
     }

@@ -25,7 +25,7 @@ pub enum Error {
     Function(String),
     /// Another attempt would fail in the same way, so the task is not retried.
     Lasting(String),
-    /// A command has ended with a failure. A record may be the cause.
+    /// A user's shell command has failed. An input record may be the cause.
     Command(String),
     /// The output of a map is gone or damaged; the map must run again.
     InputLost {
@@ -52,8 +52,8 @@ impl Error {
         Self::BadRecord(message.into())
     }
 
-    /// Adds the position of a record or a key to the error. A bad record can then no longer be skipped. A
-    /// command's failure gets no position, since a command reads ahead.
+    /// Adds the position of a record or a key to the error. `--skip-bad` then no longer skips it. A shell
+    /// command's failure gets no position, since the command reads ahead.
     pub(crate) fn at(self, location: impl fmt::Display) -> Self {
         match self {
             Self::BadRecord(message) => Self::Lasting(format!("{message}, at {location}")),

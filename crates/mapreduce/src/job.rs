@@ -66,12 +66,11 @@ impl Origin {
     }
 }
 
-/// The description of a job. It never changes: it is the first record of the journal. Its MAC is checked
-/// against this type serialized again, so a field that a record may lack must be omitted when empty.
+/// The description of a job. It never changes: it is the first record of the journal. Its MAC is checked by
+/// serializing it again, so a field that older versions lack must be omitted when it is empty.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Job {
     pub(crate) program: Program,
-    /// Parameters of the functions.
     pub(crate) params: BTreeMap<String, String>,
     /// How input files are cut into records.
     pub(crate) format: Format,
@@ -94,8 +93,8 @@ pub(crate) struct Job {
     pub(crate) attempts_max: u32,
     /// Whether stragglers get a second attempt.
     pub(crate) backups: bool,
-    /// The output directory, if the job's record is in the store, so that a successor finds it. Every process
-    /// of the job reaches it under this name.
+    /// The output directory, if the job's journal is kept in a cluster, so that a later coordinator finds it.
+    /// Every process of the job reaches it under this name.
     #[serde(default, skip_serializing_if = "is_nowhere")]
     pub(crate) output: PathBuf,
     /// The store to which the results are also written as keys, if any.
@@ -104,7 +103,6 @@ pub(crate) struct Job {
     /// The object store that gets the results instead of the output directory, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) objects: Option<Objects>,
-    /// How the input files were saved.
     #[serde(default, skip_serializing_if = "Dialect::is_default")]
     pub(crate) dialect: Dialect,
     #[serde(default, skip_serializing_if = "Origin::is_unknown")]
@@ -185,7 +183,7 @@ impl Layout {
         self.job().join("files")
     }
 
-    /// Returns the file of an attempt: the run file of a map, the output of a reduce.
+    /// Returns the path of an attempt's output: a map's sorted pairs, or a reduce's result.
     pub(crate) fn file(&self, attempt: AttemptId) -> PathBuf {
         self.files().join(attempt.to_string())
     }

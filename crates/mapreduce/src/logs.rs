@@ -12,11 +12,11 @@ use crate::job::Layout;
 use crate::store::JobId;
 use crate::store::client::Store;
 
-/// The store holds logs in memory. After this many bytes from one coordinator, it gets only each log's end.
+/// The bytes of task logs that a coordinator stores whole in the cluster's memory. Later logs are truncated.
 const STORED_BYTES_MAX: usize = 16 << 20;
 /// The bytes that are kept of a truncated log's end.
 const END_BYTES: usize = 2 << 10;
-/// The number of logs that a job's page shows, and that one request reads from the store.
+/// The number of task logs that a job's web page shows, and that one request reads from the store.
 const PAGE_LOGS: usize = 20;
 /// The maximum number of warnings that are printed; the logs have all.
 pub(crate) const WARNINGS_MAX: usize = 5;
@@ -122,7 +122,7 @@ pub(crate) fn in_store(store: &mut Store, id: &JobId, count: usize) -> Result<Ve
     Ok(logs)
 }
 
-/// Returns the ends of the last logs, for the job's page.
+/// Returns the ends of the last task logs, for the job's web page.
 pub(crate) fn for_page(store: &mut Store, id: &JobId) -> Result<Vec<AttemptLog>> {
     let mut logs = in_store(store, id, PAGE_LOGS)?;
     for log in &mut logs {

@@ -73,7 +73,7 @@ impl Number {
             return None;
         }
         let large: BigDecimal = text.parse().ok()?;
-        // One large term would slow down all later additions to its sum.
+        // Prefer the small form: a big-number term would slow down all later additions to its sum.
         let (digits, scale) = large.as_bigint_and_scale();
         Some(match (digits.to_i128(), u32::try_from(scale)) {
             (Some(digits), Ok(scale)) => Self::Small(digits, scale),

@@ -117,7 +117,7 @@ mod tests {
         }
     }
 
-    /// The acceptor's proof says "acceptor": sent back it is no dialer's.
+    /// A MAC names its sender's role, so an attacker cannot pass by echoing the acceptor's own MAC.
     #[test]
     fn a_reflected_proof_is_none() {
         let (mut near, mut far) = UnixStream::pair().expect("a pair");

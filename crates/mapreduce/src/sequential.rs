@@ -27,7 +27,6 @@ impl Sink for Pairs {
     }
 }
 
-/// Lines of the output.
 #[derive(Default)]
 struct Lines(Vec<u8>);
 

@@ -74,7 +74,6 @@ pub(crate) enum ToCoordinator {
 /// A map output that a reduce must read.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Input {
-    /// The map attempt that wrote the output.
     pub(crate) attempt: AttemptId,
     /// The address that serves the output; empty if all workers can read it directly.
     pub(crate) place: String,

@@ -10,7 +10,6 @@ use crate::app::App;
 use crate::input::format::Format;
 use crate::table::query::Operation;
 
-/// Returns all built-in apps.
 #[must_use]
 pub fn built_in() -> Vec<App> {
     let mut apps = of_text();

@@ -47,7 +47,6 @@ fn wide_letter(text: &[u8], at: usize, in_word: bool) -> usize {
     }
 }
 
-/// Calls `each` with every word.
 pub(crate) fn each_word(text: &[u8], mut each: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
     let mut at = 0;
     while at < text.len() {

@@ -80,7 +80,7 @@ fn at_work_with(phase: &str) -> Result<usize> {
     Ok(alive)
 }
 
-/// Returns a generator with a different seed in each process: these apps are meant to be unpredictable.
+/// Returns a random generator with a different seed in each process, for the apps that fail at random.
 fn dice() -> Prng {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -162,7 +162,7 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
     let begun = if let Some(given) = resumed.filter(|_| folder.exists()) {
         let mut begun = host::resume(&output)?;
         resume::check(&given, &begun.job)?;
-        // Raising the limit is safe: finished maps would have had the same result with it.
+        // Raising `--skip-bad` on a resume is safe: finished maps would have had the same result with it.
         begun.job.bad_records_max = begun.job.bad_records_max.max(skip_bad);
         begun
     } else {
@@ -319,7 +319,6 @@ fn show(report: &Report, json: bool, quiet: bool) -> Result<ExitCode> {
     }
 }
 
-/// Formats a report as text.
 pub(crate) fn describe(report: &Report) -> String {
     let mut text = String::new();
     let _ = writeln!(

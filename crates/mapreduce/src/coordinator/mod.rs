@@ -41,16 +41,17 @@ enum Doing {
     Nothing,
     /// The worker runs this attempt.
     Attempt(AttemptId),
-    /// The worker lost or ended its attempt, and has not asked for another.
+    /// The worker's last task attempt has ended or was taken away, and it has not asked for another.
     Unknown,
 }
 
-/// The coordinator of one job, in one epoch: from its start or takeover to its end.
+/// The coordinator of one job for one epoch (like a Raft term): from its start or takeover to its end.
 ///
-/// Invariants, collected in [`Coordinator::check`]: a waiting worker is in `waiting` once; an attempt runs
-/// on a worker that is known to run it; reduces run only while every map has a durable winner, or ran
-/// already when one was lost; `recorded <= issued`; `maps_done` counts the maps with a durable winner; no
-/// task below `first_open` of its phase is without a winner and without an attempt.
+/// A task's *winner* is the attempt whose output is accepted. Invariants, collected in
+/// [`Coordinator::check`]: a waiting worker is in `waiting` once; an attempt runs on a worker that is known
+/// to run it; reduces run only while every map has a durable winner, or ran already when one was lost;
+/// `recorded <= issued`; `maps_done` counts the maps with a durable winner; no task below `first_open` of its
+/// phase is without a winner and without an attempt.
 #[derive(Clone, Debug)]
 pub struct Coordinator {
     rules: Rules,
@@ -73,12 +74,12 @@ pub struct Coordinator {
     backups: u32,
     issued: RecordSeq,
     recorded: RecordSeq,
-    /// The chosen winners whose records are not durable yet, in the order of their sequence numbers.
+    /// The accepted attempts whose journal records are not durable yet, in the order of those records.
     chosen: VecDeque<(RecordSeq, AttemptId)>,
     epoch_seq: RecordSeq,
-    /// How long winning attempts took. Their median decides when a slow task gets a backup attempt.
+    /// How long successful attempts took. Their median decides when a slow task gets a second attempt.
     durations: Vec<u64>,
-    /// The counters of lost attempts. Empty unless a bug is planted.
+    /// The counters of lost attempts. Empty unless a test has switched on the bug that keeps them.
     leaked: Counters,
     sealing: bool,
     outcome: Option<Outcome>,
@@ -229,7 +230,6 @@ impl Coordinator {
         self.hand_out(effects);
     }
 
-    /// Returns the job's progress.
     #[must_use]
     pub fn status(&self) -> Status {
         let running = |tasks: &[Task]| tasks.iter().map(|task| task.running.len()).sum::<usize>();
@@ -255,12 +255,12 @@ impl Coordinator {
         }
     }
 
-    /// Returns the winner of each reduce, once it is durable.
+    /// Returns for each reduce task the attempt whose output was accepted, once that choice is durable.
     pub fn winners(&self) -> impl Iterator<Item = Option<AttemptId>> {
         self.reduces.iter().map(Task::winner)
     }
 
-    /// Returns the durable winners of the maps, with their counters.
+    /// Returns the map attempts whose outputs are durably accepted, with their counters.
     pub fn map_winners(&self) -> impl Iterator<Item = (AttemptId, &Counters)> {
         self.maps
             .iter()
@@ -275,7 +275,7 @@ impl Coordinator {
             .is_some_and(|task| task.failures + 1 >= self.rules.attempts_max)
     }
 
-    /// Returns the address that serves this map attempt's output, if it has won and its worker keeps it.
+    /// Returns the address that serves this map attempt's output, if that is accepted and a worker keeps it.
     #[must_use]
     pub fn place_of(&self, map: AttemptId) -> Option<&str> {
         let task = self.maps.get(map.task.index as usize)?;
@@ -298,7 +298,6 @@ impl Coordinator {
         }
     }
 
-    /// Returns how the job ended, if it did.
     #[must_use]
     pub fn outcome(&self) -> Option<&Outcome> {
         self.outcome.as_ref()
@@ -396,8 +395,8 @@ impl Coordinator {
         let holds_lease = took.is_some();
         let wins_by_bug = late || unfenced && task.state == State::Open;
         if !holds_lease && !wins_by_bug {
-            // The attempt lost its lease, another one won, or it is reported twice. The winner's own second
-            // report must not remove the winner's files.
+            // The attempt lost its lease, another one was accepted, or it reports twice. A second report of
+            // the accepted attempt must not remove its files.
             if task.state != State::Chosen(id) && task.winner() != Some(id) {
                 effects.push(Effect::Discard(id));
             }
@@ -470,8 +469,8 @@ impl Coordinator {
         }
         self.reopened(id.task);
         effects.push(Effect::Discard(id));
-        // An unreachable worker loses all its map outputs. Finding that out one by one would cost this reduce
-        // an attempt for each.
+        // An unreachable worker loses all its map outputs. Finding that out one by one would cost the reduce
+        // task one of its limited attempts for each.
         let place = self.place_of(input).filter(|_| unreachable);
         let there = |map: &&Task| Some(map.place.as_str()) == place;
         let lost: Vec<AttemptId> = match place {
@@ -494,7 +493,7 @@ impl Coordinator {
         }
     }
 
-    /// Reopens a task whose winner's files are lost, and records that for the next coordinator.
+    /// Makes a finished task run again because its output is lost, and records that for the next coordinator.
     fn lose(&mut self, id: AttemptId, error: &str, effects: &mut Vec<Effect>) {
         let attempts_max = self.rules.attempts_max;
         let task = self.task(id.task);
@@ -626,7 +625,6 @@ impl Coordinator {
         &mut tasks[id.index as usize]
     }
 
-    /// Returns true if the job has such a task.
     #[must_use]
     pub fn knows(&self, id: TaskId) -> bool {
         (id.index as usize) < self.tasks(id.phase).len()

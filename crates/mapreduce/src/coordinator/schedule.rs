@@ -97,7 +97,7 @@ impl Coordinator {
         are_done
     }
 
-    /// Returns the tasks of the present phase: the reduces, once every map has a durable winner.
+    /// Returns the tasks of the present phase: the maps until all are durably finished, then the reduces.
     fn phase_tasks(&self) -> &[Task] {
         if self.maps_are_done() {
             &self.reduces
@@ -106,7 +106,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns the first task that has neither a winner nor a running attempt.
+    /// Returns the first task that is neither finished nor running.
     fn open_task(&mut self) -> Option<TaskId> {
         let phase = if self.maps_are_done() {
             Phase::Reduce
@@ -122,9 +122,9 @@ impl Coordinator {
         task
     }
 
-    /// Returns the longest-running task, if it deserves a backup attempt: it has run for twice the median of
-    /// the finished ones, and for the configured minimum (section 3.6 of the paper). The original attempt
-    /// keeps running; the first to report wins.
+    /// Returns the longest-running task, if it deserves a second, speculative attempt: it has run for twice
+    /// the median of the finished ones, and for the configured minimum (section 3.6 of the MapReduce paper).
+    /// The original attempt keeps running; the first to report wins.
     fn straggler(&self) -> Option<TaskId> {
         if !self.rules.backups {
             return None;

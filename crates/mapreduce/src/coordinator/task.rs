@@ -23,11 +23,11 @@ pub(super) struct Attempt {
 pub(super) enum State {
     /// No attempt has won yet.
     Open,
-    /// The winner is chosen, but its record is not durable. Nothing depends on it yet.
+    /// This attempt's output is accepted, but that choice is not durable. Nothing depends on it yet.
     Chosen(AttemptId),
-    /// The winner is durable.
+    /// This attempt's output is accepted, and that choice is durable.
     Committed(AttemptId),
-    /// The winner's output has its final name. Reduces only.
+    /// This attempt's output has been renamed to its final name. Reduces only.
     Published(AttemptId),
 }
 
@@ -40,9 +40,8 @@ pub(super) struct Task {
     pub(super) state: State,
     pub(super) running: Vec<Attempt>,
     pub(super) failures: u32,
-    /// The counters of the winning attempt.
     pub(super) counters: Counters,
-    /// The address that serves the winner's output; empty if every worker can read it directly.
+    /// The address that serves the task's output; empty if every worker can read it directly.
     pub(super) place: String,
 }
 
@@ -58,7 +57,7 @@ impl Task {
         }
     }
 
-    /// Returns the winner, if it is durable.
+    /// Returns the attempt whose output was accepted, once that choice is durable.
     pub(super) fn winner(&self) -> Option<AttemptId> {
         match self.state {
             State::Committed(id) | State::Published(id) => Some(id),
@@ -74,7 +73,6 @@ impl Task {
         self.running.iter_mut().find(|attempt| attempt.id == id)
     }
 
-    /// Removes an attempt from the running ones, and returns it.
     pub(super) fn take(&mut self, id: AttemptId) -> Option<Attempt> {
         let at = self.running.iter().position(|attempt| attempt.id == id)?;
         Some(self.running.remove(at))

@@ -23,14 +23,12 @@ pub struct TaskId {
 }
 
 impl TaskId {
-    /// Returns the map task of this split.
     #[must_use]
     pub const fn map(index: u32) -> Self {
         let phase = Phase::Map;
         Self { phase, index }
     }
 
-    /// Returns the reduce task of this partition.
     #[must_use]
     pub const fn reduce(index: u32) -> Self {
         let phase = Phase::Reduce;
@@ -52,7 +50,7 @@ impl fmt::Display for TaskId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct AttemptId {
     pub task: TaskId,
-    /// The epoch of the coordinator that assigned the attempt.
+    /// The epoch (like a Raft term) of the coordinator that assigned the attempt.
     pub epoch: u32,
     /// The attempt's number within that epoch.
     pub number: u32,
@@ -76,7 +74,7 @@ impl fmt::Display for AttemptId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct WorkerId(pub u64);
 
-/// The sequence number of a record, from 1 in each epoch.
+/// The sequence number of a record in the job's journal. Each coordinator counts from 1.
 pub type RecordSeq = u64;
 
 /// Everything that can happen to a coordinator.
@@ -133,7 +131,7 @@ pub enum Event {
         /// The reason, as far as it is known.
         why: String,
     },
-    /// All records up to here are durable.
+    /// All journal records up to this sequence number are durable.
     Recorded(RecordSeq),
     /// The output of this reduce has its final name.
     Published(u32),
@@ -145,7 +143,7 @@ pub enum Event {
     },
     /// `_SUCCESS` is written.
     Sealed,
-    /// A record was refused, because another coordinator has taken over and written that position.
+    /// A journal record was refused, because another coordinator has taken over and written at its position.
     Deposed,
     /// The job is to end without a result.
     Kill,
@@ -172,7 +170,7 @@ pub enum Effect {
         worker: WorkerId,
         attempt: AttemptId,
     },
-    /// Remove the files of an attempt that will never win.
+    /// Remove the files of an attempt whose output will never be accepted.
     Discard(AttemptId),
     /// Rename the output of this reduce attempt to its final name; then send [`Event::Published`].
     Publish(AttemptId),
@@ -188,7 +186,7 @@ pub enum Effect {
 pub enum Record {
     /// A coordinator has taken over; its attempts carry this epoch.
     Epoch(u32),
-    /// This attempt is the winner of its task.
+    /// This attempt's output is accepted as the result of its task.
     Committed {
         attempt: AttemptId,
         counters: Counters,
@@ -196,9 +194,9 @@ pub enum Record {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         place: String,
     },
-    /// The files of this winner are lost: its task is open again.
+    /// The accepted output of this attempt is lost, so its task must run again.
     Lost(AttemptId),
-    /// The job failed. A later epoch tries again.
+    /// The job failed. A coordinator that resumes it tries again.
     Failed {
         /// The message for the user.
         reason: String,
@@ -225,29 +223,27 @@ pub struct Rules {
     pub stall_ticks: u64,
     /// The number of failed attempts of one task that ends the job.
     pub attempts_max: u32,
-    /// The minimum running time before a task gets a backup attempt.
+    /// The minimum running time before a slow task gets a second, speculative attempt.
     pub backup_ticks_min: u64,
     /// True if slow tasks get a second, speculative attempt.
     pub backups: bool,
 }
 
-/// The progress of a job.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Status {
     pub maps: u32,
-    /// Maps whose winner is durable.
+    /// The map tasks that are durably finished.
     pub maps_done: u32,
     pub reduces: u32,
     /// Reduces whose output is published.
     pub reduces_done: u32,
-    /// The attempts that are running now.
     pub running: u32,
-    /// The attempts assigned in this epoch.
+    /// The task attempts that this coordinator has assigned.
     pub attempts: u32,
-    /// The attempts that failed in this epoch.
+    /// The attempts that have failed under this coordinator.
     pub failures: u32,
-    /// The backup attempts in this epoch.
+    /// The second, speculative attempts for slow tasks that this coordinator has assigned.
     pub backups: u32,
-    /// The counters, summed over the winning attempts.
+    /// The job's counters, summed over the accepted attempt of each task.
     pub counters: Counters,
 }

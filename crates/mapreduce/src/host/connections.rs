@@ -17,7 +17,6 @@ use kvorum_secret::Secret;
 use kvorum_tls::blocking::Stream;
 use kvorum_tls::{Arrival, PLAIN_REFUSAL, Tls};
 
-/// The timeout for sending a message to a worker.
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time within which a new connection must send its hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,14 +50,14 @@ pub(crate) struct Door {
     /// The address to listen on, HOST:PORT; port 0 is any.
     pub(crate) listen: String,
     pub(crate) secret: Secret,
-    /// The purpose of a connection, which the handshake's proof covers.
+    /// A label of what the connection is for. The handshake's MAC covers it, so both sides must agree.
     pub(crate) purpose: String,
     /// Plain for a job on one machine, whose connections never leave it.
     pub(crate) tls: &'static Tls,
 }
 
-/// Starts listening, and returns the address with the bound port. Workers whose [`wire::TABLE_RULES`] are
-/// below `table_rules_min` are refused.
+/// Starts listening, and returns the address with the bound port. Workers whose version of the rules for
+/// reading tables ([`wire::TABLE_RULES`]) is below `table_rules_min` are refused.
 pub(crate) fn listen(door: &Door, table_rules_min: u32, to: Sender<Received>) -> Result<String> {
     let (listener, address) = bind(&door.listen, door.tls)?;
     let door = door.clone();

@@ -24,9 +24,8 @@ use crate::wire::{self, Input, ToCoordinator, ToWorker};
 use crate::worker::serve::Contact;
 use kvorum_base::Planted;
 
-/// The coordinator's tick.
 const TICK: Duration = Duration::from_millis(50);
-/// The minimum running time before a task gets a backup attempt.
+/// The minimum running time before a slow task gets a second, speculative attempt.
 const BACKUP_AFTER: Duration = Duration::from_secs(10);
 
 struct Connection {
@@ -40,14 +39,13 @@ impl Connection {
     }
 }
 
-/// The state of a running job around its pure coordinator.
+/// The I/O side of a running job: it feeds events to the coordinator state machine, and runs its effects.
 struct Driver {
     results: Results,
     /// The job's description, without its splits.
     job: Job,
     splits: Vec<Split>,
     ledger: Ledger,
-    /// The address at which workers connect.
     address: String,
     coordinator: Coordinator,
     connections: BTreeMap<WorkerId, Connection>,
@@ -59,7 +57,7 @@ struct Driver {
     memory_bytes: u64,
     /// Writes the results as keys of the store, if the output is a `kv://` URL.
     exporter: Option<Exporter>,
-    /// The events that effects have caused, in their order.
+    /// The events for the coordinator that carrying out its effects has caused, in their order.
     events: Vec<Event>,
     /// The sequence number of the last appended record, if it is not synced yet.
     unsynced: Option<u64>,
@@ -149,7 +147,7 @@ fn rules(job: &Job) -> Rules {
 }
 
 impl Driver {
-    /// Claims the epoch, and carries out the first effects of the coordinator.
+    /// Takes the job's lease, if it runs in a cluster, and carries out the new coordinator's first effects.
     fn take_over(&mut self, effects: Vec<Effect>) -> Result<()> {
         if let Some(tenure) = self.ledger.tenure() {
             tenure.claim(self.coordinator.epoch())?;
@@ -459,7 +457,7 @@ impl Driver {
             self.results.discard(attempt);
             return;
         }
-        // The worker of an attempt that never won is not known, so tell all. This is rare.
+        // It is not known which worker ran an attempt that was never accepted, so tell all. This is rare.
         let all: Vec<WorkerId> = self.connections.keys().copied().collect();
         for worker in all {
             self.say(worker, &ToWorker::Forget { attempt });
@@ -485,7 +483,7 @@ impl Driver {
         }
     }
 
-    /// Publishes the output of a recorded winner. For a `kv://` output, that includes writing its keys.
+    /// Gives a reduce's accepted output its final name. For a `kv://` output, also writes its keys.
     fn publish(&mut self, winner: AttemptId) -> Result<()> {
         match (self.results.publish(winner)?, &self.exporter) {
             (Event::Published(reduce), Some(exporter)) => {
@@ -503,7 +501,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Returns the winners of maps that have left out bad records.
+    /// Returns the accepted map attempts that have left out bad records.
     fn skipping(&self) -> Vec<AttemptId> {
         let winners = self.coordinator.map_winners();
         winners

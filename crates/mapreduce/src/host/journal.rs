@@ -30,7 +30,6 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Creates a journal that holds the job's description, and syncs it.
     pub(crate) fn create(path: &Path, job: &Job) -> Result<Self> {
         let what = || Error::io(format!("create {}", path.display()));
         let file = OpenOptions::new()
@@ -173,7 +172,7 @@ mod tests {
         let records: Vec<Record> = (1..4).map(Record::Epoch).collect();
         let bytes = text(&records);
         let last = text(&records[..2]).len();
-        // Without the last of these line ends: flipped, it makes one unreadable last line of two.
+        // Skip the line end before the last line: damage there looks like a harmless torn write.
         for at in 0..last - 1 {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1;

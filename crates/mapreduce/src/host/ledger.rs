@@ -31,7 +31,7 @@ impl Ledger {
         }
     }
 
-    /// Returns the coordinator's hold on the job, if its records are in the store.
+    /// Returns the coordinator's lease on the job, if the job's journal is kept in a cluster.
     pub(crate) fn tenure(&mut self) -> Option<&mut Tenure> {
         match self {
             Self::File(_) => None,

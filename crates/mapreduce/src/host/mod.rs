@@ -38,7 +38,6 @@ use self::journal::Journal;
 use self::ledger::Ledger;
 use self::results::remove_folder;
 
-/// The user's request for a job.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) program: Program,
@@ -87,9 +86,9 @@ pub(crate) struct Report {
     pub(crate) reduces: u32,
     /// The attempts assigned since the last start of the coordinator.
     pub(crate) attempts: u32,
-    /// Attempts that failed since then.
+    /// The attempts that have failed since the last start of the coordinator.
     pub(crate) failures: u32,
-    /// Backup attempts since then.
+    /// The second, speculative attempts for slow tasks since the last start of the coordinator.
     pub(crate) backups: u32,
     /// How often a coordinator has started, this one included.
     pub(crate) epoch: u32,
@@ -227,7 +226,6 @@ pub(crate) fn finished(output: &Path) -> Result<Option<Report>> {
     Ok(Some(report))
 }
 
-/// Removes the working files of a finished job.
 pub(crate) fn clear(layout: &Layout) -> Result<()> {
     remove_folder(&layout.job())
 }

@@ -19,18 +19,18 @@ use crate::sequential;
 use crate::shuffle::partition::{Partitioner, bounds_of};
 use crate::streaming::scripts;
 
-/// The number of input positions that are sampled for the ranges of an ordered job, and the bytes at each.
+/// The number of input positions that are sampled to choose the key ranges of a job with sorted output, and
+/// the bytes read at each.
 const SAMPLES: u64 = 200;
 const SAMPLE_BYTES: u64 = 16 << 10;
 /// The map tasks per worker when the input is keys, so that a slow worker delays little.
 pub(crate) const TASKS_PER_WORKER: u32 = 4;
-/// How many files are checked for being a table before they are counted, and how many rows of each.
+/// How many input files of the app `count` are checked for being a table, and how many rows of each.
 const TABLES_CHECKED: usize = 100;
 const ROWS_CHECKED: usize = 20;
 /// The least memory per worker; less has no room for the buffers.
 pub(crate) const MEMORY_BYTES_MIN: u64 = 4 << 20;
 
-/// Plans the job for a request.
 pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
     let app = app_of(request, apps)?;
     let operation = app.and_then(|app| app.operation);
@@ -103,13 +103,13 @@ fn without_input(request: &Request, app: Option<&App>) -> Result<Job> {
     })
 }
 
-/// Completes a job over records with its splits and partitions.
+/// Adds the input splits and the partitions to a job that is not `group` or `join`.
 fn plan_records(request: &Request, app: Option<&App>, job: &mut Job) -> Result<()> {
     let reducers = job.partitioner.count();
     if let Some(app) = app {
         check_params(app, job)?;
     }
-    // This pins views in the store, so all checks that may fail come before it.
+    // This makes the cluster keep snapshots of its keys, so all checks that may fail come before it.
     job.splits = match &request.inputs[..] {
         [input] if reads_keys(request) => {
             view::take(&input.to_string_lossy(), request.workers * TASKS_PER_WORKER)?
@@ -158,7 +158,7 @@ fn format_of(request: &Request, app: Option<&App>) -> Format {
 
 fn splits_of_files(request: &Request, job: &Job) -> Result<Vec<Split>> {
     let format = job.format;
-    // A command cannot see where one file ends and the next begins.
+    // A shell command cannot see where one file ends and the next begins, so some need a task per file.
     let needs_one_file = match &job.program {
         Program::Streaming { map, .. } => format == Format::Whole || scripts::needs_file(map),
         Program::App(_) => false,
@@ -231,8 +231,8 @@ fn maybe_check_tables(request: &Request, app: Option<&App>, job: &Job) -> Result
     Ok(())
 }
 
-/// Detects a table whose separator or header the user has not named. Other apps fail at its first row, but to
-/// `count` every line is a good record.
+/// Detects a table whose separator or header the user has not named. Other apps would fail at its first row,
+/// but the app `count` would accept every line and give a wrong result.
 fn check_table(chunk: &Chunk, request: &Request, job: &Job) -> Result<()> {
     let (mut lines, mut values, mut numbers) = (Vec::new(), Vec::new(), Vec::new());
     // Ignore errors: the map will meet them again.
@@ -361,7 +361,7 @@ fn sample(app: &App, job: &Job) -> Result<Vec<Vec<u8>>> {
                 Err(other) => Err(other),
             });
             match read {
-                // `Abandoned` ends the reading of a compressed file, which cannot be cut.
+                // `Abandoned` only means that the sample is complete, and the rest of the input was not read.
                 Ok(_) | Err(Error::Abandoned) => {}
                 Err(other) => return Err(other),
             }
@@ -372,7 +372,7 @@ fn sample(app: &App, job: &Job) -> Result<Vec<Vec<u8>>> {
     Ok(keys.0)
 }
 
-/// Returns a short sample of a piece from `offset` on. A compressed file is read from its start.
+/// Returns a short part of a chunk from `offset` on, as a sample. A compressed file is read from its start.
 fn place(chunk: &Chunk, offset: u64) -> Chunk {
     if chunk.packing != Packing::Plain {
         return chunk.clone();

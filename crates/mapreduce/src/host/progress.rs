@@ -9,7 +9,6 @@ use crate::coordinator::Status;
 
 const LINE_PAUSE: Duration = Duration::from_secs(2);
 
-/// The display of a job's progress.
 pub(crate) enum Progress {
     Bars {
         maps: ProgressBar,

@@ -15,7 +15,6 @@ use crate::job::{Layout, SKIPPED, part_name};
 use crate::logs;
 use crate::objects::output::{Objects, release};
 
-/// The results of a running job.
 pub(crate) struct Results {
     layout: Layout,
     objects: Option<Objects>,
@@ -64,7 +63,7 @@ impl Results {
         format!("{} and {}", name.display(), folder.display())
     }
 
-    /// Returns the name under which the result of a winner is found.
+    /// Returns the name of the file or object that holds the output of a reduce's accepted attempt.
     pub(crate) fn file(&self, winner: AttemptId) -> String {
         match &self.objects {
             Some(objects) => objects.name(winner),
@@ -72,13 +71,12 @@ impl Results {
         }
     }
 
-    /// Returns the path of a reduce's output file.
     pub(crate) fn path(&self, reduce: u32) -> PathBuf {
         self.layout.part(reduce)
     }
 
-    /// Publishes the output of a recorded winner. If its file is gone and the final name exists, an earlier
-    /// coordinator has done so.
+    /// Gives a reduce's accepted output its final name. If its file is gone and the final name exists, an
+    /// earlier coordinator has done so.
     pub(crate) fn publish(&self, winner: AttemptId) -> Result<Event> {
         let reduce = winner.task.index;
         if let Some(objects) = &self.objects {
@@ -111,7 +109,7 @@ impl Results {
         }
     }
 
-    /// Returns the names under which the bad records of these maps are found.
+    /// Returns the names of the files or objects that hold the bad records which these maps have skipped.
     pub(crate) fn skipped(&self, maps: &[AttemptId]) -> Vec<String> {
         match &self.objects {
             Some(objects) => maps.iter().map(|map| objects.name(*map)).collect(),
@@ -136,7 +134,7 @@ impl Results {
         fs::rename(fresh, self.layout.skipped())
     }
 
-    /// Writes `_SUCCESS`, after all results are durable. `skipping` are the maps with bad records.
+    /// Writes `_SUCCESS`, after all results are durable. `skipping` are the maps that skipped bad records.
     pub(crate) fn seal(&self, report: &Report, skipping: &[AttemptId]) -> Result<()> {
         let text =
             serde_json::to_vec_pretty(report).map_err(|error| Error::new(error.to_string()))?;
@@ -169,7 +167,6 @@ impl Results {
         sync_directory(self.layout.output())
     }
 
-    /// Removes the working files of the finished job.
     pub(crate) fn clear(&self) -> Result<()> {
         let Some(objects) = &self.objects else {
             return clear(&self.layout);

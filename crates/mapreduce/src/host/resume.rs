@@ -20,7 +20,7 @@ use crate::table::query::Query;
 /// The maximum number of differences that a refusal lists.
 const LISTED_MAX: usize = 10;
 
-/// The job as the command line with `--resume` describes it. Omitted flags are taken from the record.
+/// The job as the command line with `--resume` describes it. Omitted flags keep their original values.
 pub(crate) struct Given {
     pub(crate) program: Option<Program>,
     pub(crate) params: BTreeMap<String, String>,
@@ -125,7 +125,7 @@ fn text(value: impl Serialize) -> String {
 pub(crate) fn check(given: &Given, job: &Job) -> Result<()> {
     let recorded = Given::of(job);
     let (flags, mut differences) = (recorded.flags(), Vec::new());
-    // A record without inputs does not say which keys or how many reducers were asked for.
+    // A stored job that lacks its original inputs cannot be compared on the key pattern or on `--reducers`.
     let is_known =
         |flag: &str| !recorded.inputs.is_empty() || !matches!(flag, "the keys" | "--reducers");
     for (flag, now) in given.flags() {
@@ -153,7 +153,7 @@ pub(crate) fn check(given: &Given, job: &Job) -> Result<()> {
     refuse("unfinished", differences, &given.output)
 }
 
-/// Returns checksums of a job's flags, inputs and scripts for its report, which outlives its record.
+/// Returns checksums of a job's flags, inputs and scripts, so that `--resume` can compare a finished job.
 pub(crate) fn checksums(job: &Job) -> BTreeMap<String, u32> {
     if job.origin.inputs.is_empty() {
         return BTreeMap::new();
@@ -172,7 +172,7 @@ pub(crate) fn checksums(job: &Job) -> BTreeMap<String, u32> {
         .collect()
 }
 
-/// Refuses to pass off the result of another job as that of this command line. Inputs may be deleted by now.
+/// Fails if the finished job in the output differs from this command line. Its inputs may be deleted by now.
 pub(crate) fn check_finished(given: &Given, report: &Report) -> Result<()> {
     if report.checksums.is_empty() {
         return Ok(());

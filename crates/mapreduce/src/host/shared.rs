@@ -44,13 +44,13 @@ impl Site {
     }
 }
 
-/// Returns the purpose string that the handshake with this job's coordinator covers.
+/// Returns the label that the MAC in a handshake with this job's coordinator covers.
 pub(crate) fn purpose(id: &JobId) -> String {
     format!("job {id}")
 }
 
-/// Begins a job: creates its output directory with its name, then its description in the store. A crash in
-/// between leaves a directory without a job, which a later start reports.
+/// Begins a job: creates its output directory with the job's name inside, then stores its description in the
+/// cluster. A crash in between leaves a directory without a job, which a later start reports.
 pub(crate) fn begin(mut request: Request, apps: &[App], site: &Site) -> Result<(Begun, JobId)> {
     refuse_existing(&request.output)?;
     // Report a wrong address or password before anything is created.

@@ -28,7 +28,7 @@ pub(crate) struct Member {
     crc: u32,
 }
 
-/// Returns a piece for each member that is not hidden.
+/// Returns a chunk of input for each file in a zip archive that is not hidden.
 pub(crate) fn members(archive: &Chunk) -> Result<Vec<Chunk>> {
     let refuse = |why: &str| Error::new(format!("the zip archive {}: {why}", archive.name()));
     let damaged = |error: zip::result::ZipError| refuse(&error.to_string());
@@ -72,7 +72,7 @@ pub(crate) fn members(archive: &Chunk) -> Result<Vec<Chunk>> {
     Ok(chunks)
 }
 
-/// Opens the archive member of this piece, decompressed and checked against its CRC.
+/// Opens the file in a zip archive that this chunk names, decompressed and checked against its CRC.
 pub(crate) fn open(chunk: &Chunk, member: &Member) -> Result<Box<dyn Read>> {
     let stored = source::open(chunk, member.at, member.at + chunk.end)?.take(chunk.end);
     let bytes: Box<dyn Read> = if member.deflated {

@@ -27,12 +27,12 @@ pub(crate) struct Parser {
     separator: u8,
     quoted: Reader,
     spans: Vec<Span>,
-    /// The text of the cells, unless the row was cut in place.
+    /// The unquoted text of the cells, unless they can be read directly from the input bytes.
     copy: Vec<u8>,
     is_in_place: bool,
 }
 
-/// Whether a cell may begin with a quote that is a part of its text: programs write such tables unquoted.
+/// Returns true if a cell's leading quote may be literal text: tables with this separator are rarely quoted.
 pub(crate) fn allows_bare_quotes(separator: u8) -> bool {
     matches!(separator, b'\t' | b'|')
 }
@@ -210,7 +210,6 @@ fn syntax_mask(block: &[u8; BLOCK_BYTES], separator: u8) -> u64 {
     mask
 }
 
-/// Returns the cells of a single line, if it is a correct row.
 pub(crate) fn split_line(line: &[u8], separator: u8) -> Option<Vec<String>> {
     let mut parser = Parser::new(separator);
     parser.parse(line, true).ok()?;

@@ -76,7 +76,7 @@ pub(crate) struct Dialect {
 }
 
 impl Dialect {
-    /// Defaults to raw bytes when the user's own function gets whole files, which may be images.
+    /// Defaults the encoding to raw bytes if the user's own code gets whole files, which may be images.
     pub(crate) fn for_function(mut self, format: Format, app: Option<&App>) -> Self {
         if format == Format::Whole && !app.is_some_and(|app| app.built_in) {
             self.encoding.get_or_insert_with(|| BYTES.to_owned());

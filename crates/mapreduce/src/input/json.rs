@@ -81,7 +81,7 @@ pub(crate) fn field(document: &Object<'_>, path: &str) -> Result<Vec<u8>> {
     });
     let found = found.ok_or_else(|| Error::bad_record(format!("no field {path:?}")))?;
     let text = if found.get().starts_with('"') {
-        // A key with a tab could not be told from key and value in the output.
+        // Replace tabs and line ends: in the output they separate the key from the value, and the records.
         parse::<String>(found.get().as_bytes())?.replace(['\t', '\n'], " ")
     } else {
         compact(found, 0)?

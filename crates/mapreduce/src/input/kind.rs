@@ -56,7 +56,7 @@ impl Kind {
             [0x1f, 0x8b, ..] => Self::Gzip,
             // A frame with content, or a skippable one.
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
-            // The size of blocks, then a block or the end of an empty stream.
+            // After the bzip2 signature and block size comes the magic of a block or of the stream's end.
             [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A', b'Y', ..]
             | [b'B', b'Z', b'h', b'1'..=b'9', 0x17, ..] => Self::Bzip2,
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Self::Xz,

@@ -30,15 +30,14 @@ pub(crate) fn fits(pattern: &glob::Pattern, name: &str) -> bool {
     pattern.matches(name) && (!is_hidden(name) || is_hidden(pattern.as_str()))
 }
 
-/// Encodes a path for the job's record. A non-UTF-8 one becomes a NUL, which no name has, and a character per
-/// byte.
+/// Encodes a path as a string for the job's journal. A non-UTF-8 path becomes a NUL, which no name has,
+/// followed by one character per byte.
 pub(crate) fn encode(path: &Path) -> String {
     let bytes = [0].iter().chain(path.as_os_str().as_bytes());
     path.to_str()
         .map_or_else(|| bytes.copied().map(char::from).collect(), str::to_owned)
 }
 
-/// Reverses [`encode`].
 pub(crate) fn decode(text: &str) -> PathBuf {
     match text.strip_prefix('\0') {
         Some(bytes) => OsString::from_vec(bytes.chars().map(|byte| byte as u8).collect()).into(),

@@ -27,7 +27,7 @@ const READ_BYTES_MIN: usize = 64 << 10;
 pub(crate) struct RecordOrigin<'a> {
     pub(crate) source: &'a str,
     pub(crate) offset: u64,
-    /// The line number, from 1. Unknown in a piece that begins in the middle of its file.
+    /// The line number, from 1. Unknown in a chunk that begins in the middle of its file.
     pub(crate) line: Option<u64>,
     pub(crate) text: &'a [u8],
 }
@@ -43,7 +43,6 @@ impl<'a> RecordOrigin<'a> {
         }
     }
 
-    /// Returns the record with this key and value.
     pub(crate) fn record(&self, key: &'a [u8], value: &'a [u8]) -> Record<'a> {
         Record {
             source: self.source,
@@ -103,8 +102,8 @@ pub(crate) fn open(chunk: &Chunk, dialect: &Dialect) -> Result<Box<dyn Read>> {
     decode::content(bytes, &name, dialect).map_err(|error| failure(&name, 0, error))
 }
 
-/// Returns the offset of the first line after the header, and the header's last line with text. The header
-/// may reach into any piece. If it is all blank, it extends to the first line with text.
+/// Returns the offset of the first line after a file's header, and the header's last non-blank line. The
+/// header may reach into any chunk. If it is all blank, it extends to the first non-blank line.
 pub(crate) fn header(chunk: &Chunk, cutter: &Cutter) -> Result<(u64, Vec<u8>)> {
     let dialect = &cutter.dialect;
     let Some(lines @ 1..) = dialect.header else {
@@ -188,7 +187,7 @@ fn whole_file(
     Ok(read as u64)
 }
 
-/// Calls `each` for the records of a piece of CSV.
+/// Calls `each` for the records in a chunk of a CSV file.
 fn rows(
     chunk: &Chunk,
     separator: u8,
@@ -248,9 +247,9 @@ pub(crate) fn lines(
     let mut line = (chunk.start == 0).then_some(1);
     let is_plain = chunk.packing == Packing::Plain;
     let end = if is_plain { chunk.end } else { u64::MAX };
-    // The bytes before the first line end belong to the previous piece, as does the rest of an overlong line.
+    // The bytes before the first line end belong to the previous chunk, as does the rest of an overlong line.
     let mut inside_foreign_line = chunk.start > 0;
-    // Where the piece's own lines begin.
+    // The offset at which this chunk's own lines begin.
     let mut from = if chunk.start > 0 { u64::MAX } else { 0 };
     while inside_foreign_line || window.offset() < end {
         let offset = window.offset();

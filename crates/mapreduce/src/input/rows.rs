@@ -34,7 +34,7 @@ const TEXT_AFTER_QUOTE: &str = "a quote is not closed, or text follows a closing
                                 inside quotes twice, or see --separator";
 const TOO_LONG: &str = "a line is longer than a quarter of the memory limit";
 
-/// A cursor over rows. The window begins with the current row.
+/// A cursor over the rows of a CSV file. The buffer `window` begins with the current row.
 pub(crate) struct Rows {
     window: Window,
     parser: Parser,
@@ -159,7 +159,7 @@ impl Rows {
         self.window.offset() + self.len as u64
     }
 
-    /// Whether so little follows the current row that all of it is in memory, however the file is read.
+    /// Returns true if the current row is within `LOOKAHEAD_BYTES` of the end of the file.
     #[inline]
     pub(crate) fn is_near_end(&self) -> bool {
         self.window.is_at_end() && self.window.unread().len() - self.len < LOOKAHEAD_BYTES
@@ -191,7 +191,7 @@ pub(crate) struct Body<'a> {
 }
 
 impl Body<'_> {
-    /// Calls `each` for every row that begins in a piece. Returns how many bytes were read.
+    /// Calls `each` for every row that begins in this chunk of a file. Returns how many bytes were read.
     pub(crate) fn read(
         &self,
         chunk: &Chunk,
@@ -235,7 +235,7 @@ impl Body<'_> {
         }
     }
 
-    /// Returns the offset of the first row that begins at the start of a piece or later.
+    /// Returns the offset of the first row that begins at the start of this chunk or later.
     fn first_row(&self, chunk: &Chunk) -> io::Result<u64> {
         let border = chunk.start;
         let open = |from, until| source::open(chunk, from, until).map_err(io::Error::other);
@@ -265,7 +265,7 @@ mod tests {
 
     use super::*;
 
-    /// The offset of each row, with its cells unless it is bad, when the file is read in pieces of a size.
+    /// Reads `text` in chunks of `chunk_bytes`. Returns each row's offset, with its cells unless it is bad.
     fn read(name: &str, text: &str, chunk_bytes: usize) -> Vec<(u64, Option<Vec<String>>)> {
         let path = std::env::temp_dir().join(format!("kvorum-rows-{name}-{}", std::process::id()));
         std::fs::write(&path, text).expect("a file");
@@ -295,7 +295,7 @@ mod tests {
     #[test]
     fn wherever_a_file_is_cut_its_rows_are_the_same() {
         let mut prng = Prng::new(7);
-        // The first two parts read correctly from inside and from outside of quotes.
+        // The first two fragments are valid CSV both inside and outside of a quoted cell.
         let parts = [
             "\"\n\"\n",
             "\",\n,\",",

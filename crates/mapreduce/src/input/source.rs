@@ -64,7 +64,7 @@ fn open_file(path: &Path) -> io::Result<File> {
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
 }
 
-/// Opens the input of a piece at `from`. The caller expects to read up to `until`.
+/// Opens the file or object of a chunk at the offset `from`. The caller expects to read up to `until`.
 pub(crate) fn open(chunk: &Chunk, from: u64, until: u64) -> Result<Box<dyn Source>> {
     let path = &chunk.path;
     if objects::is_url(path) {
@@ -89,7 +89,8 @@ pub(crate) fn open(chunk: &Chunk, from: u64, until: u64) -> Result<Box<dyn Sourc
     Ok(Box::new(file))
 }
 
-/// Converts a failed read's error. One that is not from the source is a decoder's, and would recur.
+/// Converts a failed read's error. Unless the file or object store caused it, it comes from decoding, and a
+/// retry would fail again.
 pub(crate) fn failure(name: &str, offset: u64, error: io::Error) -> Error {
     error.downcast::<Error>().unwrap_or_else(|error| {
         Error::Lasting(format!(

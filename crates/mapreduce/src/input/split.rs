@@ -41,12 +41,11 @@ pub(crate) enum Packing {
 /// A part of a file: the records that start in `start..end`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Chunk {
-    /// The file, as it was named.
+    /// The file's path, as the user named it.
     #[serde(with = "name")]
     pub(crate) path: PathBuf,
-    /// The file's compression. Unless it is plain, the piece is the whole file.
+    /// The file's compression. A compressed file cannot be cut, so its chunk is the whole file.
     pub(crate) packing: Packing,
-    /// The first byte offset.
     pub(crate) start: u64,
     /// The end offset, exclusive.
     pub(crate) end: u64,
@@ -56,13 +55,13 @@ pub(crate) struct Chunk {
     /// Which member, if the file is an archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) member: Option<Member>,
-    /// How the input is written, in a job on tables.
+    /// The input's syntax, encoding and column positions, for the apps `group` and `join`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) layout: Option<Layout>,
 }
 
 impl Chunk {
-    /// Creates a piece for all of an uncompressed input of this size.
+    /// Creates a chunk for all of an uncompressed input of this size.
     pub(crate) fn plain(path: PathBuf, size: u64) -> Self {
         Self {
             path,
@@ -92,7 +91,6 @@ impl Chunk {
         }
     }
 
-    /// Returns the full path as text, for results and messages.
     pub(crate) fn name(&self) -> String {
         name::shown(&self.full_path())
     }
@@ -136,12 +134,11 @@ pub(crate) struct Plan {
     pub(crate) per_file: bool,
 }
 
-/// Cuts these files into splits.
 pub(crate) fn plan(files: &[PathBuf], dialect: &Dialect, plan: Plan) -> Result<Vec<Split>> {
     Ok(divide(wholes(files, dialect)?, plan))
 }
 
-/// Returns a piece for each file, and for each member of an archive.
+/// Returns one chunk for each whole file, and for each member of an archive.
 pub(crate) fn wholes(files: &[PathBuf], dialect: &Dialect) -> Result<Vec<Chunk>> {
     let mut wholes = Vec::new();
     source::heads(files, |path, head| {
@@ -151,7 +148,7 @@ pub(crate) fn wholes(files: &[PathBuf], dialect: &Dialect) -> Result<Vec<Chunk>>
     Ok(wholes)
 }
 
-/// Cuts large pieces, and packs small ones together.
+/// Groups the inputs into map tasks: cuts large files, and packs small ones together.
 pub(crate) fn divide(wholes: Vec<Chunk>, plan: Plan) -> Vec<Split> {
     let total: u64 = wholes.iter().map(|chunk| chunk.end).sum();
     let share = total / (u64::from(plan.workers.max(1)) * SPLITS_PER_WORKER);
@@ -186,7 +183,7 @@ fn close(pack: &mut Vec<Chunk>, packed: &mut u64, splits: &mut Vec<Split>) {
     *packed = 0;
 }
 
-/// Equal parts of at most about `target` bytes.
+/// Cuts a file into equal parts of at most about `target` bytes.
 fn cut(whole: &Chunk, target: u64) -> impl Iterator<Item = Split> {
     let parts = whole.end.div_ceil(target);
     let size = whole.end;
@@ -201,7 +198,7 @@ fn cut(whole: &Chunk, target: u64) -> impl Iterator<Item = Split> {
     })
 }
 
-/// Returns all of a file as one piece; of an archive, a piece for each member.
+/// Returns all of a file as one chunk or, for an archive, a chunk for each member.
 fn inspect(path: &Path, head: Head, dialect: &Dialect) -> Result<Vec<Chunk>> {
     let mut chunk = Chunk::plain(path.to_owned(), head.stamp.size);
     chunk.stamp = Some(head.stamp);

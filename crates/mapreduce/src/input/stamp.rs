@@ -44,7 +44,7 @@ impl Stamp {
         }
     }
 
-    /// Describes how the input has changed since this stamp; `None` if it has not.
+    /// Describes how the input's size, time or identity differs in `now`; `None` if it does not.
     pub(crate) fn change(&self, now: &Self) -> Option<String> {
         if self.size != now.size {
             Some(format!("had {} bytes and has {} now", self.size, now.size))
@@ -55,7 +55,6 @@ impl Stamp {
         }
     }
 
-    /// Refuses an input that has changed.
     pub(crate) fn check(&self, now: &Self, path: &Path) -> Result<()> {
         self.change(now)
             .map_or(Ok(()), |change| Err(changed(path, &change)))

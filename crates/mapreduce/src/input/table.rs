@@ -3,7 +3,6 @@
 use crate::input::csv::split_line;
 use crate::number::Number;
 
-/// The separators that are tried.
 pub(crate) const SEPARATORS: [u8; 3] = [b';', b'|', b','];
 /// The placeholders that may stand for a missing number.
 const NO_NUMBERS: [&str; 12] = [

@@ -32,11 +32,10 @@ use crate::error::{Error, Result};
 use crate::store::client::{Reply, Store, Try};
 use crate::store::{StoreOptions, TIMEOUT};
 
-/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Opens a client of these nodes. User and password come from the environment: a job's record must not hold
-/// them.
+/// Opens a client of these nodes. User and password come from the environment, so that they are never stored
+/// with the job.
 fn open(seeds: &[String]) -> Store {
     let options = StoreOptions {
         cluster: seeds.to_vec(),
@@ -48,8 +47,8 @@ fn open(seeds: &[String]) -> Store {
 
 /// One node's reply to CLUSTER SLOTS.
 struct SlotMap {
-    /// The client addresses of all nodes, including their replica ports, with the seeds first. One-Redis
-    /// ports serve no views, and are left out.
+    /// The client addresses of all nodes, including their replica ports, with the seeds first. Proxy ports,
+    /// which serve the cluster as a single Redis, cannot read snapshots, and are left out.
     nodes: Vec<String>,
     /// The address of each slot's primary.
     homes: BTreeMap<u16, String>,
@@ -97,7 +96,7 @@ fn look(store: &mut Store, seeds: &[String], timeout: Duration) -> Result<SlotMa
     }
 }
 
-/// Returns the client addresses of the nodes that a router or a one-Redis port knows.
+/// Returns the client addresses of the nodes behind a router or a node's proxy port.
 fn nodes_behind(store: &mut Store, address: &str) -> Vec<String> {
     let Try::Reply(Reply::Bulk(Some(info))) = store.try_at(address, &[b"INFO", b"router"]) else {
         return Vec::new();
@@ -181,8 +180,8 @@ impl From<Uncovered> for Error {
 /// outcome can be told from the next. `done` gets each request's number, node and covered slots.
 ///
 /// Slots may move meanwhile. A covered slot is never named again, and a moving one is waited for, so each is
-/// covered once. Returns the sum of the replies' seams: unless that is zero, keys of an ordered database have
-/// moved between the slots of two replies.
+/// covered once. Returns the sum of the replies' checksums: unless that is zero, keys of a database with
+/// sorted keys have moved between the slots of two replies.
 ///
 /// # Errors
 /// If a node refuses, or slots are not covered in time.

@@ -13,12 +13,12 @@ use crate::input::split::Split;
 use crate::store::client::Store;
 use crate::store::{BRIEFLY, TIMEOUT};
 
-/// One moment of each store that a job reads, kept while the job is planned.
+/// One consistent snapshot of each cluster that a job reads, kept while the job is planned.
 #[derive(Default)]
 pub(crate) struct Moments(Vec<(Vec<String>, Views, Keeper)>);
 
 impl Moments {
-    /// Cuts the keys of a URL into about `tasks` map tasks. All URLs of one store get the same moment.
+    /// Cuts the keys of a `kv://` URL into about `tasks` map tasks. All URLs of a cluster share one snapshot.
     pub(crate) fn splits(&mut self, input: &str, tasks: u32) -> Result<Vec<Split>> {
         let url = Url::parse(input, &["match", "db"])?;
         let mut store = open(&url.nodes);
@@ -42,7 +42,7 @@ impl Moments {
         splits
     }
 
-    /// Releases the views of a job that does not begin.
+    /// Releases the snapshots of a job that does not begin.
     pub(crate) fn let_go(self) {
         self.0.into_iter().for_each(|(.., keeper)| keeper.let_go());
     }

@@ -18,7 +18,7 @@ const PAGE_KEYS: &str = "2000";
 const VIEW_LOST: &str = "the view of the input has ended, or every replica that had it was replaced: \
                          begin the job anew";
 
-/// A key of a view.
+/// A key with its value, as read from a shard's snapshot.
 pub(crate) struct Entry<'a> {
     pub(crate) key: &'a [u8],
     /// The key without the fixed prefix of the pattern.
@@ -32,7 +32,6 @@ impl Entry<'_> {
         text_of(self.value)
     }
 
-    /// Returns the size of the key and its value.
     pub(crate) fn bytes(&self) -> u64 {
         let value = match self.value {
             Reply::Array(items) => items.iter().map(|item| text_of(item).len()).sum(),
@@ -42,8 +41,8 @@ impl Entry<'_> {
     }
 }
 
-/// Calls `each` for every key of a part, in the order of the store. The key also serves as the record's
-/// source, which an inverted index refers to. Returns how many bytes were read.
+/// Calls `each` for every key in a chunk of a snapshot, in the store's order. The key also serves as the
+/// record's file name, which the inverted index app prints. Returns how many bytes were read.
 pub(crate) fn records(
     chunk: &Chunk,
     bytes_max: usize,
@@ -84,7 +83,7 @@ pub(crate) fn records(
     Ok(bytes)
 }
 
-/// Calls `each` for every key of a part, with its value as the store has it.
+/// Calls `each` for every key in a chunk of a snapshot, with its value as the store has it.
 pub(crate) fn entries(chunk: &Chunk, mut each: impl FnMut(&Entry<'_>) -> Result<()>) -> Result<()> {
     let url = part_of(chunk)?;
     let (first, last) = ends_of(&url)
@@ -92,11 +91,11 @@ pub(crate) fn entries(chunk: &Chunk, mut each: impl FnMut(&Entry<'_>) -> Result<
     let view = url.get("view").unwrap_or_default();
     let pattern = url.get("match").unwrap_or(b"*");
     let (mut store, mut nodes) = (open(&url.nodes), url.nodes.clone());
-    // Parts are spread over the nodes.
+    // Start at a node that depends on the first slot, so that the map tasks spread over the nodes.
     nodes.rotate_left(first.parse::<usize>().unwrap_or(0) / 64 % url.nodes.len());
     let mut pager = Pager {
         nodes,
-        // A node that has just started takes the view again as it reads its log.
+        // Wait for a node that has just restarted: it recreates the snapshot as it replays its log.
         grace: BRIEFLY,
         timeout: TIMEOUT,
     };
@@ -138,7 +137,7 @@ pub(crate) fn entries(chunk: &Chunk, mut each: impl FnMut(&Entry<'_>) -> Result<
     }
 }
 
-/// Returns the first and the last slot of a part.
+/// Returns the first and the last slot of the chunk of a snapshot that this URL names.
 fn ends_of(url: &Url) -> Option<(&str, &str)> {
     let slots = std::str::from_utf8(url.get("slots")?).ok()?;
     slots.split_once('-')

@@ -11,7 +11,6 @@ use crate::error::{Error, Result};
 
 const SCHEME: &str = "kv://";
 
-/// Returns true if this is a `kv://` URL, and not a file name.
 pub(crate) fn is_url(name: &Path) -> bool {
     name.to_str().is_some_and(|name| name.starts_with(SCHEME))
 }

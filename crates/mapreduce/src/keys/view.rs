@@ -21,19 +21,19 @@ use crate::input::split::{Chunk, Split};
 use crate::store::BRIEFLY;
 use crate::store::client::{Reply, Store, Try};
 
-/// How long a view lasts after its last renewal.
+/// How long a shard keeps a snapshot after its last renewal.
 const LIFE: Duration = Duration::from_secs(600);
-/// The interval between two renewals of the views.
+/// The interval between two renewals of the shards' snapshots.
 const RENEWAL: Duration = Duration::from_secs(60);
-/// The maximum number of attempts to take views while keys of an ordered database move between them.
+/// The maximum number of attempts to snapshot all shards while keys keep moving between their slots.
 const TRIES_MAX: u32 = 16;
-/// The nominal size of a part: the bytes that are sampled to learn how keys are distributed.
+/// The nominal size of a chunk of keys: the bytes that are sampled to learn how keys are distributed.
 const SAMPLE_BYTES: u64 = 16 << 10;
 
-/// The names of views that together have every key once, each with its slots.
+/// The names of shard snapshots that together have every key once, each with its slots.
 pub(super) type Views = Vec<(String, SlotSet)>;
 
-/// Takes views of all keys, and cuts them into about `tasks` map tasks.
+/// Takes a snapshot of every shard, and cuts the keys into about `tasks` map tasks.
 ///
 /// # Errors
 /// If the URL is wrong, no key matches, or not every slot of the store has an owner that answers.
@@ -49,14 +49,14 @@ pub(crate) fn take(input: &str, tasks: u32) -> Result<Vec<Split>> {
     })
 }
 
-/// Cuts the keys that a URL selects in these views into about `tasks` map tasks.
+/// Cuts the keys that a URL selects in these shard snapshots into about `tasks` map tasks.
 pub(super) fn splits_of(
     url: &Url,
     nodes: &[String],
     views: &Views,
     tasks: u32,
 ) -> Result<Vec<Split>> {
-    // A view has the keys of all databases, and the pattern's name chooses one.
+    // A snapshot has the keys of all databases, so the database number is encoded into the pattern.
     let pattern = name_of(url.database(), url.get("match").unwrap_or(b"*"));
     let per_task = kvorum_base::slot::SLOT_COUNT.div_ceil(tasks.clamp(1, 4096) as u16);
     let mut splits = Vec::new();
@@ -93,7 +93,7 @@ fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Views> {
         if matches!(seams, Ok(0)) {
             return Ok(views);
         }
-        // Drop these views, or the retries would use up the few that a shard allows.
+        // Release these snapshots, or the retries would use up the few that a shard allows.
         for (view, _) in &views {
             notify_holder(store, nodes, view, &["DROP"]);
         }
@@ -115,23 +115,23 @@ fn find_a_key(splits: &[Split], url: &Url) -> Result<()> {
     Err(Error::new(format!("no key of the store matches {url}")))
 }
 
-/// Cuts slots into stretches of `each` slots, the last one perhaps shorter. A stretch may span slots that are
-/// not among them; those are in another view, and this one does not show them.
+/// Cuts a shard snapshot's slots into ranges with `each` of them; the last may have fewer. A range may span
+/// slots of other shards, which is harmless: this snapshot has no keys there.
 fn stretches(slots: &SlotSet, each: u16) -> Vec<(u16, u16)> {
     let slots: Vec<u16> = slots.iter().map(|slot| slot.get()).collect();
     let ends = |stretch: &[u16]| (stretch[0], stretch[stretch.len() - 1]);
     slots.chunks(usize::from(each)).map(ends).collect()
 }
 
-/// Renews the views of a running job, on a thread of its own.
+/// Keeps the shard snapshots that a running job reads from expiring, on a thread of its own.
 pub(crate) struct Keeper {
-    /// A message here releases the views; dropping the sender only stops the renewals.
+    /// A message here releases the snapshots; dropping the sender only stops the renewals.
     end: Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Keeper {
-    /// Starts renewing the views that these splits read; `None` if they read none.
+    /// Starts renewing the shard snapshots that these splits read; `None` if they read none.
     pub(crate) fn start(splits: &[Split]) -> Option<Self> {
         let chunks = splits.iter().flat_map(|split| &split.0);
         let urls = chunks.filter_map(|chunk| part_of(chunk).ok());
@@ -146,7 +146,7 @@ impl Keeper {
         (!views.is_empty()).then(|| Self::of_views(views))
     }
 
-    /// Starts renewing these views, each at the nodes of its store.
+    /// Starts renewing these shard snapshots, each given by its name and the nodes of its cluster.
     pub(super) fn of_views(views: BTreeMap<String, Vec<String>>) -> Self {
         let (end, ended) = channel();
         let thread = std::thread::spawn(move || {
@@ -170,14 +170,14 @@ impl Keeper {
         Self { end, thread }
     }
 
-    /// Releases the views when the job is over.
+    /// Releases the shard snapshots when the job is over.
     pub(crate) fn let_go(self) {
         let _ = self.end.send(());
         let _ = self.thread.join();
     }
 }
 
-/// Returns the parts of the URL of a piece of a view.
+/// Parses a chunk's URL, which names a shard snapshot, a range of slots and a key pattern.
 pub(crate) fn part_of(chunk: &Chunk) -> Result<Url> {
     Url::parse(
         chunk.path.to_str().unwrap_or_default(),
@@ -185,8 +185,8 @@ pub(crate) fn part_of(chunk: &Chunk) -> Result<Url> {
     )
 }
 
-/// Sends a subcommand about a view to the shard that has it. A failure is harmless in the end, since a view
-/// that is not renewed expires.
+/// Sends a subcommand about a snapshot to the shard that has it. A failure is harmless in the end, since a
+/// snapshot that is not renewed expires.
 pub(super) fn notify_holder(store: &mut Store, nodes: &[String], view: &str, args: &[&str]) {
     let (verb, rest) = args.split_first().expect("a command has a verb");
     let mut request: Vec<&[u8]> = vec![b"KVORUM.VIEW", verb.as_bytes(), view.as_bytes()];
@@ -197,13 +197,13 @@ pub(super) fn notify_holder(store: &mut Store, nodes: &[String], view: &str, arg
     }
 }
 
-/// Sends a request about a view to each node in turn. Returns true on success, or if no node knows the view.
+/// Sends a request about a snapshot to each node in turn. Returns true on success, or if no node has it.
 fn is_settled(store: &mut Store, nodes: &[String], request: &[&[u8]]) -> bool {
     let mut all_answer = true;
     for node in nodes {
         match query_primary(store, node, request) {
             Some(Reply::Simple(_)) => return true,
-            // This node has no replica of the shard that has the view.
+            // This node has no replica of the shard that has the snapshot.
             Some(_) => {}
             None => all_answer = false,
         }

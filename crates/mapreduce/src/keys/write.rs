@@ -38,7 +38,7 @@ use crate::store::client::{Reply, Store, Try, judge};
 use crate::store::{BRIEFLY, TIMEOUT};
 use crate::table::output::parse_hash;
 
-/// How long a job may write its results. After that its fences expire, and refuse all writes.
+/// How long a job may write its results. Then its fencing tokens expire, and the cluster refuses its writes.
 const TIME: Duration = Duration::from_secs(3 * 24 * 3600);
 /// The maximum number of lines in one batch of writes.
 const BATCH_LINES: usize = 2000;
@@ -54,21 +54,21 @@ const MAKE_HASH: &[u8] = b"\
 pub(crate) struct Target {
     /// The URL as the user gave it: `kv://HOST:PORT/?prefix=PREFIX`.
     url: String,
-    /// The unique prefix of the names of this job's fences.
+    /// The unique prefix of the names of this job's fences, which block the writes of a replaced coordinator.
     job: String,
-    /// When the job's fences expire, in Unix milliseconds. It is a part of each fence's name.
+    /// When the job's fencing tokens expire, in Unix milliseconds. It is a part of each fence's name.
     until_ms: u64,
     /// Whether the results are rows, which become hashes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_rows: bool,
 }
 
-/// The outcome of writing a part.
+/// The outcome of writing one reduce's output file as keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Written {
-    /// All of it is in the store.
+    /// All of the file is in the store.
     All,
-    /// Another coordinator has taken over the part.
+    /// Another coordinator has taken over the writing of this file.
     ByAnother,
 }
 
@@ -91,15 +91,15 @@ impl Target {
     }
 }
 
-/// Writes parts one after the other, on a thread of its own, so that the coordinator keeps serving its
-/// workers.
+/// Writes the reduces' output files as keys, one after the other, on a thread of its own, so that the
+/// coordinator keeps serving its workers.
 pub(crate) struct Exporter {
     parts: Sender<(u32, PathBuf)>,
 }
 
 impl Exporter {
-    /// Starts the thread. `said` gets the result of each part, except of one that another coordinator writes:
-    /// the job's record will reveal that takeover.
+    /// Starts the thread. `said` gets the result of writing each output file, unless another coordinator has
+    /// taken over: the job's journal will reveal that.
     pub(crate) fn start(
         target: Target,
         epoch: u32,
@@ -129,7 +129,7 @@ impl Exporter {
         Self { parts }
     }
 
-    /// Writes the finished file of a recorded winner.
+    /// Queues the accepted output file of the reduce `part`, to be written as keys.
     pub(crate) fn write(&self, part: u32, file: PathBuf) {
         // Sending cannot fail: the thread ends only when this sender is dropped.
         let _ = self.parts.send((part, file));
@@ -143,7 +143,7 @@ struct Writer {
     /// The number of the database, unless it is 0.
     database: Option<String>,
     epoch: u32,
-    /// How often this writer has raised a fence.
+    /// How many fencing tokens this writer has used.
     raised: u32,
     store: Store,
     nodes: Vec<String>,
@@ -164,7 +164,7 @@ enum Sent {
     Refused(String),
     /// The outcome of some writes is unknown.
     InDoubt,
-    /// The fence has another number, so the writes were refused.
+    /// The writes were refused, because the cluster now expects this other fencing token.
     Fenced(u64),
 }
 
@@ -185,7 +185,7 @@ impl Writer {
         })
     }
 
-    /// Writes a part from its beginning.
+    /// Writes one reduce's output file as keys, from its beginning.
     fn write(&mut self, part: u32, file: &Path) -> Result<Written> {
         let mut number = self.next_number();
         if !self.raise(part, number)? {
@@ -219,7 +219,7 @@ impl Writer {
         })
     }
 
-    /// Returns a fence number above all that this coordinator, or an earlier one, has used.
+    /// Returns a fencing token above all that this coordinator, or an earlier one, has used.
     fn next_number(&mut self) -> u64 {
         self.raised += 1;
         u64::from(self.epoch) << 24 | u64::from(self.raised)
@@ -229,7 +229,8 @@ impl Writer {
         format!("mr:{}:{part}", self.target.job)
     }
 
-    /// Raises the fence of a part on all slots. Returns false if another writer has raised it higher.
+    /// Makes all slots refuse writes for this output file with a fencing token below `number`. Returns false
+    /// if another writer has set a higher token.
     fn raise(&mut self, part: u32, number: u64) -> Result<bool> {
         let args = [
             "KVORUM.FENCE".to_owned(),
@@ -380,7 +381,7 @@ impl Writer {
     }
 }
 
-/// Builds a fenced SET. `fence` is the fence's name, its expiry time and the writer's number.
+/// Builds a SET that is guarded by a fencing token. `fence` is its name, its expiry time and its number.
 fn set_string(key: &[u8], value: &[u8], fence: [&[u8]; 3]) -> Request {
     [b"KVORUM.FENCEDSET", key, value]
         .into_iter()
@@ -389,8 +390,8 @@ fn set_string(key: &[u8], value: &[u8], fence: [&[u8]; 3]) -> Request {
         .collect()
 }
 
-/// Only strings have a fenced write, and no script may call it. So one transaction sets the key to the
-/// fence's name, and a script replaces that value by the hash. If the fence refuses, the script does nothing.
+/// Builds a fenced write of a hash. Only SET can be fenced, and not from a script. So one transaction sets
+/// the key to a marker by a fenced SET, and a script replaces the marker, if it is there, by the hash.
 fn set_hash(key: &[u8], fields: &[Vec<u8>], fence: [&[u8]; 3]) -> Request {
     let script = [b"EVAL", MAKE_HASH, b"1", key, fence[0]].map(<[u8]>::to_vec);
     // No watched keys, and two commands.
@@ -411,7 +412,7 @@ fn first_error(reply: Reply) -> Option<String> {
     }
 }
 
-/// Parses the fence's current number from a `FENCED` error.
+/// Parses the fencing token that the cluster expects from a `FENCED` error.
 fn fenced(text: &str) -> Option<u64> {
     text.strip_prefix("FENCED ")?
         .split(' ')

@@ -18,7 +18,6 @@ use crate::input::kind::HEAD_BYTES;
 use crate::input::source::Head;
 use crate::input::{list, name};
 
-/// The URL schemes of objects.
 const SCHEMES: [&str; 6] = ["s3", "gs", "az", "http", "https", "file"];
 /// The number of objects whose first bytes are fetched concurrently.
 pub(crate) const HEADS_AT_ONCE: usize = 64;
@@ -106,7 +105,7 @@ fn walk(
             .any(|name| name == wanted)
     };
     if has(output::SUCCESS) {
-        // Besides the result, the folder may hold the leftovers of attempts that did not win.
+        // Read only the listed results: the folder may also hold files of discarded attempts.
         if let Some(names) = output::manifest(bucket, folder)? {
             listing.objects = names;
         }
@@ -128,7 +127,7 @@ fn walk(
     Ok(())
 }
 
-/// Stamps and first bytes of these objects, in their order.
+/// Fetches the size, version and first bytes of these objects, in their order.
 pub(crate) fn heads<'a>(urls: impl Iterator<Item = &'a PathBuf>) -> Result<Vec<Head>> {
     let mut coming = Vec::new();
     for url in urls {

@@ -55,7 +55,6 @@ pub(crate) fn report(url: &str) -> Result<Option<Vec<u8>>> {
     Ok(bucket.content(&below(&folder, SUCCESS))?)
 }
 
-/// Returns the job that writes into this folder.
 pub(crate) fn owner(url: &str) -> Result<Option<String>> {
     let (bucket, folder) = open(url)?;
     let name = bucket.content(&below(&folder, OWNER))?;
@@ -146,7 +145,6 @@ impl Objects {
         )))
     }
 
-    /// Returns the names of all objects there.
     pub(crate) fn names(&self) -> Result<BTreeSet<String>> {
         let (bucket, folder) = open(&self.url)?;
         Ok(bucket.list(&folder)?.objects.into_iter().collect())
@@ -168,7 +166,6 @@ impl Objects {
         Ok(())
     }
 
-    /// Returns true if the attempt's object exists.
     pub(crate) fn has(&self, attempt: AttemptId) -> Result<bool> {
         let (bucket, key) = self.key(&self.name(attempt))?;
         Ok(bucket.size(&key)?.is_some())

@@ -11,7 +11,7 @@ use crate::input::stamp::Stamp;
 
 /// The bytes per request: enough that the round trip costs little.
 const BLOCK_BYTES: u64 = 4 << 20;
-/// The bytes per request beyond the end of a piece, where only the rest of a line is needed.
+/// The bytes per request beyond the end of a task's chunk, where only the rest of a line is needed.
 const REST_BYTES: u64 = 64 << 10;
 
 /// Reads an object from some offset on.
@@ -26,7 +26,7 @@ pub(crate) struct ObjectReader {
     /// The offset of the next request; `wanted` is the end of the bytes that are certainly needed.
     next: u64,
     wanted: u64,
-    /// The object's size. Without a stamp, it is unknown until the first response.
+    /// The object's size. Unless the job has recorded it, it is unknown until the first response.
     size: Option<u64>,
     coming: Option<Coming<(Vec<u8>, Version)>>,
     block: Vec<u8>,
@@ -34,7 +34,7 @@ pub(crate) struct ObjectReader {
 }
 
 impl ObjectReader {
-    /// Opens an object at `from`, and sends the first request. `wanted` is where the piece ends.
+    /// Opens an object at `from`, and sends the first request. `wanted` is where the task's chunk ends.
     pub(crate) fn open(chunk: &Chunk, from: u64, wanted: u64) -> Result<Self> {
         let (bucket, key) = open(chunk.path.to_str().unwrap_or_default())?;
         let mut this = Self {

@@ -52,13 +52,12 @@ pub(crate) struct MapBuffer<'a> {
     sums_bytes_max: usize,
     spill: Option<RunWriter>,
     spills: u64,
-    /// The combiner's counters.
     counters: Counters,
     pairs: u64,
 }
 
 impl<'a> MapBuffer<'a> {
-    /// Creates a buffer that writes the run file `path` in the end, within about `memory_bytes`.
+    /// Creates a buffer of about `memory_bytes`, whose sorted pairs end up in the file `path`.
     pub(crate) fn new(
         partitioner: &'a Partitioner,
         combine: Option<Box<dyn Reduce>>,
@@ -125,7 +124,7 @@ impl<'a> MapBuffer<'a> {
 
     fn create_run(&self) -> Result<RunWriter> {
         let mut run = RunWriter::create(&self.path, self.partitioner.count_of_map())?;
-        // The records of `group` are binary and unsorted: lz4 would take long and save little.
+        // The app `group` emits binary, unsorted records: lz4 would take long and save little.
         run.compresses = !matches!(self.partitioner, Partitioner::Buckets(_));
         Ok(run)
     }
@@ -192,7 +191,7 @@ impl<'a> MapBuffer<'a> {
         Ok(())
     }
 
-    /// Writes the remaining pairs and completes the run file. Adds the combiner's counters to `counters`.
+    /// Writes the remaining pairs and completes the map's output file. Adds the combiner's counters.
     pub(crate) fn finish(mut self, counters: &mut Counters) -> Result<()> {
         self.flush_sums()?;
         self.spill()?;
@@ -343,8 +342,8 @@ impl ValueSource for InMemory<'_> {
     }
 }
 
-/// The sink of a combiner. It writes into the open segment, so the combiner must keep to the order of keys
-/// and to the partition.
+/// The sink of a combiner. It appends to a sorted file, so the combiner must emit its keys in order, and only
+/// keys of the current partition.
 struct Combined<'a> {
     run: &'a mut RunWriter,
     partitioner: &'a Partitioner,

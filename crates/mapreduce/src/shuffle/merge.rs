@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::function::ValueSource;
 use crate::shuffle::run::{RunFile, SegmentReader};
 
-/// Returns a key's first eight bytes as a number that sorts like the key. Equal numbers decide nothing.
+/// Returns a key's first eight bytes as a number that sorts like the key. A tie needs a full comparison.
 pub(crate) fn prefix_of(key: &[u8]) -> u64 {
     let mut bytes = [0; 8];
     if let Some(first) = key.first_chunk::<8>() {
@@ -22,7 +22,7 @@ pub(crate) fn prefix_of(key: &[u8]) -> u64 {
     u64::from_be_bytes(bytes)
 }
 
-/// One segment of a merge.
+/// One sorted input of a k-way merge.
 pub(crate) struct Source {
     pub(crate) reader: SegmentReader,
     /// The map attempt that wrote the segment, for errors; `None` for a task's own spill.
@@ -115,7 +115,6 @@ impl Merge {
         Ok(true)
     }
 
-    /// Returns the key that [`Merge::next_key`] advanced to.
     pub(crate) fn key(&self) -> &[u8] {
         &self.key
     }

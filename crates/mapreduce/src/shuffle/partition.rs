@@ -15,7 +15,7 @@ pub(crate) enum Partitioner {
     Ranges(Vec<Vec<u8>>),
     /// The key is the first `key` fields of a command's line, and its first `hashed` fields are hashed.
     Fields { count: u32, key: u32, hashed: u32 },
-    /// By the big-endian u32 that a key begins with: the bucket of `group`.
+    /// By the big-endian u32 that a key begins with, where the app `group` puts a hash bucket.
     Buckets(u32),
     /// A job without a reduce command: partition *i* is the lines of map *i*, in their order.
     PerMap(u32),
@@ -71,7 +71,7 @@ fn split_fields(line: &[u8], count: u32) -> (&[u8], &[u8]) {
     }
 }
 
-/// FNV-1a of 32 bits (Fowler, Noll, Vo) without its top bit: the hash of the 6.824 course.
+/// Returns the 32-bit FNV-1a hash without its top bit, as the MapReduce lab of MIT's course 6.824 does.
 fn hash(key: &[u8]) -> u32 {
     let hash = key.iter().fold(0x811c_9dc5_u32, |hash, byte| {
         (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)

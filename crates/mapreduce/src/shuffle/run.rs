@@ -32,7 +32,7 @@ pub(crate) const BLOCK_BYTES: usize = 64 << 10;
 /// The size limit of a block, which fits the largest pair. A greater length means damage.
 const BLOCK_BYTES_MAX: usize = 1 << 30;
 
-/// A range of a run file that holds sorted pairs of one partition.
+/// A byte range of a map's output file that holds sorted pairs of one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Segment {
     pub(crate) offset: u64,
@@ -227,7 +227,6 @@ impl RunFile {
             .map_or(&[][..], Vec::as_slice)
     }
 
-    /// Reads raw bytes of the file at `offset`.
     pub(crate) fn read_at(&self, bytes: &mut [u8], offset: u64) -> std::io::Result<()> {
         self.file.read_exact_at(bytes, offset)
     }

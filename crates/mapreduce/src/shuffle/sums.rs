@@ -154,8 +154,8 @@ fn four(key: &[u8], at: usize) -> u64 {
     ]))
 }
 
-/// The first eight bytes of a key, as two words of four that overlap in shorter ones, or as three bytes of
-/// which some are the same. Of two keys of one length up to eight, different ones have different words.
+/// Packs up to the first eight bytes of a key into a number, by overlapping loads. Different keys of the same
+/// length, up to eight, give different numbers.
 fn word_of(key: &[u8]) -> u64 {
     match key.len() {
         0 => 0,
@@ -166,7 +166,7 @@ fn word_of(key: &[u8]) -> u64 {
     }
 }
 
-/// Appends the key of up to eight bytes that has this word.
+/// Appends the key of `len` bytes, at most eight, that [`word_of`] has packed into `word`.
 fn put_word(arena: &mut Vec<u8>, word: u64, len: usize) {
     let bytes = word.to_le_bytes();
     match len {

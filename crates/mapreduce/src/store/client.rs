@@ -16,7 +16,6 @@ use kvorum_tls::blocking::Stream;
 
 use crate::error::{Error, Result};
 
-/// How long a reply may take.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum nesting of arrays in a reply: enough for CLUSTER SLOTS, and for collections.
 const REPLY_DEPTH_MAX: u32 = 5;
@@ -30,7 +29,6 @@ pub(crate) enum Reply {
     Array(Vec<Reply>),
 }
 
-/// Connections to a store.
 pub(crate) struct Store {
     cluster: Cluster,
     /// How long one request is retried.
@@ -116,7 +114,6 @@ impl Store {
         self.query(key, &[b"SET", key.as_bytes(), value]).map(drop)
     }
 
-    /// Sets a key with the TTL `life`.
     pub(crate) fn set_for(&mut self, key: &str, value: &[u8], life: Duration) -> Result<()> {
         let life = life.as_millis().to_string();
         let args = [b"SET", key.as_bytes(), value, b"PX", life.as_bytes()];
@@ -164,7 +161,7 @@ impl Store {
         (replies.collect(), error.map(io::Error::other))
     }
 
-    /// Tries once to take a mark: see [`mark::try_once`].
+    /// Tries once to take a consistent snapshot of these shards: see [`mark::try_once`].
     pub(crate) fn mark(&mut self, shards: &[Shard], hold_ms: u64) -> Result<Mark, Failure> {
         self.wait(async |cluster| Ok(mark::try_once(cluster, shards, hold_ms, false).await))
             .unwrap_or_else(|error| Err(Failure::Spoiled(error.into())))

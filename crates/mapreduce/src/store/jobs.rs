@@ -16,36 +16,32 @@ use crate::store::{INDEX, JobId};
 /// A job's progress, as its coordinator last reported it.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Standing {
-    /// The coordinator's epoch, from 1.
+    /// The coordinator's epoch: 1 for the job's first, and higher after each takeover.
     pub(crate) epoch: u32,
-    /// The coordinator's listen address.
     pub(crate) address: String,
     /// The coordinator's process id, on the machine of that address.
     pub(crate) pid: u32,
     /// The app's name, or the map command.
     pub(crate) program: String,
-    /// The output directory.
     pub(crate) output: String,
     pub(crate) maps: u32,
     pub(crate) maps_done: u32,
     pub(crate) reduces: u32,
     pub(crate) reduces_done: u32,
-    /// The attempts that are running.
     pub(crate) running: u32,
-    /// Workers that are connected.
     pub(crate) workers: u32,
-    /// The attempts assigned in this epoch.
+    /// The task attempts that this coordinator has assigned.
     #[serde(default)]
     pub(crate) attempts: u32,
-    /// Attempts that failed, in this epoch.
+    /// The attempts that have failed under this coordinator.
     pub(crate) failures: u32,
-    /// The backup attempts for slow tasks, in this epoch.
+    /// The second, speculative attempts for slow tasks that this coordinator has assigned.
     #[serde(default)]
     pub(crate) backups: u32,
     /// How long this coordinator has worked for the job.
     #[serde(default)]
     pub(crate) seconds: f64,
-    /// The counters, summed over the winning attempts.
+    /// The job's counters, summed over the accepted attempt of each task.
     pub(crate) counters: Counters,
 }
 
@@ -94,7 +90,6 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    /// Returns true if the job has ended.
     pub(crate) fn is_over(&self) -> bool {
         self.end.is_some()
     }
@@ -105,12 +100,10 @@ impl Seen {
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(crate) struct Partition {
     pub(crate) partition: u32,
-    /// The winning attempt.
     pub(crate) attempt: String,
     pub(crate) counters: Counters,
 }
 
-/// A job with its partitions.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(crate) struct Detail {
     #[serde(flatten)]

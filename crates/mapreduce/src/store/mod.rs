@@ -112,7 +112,6 @@ impl JobId {
         &self.0
     }
 
-    /// Returns the job's key with the suffix `name`.
     pub(crate) fn key(&self, name: impl std::fmt::Display) -> String {
         format!("{{mr:{}}}:{name}", self.0)
     }

@@ -25,7 +25,6 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// An answer: JSON, `None` if there is no such job, or why the store does not answer.
 type Answer = Result<Option<String>, String>;
 
-/// Reads the jobs of a store.
 pub struct Jobs(Mutex<Reader>);
 
 impl fmt::Debug for Jobs {

@@ -13,7 +13,7 @@ use crate::store::jobs::{Finish, Standing};
 use crate::store::{INDEX, JobId};
 use kvorum_secret::{MAC_LEN, Secret, from_hex, random, to_hex};
 
-/// The number of record positions that one request reads.
+/// The number of positions in a job's journal that one request reads.
 const PLACES_AT_ONCE: u64 = 64;
 /// The number of renewals within one lease period.
 const RENEWALS_PER_LEASE: u32 = 4;
@@ -32,16 +32,16 @@ struct StoredBatch {
     records: Vec<Record>,
 }
 
-/// A job as its record has it.
+/// A job's description and journal records, as read from the cluster.
 pub(crate) struct Found {
     pub(crate) job: Job,
     pub(crate) records: Vec<Record>,
-    /// The first free position.
+    /// The first free position in the job's journal.
     next: u64,
     seal: String,
 }
 
-/// The purpose string of a job's MAC.
+/// The label that separates the MAC of a job's description from other uses of the secret.
 const SEAL: &str = "job";
 
 fn described(job: &Job) -> Result<Vec<u8>> {
@@ -58,12 +58,12 @@ pub(crate) enum News {
     Deposed,
 }
 
-/// A coordinator's hold on a job.
+/// A coordinator's lease on a job, with its access to the job's journal in the cluster.
 pub(crate) struct Tenure {
     store: Store,
     id: JobId,
     by: String,
-    /// The position of the next batch; all earlier ones are known.
+    /// The journal position of the next batch of records; all earlier ones are known.
     next: u64,
     /// The MAC that is stored with the job's description.
     seal: String,
@@ -91,7 +91,7 @@ impl Tenure {
         Ok(this)
     }
 
-    /// Opens an existing job. Returns the hold on it, its description, and its records so far.
+    /// Opens an existing job. Returns a handle for its journal, its description, and its records so far.
     pub(crate) fn open(mut store: Store, id: JobId) -> Result<(Self, Job, Vec<Record>)> {
         let Found {
             job,
@@ -135,14 +135,14 @@ impl Tenure {
             .append(INDEX, format!("{}\n", self.id).as_bytes())
     }
 
-    /// Returns true if the last epoch in `records` has a live lease.
+    /// Returns true if the last coordinator that `records` name still has its lease.
     pub(crate) fn is_held(&mut self, records: &[Record]) -> Result<bool> {
         let key = lease_key(&self.id, epoch_of(records).max(1));
         Ok(self.store.get(&key)?.is_some())
     }
 
-    /// Writes the lease of this epoch. Call it before the epoch is recorded, or another process could find an
-    /// epoch without a lease, and take over from a coordinator that has only just begun.
+    /// Writes the lease of this coordinator, whose term is `epoch`. Call it before the epoch is recorded in
+    /// the journal, or another process could find no lease, and take over from one that has only just begun.
     pub(crate) fn claim(&mut self, epoch: u32) -> Result<()> {
         self.renewed = Instant::now();
         let key = lease_key(&self.id, epoch);
@@ -154,7 +154,7 @@ impl Tenure {
         self.pending.push(record);
     }
 
-    /// Writes the buffered records to the next position. Returns false if that is taken: this hold is over.
+    /// Appends the buffered records to the journal. Returns false if another coordinator wrote there first.
     pub(crate) fn sync(&mut self) -> Result<bool> {
         if self.pending.is_empty() {
             return Ok(true);
@@ -176,7 +176,6 @@ impl Tenure {
         Ok(free)
     }
 
-    /// Returns true if it is time for [`Tenure::renew`].
     pub(crate) fn is_due(&self) -> bool {
         self.renewed.elapsed() >= self.lease / RENEWALS_PER_LEASE
     }
@@ -208,7 +207,6 @@ pub(crate) fn lease_key(id: &JobId, epoch: u32) -> String {
     id.key(format_args!("lease:{epoch}"))
 }
 
-/// Returns the highest epoch in these records.
 pub(crate) fn epoch_of(records: &[Record]) -> u32 {
     let epoch = |record: &Record| match record {
         Record::Epoch(epoch) => Some(*epoch),

@@ -48,7 +48,6 @@ const FILE_VARIABLES: [&str; 4] = [
     "mapreduce_map_input_length",
 ];
 
-/// Names and values for the environment of a command.
 type Environment = Vec<(String, OsString)>;
 
 /// Returns the environment variables that describe a task, under the names that Hadoop gives them.
@@ -72,7 +71,7 @@ fn environment(job: &Job, attempt: AttemptId, split: Option<&Split>) -> Environm
     let mut environment: Environment = of_task
         .map(|(name, value)| (name.into(), value.into()))
         .into();
-    // Any one name would be wrong for most records of a split of several files.
+    // Set the file variables only for a split of one file: with several, any one name would be wrong.
     if let Some([chunk]) = split.map(|split| &split.0[..]) {
         let file = chunk.full_path().into_os_string();
         let [start, len] =
@@ -102,7 +101,7 @@ pub(crate) struct Launch {
     keyed: bool,
     /// Whether the input is one whole file, to which nothing is added.
     pub(crate) exact: bool,
-    /// True if all workers are on this machine, so that no other has a program that this one lacks.
+    /// True if all workers are on this machine, so that a missing program would be missing for a retry too.
     local: bool,
     /// Whether the standard error goes into the log.
     logged: bool,
@@ -408,7 +407,7 @@ fn emit_lines(lines: &[u8], out: &mut Emit<'_>) -> Result<()> {
     lines
         .split(|byte| *byte == b'\n')
         .try_for_each(|line| out.line(line))
-        // Skipping the record that is being read would drop output of other records.
+        // Do not let `--skip-bad` skip this error: the output may belong to other records.
         .map_err(|error| match error {
             Error::BadRecord(reason) => {
                 Error::Lasting(format!("the output of a command: {reason}"))
@@ -479,7 +478,7 @@ mod tests {
         assert!(lines.iter().all(|line| line.len() == 1000));
     }
 
-    /// Whatever it is doing: it does not read, does not end, or only seems to have ended.
+    /// A cancelled command is killed even if it does not read, does not end, or only seems to have ended.
     #[test]
     fn a_command_that_nobody_waits_for_is_ended() {
         let pulse: Arc<Pulse> = Arc::default();

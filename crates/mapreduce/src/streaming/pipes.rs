@@ -14,7 +14,7 @@ const TAIL_BYTES: usize = 4 << 10;
 /// open.
 pub(super) const END: &str = "kvorum-command-ended\n";
 
-/// The counters, the last bytes and the stage reports from a command's standard error.
+/// What a command wrote to standard error: counters, the last bytes, and its pipeline stages' failures.
 #[derive(Default)]
 pub(super) struct Errors {
     pub(super) counters: Counters,
@@ -62,7 +62,7 @@ pub(super) fn forward_lines(
 pub(super) fn listen(mut from: impl Read, pulse: &Pulse, logged: bool) -> io::Result<Errors> {
     let (mut errors, mut block) = (Errors::default(), Vec::new());
     while read_more(&mut from, &mut block, pulse)? {
-        // Of an unfinished line, keep enough to hold the beginning of a stage's report.
+        // Of an unfinished line, keep enough to hold the beginning of a pipeline stage's failure report.
         let whole = memchr::memrchr(b'\n', &block)
             .map_or(block.len().saturating_sub(TAIL_BYTES), |end| end + 1);
         for line in block[..whole].split_inclusive(|byte| *byte == b'\n') {
@@ -83,7 +83,7 @@ pub(super) fn listen(mut from: impl Read, pulse: &Pulse, logged: bool) -> io::Re
 impl Errors {
     /// Parses a line of standard error, and returns the part that is meant for the user.
     fn receive<'a>(&mut self, line: &'a [u8]) -> &'a [u8] {
-        // Messages of later stages about their broken input would hide the cause.
+        // Once a pipeline stage has failed, drop further text: later stages' complaints would hide the cause.
         let is_shown = !self.stages.is_certain();
         let report = memchr::memmem::find(line, FAILED.as_bytes());
         let (said, report) = line.split_at(report.unwrap_or(line.len()));

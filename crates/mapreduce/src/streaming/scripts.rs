@@ -94,7 +94,7 @@ fn on_path(word: &str) -> Option<PathBuf> {
 fn names_and_folders(command: &str) -> (BTreeSet<String>, BTreeSet<PathBuf>) {
     let mut all: Vec<String> = Vec::new();
     for word in words(command) {
-        // As in `sh -ec "python3 map.py"`.
+        // The word after a flag like `-c` is itself a command line, as in `sh -ec "python3 map.py"`.
         let is_line = all
             .last()
             .is_some_and(|flag| flag.starts_with('-') && flag.ends_with('c'));

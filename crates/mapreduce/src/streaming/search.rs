@@ -34,7 +34,7 @@ pub(crate) struct Culprit {
     pub(crate) reason: String,
 }
 
-/// A running search for bad records. It stops its feeder by [`Error::Abandoned`].
+/// A bisection for the records that a command fails on. It returns [`Error::Abandoned`] to stop the input.
 pub(crate) struct Search {
     launch: Launch,
     culprits: Vec<Culprit>,
@@ -78,7 +78,7 @@ impl Search {
             Ok(()) | Err(Error::Abandoned) => launch.pulse.beat()?,
             Err(error) => return Err(error),
         }
-        // A parser of whole files rightly fails on an empty one.
+        // If the command fails on an empty input too, no record is to blame, unless it parses whole files.
         if search.first_good.is_none() && !launch.exact && !matches!(search.failure(&[]), Ok(None))
         {
             search.culprits.clear();

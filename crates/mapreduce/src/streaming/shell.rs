@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Groups that are nested more deeply are not watched, since each level takes stack space.
+/// Shell groups that are nested more deeply are not checked for failures, since each level takes stack space.
 const DEPTH_MAX: usize = 64;
 /// Programs that run the program which their arguments name.
 const RUNNERS: [&str; 10] = [

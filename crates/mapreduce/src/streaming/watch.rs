@@ -6,7 +6,7 @@
 
 use crate::streaming::shell::{Pipeline, Stage, pipelines};
 
-/// The prefix of a stage's report, which [`Verdict::receive`] parses.
+/// The prefix of the line by which a pipeline stage reports its failure. [`Verdict::receive`] parses it.
 pub(super) const FAILED: &str = "kvorum-stage-failed:";
 /// The programs whose status 1 says that nothing matched.
 const GREPS: [&str; 8] = [
@@ -28,9 +28,9 @@ pub(super) fn watched(line: &str) -> String {
         return line.to_owned();
     }
     watcher.insertions.sort_by_key(|(at, _)| *at);
-    // Descriptor 7: the line may send its standard error elsewhere. 141 is the status after SIGPIPE; a test
-    // that says "no" gets it too, because it is false and no failure. The lone `echo` finds out whether the
-    // reader has left. If it has not, the task fails, so that line reaches no result.
+    // Reports go to descriptor 7, since the line may redirect its standard error. The status 141, of SIGPIPE,
+    // is no failure; a test that says "no" gets it too. The lone `echo` checks whether the next stage has
+    // closed the pipe. If it has not, the task fails, so the extra empty line reaches no result.
     let mut text = format!(
         "exec 7>&2; kvorum_say() {{ echo {FAILED}$1 $2 >&7; }}; \
          kvorum_stage() {{ case $1:$2 in 0:*|141:*|1:test) ;; 123:greps) kvorum_say $1 $2;; \
@@ -50,9 +50,9 @@ pub(super) fn watched(line: &str) -> String {
 struct Around {
     /// True if the group writes to a pipe, and so reports its status.
     reported: bool,
-    /// `&&` or `||` follows.
+    /// True if `&&` or `||` follows the group.
     tested: bool,
-    /// `|| true` follows.
+    /// True if `|| true` follows the group.
     excused: bool,
 }
 
@@ -66,7 +66,7 @@ struct Watcher {
 impl Watcher {
     fn list(&mut self, pipelines: &[Pipeline<'_>], around: Around) {
         for pipeline in pipelines.iter().filter(|pipeline| !pipeline.is_condition) {
-            // The test is marked, not its group: status 1 of `b` in `test && b` stays a failure.
+            // Excuse status 1 of the test alone, not of its group: in `test && b`, that of `b` is a failure.
             let marks = around.reported && !self.reads_status && ends_group_as_test(pipeline);
             if marks {
                 self.insertions.push((pipeline.start, " { ".to_owned()));
@@ -86,7 +86,7 @@ impl Watcher {
         let last = &pipeline.last;
         around.tested |= matches!(pipeline.next[0], "&&" | "||");
         around.excused |= matches!(pipeline.next, ["||", "true" | ":"]);
-        // Where there is a `grep`, `|| true` is meant for that.
+        // `|| true` excuses all stages, unless one is a `grep`: then it is only meant for "no match".
         if !around.excused || pipeline.writers.iter().chain([last]).any(is_grep) {
             for stage in &pipeline.writers {
                 self.writer(stage);
@@ -94,7 +94,7 @@ impl Watcher {
         }
         self.list(&last.inner, around);
         if is_grep(last) && !around.tested && !self.reads_status {
-            // Inside the wrapping, `exec` replaces only a subshell.
+            // The wrapped stage runs in a subshell, so an `exec` no longer ends the line: add an `exit`.
             let exit = if last.is_run_by("exec") { "exit; " } else { "" };
             self.wrap(last, "kvorum_no $? 0", exit);
         }
@@ -165,7 +165,8 @@ fn may_end_in_test(group: &Stage<'_>) -> bool {
 pub(super) struct Verdict {
     /// The status of the first stage that has failed for certain.
     failed: Option<i32>,
-    /// Statuses that are failures unless the reader has left: the broken pipe may have been a socket.
+    /// The statuses of stages that may have hit a broken pipe. They count as failures unless the next stage
+    /// has closed its input, since the broken pipe may have been a socket.
     doubts: Vec<i32>,
 }
 

@@ -244,7 +244,7 @@ fn best_header(rows: &[FrontRow], wanted: &[Column], is_named: bool) -> Option<(
             .iter()
             .filter(|other| other.0 <= len && other.1 >= width)
             .count();
-        // The column of a data frame's index has no name.
+        // The first cell counts as filled, since a data frame's index column has no name.
         let filled = 1 + row.cells[1..]
             .iter()
             .filter(|cell| !cell.is_empty())
@@ -259,8 +259,8 @@ fn best_header(rows: &[FrontRow], wanted: &[Column], is_named: bool) -> Option<(
             width,
             fitting_rows,
         };
-        // Below a likely header, a single cell that equals a name is data. But `Sales, 2024` above words
-        // was a title.
+        // Below a likely header, a row with just one wanted column name is data. But if the row above has
+        // numbers and this one has none, that was a title such as `Sales, 2024`.
         if score.wanted_names > 1
             || likely.is_none_or(|above| above.has_numbers() && !row.has_numbers())
         {

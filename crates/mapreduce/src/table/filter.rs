@@ -109,7 +109,7 @@ impl Condition {
         let cell = row.cell(column).text;
         let outcome = match &self.operand {
             Operand::Null => cell.len().cmp(&0),
-            // `amount=NA` asks for the placeholder itself.
+            // A condition like `amount=NA` matches the literal text, although `NA` otherwise counts as empty.
             Operand::Text(text) if cell.is_empty() && self.accepted == [Equal] => {
                 return Ok(row.written_cell(column).text == text.as_bytes());
             }

@@ -42,7 +42,7 @@ pub(super) fn key_columns(query: &Query) -> Result<[Vec<Column>; 2]> {
     Ok([0, 1].map(|side| pairs.iter().map(|pair| query.column(&pair[side])).collect()))
 }
 
-/// The part of one table in a join.
+/// The role of one table in a join: its key columns, and the columns that it adds to the output.
 struct Side {
     key: Vec<usize>,
     /// Each column that is copied, and its position in the output.

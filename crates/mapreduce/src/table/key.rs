@@ -14,7 +14,7 @@ pub(super) fn key_parts(key: &[u8]) -> impl Iterator<Item = &[u8]> {
 #[inline(always)]
 fn words(text: &[u8]) -> Option<[u64; 2]> {
     let last = text.len().checked_sub(4).filter(|last| *last <= 12)?;
-    // With windows the compiler drops all checks of bounds; with slices it keeps them.
+    // With `array_windows` the compiler drops all bounds checks; with slices it keeps them.
     let four = |at: usize| {
         let bytes = text.array_windows().nth(at)?;
         Some(u64::from(u32::from_le_bytes(*bytes)))

@@ -21,7 +21,7 @@ pub(crate) enum Notation {
     /// A point is the decimal mark, but nothing shows that commas group thousands.
     #[value(skip)]
     Plain,
-    /// `1.234` is in doubt too, because the file has semicolons, or decimal commas in other columns.
+    /// The decimal mark is unknown even for `1.234`: the file has semicolons, or decimal commas elsewhere.
     #[value(skip)]
     Unknown,
 }

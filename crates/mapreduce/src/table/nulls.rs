@@ -26,7 +26,7 @@ pub(super) fn is_common_placeholder(text: &[u8]) -> bool {
 /// The texts that count as empty cells in one column.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Nulls {
-    /// Whether the common placeholders count.
+    /// Whether the common placeholders, such as `NA` and `NULL`, count as empty.
     pub(super) common: bool,
     /// The texts of `--null`.
     pub(super) named: Vec<String>,

@@ -22,7 +22,6 @@ pub(crate) enum OutputFormat {
     Hashes,
 }
 
-/// Writes the cells and rows of one table.
 pub(super) struct Writer {
     format: OutputFormat,
     /// The text before the cell of each column: a comma, and in JSON the name.

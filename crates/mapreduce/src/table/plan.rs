@@ -43,7 +43,7 @@ pub(crate) struct TableJob {
 }
 
 impl TableJob {
-    /// The oldest [revision of the rules](crate::wire::TABLE_RULES) that a worker of this job may have.
+    /// Returns the oldest [version of the table rules](crate::wire::TABLE_RULES) that this job needs.
     pub(crate) fn rules_min(&self, splits: &[Split]) -> u32 {
         let has_new_cells = self.tables.iter().flatten().any(|column| {
             !column.nulls.is_empty() || matches!(column.content, Content::Dates | Content::Times)
@@ -194,7 +194,7 @@ impl<'a> Planner<'a> {
             }
             tables.push(columns);
         }
-        // Values reach a reduce in the order of the splits, and it needs the right rows of a key first.
+        // Put the right table first: a reduce gets values in split order, and must buffer a key's right rows.
         let sides = sides.into_iter().zip(&tables).rev();
         let splits = sides
             .flat_map(|(samples, columns)| self.splits(samples, columns))

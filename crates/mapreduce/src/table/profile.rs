@@ -37,7 +37,7 @@ impl Profile {
         } else if matches!(text, [b'1' | b'2', _, _, _, b'-' | b'/', _, _])
             && text[..4].iter().all(u8::is_ascii_digit)
         {
-            // `2011-12` may be a month or a season. Both sort as text.
+            // `2011-12` may be a month or a sports season. Both sort correctly as text, so count nothing.
         } else if let Some(timestamp) = Timestamp::parse(text) {
             self.dates += u64::from(timestamp.has_date);
             self.times += u64::from(!timestamp.has_date);

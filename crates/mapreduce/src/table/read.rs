@@ -137,7 +137,7 @@ impl CsvShape {
     }
 }
 
-/// A consumer of the rows of a piece.
+/// A consumer of the rows in a chunk of a table.
 pub(crate) trait Visitor {
     fn row(&mut self, row: &Row<'_>) -> Result<()>;
 
@@ -145,11 +145,11 @@ pub(crate) trait Visitor {
     fn failed(&mut self, location: &RecordOrigin<'_>, error: Error) -> Result<()>;
 }
 
-/// Reads pieces of one table.
+/// Reads the chunks of one table's input.
 pub(crate) struct TableReader<'a> {
     columns: &'a [Column],
     pub(super) fields: Fields<'a>,
-    /// For each column, the first common placeholder that was read as an empty cell.
+    /// For each column, the first placeholder such as `NA` or `NULL` that was read as an empty cell.
     placeholders: Vec<OnceCell<String>>,
     extras: Extras,
     memory_bytes: usize,
@@ -178,7 +178,7 @@ impl<'a> TableReader<'a> {
             .collect()
     }
 
-    /// Returns a note for the user, if the rows so far had placeholders that `--null` does not name.
+    /// Returns a note for the user, if texts such as `NA` were read as empty although `--null` omits them.
     fn note_on_placeholders(&self) -> Option<String> {
         let found = self
             .columns
@@ -191,7 +191,7 @@ impl<'a> TableReader<'a> {
         (!list.is_empty()).then(|| format!("placeholders count as empty cells, such as {list}"))
     }
 
-    /// Passes the rows of a piece to `visitor`. Returns how many bytes were read.
+    /// Passes the rows in a chunk of input to `visitor`. Returns how many bytes were read.
     pub(crate) fn read(
         &mut self,
         chunk: &Chunk,

@@ -34,14 +34,13 @@ pub(crate) enum Content {
     Text,
 }
 
-/// A column that a job reads.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Column {
     pub(crate) name: String,
     pub(crate) content: Content,
     #[serde(default, skip_serializing_if = "Nulls::is_empty")]
     pub(super) nulls: Nulls,
-    /// The order that the dates of all inputs share, in which a date of `--where` is read.
+    /// The order of day, month and year that all inputs share. A date in `--where` is read in this order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) date_order: Option<DateOrder>,
 }
@@ -70,7 +69,7 @@ pub(crate) struct Row<'a> {
     pub(super) positions: &'a [Option<usize>],
     pub(super) notation: Notation,
     pub(super) date_orders: &'a [Option<DateOrder>],
-    /// For each column, the first common placeholder that was read as an empty cell.
+    /// For each column, the first placeholder such as `NA` or `NULL` that was read as an empty cell.
     pub(super) placeholders: &'a [OnceCell<String>],
 }
 
@@ -178,7 +177,7 @@ impl<'a> Row<'a> {
         Ok(())
     }
 
-    /// Appends a value that is only counted: like a key, but `1.50` is `1.5` in a column of numbers.
+    /// Appends a cell for `--distinct`: encoded like a key, but `1.50` is `1.5` in a column of numbers.
     pub(super) fn put_value(&self, column: usize, key: &mut Vec<u8>) -> Result<()> {
         if self.columns[column].content == Content::Numbers
             && !has_leading_zero(self.cell(column).text)

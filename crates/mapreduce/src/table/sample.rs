@@ -21,7 +21,7 @@ use crate::table::row::{Column, Row};
 /// The number of rows that are sampled of each input.
 const ROWS: u64 = 1000;
 
-/// The sample of one input: a whole file, or a part of a view of the store.
+/// The sample of one input: a whole file, or some slots of a snapshot of a cluster's keys.
 pub(super) struct Sample {
     pub(super) chunk: Chunk,
     pub(super) layout: Layout,
@@ -80,7 +80,6 @@ pub(super) enum Extent {
     All,
 }
 
-/// Takes the samples of one table.
 pub(super) struct Sampler<'a> {
     pub(super) job: &'a Job,
     pub(super) table: usize,
@@ -154,7 +153,7 @@ impl Sampler<'_> {
         sample.layout.notation = self.query.decimal.unwrap_or(match &sample.layout.syntax {
             Syntax::Csv(shape) => tally.evidence.notation(shape.separator == b';'),
             Syntax::Json => tally.evidence.notation(false),
-            // The keys of a part are a random sample, and all parts must agree.
+            // Keys of a cluster are split among tasks at random, so do not guess a decimal mark per task.
             Syntax::Keys => Notation::Plain,
         });
         if sample.has_documents() {

@@ -119,7 +119,7 @@ pub(super) fn may_be_label(text: &[u8]) -> bool {
     let (Some(first), Some(last)) = (text.first_chunk(), text.last_chunk()) else {
         return false;
     };
-    // The first columns mostly hold numbers or dates, and one in a hundred would pass by its hash.
+    // Rule out numbers and dates first: they are common, and one in a hundred would pass the hash test.
     if first[0].is_ascii_digit() && last[2].is_ascii_digit() {
         return false;
     }

@@ -23,7 +23,7 @@ const CHECKED_BYTES: u64 = 16 << 10;
 const CHECKED_EVERY: u64 = 64;
 
 impl Task<'_> {
-    /// Runs a map. Its run file is complete when this returns.
+    /// Runs a map task. Its sorted output file is complete when this returns.
     pub(crate) fn map(&self, split: &Split) -> Result<Counters> {
         if let Some(table) = &self.job.table {
             return guarded(|| self.map_table(table, split));
@@ -65,7 +65,7 @@ impl Task<'_> {
             Some(last) if culprits.len() as u64 > allowed => {
                 Err(too_many(&last.reason, &last.place, allowed))
             }
-            // A command that gets a whole file has nothing left to run on.
+            // The command's only record, a whole file, is skipped, so do not start the command.
             Some(_) if launch.exact => self.map_all(split, &mut Idle, &culprits),
             Some(_) => self.map_all(split, &mut Child::start(&launch)?, &culprits),
         }
@@ -119,8 +119,8 @@ impl Task<'_> {
         })
     }
 
-    /// Writes the attempt's files from the output and the skips of `map`, which returns the records and bytes
-    /// read.
+    /// Runs `map`, and writes its output and its skipped records to the attempt's files. `map` returns the
+    /// numbers of records and bytes that it has read.
     pub(super) fn with_map_output(
         &self,
         map: impl FnOnce(&mut Emit<'_>, &mut Skipped) -> Result<(u64, u64)>,
@@ -244,7 +244,7 @@ impl Skipped {
         file.write_all(&line).map_err(failed)
     }
 
-    /// Syncs the file of skipped records. Unlike a run file, it is not recreated if it is lost.
+    /// Syncs the file of skipped records. Unlike a map's output, it is not recreated if it is lost.
     fn sync(&mut self) -> Result<()> {
         let synced = self
             .file

@@ -32,13 +32,11 @@ use crate::worker::station::Station;
 use kvorum_secret::Secret;
 use kvorum_tls::blocking::Stream;
 
-/// The purpose string in the handshake between workers.
+/// The label that the MAC in a handshake between workers covers.
 const PURPOSE: &str = "outputs of maps";
 /// The timeout for connecting, and for each read. A slower worker counts as gone, and its maps run again.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a connection may be idle.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The size of the copy buffer.
 const COPY_BYTES: usize = 256 << 10;
 
 #[derive(Serialize, Deserialize)]
@@ -108,7 +106,7 @@ fn serve(stream: TcpStream, secret: &Secret, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens the requested run file. No other kind of file is ever served.
+/// Opens the requested map output file. No other kind of file is ever served.
 fn find(want: &Want, dir: &Path) -> Result<RunFile, String> {
     let job = JobId::parse(&want.job).map_err(|error| error.to_string())?;
     if want.attempt.task.phase != Phase::Map {
@@ -117,7 +115,6 @@ fn find(want: &Want, dir: &Path) -> Result<RunFile, String> {
     RunFile::open(&folder(dir, &job).join(want.attempt.to_string()))
 }
 
-/// Returns the folder of a job below a worker's directory.
 pub(crate) fn folder(dir: &Path, job: &JobId) -> PathBuf {
     dir.join(job.as_str())
 }

@@ -24,7 +24,6 @@ use crate::worker::station::{Own, Station};
 
 /// The interval at which an idle worker polls for jobs.
 const POLL: Duration = Duration::from_millis(200);
-/// The timeout for connecting to a coordinator.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Roamer<'a> {

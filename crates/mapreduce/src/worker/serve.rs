@@ -32,11 +32,10 @@ use kvorum_tls::blocking::Stream;
 /// How long a worker waits for a coordinator to appear.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONTACT_PAUSE: Duration = Duration::from_millis(20);
-/// The timeout for a coordinator's welcome message.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of renewals within one lease period.
 const BEATS_PER_LEASE: u32 = 5;
-/// The purpose string in the handshake with a coordinator on the same machine.
+/// The label that the MAC in a handshake with a coordinator on the same machine covers.
 pub(crate) const LOCAL_PURPOSE: &str = "job on this machine";
 
 /// The coordinator's address and secret for workers on the same machine: the file `_job/coordinator`.
@@ -58,7 +57,6 @@ pub(crate) enum AtEnd {
 /// The state that a session's threads share.
 struct Shared {
     stream: Mutex<Stream>,
-    /// The running attempt.
     at_work: Mutex<Option<(AttemptId, Arc<Pulse>)>>,
     /// The connection has ended.
     over: AtomicBool,
@@ -74,7 +72,7 @@ impl Shared {
     fn maybe_send_log(&self, attempt: AttemptId, pulse: &Pulse) {
         let mut log = pulse.log();
         if let Some(news) = log.news(attempt) {
-            // The next message finds out that the connection has ended.
+            // Ignore a failure: sending the next message will also find that the connection has ended.
             let _ = self.say(&news);
         }
     }
@@ -225,8 +223,8 @@ pub(crate) fn session(
         std::thread::spawn(move || renew(&shared, lease / BEATS_PER_LEASE));
     }
     let result = work(&job, apps, station, &shared, &orders);
-    // The other threads end with the connection: the lease thread soon, and immediately the reader, which
-    // might otherwise still pass on orders.
+    // Closing the connection ends the other threads: the lease thread soon, and the reader immediately, so
+    // that it passes on no more tasks.
     shared.over.store(true, Ordering::SeqCst);
     if let Ok(stream) = shared.stream.lock() {
         let _ = stream.socket().shutdown(std::net::Shutdown::Both);
@@ -270,7 +268,7 @@ fn receive(
 }
 
 /// Cancels an attempt, and exits the process if it still runs after `timeout`. Only the first call acts: a
-/// second one's reference would look like that of a running task.
+/// running task is detected by the reference count of `pulse`, which a second call would raise.
 fn insist(pulse: Arc<Pulse>, timeout: Duration) {
     if !pulse.abandon() {
         return;
@@ -330,7 +328,7 @@ fn work(
         let pulse = Arc::new(Pulse::default());
         shared.set_at_work(Some((attempt, Arc::clone(&pulse))));
         if shared.is_over() {
-            // The reader thread may not have seen this attempt.
+            // The reader thread has ended, and may not have seen this attempt, so cancel it here.
             pulse.abandon();
         }
         let task = Task {
@@ -350,7 +348,7 @@ fn work(
         if let Err(error) = &result
             && !matches!(error, Error::Abandoned)
         {
-            // Further lines repeat the standard error.
+            // Print only the first line of the error: the others repeat the command's standard error.
             let error = error.to_string();
             let first = error
                 .lines()

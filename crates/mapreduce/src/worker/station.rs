@@ -63,7 +63,7 @@ impl Station {
         !place.is_empty() && place != self.place()
     }
 
-    /// Returns the file of an attempt: the run file of a map, the output of a reduce.
+    /// Returns the path of an attempt's output: a map's sorted pairs, or a reduce's result.
     pub(crate) fn file(&self, attempt: AttemptId) -> PathBuf {
         match (&self.own, attempt.task.phase) {
             (Some(own), phase) if phase == Phase::Map || self.sends_results => {
@@ -82,7 +82,6 @@ impl Station {
         }
     }
 
-    /// Returns the path of a temporary file of an attempt.
     pub(crate) fn scratch(&self, attempt: AttemptId, what: &str) -> PathBuf {
         let name = format!("{attempt}.{what}");
         match &self.own {

@@ -68,7 +68,7 @@ impl Task<'_> {
     }
 
     pub(super) fn table_reduce(&self, job: &TableJob) -> Result<Box<dyn Reduce + '_>> {
-        // The merge of the maps' outputs may take half of the memory, and a growing table twice its size.
+        // Use a quarter: merging the map outputs may take half the memory, and a growing table doubles.
         let bytes_max = self.job.memory_bytes as usize / 4;
         let scratch = self.station.scratch(self.attempt, "spill");
         Ok(match job.operation {
@@ -88,7 +88,7 @@ fn layout_of(chunk: &Chunk) -> Result<&Layout> {
     chunk.layout.as_ref().ok_or_else(missing)
 }
 
-/// Gives the rows of one piece to a map.
+/// Gives the rows of one chunk of input to a map.
 struct Mapper<'a, 'b, M> {
     map: &'a mut M,
     out: &'a mut Emit<'b>,

@@ -22,16 +22,14 @@ use crate::worker::map_outputs::Fetcher;
 use crate::worker::pulse::Pulse;
 use crate::worker::station::Station;
 
-/// The memory of an open segment in a merge: a block, its compressed form, and some slack.
+/// The memory for one sorted input of a merge: a block, its compressed form, and some slack.
 const SEGMENT_BYTES: usize = 3 * BLOCK_BYTES;
 /// The maximum number of segments in one merge. More would only cost file descriptors and comparisons.
 const FAN_IN_MAX: usize = 512;
-/// The size of the output buffer.
 const OUTPUT_BYTES: usize = 256 << 10;
-/// The search for the key that a command fails on keeps the values of a key together, up to this size.
+/// When bisecting for the key that a reduce command fails on, a key's values stay together up to this size.
 const SUSPECT_BYTES: usize = 1 << 20;
 
-/// Everything that an attempt needs.
 pub(crate) struct Task<'a> {
     pub(crate) job: &'a Job,
     pub(crate) apps: &'a [App],
@@ -219,13 +217,12 @@ impl Task<'_> {
         fetcher.fetch(input, partition, self.pulse)
     }
 
-    /// Creates a temporary run file for one pass of merging.
+    /// Creates a temporary file for the sorted output of one pass of merging.
     fn scratch(&self, pass: u32) -> Result<RunWriter> {
         let path = self.station.scratch(self.attempt, &format!("merge-{pass}"));
         RunWriter::create(&path, 1)
     }
 
-    /// Merges some segments into one.
     fn merge_group(&self, group: Vec<Source>, writer: &mut RunWriter) -> Result<()> {
         let mut merge = Merge::new(group)?;
         let mut key = Vec::new();
@@ -253,7 +250,6 @@ impl Reduce for CopyLines {
     }
 }
 
-/// The output of a reduce.
 struct OutputFile {
     path: PathBuf,
     file: File,

@@ -34,12 +34,12 @@ impl DateOrder {
     }
 }
 
-/// A date, a time or both, with all its readings.
+/// A date, a time or both, with its value under each possible order of day, month and year.
 #[derive(Clone, Copy)]
 pub(super) struct Timestamp {
     /// For each [`DateOrder`] in which the text is valid: nanoseconds since the year 1, or since midnight.
     readings: [Option<i128>; 3],
-    /// How many of [`DateOrder::ALL`] are customary for this form. A form with 1 shows its order.
+    /// How many of [`DateOrder::ALL`] are customary for dates written this way; 1 if the order is evident.
     customary_orders: usize,
     pub(super) has_date: bool,
     has_short_year: bool,
@@ -64,7 +64,7 @@ impl Timestamp {
         })
     }
 
-    /// Whether two texts mean the same, if the answer holds in every order that they can share.
+    /// Returns whether two dates are equal; `None` if that depends on the order of day, month and year.
     pub(super) fn equals_in_any_order(&self, other: &Self) -> Option<bool> {
         let pairs = self.readings.iter().zip(other.readings);
         unanimous(pairs.filter_map(|(own, other)| Some((*own)? == other?)))
@@ -119,12 +119,12 @@ impl OrderEvidence {
         }
     }
 
-    /// Returns the only order in which all dates are valid.
+    /// Returns the only order of day, month and year in which all dates are valid.
     fn order(self) -> Option<DateOrder> {
         unanimous(self.possible())
     }
 
-    /// Returns true if the dates need an order, and are valid in several.
+    /// Returns true if the dates depend on the order of day, month and year, and several orders fit them all.
     pub(super) fn is_open(self) -> bool {
         self.needs_order && self.possible().count() > 1
     }

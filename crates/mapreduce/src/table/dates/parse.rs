@@ -10,7 +10,7 @@ use super::Timestamp;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// As in POSIX, the years 69 to 99 are of the twentieth century.
 const FIRST_SHORT_YEAR: u32 = 69;
-/// In English, German, French, Spanish, Italian, Portuguese and Dutch. Any prefix of three letters works.
+/// The month names in English, German, French, Spanish, Italian, Portuguese and Dutch.
 const MONTHS: [&[&str]; 12] = [
     &[
         "january", "jänner", "janvier", "enero", "gennaio", "janeiro", "januari",
@@ -72,7 +72,6 @@ const FILLERS: [&str; 13] = [
     "t", "st", "nd", "rd", "th", "er", "at", "of", "de", "uhr", "年", "月", "日",
 ];
 
-/// A run of digits.
 #[derive(Clone, Copy, Default)]
 struct Digits {
     value: u32,
@@ -151,7 +150,7 @@ impl Parts {
             (&[year, month, day], None, '-' | '/' | '.' | '年') if year.len == 4 => {
                 clear(year, month.value, day.value)
             }
-            // `1.2.10` is a version.
+            // Text like `1.2.10` is a version number, not a date.
             (_, _, '.') if has_short_year && !is_padded => return None,
             (&[a, b, c], None, separator @ ('-' | '/' | '.')) => (
                 [
@@ -253,7 +252,7 @@ impl<'a> Scanner<'a> {
             _ => return None,
         }
         let seconds = i128::from(fields[0] * 3600 + fields[1] * 60 + fields[2]);
-        // `9:00-12:00` is a period.
+        // In `9:00-12:00`, the `-12:00` ends a period, and is not a time zone.
         let zone = if follows_date || count == 3 {
             self.zone_seconds()?
         } else {

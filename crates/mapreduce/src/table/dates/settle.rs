@@ -5,10 +5,10 @@ use crate::error::{Result, warn};
 use crate::table::read::Syntax;
 use crate::table::sample::{Extent, Sample, Sampler};
 
-/// Records the order of a column's dates in each layout, and returns the order that all inputs share.
+/// Decides for each input the order of day, month and year in a column, and returns the order that all share.
 ///
 /// An input's own dates decide first. A file of one day cannot show its order, so the other inputs decide
-/// next. Without an order, a date with two readings is a bad record.
+/// next. Without an order, an ambiguous date is a bad record.
 pub(in crate::table) fn settle_order(
     sampler: &Sampler<'_>,
     samples: &mut [Sample],
@@ -22,7 +22,7 @@ pub(in crate::table) fn settle_order(
         .fold(OrderEvidence::default(), OrderEvidence::plus);
     sampler.progress.reset();
     for sample in samples.iter_mut() {
-        // A sorted file may have many rows before its first 13th of a month.
+        // Read on: a sorted file may have many rows before a day above 12 reveals the order.
         if given.is_none() && evidence(sample).is_open() {
             sampler.read(sample, Extent::DateOrder(column))?;
             all = all.plus(evidence(sample));
@@ -33,7 +33,7 @@ pub(in crate::table) fn settle_order(
     let shared = given.or(all.order()).or(customary);
     let mut guessed = None;
     for sample in samples {
-        // The keys of a part are a random sample, and all parts must agree.
+        // Keys of a cluster are split among tasks at random, so all those inputs must use one date order.
         let is_file = sample.layout.syntax != Syntax::Keys;
         let own = if is_file { evidence(sample) } else { all };
         sample.layout.date_orders.resize(sampler.wanted.len(), None);

@@ -47,7 +47,6 @@ impl Groups {
         self.bounds.len() - 1
     }
 
-    /// Returns about how much memory the groups take.
     pub(super) fn bytes(&self) -> usize {
         let index = self.len() * (2 * SLOTS_PER_KEY * size_of::<Slot>() + size_of::<usize>());
         index + self.keys.len() + size_of_val(&self.states[..]) + self.heap_bytes

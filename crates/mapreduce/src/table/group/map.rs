@@ -11,19 +11,19 @@ use crate::table::key::hash_of;
 use crate::table::plan::TableJob;
 use crate::table::row::{Row, RowMap};
 
-/// The minimum number of buckets. With many more, the ends of their chunks would not stay in the CPU cache.
+/// The minimum number of hash buckets. With many more, their write buffers would not stay in the CPU cache.
 const BUCKETS_MIN: u32 = 512;
 const CHUNK_BYTES: usize = 2 << 10;
-/// The size limit of the map's table. In a larger one a cache miss costs more than sending the row.
+/// The size limit of a map task's pre-aggregation table. Beyond it, a cache miss costs more than sending a
+/// row.
 const TABLE_BYTES_MAX: usize = 4 << 20;
-/// If a full table has merged few rows, this many times as many rows bypass it before it is tried again.
+/// If pre-aggregating N rows has merged few of them, the next N times this many rows skip the table.
 const BYPASS_FACTOR: usize = 64;
 
 pub(crate) struct GroupMap {
     grouping: Grouping,
     groups: Groups,
     bytes_max: usize,
-    /// Rows that went into `groups`.
     merged_rows: usize,
     bypassing_rows: usize,
     chunks: Chunks,
@@ -100,7 +100,7 @@ impl RowMap for GroupMap {
     }
 }
 
-/// The open chunk of each bucket.
+/// For each hash bucket, the buffered rows that have not been emitted yet.
 struct Chunks(Vec<Vec<u8>>);
 
 impl Chunks {
@@ -130,7 +130,7 @@ impl Chunks {
 struct Distinct {
     /// For each such aggregate: its index, its column, and its pair for the current row.
     columns: Vec<(u64, usize, Vec<u8>)>,
-    /// The recently sent pairs, which need not be sent again.
+    /// The recently emitted combinations of group and value, which need not be emitted again.
     sent: Groups,
     bytes_max: usize,
 }
@@ -150,7 +150,7 @@ impl Distinct {
     }
 
     fn send(&mut self, row: &Row<'_>, bucket: u32, key: &[u8], out: &mut Emit<'_>) -> Result<()> {
-        // A bad cell must be found before any pair of its row is sent.
+        // Build all pairs before emitting any, so that a row with a bad cell leaves no output.
         for (index, column, pair) in &mut self.columns {
             pair.clear();
             if !row.cell(*column).text.is_empty() {

@@ -33,7 +33,6 @@ pub(super) struct Grouping {
     by: Vec<usize>,
     aggregates: Vec<Aggregate>,
     conditions: Vec<(usize, Condition)>,
-    /// The names of the output's columns.
     output: Vec<String>,
 }
 

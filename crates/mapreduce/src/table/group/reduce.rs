@@ -200,7 +200,7 @@ impl Reduce for GroupReduce<'_> {
     }
 }
 
-/// Moves all groups into a segment of a run file.
+/// Writes all groups, sorted by key, to a temporary file, and frees their memory.
 fn spill(groups: &mut Groups, run: &mut RunWriter) -> Result<()> {
     let mut order: Vec<usize> = (0..groups.len()).collect();
     order.sort_unstable_by_key(|group| groups.key(*group));
