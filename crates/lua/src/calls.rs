@@ -22,13 +22,13 @@ use crate::{Dialect, HostCall};
 
 const CALL_UNITS: usize = 40;
 
-/// The work of moving one result to the caller, in units.
+/// The cost of moving one result to the caller, in work units of about a nanosecond.
 const RESULT_UNITS: usize = 2;
 
-/// The stack levels that a call uses in addition to those of its function's body.
+/// The native stack that a call uses beyond its function's body, in levels of up to a kilobyte.
 const CALL_LEVELS: u32 = 2;
 
-/// The stack levels that a chain of calls uses of the thread's stack.
+/// The native stack that one run of the interpreter loop uses, in levels of up to a kilobyte.
 const CHAIN_LEVELS: u32 = 3;
 
 /// The memory counted for a call frame. Its real size may change with the compiler, and replicas must agree.
@@ -70,9 +70,9 @@ pub(crate) struct Yield {
 pub(crate) struct Chain {
     /// The frames of all calls but the running one.
     waiting: Vec<Frame>,
-    /// The stack index at which the chain's values begin.
+    /// The stack index at which the values of these calls begin.
     bottom: usize,
-    /// The bytes of frames and slots that are already counted, or exempt, as the script's memory.
+    /// The bytes of frames and stack slots that need not be charged to the script's memory limit again.
     counted: usize,
 }
 
@@ -91,7 +91,6 @@ impl Frame {
         &self.code.constants[constant as usize]
     }
 
-    /// Returns the address of the next instruction, and advances past it.
     pub(crate) fn advance(&self) -> usize {
         self.next.replace(self.next.get() + 1)
     }
@@ -102,7 +101,6 @@ impl Frame {
         }
     }
 
-    /// Returns the source line of the running instruction.
     pub(crate) fn line(&self) -> u32 {
         self.code.instructions[self.next.get() - 1].line
     }
@@ -201,9 +199,9 @@ impl Run<'_> {
         done
     }
 
-    // Chains.
+    // Chains: Lua calls that run in one interpreter loop.
 
-    /// Runs the function at the bottom of a new chain, until it returns or yields.
+    /// Runs a function in a new interpreter loop, with the call stack `chain`, until it returns or yields.
     #[inline(always)]
     pub(crate) fn start(
         &mut self,
@@ -216,7 +214,7 @@ impl Run<'_> {
         self.drive(chain, frame)
     }
 
-    /// Resumes a chain that has yielded. The results of the `yield` call are on the stack.
+    /// Resumes a coroutine's calls after a yield. The results of the `yield` call are on the stack.
     pub(crate) fn go_on(&mut self, chain: &mut Chain, from: Yield) -> Outcome<Option<Yield>> {
         self.keep(from.at, from.wanted);
         let frame = chain.waiting.pop().expect("the call that has yielded");
@@ -250,7 +248,7 @@ impl Run<'_> {
                 Exit::Yield(yielded) => {
                     chain.waiting.push(frame);
                     self.count_chain(chain)?;
-                    // Temporaries were not counted as memory, so a suspended chain keeps no room for them.
+                    // A suspended coroutine keeps no capacity for temporaries: they are not counted.
                     self.stack.shrink_to(2 * chain.counted / size_of::<Value>());
                     return Ok(Some(yielded));
                 }
@@ -311,7 +309,7 @@ impl Run<'_> {
         base
     }
 
-    /// Counts a chain's growth beyond its previous peak as the script's memory.
+    /// Charges the call stack's growth beyond its previous peak to the script's memory limit.
     #[inline(always)]
     fn count_chain(&mut self, chain: &mut Chain) -> Outcome<()> {
         let slots = self.stack.len() - chain.bottom;

@@ -32,7 +32,7 @@ pub(crate) struct Code {
 
 #[derive(Debug)]
 pub(crate) struct Instruction {
-    /// The work that is counted before the instruction runs.
+    /// The cost that is charged to the script's work limit before the instruction runs.
     pub(crate) units: u32,
     /// The source line for the instruction's errors, if it can fail.
     pub(crate) line: u32,
@@ -42,7 +42,6 @@ pub(crate) struct Instruction {
 /// A stack index, relative to a call's first local variable.
 pub(crate) type Slot = u32;
 
-/// The index of an instruction.
 pub(crate) type Address = u32;
 
 /// Where an instruction finds an operand.
@@ -78,7 +77,7 @@ pub(crate) enum Wanted {
 #[derive(Debug)]
 #[repr(u8)]
 pub(crate) enum Action {
-    /// Does nothing. It carries work that only one of the paths to the next instruction has done.
+    /// Does nothing. It only charges the cost of code that a jump to the next instruction skips.
     Nothing,
     /// Stops the script if it has exceeded a limit.
     Check,
@@ -128,8 +127,8 @@ pub(crate) enum Action {
         variable: u16,
         body: Address,
     },
-    /// Generic `for`: likewise with iterator, state and last key. Has the first variable, their number, and
-    /// the body.
+    /// Generic `for`: calls the iterator, and jumps to the body unless it returns nil. The fields are the
+    /// first loop variable, the number of variables, and the body's address.
     Each(u16, u16, Address),
     /// Calls the function in this slot with all values above it. The flag marks a method call (`a:b()`).
     Call(Slot, Wanted, bool),

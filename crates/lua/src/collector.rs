@@ -25,10 +25,10 @@ const SLOT_BYTES: usize = 24;
 /// A string of at least this length is counted once. A shorter one is counted for each reference to it.
 const SHARED_TEXT_BYTES_MIN: usize = 256;
 
-/// The work of tracing a value or sweeping a slot, in units.
+/// The cost of tracing a value or sweeping a slot, in work units of about a nanosecond.
 const VISIT_UNITS: u64 = 10;
 
-/// The collector's view of the innermost nested call.
+/// The collector's state for the innermost call from Rust into Lua. Older objects count as roots.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scope {
     /// The heap's allocation count when the nested call began; `bytes` is its counted memory then.
@@ -48,7 +48,7 @@ impl Scope {
 }
 
 impl Run<'_> {
-    /// The scope of a nested call that begins now. If the call is short, its garbage waits for its caller.
+    /// Returns the collector's state for a call from Rust into Lua. A short call triggers no collection.
     pub(crate) fn new_scope(&self) -> Scope {
         match self.limits.collects {
             true => Scope {

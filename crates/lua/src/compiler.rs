@@ -13,7 +13,7 @@ use crate::value::{Text, Value};
 
 const STATEMENT_UNITS: u32 = 15;
 
-/// The work counted for an expression that yields exactly one value.
+/// The cost that is charged to the script's work limit for an expression that yields exactly one value.
 const EXPRESSION_UNITS: u32 = 10;
 
 /// The target of a forward jump until [`Compiler::land`] patches it.
@@ -24,7 +24,7 @@ struct Compiler<'f> {
     code: Code,
     /// How many slots are in use at the next instruction.
     height: Slot,
-    /// The work that will be charged to the next instruction.
+    /// The cost of the code compiled since the last instruction, which will be charged to the next one.
     units: u32,
     /// The unpatched `break` jumps of the open loops.
     breaks: Vec<Address>,
@@ -518,7 +518,6 @@ impl<'f> Compiler<'f> {
 
     // Instructions.
 
-    /// Returns the address of the next instruction.
     fn address(&self) -> Address {
         self.code.instructions.len() as Address
     }
@@ -543,7 +542,7 @@ impl<'f> Compiler<'f> {
         }
     }
 
-    /// Returns an address for jumps. Pending work is emitted first, so that jumps do not pay for it.
+    /// Returns an address to jump to. Uncharged cost is emitted first, so that jumps do not pay for it.
     fn label(&mut self) -> Address {
         if self.units > 0 {
             self.emit(Action::Nothing);

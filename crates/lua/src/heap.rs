@@ -21,14 +21,12 @@ pub(crate) enum Closure {
     Bound(Native, Value),
 }
 
-/// All tables and functions of a script.
 #[derive(Debug)]
 pub struct Heap {
     pub(crate) secret: Secret,
     pub(crate) tables: Arena<Table>,
     pub(crate) closures: Arena<Closure>,
     pub(crate) shared: Arena<Value>,
-    /// The metatable of strings.
     pub(crate) text_metatable: Option<TableId>,
     /// The bytes that survived the last collection, plus all that were allocated since.
     pub(crate) taken: usize,

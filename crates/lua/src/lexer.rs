@@ -16,7 +16,6 @@ const WORDS: &[&str] = &[
     "nil", "not", "or", "repeat", "return", "then", "true", "until", "while",
 ];
 
-/// A token of Lua source.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Token {
     /// A keyword, an operator or a punctuation mark.
@@ -31,7 +30,6 @@ pub(crate) enum Token {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SyntaxError(pub String);
 
-/// Splits a script into tokens.
 #[derive(Debug)]
 pub(crate) struct Lexer<'a> {
     source: &'a [u8],
@@ -75,7 +73,6 @@ impl<'a> Lexer<'a> {
         SyntaxError(format!("{}:{}: {what}", self.chunk, self.line))
     }
 
-    /// Reads the next token.
     pub(crate) fn token(&mut self) -> Result<Token, SyntaxError> {
         self.skip_blanks()?;
         let begin = self.at;

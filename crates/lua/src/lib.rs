@@ -51,11 +51,11 @@ pub use crate::lexer::SyntaxError;
 pub use crate::table::Table;
 pub use crate::value::{ClosureId, CoroutineId, Native, TableId, Text, Value};
 
-/// The subset of Lua that a machine supports. All replicas must run a script in the same dialect.
+/// The subset of Lua that an interpreter supports. All replicas must run a script in the same dialect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// No coroutines. Each call uses as many [`Limits::levels`] as its function's blocks and expressions are
-    /// nested, and calling a table is never a tail call.
+    /// No coroutines. Each call counts against [`Limits::levels`] by the nesting depth of its function's
+    /// code, and calling a table is never a tail call.
     Shallow,
     /// Coroutines, and calls as deep as in Redis. Their frames count as memory.
     Full,
@@ -87,7 +87,6 @@ impl Limits {
     }
 }
 
-/// A compiled script.
 #[derive(Clone, Debug)]
 pub struct Script {
     code: Arc<Code>,
@@ -113,7 +112,6 @@ pub struct HostCall<'a> {
     /// The called function's number, as in [`Native::Host`].
     pub function: u16,
     pub arguments: &'a [Value],
-    /// The heap that holds the script's tables.
     pub heap: &'a mut Heap,
     /// The script's work so far, in the units of [`Limits::units`]. The host adds its own work.
     pub spent: &'a mut u64,
@@ -141,7 +139,6 @@ pub struct Failure {
 pub struct Ended<'a> {
     /// The script's return value, or its error.
     pub result: Result<Value, Failure>,
-    /// The heap that holds the script's tables.
     pub heap: &'a mut Heap,
     /// The script's work, including the host's, in the units of [`Limits::units`].
     pub spent: u64,
@@ -230,7 +227,7 @@ impl Machine {
             limits,
             host,
         );
-        // No garbage collection then: the host holds on to the registered functions.
+        // Collect no garbage if a function is called afterwards: the host holds references to it.
         run.limits.collects &= call.is_none();
         let mut done = run.call_for_one(&function, &[]);
         run.limits = limits;

@@ -8,7 +8,7 @@ pub(crate) const CALLS_MAX: usize = 16_383;
 /// thread's stack. One more fails with "C stack overflow".
 pub(crate) const NESTED_CALLS_MAX: u32 = 200;
 
-/// The bytes of frames that a nested call may have before they count as the script's memory. Freed memory
-/// counts too, so a loop around `pcall` would otherwise exhaust it. Coroutines can be many, so theirs always
-/// count.
+/// The bytes of frames that a call from Rust into Lua may have before they count as the script's memory.
+/// Freed frames stay counted, so a loop around `pcall` would otherwise exhaust the limit. The frames of
+/// coroutines always count, since there can be many.
 pub(crate) const UNCOUNTED_CHAIN_BYTES_MAX: usize = 32 << 10;

@@ -303,7 +303,6 @@ impl Run<'_> {
             .map(Some)
     }
 
-    /// Evaluates `left < right`.
     pub(crate) fn is_less(&mut self, left: &Value, right: &Value, line: u32) -> Outcome<bool> {
         match (left, right) {
             (Value::Number(left), Value::Number(right)) => Ok(left < right),

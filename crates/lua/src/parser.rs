@@ -78,7 +78,6 @@ struct Parser<'a> {
     token: Token,
     /// The lookahead token and its line, if it was already read.
     ahead: Option<(Token, u32)>,
-    /// The line of the current token.
     line: u32,
     levels: u32,
     /// The enclosing functions, from the script itself to the one that is being parsed.
@@ -689,7 +688,6 @@ impl Parser<'_> {
     }
 }
 
-/// Returns true if the expression can be assigned to.
 fn is_target(target: &Expression) -> bool {
     use Expression::{Global, Index, Variable};
     matches!(target, Variable(_) | Global(..) | Index(..))

@@ -21,16 +21,15 @@ pub(crate) type Outcome<T> = Result<T, Box<Thrown>>;
 /// The size above which an allocation needs fresh pages from the system each time.
 const LONG_BYTES: usize = 256 << 10;
 
-/// The work of creating a table or a function, or of inserting a new key into a table, in units.
+/// The cost of creating a table or a function, or of inserting a new table key, in units of about 1 ns.
 const THING_UNITS: u64 = 60;
 
-/// The work of beginning a loop iteration, in units.
+/// The cost of beginning a loop iteration, in work units of about a nanosecond.
 pub(crate) const ROUND_UNITS: usize = 10;
 
 /// The initial capacity of the value stack: enough for a short script.
 const STACK_VALUES: usize = 32;
 
-/// The state of a running script.
 pub(crate) struct Run<'a> {
     pub(crate) heap: &'a mut Heap,
     pub(crate) globals: TableId,
@@ -42,9 +41,9 @@ pub(crate) struct Run<'a> {
     pub(crate) line: u32,
     /// The source lines of the open calls.
     pub(crate) callers: Vec<u32>,
-    /// The number of [`Limits::levels`] in use.
+    /// The native stack in use, in the unit of [`Limits::levels`].
     pub(crate) levels: u32,
-    /// How many nested calls are open.
+    /// How many calls from Rust into Lua are in progress.
     pub(crate) nested: u32,
     pub(crate) scope: Scope,
     pub(crate) coroutines: Coroutines,
@@ -95,7 +94,6 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Builds a catchable error with `message`, at a source line.
     pub(crate) fn error(&self, line: u32, message: &str) -> Box<Thrown> {
         Box::new(Thrown {
             value: format!("{}{message}", self.position(line)).into(),

@@ -116,7 +116,6 @@ pub(crate) struct Call {
     pub(crate) line: u32,
 }
 
-/// The fields of a table constructor.
 #[derive(Debug, Default)]
 pub(crate) struct Fields {
     pub(crate) keyed: Vec<(Expression, Expression)>,

@@ -85,10 +85,10 @@ impl Key {
     }
 }
 
-/// A Lua table.
+/// A Lua table, with an array part `list` and a hash part `map`.
 ///
-/// Invariants: the last value of the list is not nil; no key of the map is an index of the list, or the next
-/// one.
+/// Invariants: the last value of `list` is not nil; no key of `map` is an index of `list`, or the index just
+/// after its end.
 #[derive(Clone, Debug)]
 pub struct Table {
     list: Vec<Value>,
@@ -122,7 +122,6 @@ impl Table {
         }
     }
 
-    /// Returns the value of a key, or nil.
     #[must_use]
     pub fn get(&self, key: &Value) -> Value {
         match key {
@@ -255,7 +254,6 @@ impl Table {
         self.list.len() + self.map.len()
     }
 
-    /// Returns true if the list is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
@@ -275,7 +273,7 @@ impl Table {
                 let at = Key::of(key).and_then(|key| self.map.get_index_of(&key));
                 let behind = match at {
                     Some(at) => at + 1,
-                    // The key was the last of the list, and has been removed.
+                    // The key ended the array part, and was removed: go on with the hash part.
                     None if listed.is_some() => 0,
                     None => return Err(()),
                 };

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-/// The bytes of a string.
 pub type Text = Arc<[u8]>;
 
 /// A Lua value.
@@ -30,15 +29,12 @@ pub enum Value {
     Shared(SharedId),
 }
 
-/// The id of a table in the heap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct TableId(pub(crate) u32);
 
-/// The id of a closure in the heap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ClosureId(pub(crate) u32);
 
-/// The id of a coroutine.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct CoroutineId(pub(crate) u32);
 

@@ -12,11 +12,11 @@ use crate::value::{Native, Value};
 /// The most values that one `unpack` may return.
 const UNPACKED_MAX: usize = 1_000_000;
 
-/// The stack levels that parsing a script needs.
+/// The native stack that parsing a script needs, in levels of up to a kilobyte.
 const PARSING_LEVELS: u32 = 500;
 
 pub(super) const FUNCTIONS: &[(&str, Body)] = &[
-    // `step` depends on this function's index.
+    // `next` must stay first: `step` recognises it by its index.
     ("next", next),
     ("assert", assert),
     ("collectgarbage", collect_garbage),

@@ -18,7 +18,7 @@ const COROUTINE_BYTES: usize = 512;
 /// The memory that stays counted for a dead coroutine.
 const DEAD_BYTES: usize = 16;
 
-/// The work of resuming a coroutine and returning from it, in units.
+/// The cost of resuming a coroutine and returning from it, in work units of about a nanosecond.
 const RESUME_UNITS: usize = 60;
 
 pub(super) const FUNCTIONS: &[(&str, Body)] = &[
@@ -41,13 +41,12 @@ pub(super) const FUNCTIONS: &[(&str, Body)] = &[
     ("yield", suspend),
 ];
 
-/// The coroutines of a script.
 #[derive(Default, Debug)]
 pub(crate) struct Coroutines {
     all: Vec<State>,
-    /// The running coroutine, and the depth of nested calls at which its own chain runs.
+    /// The running coroutine, and the depth of Rust-to-Lua calls at which it runs, and so may yield.
     running: Option<(CoroutineId, u32)>,
-    /// Set by `yield` for the instruction that called it.
+    /// Set by `coroutine.yield`, to tell the instruction that called it to suspend the coroutine.
     pub(crate) is_yielding: bool,
 }
 

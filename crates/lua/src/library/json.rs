@@ -41,7 +41,7 @@ pub(super) const FUNCTIONS: &[(&str, Body)] = &[
         }
         Ok(run.settings.json.takes_invalid_numbers.into())
     }),
-    // No-ops: buffer reuse changes no result, and numbers that JSON lacks are decoded anyway.
+    // No-ops: buffer reuse changes no result, and NaN and infinity are always decoded.
     ("encode_keep_buffer", |_, _| Ok(true.into())),
     ("decode_invalid_numbers", |_, _| Ok(true.into())),
 ];
@@ -77,7 +77,7 @@ impl Default for Settings {
 /// The deepest nesting of arrays and objects.
 const DEPTH_MAX: usize = 1000;
 
-/// The stack levels that decoding and encoding need.
+/// The native stack that decoding and encoding need, in levels of up to a kilobyte.
 const READING_LEVELS: u32 = 700;
 const WRITING_LEVELS: u32 = 500;
 

@@ -87,7 +87,6 @@ fn most(arguments: &Arguments<'_>, is_more: fn(f64, f64) -> bool) -> Result<Resu
 pub(super) struct Chance(u64);
 
 impl Chance {
-    /// Creates a generator from a 48-bit seed.
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)
     }

@@ -20,10 +20,8 @@ use crate::value::{Native, TableId, Text, Value};
 pub(crate) use base::step;
 pub(crate) use coroutines::Coroutines;
 
-/// The implementation of a library function.
 type Body = fn(&mut Run<'_>, &Arguments<'_>) -> Result<Results, Failure>;
 
-/// The return values of a library function.
 pub(crate) enum Results {
     None,
     One(Value),
@@ -80,7 +78,6 @@ impl Settings {
     }
 }
 
-/// The arguments of a call of a library function.
 pub(crate) struct Arguments<'a> {
     /// The function's name in error messages.
     pub(crate) name: &'static str,

@@ -25,7 +25,7 @@ const DEPTH_MAX: usize = 16;
 /// The deepest nesting that is decoded.
 const READ_DEPTH_MAX: usize = 1000;
 
-/// The stack levels that decoding and encoding need.
+/// The native stack that decoding and encoding need, in levels of up to a kilobyte.
 const READING_LEVELS: u32 = 700;
 const WRITING_LEVELS: u32 = 50;
 
@@ -140,7 +140,8 @@ fn write_table(
     Ok(())
 }
 
-/// Decodes all values, or with `part` a limited number from an offset, preceded by the next offset or -1.
+/// Decodes all values. With `part`, decodes a limited number from an offset, and returns the next offset (-1
+/// at the end) before them.
 fn unpack(
     run: &mut Run<'_>,
     arguments: &Arguments<'_>,

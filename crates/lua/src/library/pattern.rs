@@ -17,7 +17,6 @@ pub(super) enum Capture {
     Open(usize),
 }
 
-/// Matches one pattern against one text.
 pub(super) struct Matcher<'a> {
     text: &'a [u8],
     pattern: &'a [u8],

@@ -122,7 +122,7 @@ fn captured(
     }
 }
 
-/// Returns the matcher steps that the script's remaining work allows.
+/// Returns how many steps the pattern matcher may take before the script reaches its work limit.
 fn steps_left(run: &Run<'_>) -> usize {
     (run.limits.units.saturating_sub(run.spent()) / 4) as usize
 }
@@ -303,7 +303,7 @@ fn put_text(
             continue;
         }
         let Some((byte, behind)) = rest.split_first() else {
-            // Like C Lua, which reads the string's terminating zero here.
+            // A trailing `%` writes a zero byte, as in C Lua, which reads the string's terminator here.
             out.push(0);
             break;
         };
