@@ -11,7 +11,7 @@ use crate::limits::{INLINE_BYTES_MAX, ROOT_BYTES_MAX, RUN_BYTES, RUN_ITEMS_MAX, 
 use crate::parse::Text;
 use crate::text::{children, inside, offset_in};
 
-/// Returns the encoded elements of a collection that holds this document.
+/// Encodes a document as the named blocks under which it is stored, in the format of a collection.
 #[must_use]
 pub fn elements_of(text: &Text<'_>, locator: &Locator) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.bytes().len() + 8);
@@ -19,7 +19,7 @@ pub fn elements_of(text: &Text<'_>, locator: &Locator) -> Vec<u8> {
     out
 }
 
-/// Appends all blocks of a document, and returns the work.
+/// Appends all stored blocks of a document. Returns the cost, in work units of about a nanosecond.
 pub(crate) fn put_document(text: &[u8], locator: &Locator, out: &mut Vec<u8>) -> u64 {
     let mut builder = Builder::behind(Id::ROOT);
     match text.len() {
@@ -33,7 +33,7 @@ pub(crate) fn put_document(text: &[u8], locator: &Locator, out: &mut Vec<u8>) ->
     builder.finish(locator, out)
 }
 
-/// Gives ids to large values, and then writes their nodes in the order of the ids.
+/// Gives each large array, object or string an id, and writes it as blocks of its own (a node), in id order.
 pub(crate) struct Builder<'t> {
     last: Id,
     /// The id, the parent and the text of each node that is not written yet.
@@ -48,7 +48,7 @@ impl<'t> Builder<'t> {
         }
     }
 
-    /// Returns the item for a value in its parent: the text itself if short, else a reference to a new node.
+    /// Returns what a value's parent stores for it: the text itself if short, else a reference to new blocks.
     pub(crate) fn item(&mut self, text: &'t [u8], parent: Id) -> Cow<'t, [u8]> {
         if text.len() <= INLINE_BYTES_MAX {
             return text.into();
@@ -58,7 +58,7 @@ impl<'t> Builder<'t> {
         self.last.reference().into()
     }
 
-    /// Appends the blocks of the nodes, and returns the work.
+    /// Appends the blocks of all queued large values. Returns the cost, in work units of about a nanosecond.
     pub(crate) fn finish(mut self, locator: &Locator, out: &mut Vec<u8>) -> u64 {
         let mut units = 0;
         while let Some((id, parent, text)) = self.waiting.pop_front() {
@@ -103,7 +103,7 @@ impl<'t> Builder<'t> {
     }
 }
 
-/// Appends the index of an object with these numbered runs.
+/// Appends a large object's hash index, which maps each member name to the block (run) that holds it.
 pub(crate) fn put_buckets<'a>(
     id: Id,
     header: Header,
@@ -123,7 +123,7 @@ pub(crate) fn put_buckets<'a>(
     }
 }
 
-/// Children that are being grouped into runs.
+/// The children of a large array or object, while they are grouped into runs: blocks of about a kilobyte.
 pub(crate) struct Runs {
     pub(crate) bodies: Vec<Vec<u8>>,
     pub(crate) counts: Vec<u8>,
@@ -139,7 +139,7 @@ impl Runs {
         }
     }
 
-    /// Appends a child to the last run, or starts a new run. `label` is a member's name with its colon.
+    /// Appends a child to the last block, or starts a new one. `label` is a member's name with its colon.
     pub(crate) fn push(&mut self, label: &[u8], item: &[u8]) {
         match self.bodies.last_mut().zip(self.counts.last_mut()) {
             Some((body, count))

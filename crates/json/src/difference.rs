@@ -18,7 +18,6 @@ const PATCH_BYTES: usize = 48;
 /// The most items that one patch inserts or deletes.
 const ITEMS_AT_ONCE: usize = 512;
 
-/// A change at a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Patch {
     /// Replaces the value, or adds it as the last member.
@@ -31,7 +30,7 @@ pub enum Patch {
     Append(Vec<u8>),
 }
 
-/// Returns the paths and patches that turn one version into the other; `None` if the whole text is better.
+/// Returns the paths and patches that turn `old` into `new`; `None` if sending the whole text is better.
 #[must_use]
 pub fn difference(old: &Document<'_>, new: &Document<'_>) -> Option<Vec<(Vec<u8>, Patch)>> {
     Id::of_item(new.root().item)?;
@@ -105,7 +104,7 @@ impl Comparison<'_> {
         let [olds, news] = [old, new].map(|node| Vec::from_iter(node.runs(0).map(|(_, run)| run)));
         let addresses = BTreeMap::from_iter(olds.iter().map(|run| run.as_ptr()).zip(0..));
         let is_array = new.header.opening == b'[';
-        // The numbers of runs and items before the range that is compared next.
+        // The first old and new block of children that is not compared yet, and the index of its first item.
         let (mut old_from, mut new_from, mut index) = (0, 0, 0);
         for new_at in 0..=news.len() {
             let old_at = match news.get(new_at).map(|run| addresses.get(&run.as_ptr())) {

@@ -62,12 +62,12 @@ fn with_member(body: &[u8], name: &[u8], item: Option<&[u8]>) -> Vec<u8> {
     }
 }
 
-/// The effect of a node's change on the rest of the document.
+/// The effect that changing one large array or object has on the rest of the document.
 #[derive(Default)]
 struct Effect {
     /// The growth of the document's text, in bytes.
     bytes: i64,
-    /// The nodes that have lost their references.
+    /// The ids of the separately stored values that nothing refers to any more.
     orphans: Vec<Id>,
 }
 
@@ -82,7 +82,7 @@ impl Effect {
     }
 }
 
-/// A collection of the kind `Json` that is being changed.
+/// An editor of a stored JSON document.
 pub(crate) struct Editor<'a, 'e>(pub(crate) &'a mut Edit<'e>);
 
 impl Editor<'_, '_> {
@@ -112,7 +112,7 @@ impl Editor<'_, '_> {
         change: &Change<'_>,
     ) -> Option<()> {
         let document = self.document();
-        // The last node on the path, and its child that contains the location.
+        // Find the last separately stored value on the path, and its child that contains the location.
         let (mut holder, mut held, mut value) = (None, document.root(), document.root());
         for step in location {
             let child = value.child(step)?;
@@ -287,7 +287,7 @@ impl Editor<'_, '_> {
             bucket.extend_from_slice(old);
             put_bucket_entry(&mut bucket, fingerprint, run);
         } else {
-            // Two members may have equal bucket entries, so remove only one.
+            // Two members may have equal entries in the object's hash index, so remove only one.
             let mut gone = Some((fingerprint, run));
             let kept =
                 bucket_entries(old).filter(|entry| gone.take_if(|gone| gone == entry).is_none());
@@ -306,8 +306,8 @@ impl Editor<'_, '_> {
     }
 }
 
-/// Groups the items of changed runs. Appending fills each run. Elsewhere a full run is halved, or every
-/// further insertion would push one item into a run of its own.
+/// Groups an array's changed items into blocks. Appending fills each block. Elsewhere a full block is halved,
+/// or every further insertion would push one item into a block of its own.
 fn cut_runs(items: &[&[u8]], is_appended: bool) -> Runs {
     let bytes: usize = items.iter().map(|item| item.len() + 1).sum();
     let mut runs = match is_appended || items.len() <= RUN_ITEMS_MAX && bytes <= RUN_BYTES {

@@ -26,30 +26,30 @@ use crate::limits::{BUCKET_BITS_MAX, BUCKET_MEMBERS};
 
 pub(crate) const REFERENCE: u8 = 1;
 
-/// The number of a node within its document.
+/// The id of a node: a large array, object or string that is stored in blocks of its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Id(u64);
 
 impl Id {
-    /// The parent of the top node.
+    /// The pseudo id that stands for the parent of the document's top-level value.
     pub(crate) const ROOT: Self = Self(0);
 
     pub(crate) fn next(self) -> Self {
         Self(self.0 + 1)
     }
 
-    /// Returns the node that a block belongs to.
+    /// Returns the id of the large value that the block with this name belongs to.
     pub(crate) fn of_block(mut name: &[u8]) -> Self {
         Self(take_number(&mut name))
     }
 
-    /// Returns the node that an item refers to, unless it is text.
+    /// Returns the id of the separately stored value that `item` refers to; `None` if `item` is JSON text.
     #[inline]
     pub(crate) fn of_item(item: &[u8]) -> Option<Self> {
         (item[0] == REFERENCE).then(|| Self(decimal(&item[1..])))
     }
 
-    /// Returns the nodes that a run refers to.
+    /// Returns the ids of the separately stored values that a block of children refers to.
     pub(crate) fn all_in(run: &[u8]) -> impl Iterator<Item = Self> {
         memchr::memchr_iter(REFERENCE, run).filter_map(|at| Self::of_item(&run[at..]))
     }
@@ -79,7 +79,7 @@ impl Id {
     }
 }
 
-/// The name of a block.
+/// The key under which one block of a document is stored.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Name {
     bytes: [u8; 19],
@@ -123,12 +123,12 @@ fn decimal(text: &[u8]) -> u64 {
     digits.fold(0, |number, digit| number * 10 + u64::from(digit - b'0'))
 }
 
-/// Encodes the root block of a document that has nodes.
+/// Encodes the root block of a large document: a reference to its top-level value, and its text length.
 pub(crate) fn root_of(reference: &[u8], text_len: u64) -> Vec<u8> {
     [reference, b",", text_len.to_string().as_bytes()].concat()
 }
 
-/// Decodes a root block into the top item and the length of the document's text.
+/// Decodes a root block into the top-level value (text or reference) and the length of the document's text.
 #[inline]
 pub(crate) fn read_root(root: &[u8]) -> (&[u8], u64) {
     match Id::of_item(root).and_then(|_| memchr::memchr(b',', root)) {
@@ -137,7 +137,7 @@ pub(crate) fn read_root(root: &[u8]) -> (&[u8], u64) {
     }
 }
 
-/// The first block of a node, without its tail.
+/// The metadata of a node: a large array, object or string that is stored in blocks of its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Header {
     /// The first byte of the node's text: `[`, `{` or `"`.
@@ -159,7 +159,7 @@ impl Header {
         out
     }
 
-    /// Decodes a header block. Also returns the tail that follows the header.
+    /// Decodes a header block. Also returns its rest: a string's text, or an array's item count per block.
     pub(crate) fn decode(block: &[u8]) -> (Self, &[u8]) {
         let mut reader = Reader::new(block);
         let mut number = || reader.varint("header").expect("the header of a node");
@@ -173,7 +173,7 @@ impl Header {
         (header, reader.rest())
     }
 
-    /// Returns the bucket bits for this object's index. It grows fourfold, to be rebuilt less often.
+    /// Returns log2 of the bucket count that this object's hash index should have. It grows fourfold.
     pub(crate) fn wanted_bucket_bits(self) -> u8 {
         let bits = self
             .children
@@ -195,13 +195,13 @@ pub(crate) fn put_bucket_entry(bucket: &mut Vec<u8>, fingerprint: u8, run: u64) 
     put_varint(bucket, run);
 }
 
-/// Returns the fingerprints and run numbers in a bucket.
+/// Returns the entries in a bucket of an object's hash index: a name's fingerprint, and its block number.
 pub(crate) fn bucket_entries(bucket: &[u8]) -> impl Iterator<Item = (u8, u64)> {
     let mut reader = Reader::new(bucket);
     std::iter::from_fn(move || Some((reader.u8("fingerprint").ok()?, reader.varint("run").ok()?)))
 }
 
-/// Finds the run that holds an array's item `index`, or the last run. Also returns the items before that run.
+/// Finds the block that holds an array's item `index`, or else the last. Also counts the items before it.
 pub(crate) fn run_with(counts: &[u8], index: u64) -> (usize, u64) {
     let (mut run, mut before) = (0, 0);
     for stride in [64, 1] {

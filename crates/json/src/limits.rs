@@ -1,7 +1,7 @@
 //! Every limit and threshold, with its reason. All of them affect the replicated state.
 
-/// The longest canonical text of a document. With its framing it fits one argument of a request, so DUMP,
-/// imports and the journal carry any document whole.
+/// The longest compact JSON text of a document. With its framing it fits one argument of a request, so DUMP,
+/// imports and backups carry any document whole.
 pub const DOCUMENT_BYTES_MAX: u64 = 32_000_000;
 
 /// The deepest nesting of arrays and objects, as in Redis. It bounds every recursion.
@@ -26,19 +26,19 @@ pub const MATCHES_MAX: usize = 2_000_000;
 /// The work that any command may do on a document, however small, in units of about a nanosecond.
 pub(crate) const WORK_UNITS_MIN: u64 = 50_000_000;
 
-/// The further work for each byte of the document: enough for a few passes with a filter.
+/// The extra work that a command may do per byte of the document: enough for a few passes with a filter.
 pub(crate) const WORK_UNITS_PER_BYTE: u64 = 128;
 
-/// The work of visiting a value, apart from its bytes.
+/// The cost of visiting a value, apart from its bytes, in work units of about a nanosecond.
 pub(crate) const VISIT_UNITS: u64 = 20;
 
-/// The work of one change, apart from the bytes that it adds.
+/// The cost of one change, apart from the bytes that it adds, in work units of about a nanosecond.
 pub(crate) const CHANGE_UNITS: u64 = 4000;
 
-/// The memory of a match with its result and reply, and the memory of each step of its location.
+/// The bytes counted for a value that a path selects, with its reply, and for each level of its depth.
 pub(crate) const MATCH_BYTES: (u64, u64) = (256, 16);
 
-/// The memory of a planned change, and the memory of each step of its location apart from the name.
+/// The bytes counted for a planned change, and for each level of its path apart from the member name.
 pub(crate) const CHANGE_BYTES: (u64, u64) = (224, 40);
 
 /// The longest regular expression. Each Unicode class in it takes kilobytes before its size is known.
@@ -51,23 +51,23 @@ pub(crate) const PATTERN_RANGES_MAX: u64 = 300_000;
 /// The limit on the work of compiling the regular expressions of one path.
 pub const PATTERN_UNITS_MAX: u64 = 200_000_000;
 
-/// The longest document that is one block. Below this, a tree costs more time and memory than a scan.
+/// The longest document that is stored as one block. Splitting a shorter one costs more than scanning it.
 pub(crate) const ROOT_BYTES_MAX: usize = 4096;
 
-/// The longest value that is stored inline in its parent's block. The journal sends such a value whole.
+/// The longest value that is stored inline in its parent's block. A diff replaces such a value whole.
 pub(crate) const INLINE_BYTES_MAX: usize = 1024;
 
-/// The size limit of a run (a block of consecutive children). Two runs then fill a leaf of the tree.
+/// The size limit of a run (a block of consecutive children). Two runs fill a leaf of the storage B-tree.
 pub(crate) const RUN_BYTES: usize = 1000;
 
-/// The most items in a run of an array: its header has one byte for that count.
+/// The most items in one block of a large array: the array's header has one byte for that count.
 pub(crate) const RUN_ITEMS_MAX: usize = 255;
 
-/// The most members in a run of an object. Such a run is never split, although its values may grow.
+/// The most members in one block of a large object. Such a block is never split, though its values may grow.
 pub(crate) const RUN_MEMBERS_MAX: usize = 32;
 
 /// An object's index grows when its buckets have more members than this on average.
 pub(crate) const BUCKET_MEMBERS: u64 = 64;
 
-/// The most bits in the number of a bucket. Growing further would stop a shard for many milliseconds.
+/// The most bits in a bucket number of an object's hash index. A larger rebuild would stall the shard.
 pub(crate) const BUCKET_BITS_MAX: u8 = 10;

@@ -36,7 +36,6 @@ impl Number {
         value.is_finite().then_some(Self::Double(value))
     }
 
-    /// Returns the nearest double.
     #[must_use]
     pub fn to_f64(self) -> f64 {
         match self {

@@ -13,7 +13,7 @@ use crate::text::{children, escaped_char, plain_len, put_string, unescape};
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// The canonical text of a value.
+/// A JSON value as canonical text: without white space, and with normalized numbers and escapes.
 #[derive(Clone, Debug)]
 pub struct Text<'a> {
     pub(crate) bytes: Cow<'a, [u8]>,
@@ -27,7 +27,6 @@ impl Text<'_> {
         &self.bytes
     }
 
-    /// Returns the same text, without a copy.
     #[must_use]
     pub fn borrowed(&self) -> Text<'_> {
         Text {

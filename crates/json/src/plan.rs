@@ -116,8 +116,8 @@ impl<'t> Plan<'t> {
         }
     }
 
-    /// Applies a merge patch (RFC 7396) to the matches. A nested match is skipped if the outer one's patch
-    /// reaches it.
+    /// Applies a merge patch (RFC 7396) to the selected values. A value inside another selected one is
+    /// skipped if patching the outer one already changes it.
     pub fn merge(
         &mut self,
         document: &Document<'_>,
@@ -184,7 +184,7 @@ impl<'t> Plan<'t> {
         self.actions.is_empty()
     }
 
-    /// About how much work applying takes.
+    /// Returns the cost of applying the changes, in work units of about a nanosecond.
     #[must_use]
     pub fn units(&self) -> u64 {
         self.actions.len() as u64 * CHANGE_UNITS + 4 * self.added_bytes

@@ -15,7 +15,7 @@ pub(crate) struct Child<'a> {
     pub(crate) whole: &'a [u8],
 }
 
-/// Returns the children in a body.
+/// Returns the items or members in `body`: the text of an array or object without its brackets.
 pub(crate) fn children(mut body: &[u8]) -> impl Iterator<Item = Child<'_>> {
     std::iter::from_fn(move || {
         body.first()?;
@@ -50,7 +50,7 @@ pub(crate) fn replaced(text: &[u8], part: &[u8], fresh: &[u8]) -> Vec<u8> {
     [&text[..at], fresh, &text[at + part.len()..]].concat()
 }
 
-/// Returns the length of the first item.
+/// Returns the length of the first value in `text`.
 #[inline]
 pub(crate) fn item_len(text: &[u8]) -> usize {
     match text[0] {

@@ -64,14 +64,14 @@ pub enum Step<N> {
 #[derive(Clone, Copy)]
 pub(crate) struct Node<'a> {
     pub(crate) id: Id,
-    /// The index of the header in the collection.
+    /// The index of the value's header block among the document's blocks.
     pub(crate) index: u64,
     pub(crate) header: Header,
     pub(crate) tail: &'a [u8],
     document: &'a Document<'a>,
 }
 
-/// A member of a large object, with the run that holds it.
+/// A member of a large object, with the block of members (run) that holds it.
 pub(crate) struct Member<'a> {
     pub(crate) child: Child<'a>,
     pub(crate) run: &'a [u8],
@@ -80,7 +80,6 @@ pub(crate) struct Member<'a> {
 }
 
 impl Type {
-    /// Returns the reply of JSON.TYPE.
     #[must_use]
     pub fn name(self) -> &'static str {
         [
@@ -90,7 +89,7 @@ impl Type {
 }
 
 impl<'a> Document<'a> {
-    /// Reads a collection of the kind `Json`; `None` if it is empty.
+    /// Opens a stored JSON document, given as the collection of its blocks; `None` if that is empty.
     #[must_use]
     pub fn new(collection: CollectionRef<'a>, locator: &'a Locator) -> Option<Self> {
         Some(Self {
@@ -114,7 +113,7 @@ impl<'a> Document<'a> {
         })
     }
 
-    /// Reads canonical text that is not stored.
+    /// Opens a document that is given as compact JSON text, instead of as stored blocks.
     #[must_use]
     pub fn of_text(text: &'a [u8]) -> Self {
         let (top, text_len) = read_root(text);
@@ -232,7 +231,7 @@ impl<'a> Document<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// Returns the names and bodies of the runs from an index on.
+    /// Returns the names and contents of the blocks that hold this value's children, from block `first` on.
     pub(crate) fn runs(self, first: u64) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         let (row, start) = (self.document.row, self.index + 1);
         let runs = row.range(start + first, start + self.header.runs);
@@ -269,7 +268,6 @@ impl<'a> Node<'a> {
 }
 
 impl Text<'_> {
-    /// Returns the text as a [`Value`].
     #[must_use]
     pub fn value(&self) -> Value<'_> {
         Value::of_text(self.bytes())
@@ -408,7 +406,7 @@ impl<'a> Value<'a> {
     #[must_use]
     pub fn equals(self, other: Value<'_>) -> bool {
         match (self.kind(), other.kind()) {
-            // This keeps a long operand from being scanned for each short item.
+            // Compare the lengths first, or a long value would be scanned for each short one.
             (Type::Array | Type::Object, _) if self.text_len() != other.text_len() => false,
             (Type::Array, Type::Array) => {
                 self.child_count() == other.child_count()
@@ -426,7 +424,6 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Returns the canonical text.
     #[must_use]
     pub fn text(self) -> Cow<'a, [u8]> {
         if Id::of_item(self.item).is_none() {

@@ -12,7 +12,6 @@ use crate::limits::{MATCH_BYTES, MATCHES_MAX, VISIT_UNITS, WALK_DEPTH_MAX};
 use crate::value::{Document, Step, Type, Value};
 use filter::Filter;
 
-/// A parsed path.
 #[derive(Clone, Debug)]
 pub struct Path {
     segments: Vec<Segment>,
@@ -43,7 +42,6 @@ enum Selector {
     Filter(Box<Filter>),
 }
 
-/// A selected value with its location.
 #[derive(Clone, Debug)]
 pub struct Match<'a> {
     /// The steps from the root.
@@ -198,7 +196,7 @@ impl<'a> Walk<'a, '_> {
                     self.select(value, selector, rest)?;
                 }
             }
-            // A scalar is found as a child, and a filter must not find it again.
+            // `..` already reaches a scalar as a child of its parent, so a filter must not match it again.
             [Segment::Descendants, ..] if !is_container(value) => {}
             [Segment::Descendants, rest @ ..] => {
                 self.follow(value, rest)?;

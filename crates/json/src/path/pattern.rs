@@ -12,10 +12,10 @@ use crate::error::Error;
 use crate::limits::{PATTERN_BYTES_MAX, PATTERN_RANGES_MAX, PATTERN_UNITS_MAX, VISIT_UNITS};
 use crate::value::Document;
 
-/// The work of parsing a byte of an expression, and of compiling one range.
+/// The cost of parsing one byte of a regular expression, and of compiling one character range, in about 1 ns.
 const BYTE_UNITS: u64 = 2000;
 const RANGE_UNITS: u64 = 500;
-/// The work of case-folding a class of all characters.
+/// The cost of case-folding a class of all characters, in work units of about a nanosecond.
 const FOLD_UNITS: u64 = 8_000_000;
 /// The deepest nesting of groups, which are compiled by recursion.
 const NESTING_MAX: u32 = 32;
