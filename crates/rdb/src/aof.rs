@@ -8,7 +8,6 @@ use crate::limits::{ARGS_MAX, STRING_BYTES_MAX};
 
 const MALFORMED: &str = "a command is malformed";
 
-/// A command that a server has logged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Command {
     /// The command's name in upper case, and its arguments.

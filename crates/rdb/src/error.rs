@@ -4,7 +4,6 @@ use std::{fmt, io};
 
 use crate::code::{VERSION_REDIS_MAX, VERSION_VALKEY};
 
-/// The reason why a file cannot be read.
 #[derive(Debug)]
 pub enum Error {
     /// An I/O error.
@@ -25,7 +24,7 @@ pub enum Error {
     UnknownType(u64, u8),
     /// Valkey wrote the file while it was importing slots, so it has only some of their keys.
     SlotsMoving,
-    /// The strings of a payload are longer than its reader allows.
+    /// The strings in a DUMP payload decompress to more bytes than the caller allows.
     TooLarge,
 }
 

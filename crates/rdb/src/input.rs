@@ -18,7 +18,7 @@ use crate::lzf::expand;
 pub(crate) struct Input<R> {
     from: R,
     pub(crate) offset: u64,
-    /// How many more bytes compressed strings may expand to. Only a payload has this limit.
+    /// How many more bytes compressed strings may expand to. Only a DUMP payload has this limit.
     pub(crate) allowance: Option<u64>,
     bytes_max: u64,
     digest: Digest<'static, u64, Table<16>>,
@@ -70,7 +70,7 @@ impl<R: BufRead> Input<R> {
 
     /// Reads the next `len` bytes; `None` if they exceed the limit and were skipped.
     pub(crate) fn bytes(&mut self, len: u64) -> Result<Option<Vec<u8>>, Error> {
-        // A payload is held whole, so a false length is found before it costs an allocation.
+        // A DUMP payload is all in memory, so a false length is found before it costs an allocation.
         if self.allowance.is_some() && len > self.from.fill_buf()?.len() as u64 {
             return Err(Error::Truncated(self.offset));
         }

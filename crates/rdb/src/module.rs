@@ -38,7 +38,7 @@ impl Module {
         (0..9_u32).map(letter).collect()
     }
 
-    /// Returns whether Redis's search module writes this type into every file. Without a string it is empty.
+    /// Returns true for the types that Redis's search module writes into every file, even without any index.
     pub(crate) fn is_of_redis(self) -> bool {
         matches!(&self.name()[..], "ft_index0" | "scdtype00")
     }

@@ -24,7 +24,6 @@ pub(crate) struct Output<W> {
 }
 
 impl<W: Write + Seek> Output<W> {
-    /// Creates an output that does not compress.
     pub(crate) fn new(to: W, dialect: Dialect) -> Self {
         Self {
             to,
@@ -35,7 +34,6 @@ impl<W: Write + Seek> Output<W> {
         }
     }
 
-    /// Creates an output that compresses its strings.
     pub(crate) fn compressing(to: W, dialect: Dialect) -> Self {
         Self {
             compressor: Some(Compressor::new()),

@@ -122,7 +122,7 @@ impl<'a> Packed<'a> {
             0xf4 => self.signed(8)?,
             _ => return None,
         };
-        // A length whose bits are all set may have a zero before it: see `Dialect`.
+        // Skip the element's back-length. Some servers put a zero byte before it: see `Dialect`.
         let groups = (before - self.rest.len()).ilog2() as usize / 7 + 1;
         self.take(groups + usize::from(self.rest.first() == Some(&0)))?;
         Some(element)

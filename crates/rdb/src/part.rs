@@ -98,7 +98,7 @@ pub enum Part<'a> {
     /// A remembered XADD IDMP: the producer, the idempotent id, and the id of the entry, which may be
     /// deleted. The requests of one producer are consecutive, the oldest first.
     Request(&'a [u8], &'a [u8], Id),
-    /// How many requests a stream has ever remembered, and how many were repeated. Absent if both are zero.
+    /// How many XADD IDMP requests a stream has ever remembered, and how many were duplicates. Absent if 0.
     RequestCounters(u64, u64),
     /// The value was skipped, since its type, named here, is not a [`Kind`].
     Foreign(&'a str),
@@ -106,5 +106,4 @@ pub enum Part<'a> {
     TooLarge,
 }
 
-/// A callback that receives the parts of a value.
 pub(crate) type Visit<'a, E> = &'a mut dyn FnMut(Part<'_>) -> Result<(), E>;

@@ -63,7 +63,7 @@ pub fn open_payload(payload: &[u8]) -> Result<(Encoding, &[u8]), Error> {
     ))
 }
 
-/// Like [`read_value`](crate::read_value), with an allowance for compressed strings.
+/// Like [`read_value`](crate::read_value), but strings may decompress to at most `allowance` bytes.
 ///
 /// # Errors
 /// If the value is damaged or exceeds the allowance, or `visit` fails.

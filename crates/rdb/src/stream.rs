@@ -157,7 +157,7 @@ fn group<E: From<Error>>(
     Ok(())
 }
 
-/// Reads which of the `pending` entries a consumer has, or which are released.
+/// Reads which of the `pending` entries a consumer owns or, without a consumer, which XNACK released.
 fn owned<E: From<Error>>(
     input: &mut Input<impl BufRead>,
     consumer: Option<&[u8]>,

@@ -8,7 +8,6 @@ use crate::packed::{Packed, Packing};
 use crate::part::Visit;
 use crate::{Error, Kind, Part, code, stream};
 
-/// How a value is encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Encoding {
     kind: Option<Kind>,
@@ -44,11 +43,11 @@ enum Element {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ExpiryLayout {
     Nowhere,
-    /// Before the field; 0 for none.
+    /// The expiry time precedes the field; 0 for none.
     Before,
-    /// Before the field, relative to the earliest expiry time, which is 1 and precedes the count; 0 for none.
+    /// The expiry time precedes the field, as 1 plus its distance from the hash's earliest one; 0 for none.
     FromEarliest,
-    /// After the field's value; -1 for none.
+    /// The expiry time follows the field's value; -1 for none.
     Behind,
 }
 

@@ -92,7 +92,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
             out.string(key);
         }
         if version == Version::Redis74 {
-            // Expiry times are relative to the earliest one. That is not known yet, so use the time 1.
+            // Field expiry times are stored relative to the earliest one. That is not known yet, so claim 1.
             out.bytes(&1_i64.to_le_bytes());
         }
         let module_head: &[u64] = match kind {
@@ -190,7 +190,6 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         self.is_simplified
     }
 
-    /// Ends the value.
     pub fn finish(mut self) -> io::Result<()> {
         if self.is_of_module {
             self.out.number(module::END);
@@ -347,7 +346,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
             self.out.string(&name);
             self.out.bytes(&seen_ms.to_le_bytes());
             if self.producers.is_some() {
-                // The consumer's active time, for which its seen time stands in.
+                // The consumer's last active time is unknown, so write the time at which it was last seen.
                 self.out.bytes(&seen_ms.to_le_bytes());
             }
             self.ids(&ids);

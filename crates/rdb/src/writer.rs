@@ -7,7 +7,6 @@ use crate::input::Input;
 use crate::output::Output;
 use crate::{Dialect, Kind, ValueWriter, code};
 
-/// The RDB version to write.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Version {
     /// Version 10, without expiry times of hash fields.
@@ -15,7 +14,7 @@ pub enum Version {
     Common,
     /// Version 12, with expiry times of hash fields.
     Redis74,
-    /// Version 14, whose streams have released entries and requests of producers.
+    /// Version 14, whose streams have the state of XNACK and XADD IDMP.
     Redis88,
     /// Valkey's version 80.
     Valkey9,
@@ -31,7 +30,6 @@ pub struct Writer<W> {
 }
 
 impl<W: Read + Write + Seek> Writer<W> {
-    /// Begins a file.
     pub fn new(to: W, version: Version, dialect: Dialect) -> Self {
         let mut out = Output::compressing(to, dialect);
         out.bytes(match version {
@@ -48,12 +46,10 @@ impl<W: Read + Write + Seek> Writer<W> {
         }
     }
 
-    /// Returns the number of bytes written so far.
     pub fn offset(&self) -> u64 {
         self.out.offset()
     }
 
-    /// Adds the source of a library of functions.
     pub fn library(&mut self, source: &[u8]) {
         self.out.library(source);
     }
