@@ -3,28 +3,28 @@
 pub use kvorum_kv::bugs::*;
 
 kvorum_base::bugs! {
-    /// The bugs of this crate.
+    /// The deliberate bugs that tests can plant in this crate, to check that the simulator finds them.
     OF_SHARD:
     /// The target of a move recomputes a slot's version from its remaining keys, instead of copying it.
     VERSIONS_NOT_MOVED = "versions-not-moved",
-    /// A write is applied although its slot was sealed for a move earlier in the log.
+    /// A write is applied although an earlier entry has sealed (stopped serving) its slot for a move.
     WRITE_AFTER_SEALED = "write-after-sealed",
     /// The target of a move accepts the staged data without checking its attempt, length or hash.
     RECEIVED_UNCHECKED = "received-unchecked",
     /// The target of a move keeps its own clock, also when the source's is ahead.
     CLOCK_STEPS_BACK = "clock-steps-back",
-    /// A move is cancelled although its slots are sealed, and the target may have them.
+    /// A slot move is cancelled after the source has handed the slots over, so the target may have them.
     SEALED_CANCELLED = "sealed-cancelled",
     /// The shard manager executes a retried request a second time.
     ORDER_REPEATED = "order-repeated",
-    /// A shard pins its view for a mark (a cluster-wide snapshot) while some of its keys are lent.
+    /// A shard takes its part of a cluster-wide snapshot while a cross-shard request has locked some keys.
     MARK_PASSES_LOCKS = "mark-passes-locks",
-    /// A lock is identified by its loan alone, so a delayed duplicate of a return matches a later lock.
+    /// A delayed duplicate of the message that unlocks lent keys also releases a later lock on them.
     LATE_RETURN_APPLIED = "late-return-applied",
-    /// A shard gives its last slots away while it has borrowed keys.
+    /// A shard gives its last slots away while it still holds keys that it has borrowed from other shards.
     HOME_LEAVES_WITH_LOANS = "home-leaves-with-loans",
-    /// A slot is sealed while one of its keys is lent.
+    /// A slot is handed over to another shard while one of its keys is locked for a cross-shard request.
     LOCKED_SLOT_SEALED = "locked-slot-sealed",
-    /// A write runs in a later term than the one in its receipt id.
+    /// A write runs in a later Raft term than the only one in which its sender allowed it to run.
     WRITE_OUTLIVES_TERM = "write-outlives-term",
 }

@@ -5,11 +5,11 @@ use kvorum_resp::limits::REPLY_BYTES_MAX;
 
 use crate::limits::RECEIPT_REPLY_BYTES_MAX;
 
-/// The smallest size limit of a draft. It fits a burst's own replies, and as many bytes for the replies that
-/// other shards computed for it (trials), which the step's reply limit does not count.
+/// The lowest size limit of a buffered reply. Half is for this shard's replies to a batch of pipelined
+/// commands, and half for the replies that other shards have computed for the same batch.
 const DRAFT_BYTES_MIN: usize = 32 << 20;
 
-/// A buffered reply. It is not sent yet, because its command may be rolled back or it is kept as a receipt.
+/// A reply that is buffered, since its command may be rolled back or it is stored for a failover.
 #[derive(Clone, Debug)]
 pub struct Draft {
     /// The reply in its stored encoding, from which RESP2 or RESP3 is produced.
@@ -23,8 +23,8 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Records the reply that `write` produces. `room` is the reply size at which the command is stopped and
-    /// rolled back. That check only estimates the size, so the draft allows a little more before it
+    /// Buffers the reply that `write` produces. `room` is the reply size at which the command is stopped and
+    /// rolled back. That check only estimates the size, so the buffer takes a little more before it
     /// truncates.
     pub fn of(room: Option<usize>, write: impl FnOnce(&mut Replies<'_>)) -> Self {
         Self::within(
@@ -35,7 +35,7 @@ impl Draft {
         )
     }
 
-    /// Records a reply that only a receipt needs, since no local client awaits it.
+    /// Buffers a reply that no local client awaits. It is only stored, for a query after a failover.
     pub fn for_receipt(write: impl FnOnce(&mut Replies<'_>)) -> Self {
         Self::within(RECEIPT_REPLY_BYTES_MAX, write)
     }

@@ -13,14 +13,14 @@ use crate::bugs;
 use crate::draft::Draft;
 use crate::format::loans::{EpochBurst, EpochStep};
 
-/// The reply for a command whose trial returned too few replies. It should not occur, but apply cannot fail.
+/// The error for a command whose shard returned too few replies. It should not occur, but apply cannot fail.
 const MISSING: &[u8] = b"-UNKNOWN it may or may not have happened: its reply is missing\r\n";
 
-/// The reply to each burst of an epoch, with the id of its receipt.
+/// The reply to each batch of pipelined commands that ran together, with the id under which it is stored.
 pub type EpochReplies = Vec<(Option<ReceiptId>, Draft)>;
 
-/// Applies an epoch in an entry of `term`. Returns `None` if it cannot run: nothing has changed then, and the
-/// loans end without their trials being confirmed.
+/// Applies an epoch: batches of pipelined commands that span shards, and commit together. Returns `None` if
+/// it cannot run; nothing has changed then, and the other shards discard their tentative runs.
 pub(crate) fn apply_epoch(
     keyspace: &mut Keyspace,
     epoch: &EpochStep<'_>,
@@ -41,7 +41,7 @@ pub(crate) fn apply_epoch(
     Some(replies)
 }
 
-/// Returns the replies of each lender's tentative run (trial), or `None` if one has failed or expired.
+/// Returns the replies of the other shards' tentative runs (trials), or `None` if one has failed or expired.
 fn trials_of<'a>(keyspace: &'a Keyspace, epoch: &EpochStep<'_>) -> Option<Vec<Reader<'a>>> {
     let trial = |id| {
         let mut result = Reader::new(keyspace.loans().trial_replies(id)?);
@@ -50,7 +50,7 @@ fn trials_of<'a>(keyspace: &'a Keyspace, epoch: &EpochStep<'_>) -> Option<Vec<Re
     epoch.trials.iter().copied().map(trial).collect()
 }
 
-/// Builds one burst's reply from the next replies of its trials, which are already in the stored encoding.
+/// Builds the reply to one batch of pipelined commands from the encoded replies of the shards that ran them.
 fn reply_to(burst: &EpochBurst, trials: &mut [Reader<'_>]) -> Draft {
     let count: u64 = burst.parts.iter().map(|(_, count)| count).sum();
     let (mut stored, mut is_plain) = (format!("*{}\r\n", count + 2).into_bytes(), true);

@@ -14,13 +14,13 @@ use crate::moves::Whereabouts;
 pub enum Executed {
     /// The command has not run yet, and cannot need a rollback. The caller runs it and directs its reply.
     Plain,
-    /// The command has run as a step, which can be rolled back.
+    /// The command has run in the mode that allows a rollback.
     Ran(Ran),
     /// The command needs more work than [`Runner::timeout_units`] allows, and has had no effect.
     Long,
     /// The command's slot is not served here.
     NotServed(NotServed),
-    /// The command has not run, because its receipt id names another term than its entry.
+    /// The command has not run: its sender allowed only one Raft term, and the entry is from another.
     TooLate,
     /// The command was refused, because the shard is closed to clients.
     Closed,
@@ -28,33 +28,32 @@ pub enum Executed {
     ReceiptQuery(Box<Question>),
     /// The number of evicted keys.
     Evicted(u64),
-    /// The lender has applied this loan's `Lend` step. The keys are locked, unless they were unavailable.
+    /// This shard has applied another shard's request to lock keys. They are locked, unless unavailable.
     Lent(LoanId),
-    /// The replies of an epoch (the joined pipelines of all front ends); `None` if it has not run.
+    /// The replies to cross-shard batches of pipelined commands that commit together; `None` if none has run.
     Epoch(Option<EpochReplies>),
-    /// The command is a placeholder that receives the reply of the preceding epoch's next burst.
+    /// The command is a placeholder. It receives the next reply of the `Epoch` that precedes it in the entry.
     EpochReply,
-    /// A loan step without a result was applied: borrow, close, return or forget.
+    /// A step in borrowing keys between shards was applied. It has no reply.
     LoanStep,
 }
 
 /// Why a command must not be applied: its slot is not served here as of this entry.
 #[derive(Debug)]
 pub struct NotServed {
-    /// The first slot that is not served.
     pub slot: Slot,
     /// The slot's owner, if this log knows.
     pub whose: Option<Whereabouts>,
 }
 
-/// The result of running a command as a step, which can be rolled back.
+/// The result of running a command in the mode that allows a rollback.
 #[derive(Debug)]
 pub enum Ran {
     /// No reply was kept, since no local client awaits it.
     Unseen,
-    /// The reply, for a client or a receipt.
+    /// The reply, to be sent to a client or stored for a query after a failover.
     Replied(Draft),
-    /// A long read that has begun, and continues in later turns of the event loop.
+    /// A long read that has begun, and continues in later iterations of the event loop.
     Begun(Box<dyn Work>),
     /// The command was rolled back, and has left no trace.
     TakenBack(TakenBack),

@@ -27,9 +27,9 @@ const WARMED_BYTES_MAX: usize = 64 << 10;
 /// One decoded command of a log entry.
 #[derive(Default)]
 pub struct Logged<'a> {
-    /// The receipt id under which replicas keep the reply, so that a front end can fetch it after a failover.
+    /// The id under which replicas keep the reply, so that the sender can fetch it after a failover.
     pub id: Option<ReceiptId>,
-    /// The encoded command, without the receipt id.
+    /// The encoded command, without `id`.
     pub bytes: &'a [u8],
     /// The client's command in `bytes`; `None` for an internal command.
     pub command: Option<Command<'a>>,
@@ -39,14 +39,13 @@ pub struct Logged<'a> {
 pub struct Runner<'a> {
     /// The term and index of the entry.
     pub at: LockedAt,
-    /// The state of slot moves as of the entry.
+    /// The state of the shard's slot moves at this point in the log.
     pub moves: &'a Moves,
     /// The most work units for one command. A command that needs more ends as [`Executed::Long`].
     pub timeout_units: u64,
 }
 
 impl<'a> Logged<'a> {
-    /// Decodes a command into `self`, reusing the previous command's memory.
     #[inline]
     pub fn decode(&mut self, logged: &'a [u8]) {
         (self.id, self.bytes) = ReceiptId::split(logged);
@@ -58,7 +57,7 @@ impl<'a> Logged<'a> {
 }
 
 impl Runner<'_> {
-    /// Checks and runs one command. A [plain](Executed::Plain) command is left for the caller to run.
+    /// Checks and runs one command. One that [needs no rollback](Executed::Plain) is left to the caller.
     #[inline(always)]
     pub fn execute(
         &self,
@@ -104,7 +103,7 @@ impl Runner<'_> {
         }
     }
 
-    /// Runs an internal command: a receipt query, an eviction or a step of a loan.
+    /// Runs an internal command: a query for a stored reply, an eviction, or a step in lending keys.
     fn execute_internal(&self, keyspace: &mut Keyspace, logged: &[u8]) -> Executed {
         if let Some(question) = Question::decode(logged) {
             Executed::ReceiptQuery(Box::new(question))
@@ -115,8 +114,8 @@ impl Runner<'_> {
         }
     }
 
-    /// Like [`Self::execute`], but runs a plain command too, and keeps its reply if a client or a receipt
-    /// needs that.
+    /// Like [`Self::execute`], but never leaves the command to the caller. Buffers the reply if a client
+    /// awaits it, or if it must be stored for a failover.
     #[inline]
     pub(crate) fn execute_to_draft(
         &self,
@@ -152,7 +151,6 @@ pub fn each_logged(
     }
 }
 
-/// Decodes the next commands into `group`, reusing its memory.
 #[inline]
 fn decode_group<'a>(commands: &mut Commands<'a>, group: &mut Vec<Logged<'a>>) {
     let (rest, mut len) = (commands.rest(), 0);
@@ -167,7 +165,8 @@ fn decode_group<'a>(commands: &mut Commands<'a>, group: &mut Vec<Logged<'a>>) {
     group.truncate(len);
 }
 
-/// Prefetches keys. Skips bursts, which prefetch their own, and large commands, whose keys are slow to list.
+/// Prefetches keys into the CPU cache. Skips batches of pipelined commands, which prefetch their own, and
+/// large commands, whose keys are slow to list.
 #[inline]
 fn warm_keys(keyspace: &mut Keyspace, group: &[Logged<'_>]) {
     let small = group
@@ -180,7 +179,7 @@ fn warm_keys(keyspace: &mut Keyspace, group: &[Logged<'_>]) {
 }
 
 /// Returns a refusal if this shard does not serve the command's slots. Only this check at apply is decisive:
-/// a move may have sealed a slot since admission, and a write acknowledged after the seal would be lost.
+/// a slot may have moved away since the command was proposed, and a write acknowledged then would be lost.
 #[inline]
 fn refusal_of(
     moves: &Moves,
@@ -193,7 +192,7 @@ fn refusal_of(
     }
     let gone = match reach {
         Reach::Shard => command.slot_not_served(keyspace),
-        // Keys can be borrowed, but a session's record lives in the first key's slot, which must be here.
+        // Keys may be on other shards. But a session's state is in the first key's slot, which must be here.
         Reach::Cluster if !matches!(command.spec().keys, Keys::Wrapped { .. }) => None,
         Reach::Cluster => command
             .keys()
@@ -202,7 +201,7 @@ fn refusal_of(
             .filter(|slot| !keyspace.served().contains(*slot)),
     };
     if let Some(slot) = gone {
-        // For an ordered key of another shard the slot is meaningless. Admission uses the range table.
+        // Name no owner for a key of an ordered database: its range decides the shard, not this slot.
         let is_ordered = command
             .keys()
             .any(|name| keyspace.ranges().is_ordered(database_of(name)));
@@ -212,7 +211,7 @@ fn refusal_of(
             .map(|(_, whose)| whose);
         return Some(NotServed { slot, whose });
     }
-    // A command on all keys would miss the keys of sealed slots.
+    // A command on all keys, such as FLUSHALL, would miss the keys of slots that are being handed over.
     let misses = command.keys().next().is_none() && command.changes_all() && moves.is_sealing();
     misses.then_some(NotServed {
         slot: Slot::default(),

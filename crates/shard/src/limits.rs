@@ -10,17 +10,17 @@ pub const ENTRY_UNITS: u64 = 1_000;
 /// The cost of each byte of an entry, in addition to [`ENTRY_UNITS`].
 pub const ENTRY_UNITS_PER_BYTE: u64 = 4;
 
-/// The number of reply bytes whose writing costs one work unit.
+/// The number of reply bytes that can be written in one work unit (about a nanosecond).
 pub const REPLY_BYTES_PER_UNIT: u64 = 4;
 
-/// The most work units that a step of a loan is assumed to take for each of its bytes.
+/// The most work units (about nanoseconds) assumed for each byte of an entry that lends or returns keys.
 pub const LOAN_UNITS_PER_BYTE: u64 = 40;
 
-/// The size of the largest reply that replicas keep for a front end to fetch after a failover.
+/// The size of the largest reply that replicas keep for the write's sender to fetch after a failover.
 pub const RECEIPT_REPLY_BYTES_MAX: usize = RECEIPTS_BYTES_MAX / 2;
 
-/// The number of expired keys that every entry removes at its end, and likewise of fields and session rows.
-/// This and the next two constants affect the replicated state, so changing one needs a new level.
+/// The number of expired keys that every entry removes at its end, and likewise of hash fields and sessions.
+/// This and the next two constants affect the replicated state, so changing one needs a new feature level.
 pub const EXPIRED_PER_ENTRY: usize = 64;
 
 /// The number of expired keys that an entry removes before its commands: about a millisecond of work. A
@@ -30,11 +30,11 @@ pub const EXPIRED_FIRST: usize = 1024;
 /// Beyond [`EXPIRED_FIRST`], an entry removes one more expired key per this number of its bytes.
 pub const ENTRY_BYTES_PER_EXPIRED: usize = 64;
 
-/// Work units for removing one expired key.
+/// The cost of removing one expired key, in work units of about a nanosecond.
 pub const EXPIRED_UNITS: u64 = 500;
 
-/// The total size of the stored replies (receipts) of one replica. Beyond it, the front end with the most
-/// loses its oldest ones, and gets "unknown" if it queries them.
+/// The total size of the replies that a replica stores for queries after a failover. Beyond it, the sender
+/// with the most loses its oldest replies, and gets "unknown" if it queries them.
 pub const RECEIPTS_BYTES_MAX: usize = 16 << 20;
 
 /// The work units for recording which command runs, a precaution after a crash. It takes a system call.

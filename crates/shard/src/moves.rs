@@ -40,16 +40,16 @@ pub struct Outgoing {
     pub to: GroupId,
     /// The attempt number of the current stream.
     pub attempt: u32,
-    /// Set when the slots are sealed.
+    /// Set once the source has stopped serving the slots, to hand them over.
     pub sealed: Option<Sealed>,
 }
 
-/// The hash and clock of a move's slots when the source sealed them, and so stopped serving them.
+/// The hash and clock of a move's slots at the moment when the source stopped serving (sealed) them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sealed {
     /// The additive hash of the slots' contents.
     pub hash: u64,
-    /// The source's logged clock at the seal. The target advances its own clock at least that far.
+    /// The source's clock when it stopped serving the slots. The target advances its own at least that far.
     pub clock: UnixMillis,
 }
 
@@ -64,7 +64,7 @@ pub struct Incoming {
     pub next: u64,
     /// The first bytes of a change that continues in the next chunk.
     pub partial: Rope,
-    /// The staged stream is complete but does not match the sealed slots, so the source must restart it.
+    /// True if the received stream is complete but does not match the source's data, and must be sent again.
     pub broken: bool,
 }
 
@@ -75,7 +75,7 @@ pub enum Ended {
     Received,
     /// The target will never accept the move.
     Refused,
-    /// The source ended the move before it was sealed.
+    /// The source cancelled the move while it still served the slots.
     Cancelled,
     /// The source has freed its copy of the slots.
     Dropped,
@@ -83,15 +83,13 @@ pub enum Ended {
     Returned,
 }
 
-/// All moves of a group.
+/// All slot moves to and from a group.
 ///
-/// Invariants: a slot is in at most one open move. A slot of a sealed outgoing move and of an incoming one is
-/// hidden in the keyspace, one of an unsealed outgoing move is served.
+/// Invariants: a slot is in at most one open move. An incoming slot is hidden in the keyspace. An outgoing
+/// slot is served until its move is sealed (handed over to the target), and hidden from then on.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Moves {
-    /// Open moves from this group.
     pub outgoing: BTreeMap<MoveId, Outgoing>,
-    /// Open moves to this group.
     pub incoming: BTreeMap<MoveId, Incoming>,
     /// The outcomes of finished moves, from `floor` on.
     pub ended: BTreeMap<MoveId, Ended>,
@@ -99,21 +97,21 @@ pub struct Moves {
     pub floor: MoveId,
     /// The slots that this group has given away, each with its move and the receiving group.
     pub given: BTreeMap<Slot, (MoveId, GroupId)>,
-    /// True if a move has ever sealed a slot here. Until then, apply need not check slot ownership.
+    /// True if a move has ever taken a slot out of service here. Until then, apply need not check ownership.
     pub has_sealed: bool,
 }
 
 /// The owner of a slot that is not served here, according to this group's log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Whereabouts {
-    /// The slot is sealed, and has no owner until the target decides.
+    /// The source has stopped serving the slot, and the target has not yet accepted or refused it.
     Moving,
     /// The given group owns the slot.
     At(GroupId),
 }
 
 impl Moves {
-    /// Returns whether an open move has sealed slots here. `FLUSHALL` and the like would miss their keys.
+    /// Returns whether slots are hidden for a handover to another shard. `FLUSHALL` would miss their keys.
     #[must_use]
     pub fn is_sealing(&self) -> bool {
         self.outgoing.values().any(|out| out.sealed.is_some())

@@ -3,17 +3,17 @@
 use kvorum_cluster::{Members, OrderNumber};
 use kvorum_raft::Membership;
 
-/// The last membership order that a group's log has accepted or refused.
+/// The last membership change requested by the shard manager (an order) that a group has accepted or refused.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Taken {
-    /// The order's number; 0 before the first. Orders with lower numbers are finished.
+    /// The number of the shard manager's request; 0 before the first. Those with lower numbers are finished.
     pub order: OrderNumber,
-    /// True if the group refused the order.
+    /// True if the group refused the membership change.
     pub refused: bool,
 }
 
 impl Taken {
-    /// Applies an order entry. An entry for a lower order is stale, and a refusal is final.
+    /// Applies a decision on a membership request. One with a lower number is stale; a refusal is final.
     pub(crate) fn apply(&mut self, entry: Self) {
         if entry.order > self.order || (entry.order == self.order && entry.refused) {
             *self = entry;

@@ -48,9 +48,8 @@ pub trait Recorder: Debug + Send + Sync {
 pub struct Precautions {
     /// For each group, the entries whose commands are recorded before they run.
     pub watched: BTreeMap<GroupId, RangeInclusive<Index>>,
-    /// The recorder for the commands of the watched entries.
     pub recorder: Option<Arc<dyn Recorder>>,
-    /// The log positions of suspect commands, before which replicas pause after startup.
+    /// The log positions of commands suspected of a crash. After startup, replicas pause before them.
     pub paused: BTreeSet<LogPosition>,
     /// The log positions of the commands that an operator has skipped. No replica runs them.
     pub skipped: BTreeSet<LogPosition>,
@@ -67,7 +66,6 @@ pub(crate) struct CarefulEntry<'a> {
 pub struct Description {
     /// The command's name, and the names of any commands inside it.
     pub name: String,
-    /// The names of the command's keys.
     pub keys: Vec<Vec<u8>>,
     /// True if the command can be skipped safely: to its sender that is like a refusal. False for a command
     /// that completes another shard's decision.
@@ -75,7 +73,6 @@ pub struct Description {
 }
 
 impl Precautions {
-    /// Returns one group's positions in [`Self::paused`].
     #[must_use]
     pub fn paused_in(&self, group: GroupId) -> BTreeSet<LogPosition> {
         self.paused
@@ -94,7 +91,7 @@ impl Precautions {
         })
     }
 
-    /// Returns a handle for careful apply if the entry is watched or has a skipped command, and else `None`.
+    /// Returns a handle that applies the entry one command at a time, if any must be recorded or skipped.
     #[inline]
     pub(crate) fn for_entry(&self, group: GroupId, entry: &Entry) -> Option<CarefulEntry<'_>> {
         let (index, term) = (entry.index, entry.term);
@@ -205,7 +202,7 @@ pub fn may_borrow(entry: &Entry) -> bool {
 }
 
 /// Returns whether applying an entry, from the position `from` on, gives keys or results to another shard. A
-/// cross-shard command does that only if its shard `has_borrowed` keys.
+/// cross-shard command does so only if this shard holds another shard's keys, as `has_borrowed` says.
 #[must_use]
 pub fn concerns_other_shards(entry: &Entry, from: LogPosition, has_borrowed: bool) -> bool {
     match entry::content(&outline(entry)) {

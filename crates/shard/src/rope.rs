@@ -14,7 +14,6 @@ pub struct Rope {
 }
 
 impl Rope {
-    /// Creates a rope with a copy of `bytes`.
     pub(crate) fn of(bytes: &[u8]) -> Self {
         let mut rope = Self::default();
         rope.push(Bytes::copy_from_slice(bytes));
@@ -40,7 +39,6 @@ impl Rope {
         self.chunks.iter().flat_map(|chunk| chunk.iter().copied())
     }
 
-    /// Appends the rope's bytes to `out`.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.reserve(self.len);
         for chunk in &self.chunks {

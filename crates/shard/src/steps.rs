@@ -18,13 +18,13 @@ use crate::executed::{Executed, Ran};
 use crate::format::loans::{LoanStep, is_step, read_step};
 use crate::limits::LOAN_UNITS_PER_BYTE;
 
-/// Decodes a logged step of a loan. That cannot fail: entries have a checksum, and the group's level keeps
-/// steps away from binaries that do not know them.
+/// Decodes a logged step in lending keys between shards. That cannot fail: entries have a checksum, and a new
+/// kind of step is logged only once all replicas run a version that knows it.
 pub fn step_of(logged: &[u8]) -> LoanStep<'_> {
     read_step(logged).unwrap_or_else(|error| panic!("a logged step: {error}"))
 }
 
-/// Applies a step of a loan, unless it would take more than `timeout` work units.
+/// Applies a step in lending keys between shards, unless it would take more than `timeout` work units.
 pub(crate) fn apply_step(
     keyspace: &mut Keyspace,
     logged: &[u8],
@@ -52,7 +52,7 @@ pub(crate) fn apply_step(
             keyspace.lend(id, since, wants.into_owned(), run_trial);
             return Executed::Lent(id);
         }
-        // Ignore a borrow of an earlier term: a later primary has told the lender that the loan is void.
+        // Ignore keys borrowed in an earlier term: a later primary has told their owner to unlock them.
         LoanStep::Borrow(id, ..) if id.term != entry.0 => {}
         LoanStep::Borrow(id, (lender, since), chunk) => keyspace.borrow(id, lender, since, &chunk),
         LoanStep::Close(id) => keyspace.close_loan(id),
@@ -65,8 +65,9 @@ pub(crate) fn apply_step(
     Executed::LoanStep
 }
 
-/// Returns whether a move may seal these slots. None may have a lent key, since the move would lose the lock.
-/// And a shard keeps its last slots until it has returned all borrowed keys, so a retired shard owes nothing.
+/// Returns whether this shard may hand these slots over. None may have a key that is locked for another
+/// shard, since the move would lose the lock. And a shard keeps its last slots until it has returned all keys
+/// that it has borrowed, so that a retired shard owes nothing.
 pub fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
     let mut is_free = !keyspace.table().locks_any_of(slots);
     let mut may_leave = keyspace.loans().borrowed().is_empty() || **keyspace.served() != *slots;
@@ -75,7 +76,7 @@ pub fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
     is_free && may_leave
 }
 
-/// Returns whether a plain command may touch a lent key, and so must run as a step that can be rolled back.
+/// Returns whether a command may touch a key locked for another shard, and so may have to be rolled back.
 #[inline]
 pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool {
     let loans = keyspace.loans();
@@ -86,7 +87,7 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
     meets_lock && !(keyspace.has_planted(bugs::MARK_PASSES_LOCKS) && is_of_marks(command.spec()))
 }
 
-/// Runs a logged command as a step that can be rolled back. With a receipt id, every replica keeps its reply.
+/// Runs a logged command so that it can be rolled back. If it has a `ReceiptId`, all replicas keep its reply.
 pub(crate) fn run_as_step(
     keyspace: &mut Keyspace,
     logged: &[u8],
@@ -108,8 +109,8 @@ pub(crate) fn run_as_step(
     let tried = trials
         .iter()
         .map(|id| keyspace.loans().trial_replies(*id).map(<[u8]>::to_vec));
-    // A command on all keys gets here only while keys are locked. Do not start it: pinning a view could not
-    // be rolled back.
+    // A command on all keys gets here only while keys are locked. Do not start it: it may pin a snapshot,
+    // which could not be rolled back.
     let Some(tried) = tried
         .collect::<Option<Vec<_>>>()
         .filter(|_| !meets_all_locks(command.spec()))
@@ -129,8 +130,8 @@ pub(crate) fn run_as_step(
     ran
 }
 
-/// Runs a command, and buffers its reply if a client or a receipt needs it. `tried` holds the replies that
-/// other shards have computed for it.
+/// Runs a command, and buffers its reply if a client awaits it or it must be stored for a failover. `tried`
+/// holds the replies that other shards have computed for the command.
 pub(crate) fn run_for_draft(
     keyspace: &mut Keyspace,
     command: &Command<'_>,
@@ -159,7 +160,7 @@ pub(crate) fn run_for_draft(
     }
 }
 
-/// Runs a read as a step, which stops at a lock or a limit. A reply of more than `bytes_max` is truncated.
+/// Runs a read, which stops at a locked key or a limit. A reply of more than `bytes_max` is truncated.
 pub fn run_read(
     keyspace: &Keyspace,
     spec: &Spec,
@@ -176,7 +177,7 @@ pub fn run_read(
             Some(bytes_max) => Draft::within(bytes_max, write),
             None => Draft::of(keyspace.reply_room(1), write),
         };
-        // Charge for the reply even if it is discarded, or one turn could build any number of them.
+        // Charge even for a discarded reply, or the event loop could build any number without a pause.
         keyspace.meter().on_own_copy(draft.stored.len());
         ran = Ran::Replied(draft);
     };
@@ -185,7 +186,7 @@ pub fn run_read(
         .map_or_else(Ran::TakenBack, |()| ran)
 }
 
-/// Serializes the keys that this shard sends for a loan, as lender or on return; `None` if the loan is gone.
+/// Serializes the keys that this shard lends to another, or returns to their owner; `None` if the loan ended.
 pub fn pack(keyspace: &Keyspace, id: LoanId, since: LockedAt) -> Option<Bytes> {
     let (locks, borrowed) = (keyspace.loans().locks(), keyspace.loans().borrowed());
     if let Some(lock) = locks.get(&id).filter(|lock| lock.since == since) {

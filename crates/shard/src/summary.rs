@@ -15,7 +15,7 @@ use kvorum_resp::{Args, Replies};
 use crate::format::chunk::SnapshotHeader;
 use crate::moves::Moves;
 
-/// The counts, slots, locks, ranges, pinned views and moves of a shard.
+/// The metadata of a shard: its counts, slots, locks, key ranges, pinned snapshots and slot moves.
 #[derive(Debug)]
 pub struct Summary {
     pub(crate) header: SnapshotHeader,
@@ -94,37 +94,34 @@ impl Summary {
         &self.keyspace
     }
 
-    /// Returns the state other than the keyspace, as of the last fully applied entry.
     #[inline]
     pub fn header(&self) -> &SnapshotHeader {
         &self.header
     }
 
-    /// Returns the index of the last fully applied entry.
     #[inline]
     pub fn applied(&self) -> Index {
         self.header.index
     }
 
-    /// Returns the replicated state of slot moves.
     #[inline]
     pub fn moves(&self) -> &Arc<Moves> {
         &self.header.moves
     }
 
-    /// Returns the loans for which this shard has locked keys.
+    /// Returns the ids of the loans (cross-shard locks) under which other shards hold keys of this shard.
     #[inline]
     pub fn lent(&self) -> impl Iterator<Item = &LoanId> {
         self.keyspace.loans().locks().keys()
     }
 
-    /// Returns the loans under which this shard has borrowed keys, each with its lender and phase.
+    /// Returns the loans under which this shard holds other shards' keys, each with the owner and its phase.
     pub fn borrowed(&self) -> impl Iterator<Item = (LoanId, GroupId, Phase)> {
         let loans = self.keyspace.loans().borrowed().iter();
         loans.map(|(id, loan)| (*id, loan.lender, loan.phase))
     }
 
-    /// Returns whether the shard lends or borrows any key.
+    /// Returns whether this shard has locked keys for another shard, or holds another shard's keys.
     #[inline]
     pub fn has_loans(&self) -> bool {
         !self.keyspace.loans().is_empty()
@@ -135,8 +132,8 @@ impl Summary {
         self.keyspace.loans().lock_on(name).is_some()
     }
 
-    /// Returns the next expiry time. While another thread has the shard, only those of pinned views are
-    /// known.
+    /// Returns the next expiry time. While another thread has the shard, keys are hidden, so only the expiry
+    /// times of pinned snapshots count.
     pub fn next_known_expiry(&self) -> Option<UnixMillis> {
         self.keyspace.next_expiry()
     }
@@ -146,37 +143,34 @@ impl Summary {
         self.keyspace.table().sample_residents(spacing, prng)
     }
 
-    /// See [`Keyspace::memory_by_slot`].
     pub fn memory_by_slot<'a>(&'a self, slots: &'a SlotSet) -> impl Iterator<Item = (Slot, u64)> {
         self.keyspace.memory_by_slot(slots)
     }
 
-    /// See [`kvorum_kv::flushed_at_once`].
     pub fn flushed_at_once(&self, spec: &Spec, args: Args<'_>, slots: &SlotSet) -> Option<SlotSet> {
         kvorum_kv::flushed_at_once(spec, args, &self.keyspace, slots)
     }
 
-    /// Answers a read of a pinned view.
+    /// Answers a read of a pinned view: a copy-on-write snapshot of the keyspace that every replica keeps.
     pub fn read_view(&self, args: Args<'_>, replies: &mut Replies<'_>) {
         kvorum_kv::read_view(&self.keyspace, args, replies);
     }
 
-    /// Removes the contents of all pinned views, to be freed. A shard on another thread keeps its own copy.
+    /// Removes the contents of pinned snapshots, to be freed. A shard on another thread keeps its copy.
     pub fn take_view_contents(&mut self) -> impl Send + use<> {
         self.keyspace.views_mut().take_contents()
     }
 
-    /// Releases the frozen view of a slot move. It is freed incrementally, or together with the summary.
+    /// Releases the snapshot that a slot move has read. It is freed incrementally, or along with `self`.
     pub fn let_go(&mut self, view: Frozen) {
         self.keyspace.let_go(view);
     }
 
-    /// Frees garbage in proportion to the work since the last call.
+    /// Frees the memory of deleted data, in proportion to the work done since the last call.
     pub fn free_for_work(&mut self) {
         self.keyspace.table_mut().free_for_work();
     }
 
-    /// See [`Keyspace::set_local_clock`].
     #[cfg(any(debug_assertions, feature = "planted"))]
     pub fn set_local_clock(&mut self, wall: UnixMillis) {
         self.keyspace.set_local_clock(wall);

@@ -64,31 +64,28 @@ use crate::rope::Rope;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotHeader {
     pub group: GroupId,
-    /// The index of the last applied entry.
     pub index: Index,
-    /// The term of the entry at `index`.
     pub term: Term,
     /// The members as of `index`, not as last appended.
     pub membership: Arc<Membership>,
-    /// The shard manager's last membership order that the group accepted or refused.
+    /// The last membership change from the shard manager that the group has accepted or refused.
     pub taken: Taken,
     /// The replicated state of slot moves.
     pub moves: Arc<Moves>,
     /// The shard manager's state; `None` in all groups but the manager's.
     pub manager: Option<Arc<kvorum_cluster::State>>,
-    /// The parts so far of a batch that spans several entries, while its last part is still to come.
+    /// The parts so far of a batch of commands that spans several entries, until its last part arrives.
     pub parts: Rope,
-    /// The scripts that [`short`](super::short) entries name by number.
+    /// The script texts that later entries refer to by number; see [`short`](super::short).
     pub texts: KeptTexts,
 }
 
-/// Encodes the items of a snapshot, one at a time. The view is released as the writer advances.
+/// Encodes a snapshot item by item, from a copy-on-write view of the keyspace that it releases as it goes.
 #[derive(Debug)]
 pub(super) struct ItemWriter {
     /// `None` once the header is encoded.
     header: Option<SnapshotHeader>,
     view: View,
-    /// The item that was encoded last.
     pub(super) item: Vec<u8>,
     pub(super) subject: Subject,
     slot: Slot,
@@ -97,14 +94,14 @@ pub(super) struct ItemWriter {
     pub(super) is_ended: bool,
 }
 
-/// The class of a snapshot item, which tells a patch writer how to search for it in the base snapshot.
+/// The class of a snapshot item. The writer of an incremental snapshot uses it to find the item in the base.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Subject {
     Key {
         slot: Slot,
         version: u64,
     },
-    /// Elements of the last key.
+    /// A chunk of the elements of the collection whose key came before.
     Elements,
     Other,
 }
@@ -153,7 +150,7 @@ impl ItemWriter {
     }
 }
 
-/// Serializes a view into snapshot chunks, one at a time. It can run on any thread.
+/// Serializes a copy-on-write view of the keyspace into snapshot chunks. It can run on any thread.
 #[derive(Debug)]
 pub struct ChunkWriter {
     items: ItemWriter,
@@ -161,7 +158,7 @@ pub struct ChunkWriter {
 }
 
 impl ChunkWriter {
-    /// Creates a writer that cuts this view into chunks of `chunk_bytes`. The last chunk may be shorter.
+    /// Creates a writer that cuts the snapshot into chunks of `chunk_bytes`. The last may be shorter.
     ///
     /// # Panics
     /// If a chunk of that size has no room beyond its header.
@@ -173,7 +170,6 @@ impl ChunkWriter {
         }
     }
 
-    /// Returns whether the last chunk has been produced.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.chunks.is_done()
@@ -327,7 +323,6 @@ fn put_session(out: &mut Vec<u8>, row: &SessionRow) {
 
 #[derive(Debug)]
 pub struct Loaded {
-    /// The state other than the keyspace.
     pub header: SnapshotHeader,
     pub keyspace: Keyspace,
     /// The total size of the chunks read.
@@ -376,7 +371,6 @@ impl ChunkReader {
         }
     }
 
-    /// Returns the memory that the state loaded so far uses.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.state.loader.memory_bytes()
@@ -392,7 +386,7 @@ impl ChunkReader {
         self.load_items()
     }
 
-    /// Returns the file number of the base snapshot, if a patch needs more of its bytes to continue.
+    /// Returns the base snapshot's file number, if an incremental snapshot needs more of its bytes.
     #[must_use]
     pub fn wanted_base(&self) -> Option<u64> {
         self.patching.wanted_base()

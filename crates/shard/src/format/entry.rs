@@ -95,7 +95,7 @@ pub(super) const SHORT: u8 = 12;
 /// The offset of the first command in an entry.
 const COMMANDS_AT: usize = HEADER_BYTES + CEILING_BYTES;
 
-/// The flag bits of a part of a long entry.
+/// The flag bits of an entry that holds one part of a batch too long for a single entry.
 const IS_LAST: u8 = 1;
 const HAS_STEPS: u8 = 2;
 const HAS_HEADROOM: u8 = 4;
@@ -165,14 +165,12 @@ impl EntryBuilder {
         Ok(())
     }
 
-    /// Returns the current size of the entry, header included.
     #[must_use]
     #[inline]
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Returns the number of commands added so far.
     #[must_use]
     pub fn count(&self) -> usize {
         self.count
@@ -230,14 +228,13 @@ pub struct Part<'a> {
     pub offset: u32,
     /// True for the last part, at which the commands run.
     pub is_last: bool,
-    /// True in the last part if any command of the batch is a step of a loan between shards.
+    /// True in the last part if any command of the batch locks, borrows or returns keys between shards.
     pub has_steps: bool,
     /// This part's slice of the encoded commands. It comes last in the entry.
     pub bytes: &'a [u8],
 }
 
 impl<'a> Part<'a> {
-    /// Encodes the part as a log entry.
     #[must_use]
     pub fn seal(&self, term: Term, index: Index, clock: UnixMillis) -> Bytes {
         let flags = u8::from(self.is_last) * IS_LAST
@@ -371,7 +368,7 @@ pub fn encode_move(term: Term, index: Index, clock: UnixMillis, entry: &MoveEntr
     seal(bytes, term, index, clock, MOVE)
 }
 
-/// Encodes an entry that accepts or refuses the shard manager's order to change the membership.
+/// Encodes an entry that accepts or refuses a membership change that the shard manager has requested.
 #[must_use]
 pub fn encode_order(term: Term, index: Index, clock: UnixMillis, taken: Taken) -> Bytes {
     let mut bytes = vec![0; HEADER_BYTES];
@@ -379,7 +376,7 @@ pub fn encode_order(term: Term, index: Index, clock: UnixMillis, taken: Taken) -
     seal(bytes, term, index, clock, ORDER)
 }
 
-/// Appends the group's last decision on a membership order: its number (8 bytes) and a refused flag.
+/// Appends the group's last decision on a requested membership change: its number (8 bytes), a refused flag.
 pub(crate) fn put_taken(out: &mut Vec<u8>, taken: Taken) {
     out.extend_from_slice(&taken.order.get().to_le_bytes());
     out.push(u8::from(taken.refused));
@@ -627,7 +624,7 @@ pub fn commands(entry: &Entry) -> Commands<'_> {
     }
 }
 
-/// Returns whether applying this entry may run a step of a loan between shards.
+/// Returns whether applying this entry may lock, borrow or return keys for a cross-shard request.
 #[must_use]
 pub fn has_steps(entry: &Entry) -> bool {
     match content(&super::short::outline(entry)) {
@@ -702,7 +699,6 @@ impl<'a> Commands<'a> {
         Some((logged, Self { reader, ..*self }))
     }
 
-    /// Returns the encoded commands that are left.
     #[inline]
     pub fn rest(&self) -> &[u8] {
         self.reader.rest()

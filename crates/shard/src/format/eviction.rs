@@ -28,14 +28,13 @@ const MARK: [u8; 2] = [255, 252];
 /// An eviction command: the keys to evict.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Victims<'a> {
-    /// The catalog version whose eviction policies chose the keys. A shard with a newer catalog evicts none
-    /// of them, since a policy may have changed.
+    /// The version of the settings (the catalog) whose eviction policies chose the keys. A shard with newer
+    /// settings evicts none of the keys, since a policy may have changed.
     pub catalog_version: u64,
     /// The name and version of each key.
     pub keys: Vec<(&'a [u8], u64)>,
 }
 
-/// Returns whether a logged command is an eviction.
 #[must_use]
 #[inline]
 pub fn is_eviction(logged: &[u8]) -> bool {
@@ -89,7 +88,7 @@ pub enum Hint {
     UsageWanted(GroupId),
     /// A part of the reply to `UsageWanted`. While no policy evicts, it lists the keys that were just read.
     Usage(GroupId, Vec<UsageCell>),
-    /// The sender's replica of this group has more expired data than its entries have removed.
+    /// The sender's replica of this group has expired keys left, and needs more log entries to remove them.
     ExpiryBacklog(GroupId),
     /// The memory that the sender has free for a request, in bytes.
     Headroom(u64),

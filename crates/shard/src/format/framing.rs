@@ -33,10 +33,9 @@ fn version_at(level: u32) -> u8 {
     if level == LEVEL_FIRST { 1 } else { 2 }
 }
 
-/// The size of a snapshot chunk's header.
 pub const CHUNK_HEADER_BYTES: usize = 28;
 
-/// The maximum size of an item: a session's row with all the replies that it may keep, with room to spare.
+/// The maximum size of a snapshot item. The largest is a client session with all its cached replies.
 const ITEM_BYTES_MAX: u64 = (SESSION_WINDOW + 1) * (KEPT_REPLY_BYTES_MAX as u64 + (1 << 20));
 
 /// The reason why a snapshot cannot be loaded.
@@ -82,7 +81,6 @@ impl From<Malformed> for ChunkError {
 #[derive(Debug)]
 pub(super) struct ChunkCutter {
     version: u8,
-    /// The number of payload bytes in a full chunk.
     room: usize,
     /// The encoded items. The bytes before `given` have already been emitted in chunks.
     stream: Vec<u8>,
@@ -123,7 +121,6 @@ impl ChunkCutter {
         put_block(&mut self.stream, item);
     }
 
-    /// Returns whether enough bytes are buffered for a full chunk.
     pub(super) fn is_full(&self) -> bool {
         self.stream.len() - self.given >= self.room
     }
@@ -195,7 +192,6 @@ impl ChunkChecker {
         Self::default()
     }
 
-    /// Returns whether the snapshot's last chunk has been checked.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.finished
@@ -300,7 +296,6 @@ impl ItemReader {
         self.checker.is_finished() && self.partial.is_empty()
     }
 
-    /// Returns the number of buffered stream bytes not consumed yet.
     pub(super) fn bytes_left(&self) -> usize {
         self.stream.len() - self.at
     }

@@ -45,56 +45,57 @@ use super::{put_numbers, read_count, read_flag};
 
 const MARK: [u8; 2] = [255, 255];
 
-/// One logged step of a loan, in which a lender shard locks keys for the home shard that runs a request.
+/// One logged step of a loan: a shard (the lender) locks keys and sends them to the shard that runs a
+/// cross-shard request (the home), which later returns them with its changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoanStep<'a> {
-    /// Runs a command that may use any key of the cluster. It depends on the tentative runs (trials) at the
-    /// lenders of the listed loans.
+    /// Runs a command that may use any key of the cluster. The listed loans name the other shards that have
+    /// tentatively run a part of it, and whose results it needs.
     Run(Option<Fixed>, Vec<LoanId>, &'a [u8]),
-    /// The lender locks the wanted keys for the home shard.
+    /// The shard that owns the wanted keys locks them for the shard that runs the request.
     Lend(LoanId, Cow<'a, Wants>),
-    /// The home shard stores a chunk of the keys that it borrows from this lender.
+    /// The shard that runs the request stores a chunk of the keys that it borrows from the given group.
     Borrow(LoanId, (GroupId, LockedAt), ParcelChunk),
-    /// The home shard stops using the borrowed keys.
+    /// The shard that runs the request stops using the keys that it has borrowed.
     Close(LoanId),
-    /// The lender applies a chunk of the home shard's changes to the lent keys.
+    /// The shard that owns the locked keys applies a chunk of the borrowing shard's changes to them.
     Return(LoanId, LockedAt, ParcelChunk),
-    /// The home shard forgets these loans, whose return the lenders have confirmed.
+    /// The borrowing shard forgets these loans of keys, since the owners have confirmed the keys' return.
     Forget(Vec<LoanId>),
-    /// The home shard runs the pipelined commands (bursts) of several front ends, all or none.
+    /// One shard runs batches of pipelined commands from several nodes' clients, all or none of them.
     Epoch(EpochStep<'a>),
-    /// A no-op that receives the reply of the next burst of the preceding `Epoch` in the same entry. Each
-    /// waiting client needs a logged command of its own.
+    /// A no-op that receives the next reply of the preceding `Epoch` in the same entry. It exists because
+    /// each waiting client needs a logged command of its own.
     Reply,
 }
 
-/// A logged epoch: the pipelined commands (bursts) of several front ends, which one home shard runs together.
+/// Batches of pipelined commands that span shards, and that one coordinating shard commits together.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EpochStep<'a> {
-    /// The loans under which the other shards have tentatively run their share of the commands.
+    /// The ids under which other shards have locked keys and tentatively run their share of the commands.
     pub trials: Vec<LoanId>,
-    /// The home shard's own share of the commands, encoded like a lender's trial.
+    /// The coordinating shard's own share of the commands, encoded like the other shards' shares.
     pub own: &'a [u8],
     pub bursts: Vec<EpochBurst>,
 }
 
-/// The map from one burst (pipelined commands) of an epoch to its replies in the shards' results.
+/// Locates the replies to one batch of pipelined commands in the results of the shards that ran it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EpochBurst {
     pub id: Option<ReceiptId>,
-    /// For each part of the burst: its shard (0 is the home, 1 the first loan's) and its number of replies.
+    /// For each part of the batch: its shard (0 coordinates, 1 is the first in `trials`) and its reply count.
     pub parts: Vec<(u64, u64)>,
 }
 
 /// A request's priority: the Lamport time at which it began to wait, and its group. Smaller is older.
 pub type Age = (u64, GroupId);
 
-/// A message about a loan, from one group's primary to another's.
+/// A message about lending keys for a cross-shard request, from one group's primary to another's.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LoanMessage {
     pub from: GroupId,
     pub to: GroupId,
-    /// The sender's Lamport clock, from which ages are taken.
+    /// The sender's Lamport clock, which orders waiting requests by age.
     pub stamp: u64,
     pub id: LoanId,
     pub note: LoanNote,
@@ -103,21 +104,22 @@ pub struct LoanMessage {
 /// The body of a [`LoanMessage`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoanNote {
-    /// The home shard requests keys, for a request of this age. The flag says that it knows the large sizes.
+    /// Asks the owner to lock and send keys, for a request of this age. The flag is true if the sender
+    /// already knows which of the values are large.
     Request(Age, bool, Arc<Wants>),
-    /// The lender reports the keys with large values and their sizes, so the home can avoid copying them.
+    /// The owner reports the keys with large values and their sizes, so the borrower can avoid copying them.
     Large(Vec<(Name, u64)>),
-    /// The lender does not serve all wanted keys.
+    /// The shard that was asked to lend keys does not serve all of them.
     NotHere,
-    /// The wanted keys or values exceed the size limit of a loan.
+    /// The wanted keys or values are too large to be sent to another shard.
     TooLarge,
-    /// The lender has locked the keys, and sends a chunk of them. A repeat asks for the loan's outcome.
+    /// The owner has locked the keys, and sends a chunk of them. It repeats this to ask what became of them.
     Offer(LockedAt, ParcelChunk),
-    /// The lender wants its keys back, because a request of this age waits for them there.
+    /// The owner wants its locked keys back, because a request of this age waits for them there.
     Recall(Age),
-    /// The home shard returns the keys, with a chunk of its changes.
+    /// The borrowing shard returns the keys to their owner, with a chunk of its changes.
     Return(LockedAt, ParcelChunk),
-    /// The lender has applied the return.
+    /// The owner of the keys confirms that it has applied the borrower's changes.
     Returned(LockedAt),
     /// Requests the next chunk of keys: the sender has applied this number of bytes of this stream.
     More(Term, u64),
@@ -250,14 +252,14 @@ pub fn put_step(out: &mut Vec<u8>, step: &LoanStep<'_>) {
     }
 }
 
-/// Returns whether a logged command is a step of a loan, rather than a plain command.
+/// Returns whether a logged command is a step in lending keys between shards, rather than a plain command.
 #[must_use]
 #[inline]
 pub fn is_step(logged: &[u8]) -> bool {
     logged.starts_with(&MARK)
 }
 
-/// Returns the client command, if any, inside a logged command whose receipt id is already stripped.
+/// Returns the client command, if any, inside a logged command whose `ReceiptId` prefix is already stripped.
 #[must_use]
 #[inline]
 pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
@@ -272,7 +274,7 @@ pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Decodes a logged step of a loan.
+/// Decodes a logged step in lending keys between shards.
 ///
 /// # Errors
 /// If the bytes are not exactly one step.

@@ -18,7 +18,7 @@ use kvorum_raft::Membership;
 const VOTER: u8 = 1;
 const OUTGOING: u8 = 2;
 const LEARNER: u8 = 4;
-/// Flag in the count field: a floor precedes the replicas.
+/// Flag in the replica count: the next field is the id below which a recovery expelled non-members.
 const HAS_FLOOR: u16 = 1 << 15;
 
 /// The most replicas that a membership can have here. Far above any practical group size.
@@ -56,7 +56,6 @@ pub fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
     }
 }
 
-/// Returns the number of bytes that [`put_membership`] appends.
 #[must_use]
 pub fn membership_len(membership: &Membership) -> usize {
     let has_floor = membership.floor > ReplicaId::default();

@@ -44,7 +44,6 @@ pub fn bounded(number: u64, reader: &Reader<'_>, what: &'static str) -> Result<u
     Ok(number)
 }
 
-/// Appends each number as a varint.
 pub fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
     for number in numbers {
         put_varint(out, *number);

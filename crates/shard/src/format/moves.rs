@@ -66,7 +66,6 @@ pub struct Chunk<'a> {
     pub from: GroupId,
     /// The slots of the move; only in the first chunk.
     pub slots: Option<SlotSet>,
-    /// This chunk's bytes of the stream.
     pub bytes: &'a [u8],
 }
 
@@ -79,11 +78,11 @@ pub struct StreamSummary {
     pub chunks: u64,
     /// The hash of the slots at the source.
     pub hash: u64,
-    /// The clock of the source when it sealed the slots.
+    /// The source's clock when it stopped serving the slots.
     pub clock: UnixMillis,
 }
 
-/// A step of a move in a group's log.
+/// A step of a slot move between two shards, as it is stored in the log of one of them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MoveEntry<'a> {
     /// The source streams the slots to the target.
@@ -93,7 +92,7 @@ pub enum MoveEntry<'a> {
         to: GroupId,
         slots: SlotSet,
     },
-    /// The target stages a chunk.
+    /// The target stores a chunk of the slots' data, but does not serve it yet.
     Stage(Chunk<'a>),
     /// The source stops serving the slots.
     Sealed { id: MoveId, attempt: u32 },
@@ -103,7 +102,7 @@ pub enum MoveEntry<'a> {
     Refused { id: MoveId },
     /// The target has refused: the source serves the slots again.
     Returned { id: MoveId },
-    /// The source cancels the move before it has sealed the slots.
+    /// The source cancels the move, which it may do only while it still serves the slots.
     Cancelled { id: MoveId },
     /// The target has the slots, so the source frees its copy.
     Dropped { id: MoveId },
@@ -174,7 +173,7 @@ fn read_whole(reader: &mut Reader<'_>) -> Result<StreamSummary, Malformed> {
     })
 }
 
-/// Appends a chunk to an entry or a message. The caller encodes the level before it.
+/// Appends a chunk to an entry or a message. The caller first encodes the source's feature level.
 pub fn put_chunk(out: &mut Vec<u8>, chunk: &Chunk<'_>) {
     let Chunk {
         level: _,
@@ -231,7 +230,6 @@ fn read_attempt(reader: &mut Reader<'_>) -> Result<u32, Malformed> {
     u32::try_from(attempt).map_err(|_| reader.malformed("attempt"))
 }
 
-/// Reads an entry's payload, up to the reader's end.
 pub fn read_entry<'a>(reader: &mut Reader<'a>) -> Result<MoveEntry<'a>, Malformed> {
     Ok(match reader.u8("kind of a move's entry")? {
         1 => MoveEntry::Sending {
@@ -532,7 +530,6 @@ fn read_map<K: Ord + Copy, V>(
     Ok(map)
 }
 
-/// Reads all moves of a group.
 pub fn read_moves(reader: &mut Reader<'_>) -> Result<Moves, Malformed> {
     Ok(Moves {
         outgoing: read_map(reader, read_outgoing)?,

@@ -20,7 +20,7 @@ use super::framing::{ChunkCutter, ChunkError, ItemReader};
 
 const BASE: u8 = 64;
 const KEPT: u8 = 65;
-/// The kind of a slot's item.
+/// The kind byte of the snapshot item that describes a slot.
 const SLOT: u8 = 3;
 
 /// The result of one step of a snapshot writer.
@@ -56,8 +56,8 @@ pub struct PatchWriter {
 }
 
 impl PatchWriter {
-    /// Creates a writer for this view, against the base snapshot with the given file number and slot
-    /// versions.
+    /// Creates a writer of the changes between a base snapshot and this view of the keyspace. The base is
+    /// given by its file number and the versions of its slots.
     #[must_use]
     pub fn new(
         header: SnapshotHeader,
@@ -115,7 +115,7 @@ impl PatchWriter {
 
     /// Searches the base for the current item, and consumes a match. `None` if more of the base is needed.
     fn seek(&mut self) -> Result<Option<bool>, Malformed> {
-        // Keys have the same order in view and base. Elements are compared only with the base's next item.
+        // Keys have the same order as in the base. Collection elements can match only the base's next item.
         let slot = match self.items.subject {
             Subject::Key { slot, version } if version <= self.versions.of(slot) => Some(slot),
             Subject::Elements if self.run.kept > 0 => None,
@@ -162,7 +162,7 @@ fn feed(base: &mut ItemReader, bytes: &[u8]) -> Result<(), ChunkError> {
     }
 }
 
-/// The reader's position in the base snapshot, if the file being read is a patch.
+/// The reader's position in the base snapshot, if the file being read is an incremental snapshot (a patch).
 #[derive(Debug, Default)]
 pub(super) struct Patching {
     number: Option<u64>,

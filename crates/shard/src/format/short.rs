@@ -49,8 +49,8 @@ pub fn seal_short(
     seal(short, term, index, clock, SHORT)
 }
 
-/// Restores the script texts that a short entry refers to by number. The result is only for apply: its length
-/// and checksum fields are invalid.
+/// Restores the script texts that an entry refers to by number. The result is only for apply: its length and
+/// checksum fields are invalid.
 ///
 /// # Panics
 /// If the state lacks a text. Continuing without the command would change the order of a pipeline.

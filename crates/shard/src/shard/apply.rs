@@ -51,7 +51,7 @@ pub trait Host {
         budget: &mut u64,
     );
 
-    /// Collects the events and changes that removing `keys` expired keys has recorded.
+    /// Called after `keys` expired keys were removed, to collect the notifications that this has recorded.
     fn expired(&mut self, keyspace: &mut Keyspace, keys: u64);
 
     /// Reports an applied step of a slot move. If `fits` is false, the step was stale and had no effect.
@@ -61,9 +61,9 @@ pub trait Host {
 /// The result of a whole entry, beside the replies to its commands.
 #[derive(Debug)]
 pub enum Decision {
-    /// A term has opened, or the members have changed.
+    /// The entry was a new primary's no-op, or a membership change.
     Nothing,
-    /// Commands or a step of a move have run, or the level (feature version) has risen.
+    /// Commands or a step of a slot move have run, or the shard's feature level has risen.
     Changed,
     /// An operator has recovered the group from one replica.
     Recovered,
@@ -152,7 +152,7 @@ impl Shard {
     }
 
     /// Collects the parts of a batch that spans several entries, and joins them at the last one. Also
-    /// restores the script texts of a short entry.
+    /// restores the script texts that an entry refers to by number.
     ///
     /// A primary proposes the parts in order, within its term, with no commands between them. So another
     /// term, other commands or another first part mean that it abandoned the batch, which then never runs.

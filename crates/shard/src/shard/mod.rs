@@ -55,20 +55,19 @@ impl Shard {
         })
     }
 
-    /// Returns the keyspace, for reads.
     #[inline]
     pub fn keyspace(&self) -> &Keyspace {
         &self.state.keyspace
     }
 
-    /// Returns the keyspace, for side effects, views and upkeep. Only [`Self::apply`] may write keys.
+    /// Returns the keyspace, to take snapshots or free memory. Only [`Self::apply`] may write keys.
     #[inline]
     pub fn keyspace_mut(&mut self) -> &mut Keyspace {
         &mut self.state.keyspace
     }
 
-    /// Returns a summary for the event loop to read while another thread has the shard. With `shows_keys` it
-    /// shares the keys copy-on-write, so each write costs a copy.
+    /// Returns a copy of the metadata, for the event loop to read while another thread has the shard. With
+    /// `shows_keys` it also shares the keys copy-on-write, so each write costs a copy.
     pub fn summarize(&self, shows_keys: bool) -> Box<Summary> {
         Box::new(Summary {
             header: self.header.clone(),
@@ -119,7 +118,6 @@ impl DerefMut for Shard {
 }
 
 impl<'a> Whole<'a> {
-    /// Returns the header and the keyspace, which together make a snapshot.
     pub fn snapshot(self) -> (SnapshotHeader, &'a Keyspace) {
         (self.0.header.clone(), &self.0.keyspace)
     }

@@ -18,7 +18,6 @@ use crate::precautions::Precautions;
 /// A job for another thread: apply the next commands of the current entry.
 #[derive(Debug)]
 pub struct ApplyJob {
-    /// The entry that the shard has begun to apply.
     pub entry: Entry,
     /// For each remaining command, whether a local client awaits its reply.
     pub awaited: Vec<bool>,
@@ -29,23 +28,20 @@ pub struct ApplyJob {
     pub precautions: Arc<Precautions>,
 }
 
-/// The results of an [`ApplyJob`].
 #[derive(Default, Debug)]
 pub struct Applied {
     /// The result of each command that has run, in order.
     pub results: Vec<CommandResult>,
     /// True if the job stopped before a command that exceeds the work limit for one command.
     pub is_next_long: bool,
-    /// The work units that the commands took.
     pub units: u64,
 }
 
 /// The result of one command, with its recorded side effects.
 #[derive(Debug)]
 pub struct CommandResult {
-    /// The reply or refusal.
     pub executed: Executed,
-    /// The changed keys, if a front end follows them for client tracking.
+    /// The changed keys, if they are needed to invalidate clients' caches (`CLIENT TRACKING`).
     pub changes: Option<Changes>,
     /// The commands that scripts have called, if a `MONITOR` client follows them.
     pub calls: Vec<ScriptCall>,
