@@ -34,7 +34,7 @@ pub enum BalanceMode {
     /// Not enabled yet, because a node may still run a version without balancing.
     #[default]
     NotBegun,
-    /// The cluster was upgraded, and no operator has decided. Only ordered ranges are balanced.
+    /// The cluster was upgraded, and no operator has decided. Only ordered key ranges are balanced.
     Undecided,
     /// The balancer moves primaries, slots and replicas to even out CPU load.
     On,
@@ -106,11 +106,11 @@ pub enum Cause {
         /// The mean size of the shards, or the size of the oversized one.
         bytes: u64,
     },
-    /// The requests to ordered ranges were uneven.
+    /// The requests to the key ranges of ordered databases were spread unevenly over the shards.
     RangeRequests,
-    /// The bytes of ordered ranges were uneven.
+    /// The data in the key ranges of ordered databases was spread unevenly over the shards.
     RangeBytes,
-    /// Two small, quiet ranges can be joined once they are in one shard.
+    /// Two small, quiet, adjacent key ranges can be merged once they are in one shard.
     RangeNeighbours,
 }
 
@@ -123,7 +123,7 @@ pub struct Step {
     pub cause: Cause,
 }
 
-/// A primary that an operator or the balancer has placed. Balancing by primary count leaves it alone.
+/// A primary that an operator or the balancer has chosen. Evening out primaries per node leaves it alone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PlacedPrimary {
     /// The replica that leads whenever it can.
@@ -137,7 +137,6 @@ pub struct PlacedPrimary {
 /// Invariants: all fields are empty while the mode is `NotBegun`; placed primaries and replicas exist.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Balancing {
-    /// Whether the cluster is balanced by load.
     pub mode: BalanceMode,
     /// True with `--shards auto`: the balancer adds shards for load and size.
     pub adds_shards: bool,
@@ -170,7 +169,7 @@ impl Balancing {
         placed.from.is_none().then_some(placed.replica)
     }
 
-    /// Returns whether the balancer has placed this replica, or anyone has placed it as the primary.
+    /// Returns whether the balancer has moved this replica, or it or an operator has made it the primary.
     pub(crate) fn has_placed(&self, group: GroupId, replica: ReplicaId) -> bool {
         let primary = self.primaries.get(&group);
         self.replicas.contains_key(&replica) || primary.is_some_and(|it| it.replica == replica)
@@ -194,7 +193,6 @@ impl Balancing {
 }
 
 impl State {
-    /// Returns the balancer's settings, placements and recent steps.
     #[must_use]
     pub fn balancing(&self) -> &Balancing {
         &self.balancing
@@ -253,7 +251,7 @@ impl State {
         Ok(reply)
     }
 
-    /// Records a placed primary. If the balancer moves it again, it still counts at its original node.
+    /// Records a chosen primary. If the balancer moves it again, it is still counted at its original node.
     fn remember_primary(&mut self, group: GroupId, replica: ReplicaId, from: Option<NodeId>) {
         let primaries = &mut self.balancing.primaries;
         let first = primaries.get(&group).and_then(|placed| placed.from);
@@ -379,8 +377,8 @@ impl State {
         Ok(Reply::Joined { config, groups })
     }
 
-    /// Adds the slots that the balancer moved for load to `kept`, so that a rebalancing leaves them in place,
-    /// up to each shard's even share. Short runs come first, since those are the hot slots.
+    /// Adds the slots that the balancer moved for CPU load to `kept`, so that a rebalancing leaves them in
+    /// place, up to each shard's even share. Short ranges of slots come first, since those are the hot ones.
     pub(crate) fn keep_loaded_slots(&mut self, shards: &BTreeSet<GroupId>, kept: &mut Kept) {
         let share = u32::from(self.slots.slot_count()) / shards.len().max(1) as u32;
         let mut room: BTreeMap<GroupId, u32> = shards.iter().map(|shard| (*shard, share)).collect();

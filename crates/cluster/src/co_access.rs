@@ -27,7 +27,7 @@ struct Circle {
     slots: Vec<Slot>,
     /// The shard on which an operator has placed some of these slots.
     placed_on: Option<GroupId>,
-    /// The most urgent reason among the pairs whose slots are on different shards.
+    /// The most urgent reason to join two of these slots that are on different shards now.
     reason: Option<Reason>,
 }
 
@@ -102,7 +102,7 @@ impl Circles<'_> {
     }
 }
 
-/// Chooses the shard on which to colocate these slots. `None` while any of them moves: its reports are stale.
+/// Chooses the shard to which all these slots should move; `None` while any of them is already moving.
 fn shard_for(state: &State, reported: &ReportedState, slots: &SlotRuns) -> Option<GroupId> {
     let shards: Option<BTreeSet<GroupId>> = slots.slots().map(|slot| state.wanted(slot)).collect();
     let shards = shards?;
@@ -132,7 +132,7 @@ fn shard_for(state: &State, reported: &ReportedState, slots: &SlotRuns) -> Optio
         state.may_bring(slots, *to).is_ok() && has_room(state, reported, *to, moving(*to))
     });
     let to = able.min_by_key(cost)?;
-    // Large slots wait until earlier bundles have arrived: shard sizes do not include data in transit.
+    // Move large slots only after earlier colocations are complete: shard sizes omit data in transit.
     let mut bundles = state.together().bundles.iter();
     (cost(&to).0 == 0 || bundles.all(|bundle| state.have_arrived(&bundle.slots))).then_some(to)
 }

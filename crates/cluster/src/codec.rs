@@ -46,14 +46,11 @@ pub const VERSION: u8 = 2;
 
 /// A value that can be serialized in the shard manager's format.
 pub(crate) trait Wire: Sized {
-    /// Appends the value's encoding.
     fn put(&self, out: &mut Vec<u8>);
-    /// Decodes one value.
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
 }
 
 impl State {
-    /// Serializes the state.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         seal(self)
@@ -93,7 +90,6 @@ impl State {
 }
 
 impl Request {
-    /// Serializes the request, as the body of an entry of the shard manager's log.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         seal(self)
@@ -116,7 +112,6 @@ impl Request {
 }
 
 impl Reply {
-    /// Serializes the reply.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         seal(self)

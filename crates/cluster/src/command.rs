@@ -21,7 +21,7 @@ use crate::together::Reason;
 pub enum ShardRef {
     /// The shard with this group id.
     Group(GroupId),
-    /// The shard with this name in the newest config.
+    /// The shard with this name in the newest config (the desired assignment of slots to shards).
     Name(String),
 }
 
@@ -33,12 +33,11 @@ pub struct NewShard {
     /// The distinct nodes for the shard's replicas; the first gets the preferred primary. With fewer than
     /// `wanted`, the shard starts under-replicated.
     pub nodes: Vec<NodeId>,
-    /// The number of replicas that the shard should have.
     pub wanted: u8,
 }
 
 /// A group's primary that confirms that a node has been silent for long enough to count as dead. If most of a
-/// group's voters are silent, the group has no primary, and the shard manager's primary testifies for it.
+/// group's voters are silent, the group has no primary, and the shard manager's primary stands in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Witness {
     /// The group for which the witness speaks. It must have a replica on the silent node.
@@ -57,8 +56,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The highest cluster-wide limits. At either value the planner limits that work per node instead, so a
-    /// larger cluster does more in parallel.
+    /// Settings with both cluster-wide limits at their maximum. At that value the planner limits moves or
+    /// replica changes per node instead, so that a larger cluster does more in parallel.
     pub const PER_NODE: Self = Self {
         moves_open_max: crate::limits::MOVES_OPEN_MAX,
         changes_open_max: crate::limits::SHARDS_MAX as u32,
@@ -125,8 +124,8 @@ pub enum Command {
         /// The shards to remove.
         shards: Vec<ShardRef>,
     },
-    /// Assigns slots to a shard in the next config. The assignment holds until the next `Join`, `Leave` or
-    /// `Rebalance`. (The 6.824 course's "Move".)
+    /// Assigns slots to a shard in the next version of the slot map. The assignment holds until the next
+    /// `Join`, `Leave` or `Rebalance`. (This is "Move" in MIT's 6.824 labs.)
     Assign {
         slots: SlotRuns,
         /// The shard that should own the slots.
@@ -134,7 +133,7 @@ pub enum Command {
     },
     /// Creates the next config with the slots spread evenly, unless they already are.
     Rebalance,
-    /// Enables the next three commands, which colocate slots. Proposed once every node's version knows them.
+    /// Enables the commands that keep co-accessed slots on one shard, once all nodes know them.
     BeginTogether,
     /// Turns the automatic colocation of co-accessed slots on or off.
     SetTogether {
@@ -143,9 +142,9 @@ pub enum Command {
     },
     /// Makes co-accessed slots a bundle, which is kept on one shard, and creates the next config.
     BringTogether {
-        /// The slots to bundle. They must include each existing bundle completely or not at all.
+        /// The slots to keep together. They must include each existing bundle completely or not at all.
         slots: SlotRuns,
-        /// The shard that gets the bundle.
+        /// The shard to which all of the slots are assigned.
         to: GroupId,
         reason: Reason,
     },
@@ -157,7 +156,7 @@ pub enum Command {
         is_on: bool,
         /// True if the cluster was created with `--shards auto`.
         adds_shards: bool,
-        /// The slots of ordered ranges. Earlier releases moved them as if an operator had placed them.
+        /// The slots that store ordered databases. Earlier releases recorded their moves as an operator's.
         ranges: SlotRuns,
     },
     /// Changes the balancer's settings. `None` leaves a setting as it is.
@@ -167,8 +166,8 @@ pub enum Command {
         /// Whether shards are added for load and size.
         adds_shards: Option<bool>,
     },
-    /// An operator's `Transfer`, which also pins: the voter leads whenever it can, until the next
-    /// `Rebalance`.
+    /// Like `Transfer`, but from an operator, and it also pins the primary: the voter leads whenever it can,
+    /// until the next `Rebalance`.
     PlacePrimary {
         group: GroupId,
         /// The voter that should be the primary.
@@ -227,14 +226,14 @@ pub enum Command {
         /// The voter that should be the primary.
         to: ReplicaId,
     },
-    /// Closes an outstanding order with its reported outcome.
+    /// Closes an order (the shard manager's instruction to a group or node) with its reported outcome.
     CloseOrder {
         order: OrderNumber,
         /// The result that the node or group has reported.
         outcome: Outcome,
     },
-    /// Updates the manager's stale record of a group's members, while no replica change is open. A group
-    /// sends this after it refused an order that was planned for another membership.
+    /// Updates the shard manager's stale record of a group's members, while no replica change is open. A
+    /// group sends this after it has refused an instruction that was planned for another membership.
     ReportMembers {
         group: GroupId,
         /// The membership that the group has committed.

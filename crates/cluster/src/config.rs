@@ -25,7 +25,7 @@ use crate::numbers::ConfigNumber;
 use crate::rebalance::{Kept, rebalance, rebalance_around};
 use crate::runs::{SlotRuns, SlotTable};
 
-/// A shard's name and initial nodes. They never change, so they are valid in every config with that shard.
+/// A shard's name and initial nodes. They never change, so they hold in every version of the slot map.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Founding {
     /// The shard's name for operators. It may be reused once the shard has left.
@@ -104,7 +104,6 @@ impl Config {
         }
     }
 
-    /// Returns the slots that this config assigns to a shard.
     #[must_use]
     pub fn slots_of(&self, shard: GroupId) -> SlotRuns {
         self.slots.slots_where(|owner| *owner == Some(shard))
@@ -137,7 +136,6 @@ impl Configs {
         &self.newest
     }
 
-    /// Returns the number of the oldest config that is kept.
     #[must_use]
     pub fn oldest_number(&self) -> ConfigNumber {
         self.oldest.number
@@ -385,7 +383,7 @@ mod tests {
         assert!(configs.assign(&every(0), GroupId(1)));
         assert!(configs.assign(&every(1), GroupId(2)));
         for step in 0..40 {
-            // Every other slot goes over and comes back: 4096 runs each time.
+            // All even slots move to the other shard, which changes 4096 slot ranges each time.
             assert!(configs.assign(&every(0), GroupId(2 - step % 2)));
         }
         let newest = configs.newest().number.get();

@@ -51,16 +51,14 @@ pub struct PlannedGroup {
 /// The bootstrap plan of a new cluster: its nodes, groups and settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
-    /// The cluster's id, chosen at random.
     pub cluster: ClusterId,
     /// The number of slots: 16384, or fewer in tests.
     pub slot_count: u16,
-    /// True if even the last shard may leave, so that the slots are unassigned. The scenarios of the 6.824
-    /// course need that; a cluster with data must not allow it.
+    /// True if even the last shard may leave, so that the slots are unassigned. Tests modelled on MIT's 6.824
+    /// labs need that; a cluster with data must not allow it.
     pub last_shard_may_leave: bool,
     pub settings: Settings,
     pub nodes: BTreeMap<NodeId, PlannedNode>,
-    /// The shard manager's group.
     pub manager: PlannedGroup,
     pub shards: BTreeMap<GroupId, PlannedGroup>,
 }

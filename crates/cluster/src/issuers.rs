@@ -33,7 +33,7 @@ pub(crate) struct Issuers {
 }
 
 impl Issuers {
-    /// Registers a new issuer, with the entry's index as its id. Evicts the least recently used if full.
+    /// Registers a client, with the entry's index as its id. Evicts the least recently used client if full.
     pub(crate) fn open(&mut self, index: Index) -> IssuerId {
         if self.known.len() >= ISSUERS_MAX {
             let silent = self
@@ -53,8 +53,8 @@ impl Issuers {
         id
     }
 
-    /// Returns the reply for a command that must not be applied: a duplicate, stale, or from an unknown
-    /// issuer.
+    /// Returns the reply for a command that must not be applied, because it is a duplicate or stale, or its
+    /// client is unknown.
     pub(crate) fn answered(&mut self, id: IssuerId, sequence: u64, index: Index) -> Option<Reply> {
         let Some(issuer) = self.known.get_mut(&id) else {
             return Some(Reply::Refused(Refusal::NoSuchIssuer));
@@ -69,7 +69,7 @@ impl Issuers {
     }
 
     /// Stores the reply to a new command, for retries. Does nothing if the command has evicted its own
-    /// issuer.
+    /// client.
     pub(crate) fn remember(&mut self, id: IssuerId, sequence: u64, reply: &Reply) {
         if let Some(issuer) = self.known.get_mut(&id) {
             issuer.sequence = sequence;

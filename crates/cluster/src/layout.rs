@@ -249,8 +249,8 @@ choices! {
     }
 }
 
-/// Follows the first release's fields of the state, and is empty until `BeginTogether`, so that release can
-/// read it. Afterwards: the on/off flag, the placed slots, the bundles.
+/// Encodes the on/off flag, the slots that operators have placed, and the sets of slots kept together. Until
+/// `BeginTogether` it encodes nothing, so that the first release, which lacks this part, can read the state.
 impl Wire for Together {
     fn put(&self, out: &mut Vec<u8>) {
         let Self {

@@ -3,8 +3,8 @@
 
 use kvorum_base::slot::SLOT_COUNT;
 
-/// The most slots in one move. A move restarts as a whole, blocks its slots as a whole while sealed, and its
-/// data is held twice. Small moves keep all three costs low.
+/// The most slots in one move. A move restarts as a whole, blocks all its slots during the final handover,
+/// and its data is held twice. Small moves keep all three costs low.
 pub const MOVE_SLOTS_MAX: u32 = 64;
 
 /// The most bytes of data in one slot move, where sizes are known. A single larger slot is moved alone.
@@ -29,7 +29,7 @@ pub const MOVES_OPEN_DEFAULT: u32 = 4;
 /// The most concurrent replica changes in a cluster from before per-node limits. Each copies a whole shard.
 pub const CHANGES_OPEN_DEFAULT: u32 = 4;
 
-/// The most configs that are kept for queries about the past. Each is stored as a delta.
+/// The most past versions of the slot map (configs) that are kept for queries. Each is stored as a delta.
 pub const CONFIGS_KEPT_MAX: usize = 4096;
 
 /// The most changed slot ranges and joined or left shards in all kept configs together: a quarter of a
@@ -64,11 +64,12 @@ pub const SESSION_BLOCK_MAX: u64 = 1 << 20;
 /// The most slots in one bundle (co-accessed slots kept on one shard). One primary serves all its requests.
 pub const BUNDLE_SLOTS_MAX: u32 = 64;
 
-/// The most slots in all bundles together; further co-accessed slots stay apart. Each bundled slot may cut a
-/// run of the slot map in three, and every client holds the map.
+/// The most slots that are moved to stay with co-accessed ones; further such slots stay apart. Each may cut a
+/// range of the slot map in three, and every client holds the map.
 pub const BUNDLED_SLOTS_MAX: u32 = 1024;
 
-/// Limits a shard's bundled slots to its even share of slots divided by this, or one full bundle if more.
+/// A shard may hold its even share of slots divided by this in bundles (sets of co-accessed slots that are
+/// kept together), or one full bundle if that is more.
 pub const BUNDLED_SHARE_DIVISOR: u32 = 16;
 
 /// Limits the size of a shard that receives co-accessed slots: the mean size, plus the mean divided by this,
@@ -76,7 +77,7 @@ pub const BUNDLED_SHARE_DIVISOR: u32 = 16;
 pub const BYTES_OVER_MEAN_DIVISOR: u64 = 4;
 
 /// The extra bytes above the mean that a shard may gain by colocating slots. In a small cluster any large
-/// value is far from the mean; this fits a few values that are too large to lend between shards.
+/// value is far from the mean; this fits a few values that are too large to copy for cross-shard requests.
 pub const BYTES_OVER_MEAN_FREE: u64 = 512 << 20;
 
 const _: () = assert!(MOVES_OPEN_DEFAULT <= MOVES_OPEN_MAX);
@@ -123,14 +124,15 @@ pub const SETTLE_MS: u64 = LOAD_WINDOW_MS + 2 * CHECK_MS;
 /// How long a balancing step must stay useful before it is taken. A spike is over before a move would help.
 pub const LASTING_MS: u64 = 15_000;
 
-/// Replaces [`LASTING_MS`] within [`FOLLOW_UP_MS`] of another step, since that load has lasted already. Does
-/// not apply to adding shards.
+/// The shorter wait that replaces [`LASTING_MS`] within [`FOLLOW_UP_MS`] of another balancing step, since the
+/// load has then lasted already. Does not apply to adding shards.
 pub const FOLLOW_UP_LASTING_MS: u64 = 5_000;
 
 /// The time after a balancing step in which the next one needs only [`FOLLOW_UP_LASTING_MS`] of observation.
 pub const FOLLOW_UP_MS: u64 = 60_000;
 
-/// The balancing steps for one node within [`STEPS_REMEMBERED_MS`] before backoff doubles each further wait.
+/// The number of balancing steps for one node in [`STEPS_REMEMBERED_MS`] after which the wait for each
+/// further step doubles.
 pub const STEPS_PER_NODE_FREE: usize = 6;
 
 /// The window in which a node's balancing steps count toward [`STEPS_PER_NODE_FREE`].
@@ -149,7 +151,7 @@ pub const SPLIT_BUSY_PERCENT: f64 = 85.0;
 pub const NOISE_PERCENT: f64 = 2.0;
 
 /// The expected extra cost of a request whose keys end up in several shards, as a multiple of its work. It
-/// then needs a loan, with two commits in each shard.
+/// then needs cross-shard locks, with two commits in each shard.
 pub const SPANNING_COST: f64 = 3.0;
 
 /// Work is expected to grow by this factor in a new shard, since its batches are smaller.
@@ -164,7 +166,7 @@ pub const BUSY_NODES_TRIED_MAX: usize = 16;
 /// The most shards of a busy node that the balancer tries to relieve, and the most targets it tries for each.
 pub const SHARDS_TRIED_MAX: usize = 3;
 
-/// The number of runs in the slot map beyond which the balancer moves only very hot slots singly.
+/// The number of ranges in the slot map beyond which the balancer moves a single slot only if it is very hot.
 pub const MAP_RUNS_MAX: usize = 1024;
 
 /// The fewest writes per second that must arrive at a node before the only shard's primary moves there.
@@ -173,13 +175,13 @@ pub const FOLLOWED_WRITES_MIN: u32 = 20;
 /// For how long writes must enter at a node without a replica before the only shard is copied there.
 pub const WRITES_COPY_LASTING_MS: u64 = 300_000;
 
-/// A shard that is added for load also gets cold slots: the number of all slots divided by this. An ordered
-/// range can split only into a free slot of its own shard.
+/// A shard that is added for load also gets cold slots: the number of all slots divided by this. It needs
+/// them because a key range of an ordered database can split only into a free slot of its own shard.
 pub const COLD_SLOTS_DIVISOR: u16 = 64;
 
-/// The pause after a move until the reported sizes and request rates of ordered ranges reflect it.
+/// The pause after a move until the reported sizes and request rates of key ranges reflect it.
 pub const RANGE_PAUSE_MS: u64 = 3_000;
 
-/// An ordered range is small and quiet below its size and request limits divided by this. Two such ranges
-/// together are far from either limit.
+/// A key range counts as small and quiet if it is below its size and request limits divided by this. Two such
+/// ranges together are far from either limit, and so can be merged.
 pub const RANGE_SMALL_DIVISOR: u64 = 8;

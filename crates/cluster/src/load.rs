@@ -13,8 +13,8 @@ use crate::limits::{BUSY_PERCENT, HOT_KEY_PERCENT};
 /// The CPU time that a shard or a slot takes on one node.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Work {
-    /// The CPU time that every replica pays: logging and applying writes. Also the reads that stay here when
-    /// the primary moves: those of the node's non-cluster (one-Redis) clients, and all reads at a follower.
+    /// The CPU time that stays on this node if the primary moves: logging and applying writes, all reads at a
+    /// follower, and the reads of the node's clients that are not cluster-aware.
     pub replicated: u32,
     /// The CPU time that moves with the primary: requests, reads and replication.
     pub primary: u32,
@@ -28,12 +28,10 @@ pub struct HotSlot {
     pub key: Option<Vec<u8>>,
 }
 
-/// The load of one replica.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ShardLoad {
     /// The replica's total CPU time: that of `hot_slots`, of `buckets`, and of requests without keys.
     pub work: Work,
-    /// The slots with the most work.
     pub hot_slots: BTreeMap<Slot, HotSlot>,
     /// The CPU time of the slots that are not hot, keyed by the slot number divided by
     /// [`BUCKET_SLOTS`](crate::limits::BUCKET_SLOTS).
@@ -43,14 +41,13 @@ pub struct ShardLoad {
     pub multi_slot_percent: u8,
 }
 
-/// The load of one node.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct NodeLoad {
     /// The CPU time that the node can get: one core, or less under a quota.
     pub capacity: u32,
     /// The CPU time that the node has spent, also on work that belongs to no shard.
     pub used: u32,
-    /// The writes per second from the node's non-cluster (one-Redis) clients. Others follow the primary.
+    /// The writes per second from clients that are not cluster-aware. Other clients connect to the primary.
     pub entering_writes: u32,
     /// The load of each of the node's replicas that had work.
     pub shards: BTreeMap<GroupId, ShardLoad>,
@@ -81,7 +78,6 @@ impl NodeLoad {
         (u64::from(time) * 100 / u64::from(self.capacity.max(1))).min(100) as u8
     }
 
-    /// Returns the node's CPU utilization in percent.
     #[must_use]
     pub fn busy_percent(&self) -> u8 {
         self.percent_of(self.used)

@@ -40,9 +40,8 @@ pub struct Move {
     pub slots: SlotRuns,
     /// The source shard; `None` if the slots never had an owner.
     pub from: Option<GroupId>,
-    /// The target shard.
     pub to: GroupId,
-    /// The order that started the move.
+    /// The number of the shard manager's instruction that started the move.
     pub order: OrderNumber,
     /// True if an operator has requested cancellation. The request may come too late.
     pub cancel_requested: bool,
@@ -51,21 +50,21 @@ pub struct Move {
 /// The proof of how a slot move ended: the deciding group and its log index. Closing a move requires it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Evidence {
-    /// The target applied `received`: it has the slots.
+    /// The target has applied the log entry that accepts the move, and owns the slots.
     Received {
         /// The target shard.
         by: GroupId,
         /// The index of that entry in the target's log.
         at: Index,
     },
-    /// The target applied `refused`: it will never get the slots by this move.
+    /// The target has applied the log entry that refuses the move, and will never get the slots by it.
     Refused {
         /// The target shard.
         by: GroupId,
         /// The index of that entry in the target's log.
         at: Index,
     },
-    /// The source applied `cancelled`, before it sealed the slots.
+    /// The source has applied the log entry that cancels the move, while it still served the slots.
     Cancelled {
         /// The source shard.
         by: GroupId,

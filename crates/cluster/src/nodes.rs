@@ -11,7 +11,6 @@
 
 use std::fmt;
 
-/// A host name or address, and a port.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Address {
     /// The host name or IP address, as other machines can use it.
@@ -39,7 +38,6 @@ pub struct Addresses {
     pub replica: Address,
     /// The address for connections from other nodes.
     pub peer: Address,
-    /// The HTTP interface.
     pub http: Address,
     /// The node's failure domains: `zone=NAME` and `host=NAME` (`zones.rs`).
     pub labels: Vec<String>,
@@ -75,7 +73,6 @@ pub enum Health {
     Damaged,
 }
 
-/// The shard manager's record of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Node {
     /// The random id that the node's data directory got when it was created.

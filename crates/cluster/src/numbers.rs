@@ -9,7 +9,7 @@ counter!(
     ConfigNumber
 );
 counter!(
-    /// The number of an order to a group or node. One counter serves all addressees.
+    /// The number of an instruction from the shard manager to a group or node. One counter serves them all.
     OrderNumber
 );
 counter!(

@@ -19,7 +19,7 @@ use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term};
 use crate::numbers::MoveId;
 use crate::shards::Members;
 
-/// The group or node that has to carry out an order.
+/// The group or node that has to carry out an order (an instruction of the shard manager).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Addressee {
     /// A group, which carries out the order through its Raft log.
@@ -93,9 +93,7 @@ pub enum Task {
 /// An outstanding instruction of the shard manager to a group or a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Order {
-    /// The group or node that has to carry out the order.
     pub to: Addressee,
-    /// The group that the order concerns.
     pub group: GroupId,
     pub task: Task,
     /// True if the shard manager no longer wants the order carried out.

@@ -100,7 +100,7 @@ struct Board<'a> {
     room: usize,
     /// The node of each new replica that is catching up or planned.
     receiving: Vec<NodeId>,
-    /// True if a change waits for a node that is receiving other replicas. Less urgent ones must not pass it.
+    /// True if a change waits for a node that is receiving other replicas. Less urgent changes must wait too.
     has_deferred: bool,
     commands: Vec<Command>,
 }
@@ -166,7 +166,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Returns the groups that could begin a replica change. Group 0 is first, since every repair needs it.
+    /// Returns the groups that could begin a replica change, the shard manager first: repairs need it.
     fn idle(&self) -> Vec<(GroupId, &'a Shard)> {
         self.state
             .shards()
@@ -188,9 +188,9 @@ impl<'a> Board<'a> {
         !is_full && !self.taken.contains(&(node, group)) && self.has_memory_for(node, group)
     }
 
-    /// Returns whether a node has the memory for a replica. A full node stops the writes of all its shards,
-    /// so it keeps a reserve. It may still get as full as a current node of the group, or that one could
-    /// never be replaced.
+    /// Returns whether a node has the memory for a new replica. A full node stops the writes of all its
+    /// shards, so a reserve stays free. The node may use that reserve if it gets no fuller than one of the
+    /// group's current nodes, which could otherwise never be replaced.
     fn has_memory_for(&self, node: NodeId, group: GroupId) -> bool {
         let percent = self.percent_with(node, group);
         let nodes = self.memory.nodes_of(group);

@@ -26,7 +26,7 @@ use crate::shards::{MANAGER, Stage};
 use crate::state::State;
 
 /// Returns the commands that bring the actual placement nearer to the desired one, to be proposed in this
-/// order. Empty if all is in place or already ordered. Call it again after each change of the state, and
+/// order. Empty if all is in place or under way. Call it again after each change of the state, and
 /// periodically to retry commands that were refused or had no effect.
 #[must_use]
 pub fn next_commands(state: &State, reported: &ReportedState) -> Vec<Command> {

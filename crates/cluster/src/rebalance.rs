@@ -84,9 +84,7 @@ pub fn shares(counts: &[u32], slot_count: u32) -> Vec<u32> {
 struct Balance {
     /// For each slot, the index of its shard in the sorted ids, or [`FREE`] or [`KEPT`].
     owners: Vec<usize>,
-    /// How many slots each shard has.
     counts: Vec<u32>,
-    /// How many slots each shard should have.
     shares: Vec<u32>,
 }
 
@@ -180,8 +178,8 @@ impl Balance {
         self.counts[shard] -= (last - first + 1) as u32;
     }
 
-    /// Scores freeing slots next to this neighbour: 2 if it is free or its shard needs slots, 1 if it may be
-    /// freed later, else 0.
+    /// Rates how good it is to free the slots next to this neighbouring slot, so that ranges stay long: 2 if
+    /// the neighbour is free or its shard needs slots, 1 if it may be freed later, else 0.
     fn pull(&self, neighbour: Option<&usize>) -> u32 {
         match neighbour {
             None | Some(&KEPT) => 0,

@@ -29,9 +29,9 @@ use crate::state::State;
 /// The number of node and group ids that a recovered shard manager skips, since lost entries may have used
 /// some. More than one command allocates, yet small enough to keep ids readable.
 const IDS_SKIPPED: u64 = 10_000;
-/// The number of order numbers and replica ids that a recovered shard manager skips.
+/// The number of instruction numbers and replica ids that the shard manager skips after its forced recovery.
 const NUMBERS_SKIPPED: u64 = 1_000_000;
-/// The number of session ids and of topology epochs that a recovered shard manager skips.
+/// The number of session ids and topology versions that the shard manager skips after its forced recovery.
 const FAR: u64 = 1 << 32;
 /// The bits of `State::newness` for the log index. The higher bits count the manager's recoveries.
 const ENTRIES_BITS: u32 = 40;
@@ -43,9 +43,7 @@ const NUMBER_BITS: u32 = 60;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Recovery {
     pub group: GroupId,
-    /// The surviving replica.
     pub replica: ReplicaId,
-    /// The node of the surviving replica.
     pub node: NodeId,
     /// The index in the group's log from which the survivor was the only voter.
     pub at: Index,
@@ -59,14 +57,13 @@ impl State {
         Index((self.generation << ENTRIES_BITS) + self.applied.get())
     }
 
-    /// Returns the most recent forced recoveries, oldest first.
     #[must_use]
     pub fn recoveries(&self) -> &[Recovery] {
         &self.recoveries
     }
 
-    /// Returns the replica id below which a forced recovery of group 0 should expel all others. It is far
-    /// above any id that the lost replicas can have issued.
+    /// Returns the replica id below which a forced recovery of the shard manager should expel all other
+    /// replicas. It is far above any id that the lost replicas can have issued.
     #[must_use]
     pub fn manager_floor(&self) -> ReplicaId {
         ReplicaId(self.next.replica.get() + NUMBERS_SKIPPED)
@@ -119,7 +116,7 @@ impl State {
         Ok(Reply::Ordered(order))
     }
 
-    /// Records a forced recovery that a group's log has committed. Refuses a duplicate by its known `floor`.
+    /// Records a forced recovery that a group has committed. A duplicate is refused, since `floor` must rise.
     pub(crate) fn record_recovery(
         &mut self,
         group: GroupId,

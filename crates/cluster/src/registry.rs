@@ -119,8 +119,8 @@ impl State {
     }
 
     /// Declares a node dead if, for most groups with a voter there, a primary on another node confirms its
-    /// silence. Group 0 does not count, since its primary is the proposer. Nor does a replica that is still
-    /// joining: its group's primary may not talk to it yet.
+    /// silence. The shard manager's group does not count, since its primary is the proposer. Nor does a
+    /// replica that is still joining: its group's primary may not talk to it yet.
     pub(crate) fn report_dead(
         &mut self,
         id: NodeId,

@@ -134,7 +134,7 @@ impl State {
     }
 
     /// Abandons a replica change. It ends immediately if the new replica is not created yet, since the group
-    /// knows nothing of it. Otherwise the order is only withdrawn, and the group's log decides.
+    /// knows nothing of it. Otherwise the instruction is only withdrawn, and the group's log decides.
     pub(crate) fn abandon_change(&mut self, group: GroupId) -> Result<Reply, Refusal> {
         let shard = self.shards.get(&group).ok_or(Refusal::NoSuchShard)?;
         let change = shard.change.ok_or(Refusal::NotChanging(group))?;
@@ -191,7 +191,7 @@ impl State {
             return Err(Refusal::WrongEvidence);
         }
         let order = self.orders.remove(&number).expect("it is outstanding");
-        // The change of replicas of which the order is a step.
+        // Find the replica change, if any, that was waiting for this instruction's outcome.
         let change = self.shards[&order.group].change;
         let change = change.filter(|change| change.order == number);
         match outcome {
@@ -290,7 +290,7 @@ impl State {
         }
     }
 
-    /// Records a membership that a group reports outside of any order.
+    /// Records a membership that a group reports by itself, not as the result of an instruction.
     pub(crate) fn report_members(
         &mut self,
         group: GroupId,

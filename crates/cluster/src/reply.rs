@@ -76,7 +76,7 @@ pub enum Refusal {
     LastShard,
     /// The shard is still being created, or is retired already.
     NotServing(GroupId),
-    /// The shard is one of the newest config, or still has slots or open moves.
+    /// The shard cannot be deleted: it is in the desired slot map, or still has slots or open moves.
     StillNeeded(GroupId),
     /// The command's set of slots is empty, too large, or out of range.
     BadSlots,
@@ -100,18 +100,18 @@ pub enum Refusal {
     OtherMembers(Index),
     /// The group has no such replica, or it is no voter.
     NoSuchReplica(ReplicaId),
-    /// The node has, or had, a replica of the group.
+    /// The node has a replica of the group, or has yet to delete one.
     NodeTaken(NodeId),
-    /// Fewer replicas than wanted would be left.
+    /// The change would leave the shard with fewer replicas than it should have.
     BelowWanted,
     /// The replicas of this other node are being replaced, and only one node is emptied at a time.
     OneNodeAtATime(NodeId),
     /// The order is already closed, or was never issued.
     NoSuchOrder(OrderNumber),
-    /// An order of this kind is outstanding.
+    /// An earlier, conflicting instruction for the group is still outstanding. Holds its number.
     OrderOutstanding(OrderNumber),
-    /// The client's issuer id is unknown or was evicted. This command was not applied; the outcome of its
-    /// earlier commands is unknown.
+    /// The id under which the client numbers its commands is unknown or was evicted. This command was not
+    /// applied; the outcome of the client's earlier commands is unknown.
     NoSuchIssuer,
     /// A command or balancing step with a later number was applied already, and this one's reply is not kept.
     Outdated,

@@ -14,7 +14,6 @@ use crate::numbers::MoveId;
 use crate::state::State;
 use crate::together::Reason;
 
-/// A group's last reported primary.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Primary {
     /// The primary's term. A report with a higher term replaces this one.
@@ -36,10 +35,9 @@ pub enum Phase {
     Decided,
 }
 
-/// The reported progress of a slot move.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Progress {
-    /// The source's attempt number. A report of a higher attempt wins, and within one the further progress.
+    /// The source's attempt number. Of two reports, the higher attempt wins, and then the further progress.
     pub attempt: u64,
     pub phase: Phase,
     /// The number of slots that have been sent in full once.
@@ -53,9 +51,7 @@ pub struct Progress {
 /// The unreplicated information that nodes have reported, as input for planning.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ReportedState {
-    /// The last reported primary of each group.
     pub primaries: BTreeMap<GroupId, Primary>,
-    /// The progress of each open slot move.
     pub moves: BTreeMap<MoveId, Progress>,
     /// Logical bytes of each shard.
     pub group_bytes: BTreeMap<GroupId, u64>,
@@ -75,7 +71,7 @@ pub struct ReportedState {
     pub meetings: BTreeMap<(Slot, Slot), Reason>,
     /// The nodes' current memory limits, which `CONFIG SET` may have changed; 0 for none.
     pub memory_limits: BTreeMap<NodeId, u64>,
-    /// True if the cluster was created with `--shards auto`. Once balancing has begun, the state has this.
+    /// True if the cluster was created with `--shards auto`. Unused after `BeginBalancing`.
     pub grows: bool,
     /// The load of each node that has lately reported it.
     pub loads: BTreeMap<NodeId, NodeLoad>,
@@ -131,7 +127,6 @@ impl ReportedState {
         self.group_bytes.retain(|group, _| there(group));
     }
 
-    /// Returns the node of a group's last reported primary.
     #[must_use]
     pub fn primary(&self, group: GroupId) -> Option<NodeId> {
         self.primaries.get(&group).map(|primary| primary.node)

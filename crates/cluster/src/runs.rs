@@ -15,7 +15,6 @@ use kvorum_base::Slot;
 pub struct SlotRuns(Vec<(u16, u16)>);
 
 impl SlotRuns {
-    /// Returns the empty set.
     #[must_use]
     pub fn none() -> Self {
         Self::default()
@@ -47,19 +46,16 @@ impl SlotRuns {
         set
     }
 
-    /// Builds a set from slots in any order.
     #[must_use]
     pub fn of_slots(slots: impl IntoIterator<Item = Slot>) -> Self {
         Self::of_runs(slots.into_iter().map(|slot| (slot.get(), slot.get())))
     }
 
-    /// Returns the union of the two sets.
     #[must_use]
     pub fn with(&self, other: &Self) -> Self {
         Self::of_runs(self.0.iter().chain(&other.0).copied())
     }
 
-    /// Returns the slots of this set that are not in `other`.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
         Self::of_slots(self.slots().filter(|slot| !other.contains(*slot)))
@@ -87,7 +83,6 @@ impl SlotRuns {
         &self.0
     }
 
-    /// Returns the slots in ascending order.
     pub fn slots(&self) -> impl Iterator<Item = Slot> + '_ {
         self.0
             .iter()
@@ -114,7 +109,6 @@ impl SlotRuns {
         before > 0 && self.0[before - 1].1 >= slot.get()
     }
 
-    /// Returns the highest slot in the set.
     #[must_use]
     pub fn last(&self) -> Option<Slot> {
         self.0.last().map(|(_, last)| Slot(*last))
@@ -148,7 +142,6 @@ pub struct SlotTable<T> {
 }
 
 impl<T: Clone + PartialEq> SlotTable<T> {
-    /// Creates a table of `slot_count` slots that all have this value.
     #[must_use]
     pub fn filled(slot_count: u16, value: T) -> Self {
         Self {
@@ -177,7 +170,6 @@ impl<T: Clone + PartialEq> SlotTable<T> {
         self.cells.get(usize::from(slot.get()))
     }
 
-    /// Returns all values, indexed by slot.
     #[must_use]
     pub fn cells(&self) -> &[T] {
         &self.cells

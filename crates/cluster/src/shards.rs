@@ -28,7 +28,6 @@ pub enum Role {
     Joining,
 }
 
-/// The shard manager's record of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Replica {
     /// The node that hosts the replica. It never changes.
@@ -56,7 +55,7 @@ pub struct Change {
     pub add: Option<ReplicaId>,
     /// The replica that is to be removed.
     pub remove: Option<ReplicaId>,
-    /// The order that is being carried out.
+    /// The shard manager's instruction for the change's current step.
     pub order: OrderNumber,
 }
 
@@ -75,7 +74,6 @@ pub struct Members {
 /// voter.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shard {
-    /// The shard's name and initial nodes.
     pub founding: Founding,
     pub replicas: BTreeMap<ReplicaId, Replica>,
     /// The number of replicas that the shard should have.
@@ -85,7 +83,6 @@ pub struct Shard {
     pub stage: Stage,
     /// The replica that should be the primary, if there is a preference.
     pub preferred: Option<ReplicaId>,
-    /// The replica change in progress, if any.
     pub change: Option<Change>,
     /// Non-members with a replica id below this one were expelled by a forced recovery; 0 if there was none.
     pub floor: ReplicaId,
@@ -112,13 +109,11 @@ impl Shard {
         }
     }
 
-    /// Returns the node of the preferred primary.
     #[must_use]
     pub fn preferred_node(&self) -> Option<NodeId> {
         Some(self.replicas.get(&self.preferred?)?.node)
     }
 
-    /// Returns the shard's replica on this node, if any.
     #[must_use]
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.replicas
@@ -127,7 +122,6 @@ impl Shard {
             .map(|(id, _)| *id)
     }
 
-    /// Returns the shard's voters, each with its node.
     pub fn voters(&self) -> impl Iterator<Item = (ReplicaId, NodeId)> + '_ {
         self.replicas
             .iter()

@@ -52,7 +52,7 @@ pub struct State {
     pub(crate) settings: Settings,
     pub(crate) next: Counters,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
-    /// All groups that have not been deleted, including group 0.
+    /// All groups that have not been deleted, including the shard manager's own.
     pub(crate) shards: BTreeMap<GroupId, Shard>,
     pub(crate) configs: Configs,
     /// The actual owner of each slot. The newest config has the desired one.
@@ -60,9 +60,8 @@ pub struct State {
     pub(crate) moves: BTreeMap<MoveId, Move>,
     pub(crate) orders: BTreeMap<OrderNumber, Order>,
     pub(crate) issuers: Issuers,
-    /// The most recent forced recoveries of groups.
     pub(crate) recoveries: Vec<Recovery>,
-    /// The number of forced recoveries of group 0, each of which may have lost entries.
+    /// The number of forced recoveries of the shard manager's own group, each of which may have lost entries.
     pub(crate) generation: u64,
     pub(crate) together: Together,
     pub(crate) balancing: Balancing,
@@ -89,7 +88,7 @@ impl State {
             self.applied
         );
         self.applied = index;
-        // Derive ids from `newness`, not from the raw index: indexes repeat after a recovery loses entries.
+        // Derive ids from `newness()`, which counts forced recoveries too: log indexes repeat after one.
         let index = self.newness();
         if let Some((issuer, sequence)) = request.once
             && let Some(reply) = self.issuers.answered(issuer, sequence, index)
@@ -208,14 +207,12 @@ impl State {
     }
 }
 
-/// Read-only queries.
 impl State {
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// Returns the index of the last applied entry.
     #[must_use]
     pub fn applied(&self) -> Index {
         self.applied
@@ -233,7 +230,6 @@ impl State {
         self.settings
     }
 
-    /// Returns all nodes that have not been removed.
     #[must_use]
     pub fn nodes(&self) -> &BTreeMap<NodeId, Node> {
         &self.nodes
@@ -248,7 +244,7 @@ impl State {
         }
     }
 
-    /// Returns all existing groups: those of the newest config, those that are leaving, and group 0.
+    /// Returns all existing groups: the shards in service, those that are leaving, and the shard manager.
     #[must_use]
     pub fn shards(&self) -> &BTreeMap<GroupId, Shard> {
         &self.shards
@@ -319,7 +315,6 @@ impl State {
         self.slots.slots_where(|owned| owned.owner == Some(group))
     }
 
-    /// Returns the open slot moves.
     #[must_use]
     pub fn moves(&self) -> &BTreeMap<MoveId, Move> {
         &self.moves

@@ -39,21 +39,21 @@ pub enum Reason {
 /// A set of slots that requests use together, and that the shard manager keeps on one shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bundle {
-    /// The bundle's slots, at least two.
+    /// The slots that are kept together, at least two.
     pub slots: SlotRuns,
-    /// The most urgent of the reasons for which slots were added to the bundle.
+    /// The most urgent of the reasons for which these slots were brought together.
     pub reason: Reason,
 }
 
 /// Whether the shard manager moves co-accessed slots to one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Mode {
-    /// Not enabled yet, because a node may still run a version without bundles.
+    /// Not enabled yet, because a node may still run a version that cannot colocate slots.
     #[default]
     NotBegun,
-    /// The shard manager creates and grows bundles.
+    /// The shard manager moves slots that requests use together to one shard.
     On,
-    /// An operator has turned it off. Existing bundles stay.
+    /// An operator has turned it off. Slots that are already together stay together.
     Off,
 }
 
@@ -62,22 +62,22 @@ pub enum Mode {
 /// Invariants: no slot is in two bundles; a bundle's slots are assigned to one shard; the limits hold.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Together {
-    /// Whether further slots are bundled.
+    /// Whether the shard manager brings further co-accessed slots together.
     pub mode: Mode,
     /// The slots that operators have placed since the last rebalancing.
     pub placed: SlotRuns,
-    /// The bundles, ordered by when they last grew, oldest first.
+    /// The sets of slots that are kept on one shard, ordered by when they last grew, oldest first.
     pub bundles: Vec<Bundle>,
 }
 
 impl Together {
-    /// Returns the total number of slots in all bundles.
+    /// Returns the total number of slots that are kept together with co-accessed ones.
     #[must_use]
     pub fn bundled(&self) -> u32 {
         self.bundles.iter().map(|bundle| bundle.slots.len()).sum()
     }
 
-    /// Returns the slots of all bundles as one set.
+    /// Returns all slots that are kept together with co-accessed ones, as one set.
     pub(crate) fn bundled_slots(&self) -> SlotRuns {
         SlotRuns::of_slots(self.bundles.iter().flat_map(|bundle| bundle.slots.slots()))
     }
@@ -103,7 +103,7 @@ impl State {
         self.newest().slots.get(slot).copied().flatten()
     }
 
-    /// Returns the shard to which the newest config assigns a bundle's slots.
+    /// Returns the shard that should own a bundle (a set of co-accessed slots that are kept together).
     #[must_use]
     pub fn shard_of(&self, bundle: &Bundle) -> Option<GroupId> {
         self.wanted(bundle.slots.last()?)
@@ -116,15 +116,15 @@ impl State {
         slots.all(|slot| self.owner(slot) == self.wanted(slot))
     }
 
-    /// Returns the number of slots in the bundles that are assigned to a shard.
+    /// Returns the number of a shard's assigned slots that are kept together with co-accessed ones.
     pub(crate) fn bundled_on(&self, shard: GroupId) -> u32 {
         let bundles = self.together.bundles.iter();
         let here = bundles.filter(|bundle| self.shard_of(bundle) == Some(shard));
         here.map(|bundle| bundle.slots.len()).sum()
     }
 
-    /// Returns the most bundled slots for one of `shards` shards. It never exceeds an even share of all
-    /// slots, or no rebalancing could be even.
+    /// Returns the most slots that one of `shards` shards may hold in co-accessed sets (bundles). It never
+    /// exceeds an even share of all slots, or no rebalancing could be even.
     fn bundled_on_one_max(&self, shards: usize) -> u32 {
         let share = u32::from(self.slots.slot_count()) / shards.max(1) as u32;
         (share / BUNDLED_SHARE_DIVISOR)
@@ -200,8 +200,8 @@ impl State {
         Ok(Reply::Config(self.newest().number))
     }
 
-    /// Dissolves all bundles of co-accessed slots. A slot that lies between slots of other shards goes to one
-    /// of those, so that the slot map gets its long runs back.
+    /// Stops keeping co-accessed slots together. A slot that lies between slots of other shards goes to one
+    /// of those shards, so that the slot map gets its long ranges back.
     pub(crate) fn forget_together(&mut self) -> Reply {
         let bundles = std::mem::take(&mut self.together.bundles);
         let slots = bundles.iter().flat_map(|bundle| bundle.slots.slots());
@@ -218,7 +218,7 @@ impl State {
         Reply::Config(self.newest().number)
     }
 
-    /// Assigns slots to a shard for an operator, and pins them. They leave any bundle that stays behind.
+    /// Assigns slots to a shard for an operator, and pins them. This may separate co-accessed slots.
     pub(crate) fn place(&mut self, slots: &SlotRuns, shard: GroupId) {
         self.configs.assign(slots, shard);
         if self.together.mode == Mode::NotBegun {
@@ -238,7 +238,7 @@ impl State {
     }
 
     /// Prepares a rebalancing over these shards, and unpins the slots that operators have placed. Returns the
-    /// shard for each bundled slot, and for each slot that the balancer moved for load.
+    /// shard for each slot in a bundle (a co-accessed set), and for each that the balancer moved for load.
     ///
     /// A bundle moves if its shard leaves, or if that spreads the bundles more evenly: they are the busy
     /// slots, and a new shard should take its part of them. A bundle that fits nowhere is dissolved.
@@ -293,9 +293,9 @@ impl State {
     }
 }
 
-/// Moves each bundle of slots to the shard with the fewest bundled slots, if the bundle has no shard or that
-/// evens them out. Returns whether any moved. Repeating this terminates: each move places a bundle for the
-/// first time, or lowers the sum of the squared loads.
+/// Moves each bundle (a set of co-accessed slots) to the shard with the fewest bundled slots, if it has no
+/// shard or that evens them out. Returns whether any moved. Repeating this terminates: each move places a
+/// bundle for the first time, or lowers the sum of the squared loads.
 fn reseat(
     seated: &mut [(Bundle, Option<GroupId>)],
     loads: &mut BTreeMap<GroupId, u32>,

@@ -25,7 +25,6 @@ pub const HOST_BYTES_MAX: usize = NAME_BYTES_MAX - HOST_LABEL.len();
 pub(crate) type Crowding = (usize, usize);
 
 impl Addresses {
-    /// Returns the node's zone label, if any.
     #[must_use]
     pub fn zone(&self) -> Option<&str> {
         self.label(ZONE_LABEL)

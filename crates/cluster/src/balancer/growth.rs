@@ -24,7 +24,7 @@ use crate::state::State;
 
 pub(super) fn step(state: &State, reported: &ReportedState) -> Option<(Action, Cause)> {
     let room = Room::new(state, reported);
-    // Pending moves may be waiting for free memory. Then only try to free some, by moving a large slot.
+    // Slots that wait to move may lack free memory. Then only try to free some, by moving a large slot.
     let owners = state.slots().cells().iter().map(|owned| &owned.owner);
     let is_in_place = owners.eq(state.newest().slots.cells());
     is_in_place
@@ -73,9 +73,9 @@ fn more_shards(
     Some((with_even_shares(state, shards.collect())?, cause))
 }
 
-/// Moves slots to a shard that was added for a few hot slots and holds almost no data, once a node is nearly
-/// full or a shard too large. Choosing the number of shards assumes that they are alike in size. The shard
-/// gets less than an even share if more would make its own nodes nearly full.
+/// Moves slots to a shard that was added for a few hot slots and holds almost no data. This happens once a
+/// node is nearly full or a shard too large, since the choice of the shard count assumes similar sizes. The
+/// shard gets less than an even share if more would make its own nodes nearly full.
 fn fill_small_shard(
     state: &State,
     reported: &ReportedState,

@@ -45,7 +45,7 @@ use model::Model;
 pub use ranges::{Range, Ranges};
 pub use verdict::Verdict;
 
-/// A candidate step against CPU load. The balancer takes it if it stays useful for long enough.
+/// A balancing action that would lower a node's CPU load. It runs if it stays useful for long enough.
 #[derive(Debug)]
 struct Watched {
     node: NodeId,
@@ -54,22 +54,22 @@ struct Watched {
     since_ms: u64,
 }
 
-/// Chooses the steps of balancing on the shard manager's primary.
+/// Runs on the shard manager's primary, and decides which slots, replicas or primaries to move next.
 #[derive(Debug, Default)]
 pub struct Balancer {
-    /// The last time at which a plan was pending or a move was open; initially the time of the first check.
+    /// The last time at which slots were moving or waiting to move; initially the time of the first check.
     moved_ms: u64,
-    /// The last time at which the cluster was unsettled: by a plan, a move, an order or an absent node.
+    /// The last time at which slots, replicas or primaries were changing, or a node was absent.
     unrest_ms: u64,
     next_check_ms: u64,
     watched: Option<Watched>,
-    /// The recent steps against load, each with its time and its node.
+    /// The recent balancing actions against CPU load, each with its time and the node that it relieved.
     taken: Vec<(u64, NodeId)>,
     verdict: Verdict,
 }
 
 impl Balancer {
-    /// Returns the reason why no step against load is taken right now.
+    /// Returns the reason why the balancer does nothing about CPU load right now.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         self.verdict
@@ -113,8 +113,7 @@ impl Balancer {
         {
             step = self.step_for_load(model, watched, now_ms);
         }
-        // Each move of a range invalidates the load figures, so pause longer while a busy node waits for
-        // relief.
+        // Moving a key range invalidates the load figures. Do it less often while a busy node needs them.
         let is_due = matches!(self.verdict, Verdict::Settling | Verdict::Watching(_))
             && model.as_ref().is_some_and(|it| !it.busy_nodes().is_empty());
         let pause_ms = if is_due {
@@ -152,7 +151,7 @@ impl Balancer {
             self.watched = Some(watched);
             return None;
         }
-        // Choose the step again: the watched one was chosen while the load figures were still rising.
+        // Choose the action again: the pending one was chosen while the load figures were still rising.
         let step = match watched.cause {
             Cause::Load { .. } => relief::step(model, node)?,
             _ => (watched.action.clone(), watched.cause),
@@ -195,8 +194,8 @@ impl Watched {
         }
     }
 
-    /// Finds a step for the busiest node that can be helped, or else one that moves the primary to the
-    /// writers.
+    /// Finds an action that relieves the busiest node that can be helped. Failing that, finds one that moves
+    /// the primary to the node at which most writes arrive.
     fn find(model: &Model<'_>, since_ms: u64) -> Option<Self> {
         let busy = model.busy_nodes().into_iter().take(BUSY_NODES_TRIED_MAX);
         let mut steps = busy.filter_map(|node| Some((node, relief::step(model, node)?)));
@@ -223,8 +222,8 @@ fn is_split(action: &Action) -> bool {
     matches!(action, Action::AddShards { .. })
 }
 
-/// Returns whether no order is outstanding and all replicas' nodes are in service: a node that replaces
-/// another adds no capacity. A dead node's orders do not count, since they stay until an operator removes it.
+/// Returns whether the shard manager awaits no instruction's result, and all replicas' nodes are in service:
+/// a node that replaces another adds no capacity. Instructions to dead nodes do not count, since they linger.
 fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
     let is_in = |node: &NodeId| state.nodes().get(node).is_some_and(|node| node.is_in());
     let mut replicas = (state.shards().values()).flat_map(|shard| shard.replicas.values());
@@ -237,7 +236,7 @@ fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
         && !reported.silent.iter().any(is_in)
 }
 
-/// Wraps a step in a command. Until balancing has begun, that must be a command that release 0.4.0 knows.
+/// Wraps a balancing action in a command. Until `BeginBalancing`, it uses only commands that 0.4.0 knows.
 fn command(state: &State, action: Action, cause: Cause) -> Option<Command> {
     if state.balancing().mode != BalanceMode::NotBegun {
         let number = state.balancing().steps_taken() + 1;

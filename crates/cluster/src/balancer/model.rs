@@ -33,7 +33,6 @@ pub(super) struct Cost {
     primary: f64,
 }
 
-/// The nodes that host a shard's voters, and the node of its primary.
 #[derive(Clone, Debug)]
 pub(super) struct Site {
     pub(super) nodes: Vec<NodeId>,
@@ -59,7 +58,7 @@ pub(super) struct Model<'a> {
     pub(super) reported: &'a ReportedState,
     /// The load of each node that is in service.
     pub(super) nodes: BTreeMap<NodeId, &'a NodeLoad>,
-    /// The shards of the newest config.
+    /// The shards of the newest slot assignment, each with its placement and load.
     pub(super) shards: BTreeMap<GroupId, Measured<'a>>,
     room: Room<'a>,
     /// The total CPU time of all shards on each node.
@@ -171,7 +170,6 @@ impl<'a> Model<'a> {
         (self.nodes.get(&node)).map_or(0.0, |load| 100.0 * time / f64::from(load.capacity))
     }
 
-    /// Returns a node's CPU utilization in percent.
     pub(super) fn percent(&self, node: NodeId) -> f64 {
         (self.nodes.get(&node)).map_or(0.0, |load| load.busy_percent().into())
     }
@@ -184,7 +182,7 @@ impl<'a> Model<'a> {
         busy
     }
 
-    /// Returns a node's hottest key. The balancer leaves it in place: it would keep any other node as busy.
+    /// Returns a node's hottest key. The balancer never moves it, since it would overload any other node too.
     pub(super) fn hottest_key(&self, node: NodeId) -> Option<HotKey<'a>> {
         self.nodes[&node].hot_keys().max_by_key(|hot| hot.percent)
     }
@@ -291,7 +289,7 @@ impl<'a> Model<'a> {
             && self.has_room(to, self.room.size(group))
     }
 
-    /// Returns whether a node may get a new replica. An unfit node may not: it leads nothing, so it would
+    /// Returns whether a node may get a new replica. An unhealthy node may not: it leads nothing, so it would
     /// look idle and attract every replica.
     pub(super) fn may_host(&self, node: NodeId) -> bool {
         !self.reported.unfit.contains(&node) && self.has_room(node, 1)
@@ -303,7 +301,7 @@ impl<'a> Model<'a> {
         !self.reported.full.contains(&node) && (bytes == 0 || percent < NEARLY_FULL_PERCENT)
     }
 
-    /// Predicts the effect of moving each set of slots to its site, where they cost `factor` times as much.
+    /// Predicts the CPU effect of moving each set of slots to new nodes, at `factor` times the cost.
     fn effect_of_slots(&self, parts: &[(Site, &SlotRuns)], factor: f64) -> Option<Effect> {
         let mut by_source: BTreeMap<GroupId, BTreeMap<usize, Vec<Slot>>> = BTreeMap::new();
         for (part, (_, slots)) in parts.iter().enumerate() {
@@ -317,7 +315,7 @@ impl<'a> Model<'a> {
         for (group, moving) in by_source {
             let source = self.shards.get(&group)?;
             let bytes_of = self.room.bytes_likely_in(group);
-            // Bundled slots do not count: they move with their co-accessed slots, so no request is split.
+            // Skip slots that move together with their co-accessed slots, since that splits no request.
             let share_of = |slots: &Vec<Slot>| {
                 let loose = slots.iter().filter(|slot| !bundled.contains(**slot));
                 self.cost_of(loose.copied()).total() / source.cost.total().max(1.0)
@@ -343,8 +341,8 @@ impl<'a> Model<'a> {
         slots.fold(Cost::default(), |sum, slot| sum + self.slot_cost(slot))
     }
 
-    /// Returns a step's gain in CPU percentage points: the margin between the node's load now, and the
-    /// highest load afterwards among it and the nodes that get work.
+    /// Returns an action's gain in CPU percentage points: `node`'s load now, minus the highest load
+    /// afterwards among `node` and the nodes that receive work.
     pub(super) fn gain(&self, node: NodeId, action: &Action, effect: &Effect) -> f64 {
         let gain_by = |before: &dyn Fn(NodeId) -> f64| {
             let after = |other: NodeId| before(other) + self.percent_of(other, effect.on(other));
@@ -355,15 +353,15 @@ impl<'a> Model<'a> {
         };
         let by_shards = gain_by(&|node| self.percent_of(node, self.shard_work.on(node)));
         match action {
-            // Ignore total CPU here. A pure follower acknowledges each small batch immediately, and so may
-            // seem more than half busy. Once it has clients of its own, batches grow and that work shrinks.
+            // Count only the shards' CPU time. A node with only followers acks each small batch at once, and
+            // so may seem over half busy. Once it has clients of its own, batches grow and that work shrinks.
             Action::AddShards { .. } => by_shards,
             _ => gain_by(&|node| self.percent(node)).min(2.0 * by_shards),
         }
     }
 
-    /// Returns the gain in percentage points for a node that sheds this CPU time. It counts up to three times
-    /// if the node has only light shards, since no single step could gain enough otherwise.
+    /// Returns the gain in percentage points for a node that sheds this CPU time. It is scaled up to
+    /// threefold if the node has only light shards, or no single move would gain enough.
     pub(super) fn relief(&self, node: NodeId, time: f64) -> f64 {
         let shards = self
             .nodes

@@ -40,7 +40,7 @@ impl Pool {
         let (bundled, slots) = (state.together().bundled_slots(), state.slots_of(group));
         let loose = (slots.slots()).filter(|slot| may_move(*slot) && !bundled.contains(*slot));
         let mut warm: Vec<_> = (loose.map(|slot| (slot, model.slot_cost(slot).total()))).collect();
-        // Each slot that moves singly fragments the slot map, which every client holds.
+        // Raise the bar for hot slots if the slot map, which every client holds, is already fragmented.
         let hot_percent = match state.owners().count() < MAP_RUNS_MAX {
             true => NOISE_PERCENT,
             false => 5.0 * NOISE_PERCENT,

@@ -28,9 +28,7 @@ use crate::state::State;
 /// A range of an ordered database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Range {
-    /// The slot that stores the range.
     pub slot: Slot,
-    /// The shard that serves the range.
     pub group: GroupId,
     /// The range's logical size.
     pub bytes: u64,
@@ -122,8 +120,8 @@ fn sums(ranges: &[Range], shards: &[GroupId], measure: Measure) -> BTreeMap<Grou
     sums
 }
 
-/// Returns the range whose move best halves the gap between a shard and the lowest one by `measure`, if that
-/// gap is large enough. The highest shard may have no such range, so each is tried in turn.
+/// Returns the key range whose move to the least loaded shard (by `measure`) best halves the gap between the
+/// two shards, if it is large enough. The most loaded shard may have no such range, so each is tried in turn.
 fn even_out<'a>(
     ranges: &'a [Range],
     shards: &[GroupId],
@@ -136,7 +134,7 @@ fn even_out<'a>(
     let mut ranked: Vec<(u64, GroupId)> = sums.iter().map(|(shard, sum)| (*sum, *shard)).collect();
     ranked.sort_unstable();
     ranked.iter().rev().find_map(|(sum, from)| {
-        // The threshold scales with the sum, since large sums differ more by chance alone.
+        // The required gap grows with the shard's total, since large totals differ more by chance alone.
         let difference =
             Some(sum - lowest).filter(|difference| *difference >= least.max(sum / 4))?;
         let helps = |range: &&Range| {

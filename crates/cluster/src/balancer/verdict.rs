@@ -10,7 +10,7 @@ use crate::runs::SlotRuns;
 /// The most slot ranges that a message for operators lists. Beyond that it gives only the number of slots.
 const RUNS_SHOWN_MAX: usize = 6;
 
-/// The reason why the balancer takes no step against CPU load right now.
+/// The reason why the balancer does nothing about CPU load right now.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Verdict {
     /// Balancing by load is not on.
@@ -24,11 +24,11 @@ pub enum Verdict {
     Idle,
     /// Nodes are busy, and no other node has clearly less to do.
     Even,
-    /// A step would relieve this node, and is taken if the load lasts.
+    /// The balancer has found an action that would relieve this node, and carries it out if the load lasts.
     Watching(NodeId),
     /// This node is busy because of a single key.
     HotKey(NodeId),
-    /// This node is busier than others, and no step would clearly help.
+    /// This node is busier than others, but no move of slots, replicas or primaries would clearly help.
     NoGain(NodeId),
 }
 
