@@ -15,10 +15,9 @@ use crate::plan::{CursorOptions, Format, SearchFormat};
 use crate::report::Report;
 use crate::value::{Row, Value};
 
-/// Clients expect the time of FT.HYBRID to be positive, also if the caller's clock has not moved.
+/// The least duration that FT.HYBRID reports. Clients expect a positive one, even if the clock has not moved.
 const ELAPSED_MS_MIN: f64 = 0.001;
 
-/// The result of a command.
 #[derive(Debug)]
 pub struct Answer {
     rows: Vec<Row>,
@@ -26,7 +25,7 @@ pub struct Answer {
     format: Format,
     /// The reply of FT.INFO or FT.SPELLCHECK, which have no rows.
     report: Option<Box<Report>>,
-    /// The rows of the vector search of FT.HYBRID with WITHCURSOR.
+    /// For FT.HYBRID with WITHCURSOR: the rows of the vector search, which get a cursor of their own.
     second_list: Option<Box<Table>>,
     elapsed_ms: f64,
 }
@@ -118,17 +117,15 @@ impl Answer {
         self
     }
 
-    /// Sets the time that FT.HYBRID reports.
     pub fn set_elapsed_ms(&mut self, elapsed_ms: f64) {
         self.elapsed_ms = elapsed_ms.max(ELAPSED_MS_MIN);
     }
 
-    /// The keys that [`Command::Keys`](crate::Command::Keys) or a search found.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.rows.iter().map(|row| &row.key[..])
     }
 
-    /// Converts the answer into its cursor, and the second cursor of FT.HYBRID. Fails without WITHCURSOR.
+    /// Converts the answer into a cursor, or into two for FT.HYBRID. Fails if the search had no WITHCURSOR.
     pub fn into_cursors(self) -> Result<(Cursor, Option<Cursor>), Self> {
         let (Format::Aggregate(Some(options)) | Format::Hybrid(Some(options))) = self.format else {
             return Err(self);
@@ -201,9 +198,10 @@ impl Cursor {
         }
     }
 
-    /// If the next page needs another batch, returns the arguments to append to those of the search.
+    /// If the next page needs more rows from the shards, returns the arguments that make the search fetch
+    /// them.
     ///
-    /// The batch is only a page if memory is short, or if an earlier attempt has failed.
+    /// They request only one page of rows if memory is short, or if an earlier attempt has failed.
     pub fn resumption(&mut self, has_room: bool) -> Option<Vec<Vec<u8>>> {
         if !self.has_more || self.rows.len() > self.options.count {
             return None;
@@ -216,7 +214,7 @@ impl Cursor {
         Some(batch.args(self.options.count))
     }
 
-    /// Continues with the batch that [`Self::resumption`] requested. The total stays that of the first batch.
+    /// Continues with the rows that [`Self::resumption`] requested. The total count does not change.
     pub fn refill(&mut self, mut next: Self) {
         (next.next_batch.delivered, next.layout.total) =
             (self.next_batch.delivered, self.layout.total);
@@ -242,7 +240,6 @@ impl Cursor {
         replies.integer(if self.is_done() { 0 } else { id as i64 });
     }
 
-    /// Whether all rows were read.
     pub fn is_done(&self) -> bool {
         self.rows.is_empty()
     }
@@ -252,13 +249,12 @@ impl Cursor {
         self.options.max_idle_ms
     }
 
-    /// The memory of the unread rows.
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
 }
 
-/// One entry of a result.
+/// One element of a search result in the reply.
 #[derive(Clone, Copy)]
 enum Part {
     Key,
@@ -269,7 +265,7 @@ enum Part {
 }
 
 impl Part {
-    /// The parts of each result of FT.SEARCH, or else of FT.AGGREGATE, with their names in RESP3.
+    /// Lists the parts of each result, with their RESP3 names. `search` is `None` for FT.AGGREGATE.
     fn list(search: Option<SearchFormat>) -> Vec<(&'static str, Self)> {
         let format = search.unwrap_or(SearchFormat {
             has_content: true,
@@ -353,7 +349,7 @@ impl Layout {
         }
     }
 
-    /// A property that a document lacks is left out, but a computed null is shown.
+    /// Writes a row's properties. One that the document lacks is left out, but a computed null is shown.
     fn reply_content(&self, row: &Row, replies: &mut Replies<'_>) {
         let shown = || {
             self.columns

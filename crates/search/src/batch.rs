@@ -9,7 +9,7 @@ use crate::syntax::{ArgCursor, Grammar};
 
 pub(crate) const RESUME: &str = "_RESUME";
 
-/// Where a later batch begins, and its size.
+/// The next batch of rows that a cursor fetches from the shards: the key after which it begins, and its size.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Batch {
     pub(crate) last_key: Vec<u8>,
@@ -27,7 +27,7 @@ impl Batch {
         })
     }
 
-    /// Returns the row count of the next batch from the size of the last. A few rows are a poor sample.
+    /// Returns the next batch's row count from the last one's size, capped since few rows are a poor sample.
     pub(crate) fn rows_after(rows: usize, bytes: usize) -> usize {
         (rows * BATCH_BYTES / bytes.max(1))
             .min(4 * rows)

@@ -7,7 +7,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Every budget allows some work, so every slice makes progress.
+    /// Creates a budget of at least one work unit, so that every call with a budget makes progress.
     pub(crate) fn new(units: u64) -> Self {
         Self {
             allowed: units.max(1),

@@ -18,16 +18,16 @@ use crate::pipeline::{Output, Table};
 use crate::plan::{Command, Format, Plan};
 use crate::request;
 
-/// The state of one search command at the front end, from its arguments to its answer.
+/// The state of one search on the node that serves the client, from its arguments to its answer.
 #[derive(Debug)]
 pub struct Coordinator {
     definition: Arc<Definition>,
     plan: Plan,
     request: Vec<u8>,
-    /// The sums so far, during a counting phase.
+    /// The shards' document and word counts so far, during the phase that collects statistics for scoring.
     counts: Option<Counts>,
     deep_page: Option<DeepPage>,
-    /// For BM25STD.NORM, the client's plan, while `plan` finds the best score.
+    /// With the scorer BM25STD.NORM: the client's plan, set aside while `plan` finds the best score.
     normalized: Option<Plan>,
 }
 
@@ -36,11 +36,11 @@ struct DeepPage {
     /// The client's arguments.
     args: Vec<Vec<u8>>,
     tries: u8,
-    /// The page without content, once it is found.
+    /// The keys of the requested page, without their documents, once a first search has found them.
     located: Option<Answer>,
 }
 
-/// The outcome of a phase.
+/// The outcome of a phase: one round of requests to all shards.
 #[derive(Debug)]
 pub enum Next {
     /// All shards must get the new [`Coordinator::request`].
@@ -53,7 +53,7 @@ impl Coordinator {
     /// Parses and plans the arguments after the name of the index.
     pub fn new(command: Command, args: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
         let mut coordinator = Self::direct(command, args, definition)?;
-        // The search for the keys of one page would have another best score, so BM25STD.NORM is never deep.
+        // Never true for BM25STD.NORM: a search for only one page's keys would divide by another best score.
         if coordinator.plan.is_deep {
             let args = args.iter().map(|word| word.to_vec()).collect();
             coordinator.search_page(DeepPage {
@@ -68,8 +68,8 @@ impl Coordinator {
     fn direct(command: Command, words: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
         let (mut plan, mut words) = (Plan::new(command, words, &definition)?, words.to_vec());
         if command == Command::Search && plan.branches[0].query.is_ranked_by_tags() {
-            // A named scorer makes the shards of every release rank the matches, and so plan the same
-            // columns. The client's own SCORER comes later, and wins.
+            // Name a scorer, so that shards of older releases also rank the matches, and plan the same
+            // columns. A SCORER from the client comes later in the arguments, and wins.
             words.splice(1..1, ["SCORER", "BM25STD"].map(str::as_bytes));
             plan = Plan::new(command, &words, &definition)?;
         }
@@ -91,7 +91,7 @@ impl Coordinator {
         })
     }
 
-    /// Whether the search scores by BM25STD.NORM. Valid before the first phase ends.
+    /// Returns whether the scorer is BM25STD.NORM. Valid only until the shards' first replies are merged.
     pub fn is_normalized(&self) -> bool {
         self.normalized.is_some()
     }
@@ -106,7 +106,7 @@ impl Coordinator {
         &self.request
     }
 
-    /// Merges a shard's partial result. Each slot must come once in a phase. An error ends the search.
+    /// Merges a shard's partial result. A phase must cover each slot once. An error ends the search.
     pub fn add(&mut self, partial: &[u8]) -> Result<()> {
         let mut reader = request::open(partial)?;
         if let Some(counts) = &mut self.counts {
@@ -129,7 +129,6 @@ impl Coordinator {
         }
     }
 
-    /// The memory of the rows or groups that this phase has merged so far.
     pub fn memory_bytes(&self) -> usize {
         self.plan
             .branches
@@ -170,13 +169,14 @@ impl Coordinator {
             Some(located) if located.keys().count() == answer.keys().count() => {
                 return Ok(Next::Done(answer.with_total(located.total())));
             }
-            // A key has stopped matching, and a short page would look like the last one.
+            // A key of the page no longer matches. Retry: a client would take a short page for the last one.
             Some(_) => page.tries += 1,
         }
         self.search_page(page).map(|()| Next::Again)
     }
 
-    /// Begins the next search for a deep page. The last resort is the client's own search.
+    /// Begins the next search for a page with a large offset: one finds its keys, and another loads them.
+    /// After too many retries, runs the client's search unchanged.
     fn search_page(&mut self, page: DeepPage) -> Result<()> {
         let mut words = Vec::from_iter(page.args.iter().map(Vec::as_slice));
         let count = page
@@ -211,7 +211,7 @@ impl Coordinator {
             .branches
             .drain(..)
             .map(|branch| match branch.query.nearest() {
-                // Only the nearest count as results.
+                // For KNN, the total count is that of the k nearest documents, not of all matches.
                 Some(_) => Table::of(branch.stage.into_table().rows),
                 None => branch.stage.into_table(),
             });

@@ -18,7 +18,7 @@ use crate::value::add_count;
 pub(crate) struct Counts {
     pub(crate) statistics: Statistics,
     pub(crate) building_shards: u64,
-    /// The documents that a building shard had to scan.
+    /// The number of documents that shards had to scan, because they are still building the index.
     pub(crate) pending: u64,
     failures: u64,
     /// The smallest key that failed to index, and the reason.
@@ -51,7 +51,7 @@ impl Counts {
         }
     }
 
-    /// Counts a document if it has failed.
+    /// Counts a document as an indexing failure, if it is one.
     pub(crate) fn maybe_add_failure(&mut self, document: &Document) {
         if let Some(reason) = document.failure()
             && reason != LEFT_OUT.as_bytes()
@@ -83,7 +83,7 @@ impl Counts {
         Ok(())
     }
 
-    /// The reply of FT.INFO. Clients expect some figures of Redis's own structures, which are 0.
+    /// Builds the reply of FT.INFO. The figures about Redis's internals that clients expect are 0.
     pub(crate) fn into_report(self, definition: &Definition) -> Report {
         let documents = self.statistics.documents;
         let ratio = |part: u64, whole: u64| part as f64 / whole.max(1) as f64;

@@ -34,13 +34,13 @@ pub(crate) struct Identifier {
     pub(crate) path: Option<Path>,
 }
 
-/// A checked FT.CREATE.
+/// The definition of an index: the parsed and validated arguments of FT.CREATE.
 #[derive(Clone, Debug)]
 pub struct Definition {
     args: Vec<Vec<u8>>,
     kind: Kind,
     prefixes: Vec<Vec<u8>>,
-    /// The text of FILTER, and its meaning, which depends on the fields.
+    /// The text of FILTER. The next field is its parsed form, which depends on the schema.
     filter_text: Option<Vec<u8>>,
     filter: Option<Filter>,
     score: f64,
@@ -94,7 +94,7 @@ impl Definition {
             args.end()?;
         }
         args.expect("ADD")?;
-        // Appended to the stored arguments, a leading option would change the last field.
+        // Refuse arguments that begin with an option: they are appended, so it would change the last field.
         let mut last = self.fields.last().expect("a schema has a field").clone();
         if !args.has(1) || last.parse_option(&mut args)? {
             return Err(bad_arguments("ADD"));
@@ -115,7 +115,6 @@ impl Definition {
         }
     }
 
-    /// The synonym groups, which expand the words of queries.
     pub fn synonyms(&self) -> &Synonyms {
         &self.synonyms
     }
@@ -131,7 +130,6 @@ impl Definition {
         &self.args
     }
 
-    /// The name of the index.
     pub fn name(&self) -> &[u8] {
         &self.args[0]
     }
@@ -146,7 +144,6 @@ impl Definition {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
-    /// Whether a key must also pass a FILTER to be a document.
     pub fn has_filter(&self) -> bool {
         self.filter.is_some()
     }
@@ -159,7 +156,7 @@ impl Definition {
         self.kind
     }
 
-    /// The factor of every document's score.
+    /// Returns the SCORE of FT.CREATE, by which every document's score is multiplied.
     pub(crate) fn score(&self) -> f64 {
         self.score
     }
@@ -185,7 +182,7 @@ impl Definition {
         }
     }
 
-    /// The identifier for a name in RETURN or LOAD: that of a field, or else the name itself.
+    /// Resolves a name in RETURN or LOAD to a hash field or JSON path. A name in the schema takes precedence.
     pub(crate) fn identifier(&self, name: &[u8]) -> Result<Identifier> {
         match self.field_named(name) {
             Some(field) => Ok(self.fields[field].identifier().clone()),

@@ -30,20 +30,20 @@ use crate::stored::{Content, Item};
 use crate::text::tokenize;
 use crate::value::{ALLOCATION_BYTES, Value};
 
-/// The positions between two texts of one field, as in Redis, so that no usual slop spans them.
+/// The gap in word positions between two values of one field, as in Redis, so that no usual SLOP spans both.
 const VALUE_GAP: u64 = 100;
-/// The work for each indexed byte, which is mostly that of stemming.
+/// The cost of indexing one byte, in work units of about a nanosecond. Most of it is stemming.
 const BYTE_UNITS: u64 = 40;
-/// The work of reading and storing one element of a vector.
+/// The cost of reading and storing one element of a vector, in work units of about a nanosecond.
 const ELEMENT_UNITS: u64 = 20;
 
-/// The kinds of items of a text, in the low two bits of their varint. This word is its own stem.
+/// The kind of an encoded word that is its own stem. Kinds are in the low two bits of the length's varint.
 const PLAIN: u64 = 0;
-/// The stem is the word without its last bytes, whose number follows in a byte.
+/// The kind of an encoded word whose stem is a prefix of it. A byte with the length to cut off follows.
 const CUT: u64 = 1;
-/// A block with the stem follows.
+/// The kind of an encoded word that is followed by its stem, with a length prefix.
 const STEMMED: u64 = 2;
-/// No word: the length is the position of the next one. Further words follow without gaps.
+/// The kind of an item that is no word: its length field holds the position of the next word.
 const POSITION: u64 = 3;
 
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub(crate) struct Document {
     buffer: Arc<[u8]>,
     slot: Slot,
     expiry: Expiry,
-    /// The next expiry time of a hash field. After it, the record is out of date without any write.
+    /// The next expiry time of a hash field. After it, this indexed copy is stale even without a write.
     field_expiry: Expiry,
     /// The number of words, each times the weight of its field.
     length: u32,
@@ -63,14 +63,14 @@ pub(crate) struct Document {
 #[derive(Clone, Copy, Debug)]
 struct Expiry(Option<NonZeroU64>);
 
-/// A record that was just extracted from a key, with the vectors of each field.
+/// The searchable fields that were just read from a key, with the vectors of each field.
 pub(crate) struct Extracted {
     pub(crate) document: Document,
     vectors: Vec<Vec<Vector>>,
     pub(crate) units: u64,
 }
 
-/// One field of a record.
+/// The encoded words, tags, numbers or locations of one field of an indexed document.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct FieldData<'a>(&'a [u8]);
 
@@ -151,7 +151,7 @@ impl Extractor<'_> {
             let mut items = content.select(field.identifier())?;
             data.clear();
             if !items.is_empty() && items.iter().all(Item::is_null) {
-                // A null has no value, but it is not missing.
+                // A JSON null has no value to index, but the field does not count as missing.
                 let mut sort_value = Vec::new();
                 Value::Null.encode(&mut sort_value);
                 put_block(&mut data, &sort_value);
@@ -200,7 +200,7 @@ impl Extractor<'_> {
                 .collect();
         }
         for item in &items {
-            // The nulls of an array cost work, but do not count as input bytes.
+            // Count the whole JSON text here: an array's nulls cost work, but the loop below skips them.
             if let Item::Json(value) = item {
                 self.count_selected(value.text_len() as usize)?;
             }
@@ -296,7 +296,6 @@ impl Document {
         self.length.into()
     }
 
-    /// The reason why the key could not be indexed.
     pub(crate) fn failure(&self) -> Option<&[u8]> {
         self.has_failed.then(|| blocks(&self.buffer).nth(1))?
     }
@@ -336,7 +335,7 @@ impl<'a> FieldData<'a> {
         self.0.len()
     }
 
-    /// The field's first value, if the record has it. That saves a look-up of the key.
+    /// Returns the field's first value if the index has a copy, which saves reading the key to sort by it.
     pub(crate) fn sort_value(self, field: &Field) -> Option<Value> {
         match blocks(self.0).next() {
             None => Some(Value::Null),

@@ -8,10 +8,9 @@ use kvorum_base::Malformed;
 /// How much of a client's argument an error repeats.
 const EXCERPT_BYTES: usize = 64;
 
-/// The failure text in the record of a key that FILTER excludes. No client sees it.
+/// The failure reason that the index stores for a key that FILTER excludes. No client sees it.
 pub(crate) const LEFT_OUT: &str = "left out by FILTER";
 
-/// An error reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Error(String);
 
@@ -36,7 +35,6 @@ impl Error {
         Self::about(&format!("Unknown or unsupported {kind}"), argument)
     }
 
-    /// The whole reply, without the leading `-`.
     pub fn text(&self) -> &str {
         &self.0
     }

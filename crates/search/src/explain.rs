@@ -220,7 +220,8 @@ fn pattern(pattern: &Pattern) -> String {
     }
 }
 
-/// The parser makes an exclusive bound the inclusive one beside it. The client wrote the shorter one.
+/// Formats a numeric range. The parser turns an exclusive bound into the adjacent float, so of a bound and
+/// its neighbour, the one with fewer digits is what the client wrote.
 fn numeric(name: &str, range: &RangeInclusive<f64>) -> String {
     let spell = |bound: f64, beside: f64| match beside.to_string().len() < bound.to_string().len() {
         true => (beside + 0.0, "<"),

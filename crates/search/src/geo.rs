@@ -13,9 +13,9 @@ use crate::syntax::{bad_arguments, magnitude, named, number};
 
 /// The radius that GEODIST uses.
 const EARTH_RADIUS_METERS: f64 = 6_372_797.560_856;
-/// A cell is about a kilometre high, and its row and column fit 16 bits each.
+/// The resolution of the grid. A cell is about a kilometre high, and its row and column fit 16 bits each.
 const CELLS_PER_DEGREE: f64 = 100.0;
-/// A circle of more rows is covered by one range of whole rows, which is cheaper to plan.
+/// The most grid rows that are looked up separately. A taller circle uses one range, to plan faster.
 const SEPARATE_ROWS: u32 = 128;
 const UNITS: &[(&str, f64)] = &[("m", 1.0), ("km", 1000.0), ("mi", 1609.34), ("ft", 0.3048)];
 
@@ -90,7 +90,7 @@ impl Circle {
             longitude,
             latitude,
         } = self.center;
-        // The margin outweighs any rounding.
+        // Add a small margin, so that no rounding error can exclude a point of the circle.
         let height = (self.radius_meters / EARTH_RADIUS_METERS).to_degrees() + 1e-6;
         let width = height / cos((latitude.abs() + height).min(90.0).to_radians());
         let (south, north) = (grid_line(latitude - height), grid_line(latitude + height));

@@ -46,35 +46,35 @@ use term::{Term, terms_of, words_of};
 pub(crate) use union::Ids;
 pub(crate) use walk::Expansion;
 
-/// The work of finding or changing a term.
+/// The cost of finding or changing a term of the inverted index, in work units of about a nanosecond.
 pub(crate) const TERM_UNITS: u64 = 1000;
-/// The work of listing and comparing a term of a record.
+/// The cost of listing and comparing one term of a document, in work units of about a nanosecond.
 const COMPARE_UNITS: u64 = 150;
-/// The work of freeing a node of the dictionary or a chunk of records.
+/// The cost of freeing a B-tree node or a chunk of documents, in work units of about a nanosecond.
 const FREE_UNITS: u64 = 10_000;
 
-/// The documents of one definition at one shard.
+/// One shard's part of a search index.
 pub struct Index {
     current: Snapshot,
     vectors: BTreeMap<FieldId, VectorIndex>,
     codes: Codes,
-    /// The hash slots in which the index has at least one record.
+    /// The hash slots in which the index has at least one key.
     slots: SlotSet,
-    /// The ids of deleted documents that await their purge; see [`Self::bury`]. Each still has a record.
+    /// The ids of deleted documents whose data is still in the index; see [`Self::bury`].
     tombstones: RoaringBitmap,
-    /// All ids below `ids_end` that have no record, for reuse.
+    /// All ids below `ids_end` that no document has, for reuse.
     free_ids: RoaringBitmap,
     ids_end: u32,
 }
 
-/// The records and terms of one moment. A clone takes constant time.
+/// The index's documents and terms at one moment. A clone takes constant time.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     definition: Arc<Definition>,
     dictionary: Dictionary,
     records: Records,
     columns: Columns,
-    /// Counts the snapshots of the index.
+    /// A reference count of the index's snapshots, which shows whether any search still reads it.
     readers: Arc<()>,
 }
 
@@ -86,7 +86,7 @@ pub struct Garbage {
 }
 
 impl Index {
-    /// Creates an empty index. The same seed and calls give the same graphs.
+    /// Creates an empty index. The same seed and the same calls give the same HNSW graphs.
     pub fn new(definition: Arc<Definition>, seed: u64) -> Self {
         let vectors = definition
             .fields()
@@ -113,7 +113,6 @@ impl Index {
         }
     }
 
-    /// The definition that the index follows.
     pub fn definition(&self) -> &Arc<Definition> {
         &self.current.definition
     }
@@ -124,7 +123,7 @@ impl Index {
         self.current.definition = definition.with_synonyms(synonyms).into();
     }
 
-    /// Indexes a key, or removes it from the index if it is no longer a document. Returns the work.
+    /// Indexes a key, or removes it from the index if it no longer qualifies. Returns the work units spent.
     ///
     /// No later search may have an earlier clock, since what has expired by `clock` is left out.
     pub fn put(&mut self, stored: Stored<'_>, clock: UnixMillis) -> u64 {
@@ -146,7 +145,7 @@ impl Index {
         extracted.units + self.set_record(id, Some(extracted.document))
     }
 
-    /// Removes a key's document, if there is one. Returns the work.
+    /// Removes a key's document, if there is one. Returns the work units spent.
     pub fn remove(&mut self, key: &[u8]) -> u64 {
         self.forget_tombstone(key);
         let Some(id) = self.current.id_of(key) else {
@@ -157,12 +156,12 @@ impl Index {
         self.set_record(id, None)
     }
 
-    /// The slots in which [`Self::keys_in`] finds a key.
+    /// Returns the hash slots in which the index has at least one key.
     pub fn slots(&self) -> &SlotSet {
         &self.slots
     }
 
-    /// The keys of a slot that the index has, also those that have failed or expired.
+    /// Returns the index's keys in a slot, including those that have expired or could not be indexed.
     pub fn keys_in(&self, slot: Slot) -> impl Iterator<Item = &[u8]> {
         let ids = self
             .current
@@ -174,7 +173,6 @@ impl Index {
             .map(Document::key)
     }
 
-    /// The number of keys in all slots.
     pub fn key_count(&self) -> u64 {
         u64::from(self.ids_end) - self.free_ids.len()
     }
@@ -184,7 +182,7 @@ impl Index {
         self.vector_backlog() > 0
     }
 
-    /// Links and repairs the graphs for about `units`, and returns the work.
+    /// Inserts into and repairs the HNSW graphs for about `units` nanoseconds. Returns the units spent.
     pub fn maintain(&mut self, units: u64) -> u64 {
         let furthest_behind = self
             .vectors
@@ -193,7 +191,7 @@ impl Index {
         furthest_behind.map_or(0, |store| store.maintain(units))
     }
 
-    /// The store of each vector field in the order of the schema, to save or restore its graph's cache.
+    /// Returns the vector index of each vector field, in schema order, to save or restore its HNSW graph.
     pub fn vector_indexes(&mut self) -> impl Iterator<Item = &mut VectorIndex> {
         self.vectors.values_mut()
     }
@@ -339,15 +337,15 @@ impl Index {
 }
 
 impl Snapshot {
-    /// Updates the posting lists of words from a document's old record to its current one. Returns the work.
+    /// Updates the posting lists of words after a document has changed. Returns the work units spent.
     fn update_words(&mut self, id: u32, old: Option<&Document>) -> u64 {
         let [old_words, new_words] = [old, self.records.get(id)].map(|version| {
             version.map_or_else(Vec::new, |document| words_of(document, &self.definition))
         });
         let old_length = old.map_or(0, Document::length) as u32;
-        // The bounds of a block depend on the lengths of its documents.
+        // The score bounds in posting lists depend on document lengths, so a new length touches every word.
         let has_same_length = old_length == self.records.length_of(id);
-        // The new words were also counted for their highest frequency.
+        // Charge twice for the new words: they were also read to find the highest word frequency.
         let mut units = (old_words.len() + 2 * new_words.len()) as u64 * COMPARE_UNITS;
         let (mut old_runs, mut positions) = (runs(&old_words).peekable(), Vec::new());
         let mut set = |term: &Term, run: &[(Term, u32)]| {
@@ -395,7 +393,7 @@ impl Snapshot {
         self.dictionary.get(&Term::of_key(key))?.iter().next()
     }
 
-    /// All ids, in the order in which ties between their keys break.
+    /// Returns the document ids in the order of their keys (shortest first), starting after the key `behind`.
     pub(crate) fn ids_by_key(&self, behind: Option<&[u8]>) -> impl Iterator<Item = u32> {
         let (all, last) = (Class::Key.span(&[], &[]), behind.map(Term::of_key));
         self.dictionary
@@ -404,7 +402,7 @@ impl Snapshot {
             .flat_map(|(_, postings)| postings.iter())
     }
 
-    /// The sum of the documents' lengths.
+    /// Returns the total number of words in all documents, weighted by field.
     pub(crate) fn length(&self) -> u64 {
         self.records.length()
     }
@@ -417,7 +415,7 @@ impl Garbage {
         Arc::strong_count(&self.readers) > 1
     }
 
-    /// Frees memory for about `units`, and returns whether all is freed.
+    /// Frees memory for about `units` nanoseconds, and returns whether all is freed.
     pub fn free(&mut self, units: u64) -> bool {
         if self.vectors.is_empty() {
             return (0..=units / FREE_UNITS).any(|_| self.chunks.next().is_none());

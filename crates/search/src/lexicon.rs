@@ -18,7 +18,6 @@ use crate::error::{Result, check_limit};
 use crate::limits::{DICTIONARY_BYTES_MAX, REQUEST_BYTES_MAX, SYNONYM_BYTES_MAX};
 use crate::text::lowercase;
 
-/// The synonym groups of one index.
 #[derive(Clone, Default, Debug)]
 pub struct Synonyms {
     encoded: Vec<u8>,
@@ -29,7 +28,6 @@ pub struct Synonyms {
 }
 
 impl Synonyms {
-    /// Decodes the bytes of [`Self::encoded`].
     pub fn decode(encoded: &[u8]) -> Self {
         let (mut synonyms, mut blocks) = (Self::default(), blocks_in(encoded));
         while let Some((group, word)) = blocks.next().zip(blocks.next()) {
@@ -38,7 +36,6 @@ impl Synonyms {
         synonyms
     }
 
-    /// The stored form, which is empty if there are no synonyms.
     pub fn encoded(&self) -> &[u8] {
         &self.encoded
     }
@@ -55,7 +52,6 @@ impl Synonyms {
         Ok(self)
     }
 
-    /// Writes the reply of FT.SYNDUMP.
     pub fn reply(&self, replies: &mut Replies<'_>) {
         replies.map(self.groups.len());
         for (word, groups) in &self.groups {

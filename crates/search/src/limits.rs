@@ -2,132 +2,135 @@
 //!
 //! Work is counted in *units* of about a nanosecond.
 
-/// Fields of an index. Every write of a document reads all of them.
+/// The most fields in an index. Every write of a document reads all of them.
 pub const FIELDS_MAX: usize = 1024;
 
-/// Bytes of all arguments of a definition, which every shard keeps in its catalog.
+/// The most bytes in the arguments of an index definition, of which every shard keeps a copy.
 pub const DEFINITION_BYTES_MAX: usize = 64 * 1024;
 
-/// Bytes of the indexed texts, tags, numbers and locations of one document, which is indexed in one step. A
-/// larger document counts as an indexing failure.
+/// The most bytes of indexed texts, tags, numbers and locations in one document, since it is indexed without
+/// a pause. A larger document counts as an indexing failure.
 pub const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
 
-/// Bytes of the arguments of a search. The front end and every shard parse them in one step.
+/// The most bytes in the arguments of a search. The client's node and every shard parse them without a pause.
 pub const REQUEST_BYTES_MAX: usize = 1024 * 1024;
 
-/// Work of parsing the JSON paths of a definition or a search. Short regular expressions can be costly.
+/// The most work (about nanoseconds) for parsing a request's JSON paths. Even short regexes can be costly.
 pub const PATH_UNITS_MAX: u64 = 50_000_000;
 
-/// Nesting of a query or an expression. Parsers and evaluators recurse.
+/// The deepest nesting of a query or an expression, since parsers and evaluators recurse.
 pub const DEPTH_MAX: usize = 64;
 
-/// Terms, tags and ranges of a query; a term counts once for each field. They are planned in one step.
+/// The most terms, tags and ranges in a query, since planning cannot pause. A term counts once per field.
 pub const CLAUSES_MAX: usize = 16 * 1024;
 
-/// Vectors of a query. Each is copied, and compared with every candidate.
+/// The most vectors in a query. Each is copied, and compared with every candidate.
 pub const PROBES_MAX: usize = 32;
 
-/// Bytes of a wildcard pattern, a fuzzy term, or a word that is stemmed, all of which take more than linear
-/// time. A longer word is indexed without a stem.
+/// The most bytes in a wildcard pattern, a fuzzy term, or a word that is stemmed, all of which take more than
+/// linear time. A longer word is indexed without a stem.
 pub const PATTERN_BYTES_MAX: usize = 256;
 
-/// Edits that a fuzzy term allows, as in Redis.
+/// The greatest edit distance of a fuzzy term, as in Redis.
 pub const EDITS_MAX: usize = 3;
 
 /// The greatest DISTANCE of FT.SPELLCHECK, as in Redis.
 pub const SPELLING_EDITS_MAX: usize = 4;
 
-/// Bytes of the synonyms of one index. Every replica decodes them in one step after each change.
+/// The most bytes of synonyms in one index. Every replica decodes them without a pause after each change.
 pub const SYNONYM_BYTES_MAX: usize = 256 * 1024;
 
-/// Bytes of one dictionary. A front end rewrites it in one step for each change.
+/// The most bytes in one FT.DICTADD dictionary. Each change rewrites all of it without a pause.
 pub const DICTIONARY_BYTES_MAX: usize = 512 * 1024;
 
-/// Columns of a row, and keys of a sort. Names are resolved by linear search.
+/// The most columns in a row, and keys in a sort, since names are resolved by linear search.
 pub const COLUMNS_MAX: usize = 1024;
 
-/// Steps of an aggregation. Each may pass over all rows.
+/// The most steps (APPLY, GROUPBY and so on) in an aggregation. Each may pass over all rows.
 pub const STEPS_MAX: usize = 64;
 
-/// Operands of an expression. A chain of operators becomes a tree of this height.
+/// The most operands in an expression. A chain of operators becomes a tree of this height.
 pub const OPERANDS_MAX: usize = 256;
 
-/// Bytes of a value that a function builds. Repeated `format` would otherwise double it with every step.
+/// The most bytes in a value that a function builds. Repeated `format` calls could keep doubling it.
 pub const COMPUTED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Groups that one row joins. Grouping by several lists forms their product.
+/// The most groups that one row may join. Grouping by several lists forms their cross product.
 pub const GROUPS_PER_ROW_MAX: usize = 64 * 1024;
 
-/// Memory of the rows or groups that one search holds, at a shard or at the front end.
+/// The most memory for the rows or groups of one search, at a shard or at the node that merges them.
 pub const RESULT_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Bytes of the names of properties in one reply. Rows hold no names, so [`RESULT_BYTES_MAX`] misses them.
+/// The most bytes of property names in one reply. Rows hold no names, so [`RESULT_BYTES_MAX`] misses them.
 pub const NAMES_BYTES_MAX: usize = RESULT_BYTES_MAX;
 
-/// Bytes of names after which a page of a cursor ends. Reading a page waits for no memory.
+/// The bytes of property names after which a cursor's page ends, since a cursor read reserves no memory.
 pub const PAGE_NAMES_BYTES: usize = 4 << 20;
 
-/// Bytes of the vectors, arrays and sort values of one document, over all fields. Many fields may select one
-/// large value. Beyond it the document counts as an indexing failure.
+/// The most bytes of vectors, arrays and sort values in one document, over all fields; many fields may select
+/// one large value. Beyond it the document counts as an indexing failure.
 pub const DOCUMENT_SELECTED_BYTES_MAX: usize = 64 << 20;
 
-/// Keys in one answer to [`Command::Keys`](crate::Command::Keys), so that an index is emptied in batches.
+/// The most keys that [`Command::Keys`](crate::Command::Keys) returns, so FT.DROPINDEX DD deletes in batches.
 pub const KEYS_MAX: usize = 10_000;
 
-/// Work of one phase at one shard. It bounds how long a search without a timeout holds its view.
+/// The most work (about nanoseconds) of one request to a shard. It bounds how long a search holds a snapshot.
 pub const SEARCH_UNITS_MAX: u64 = 120_000_000_000;
 
-/// Work that cannot be sliced: a query or a path on one document, or the expressions at the front end.
+/// The most work (about nanoseconds) that cannot pause: a query or a JSON path on one document, or the
+/// expressions on the merged rows.
 pub const UNSLICED_UNITS_MAX: u64 = 500_000_000;
 
 /// How long an unread cursor keeps its rows, as in Redis. A greater MAXIDLE is lowered to it.
 pub const CURSOR_IDLE_MS_MAX: u64 = 300_000;
 
-/// Work for exclusions and filters around a search of a graph, which cannot pause. If they need more, the
-/// search measures all matches in slices instead.
+/// The most work (about nanoseconds) for the filters of an HNSW search, which cannot pause. If they need
+/// more, the search computes the distance of every match instead, with pauses.
 pub(crate) const GRAPH_UNITS_MAX: u64 = 3_000_000;
 
-/// Work of looking a filter up before a search of a graph. A costlier filter is checked at each node.
+/// The most work for evaluating a filter before an HNSW search. A costlier one is checked per visited vector.
 pub(crate) const GRAPH_FILTER_UNITS_MAX: u64 = 300_000;
 
-/// Keys that a search visits in key order, in one step, to find its first matches early.
+/// The most keys that a search visits in key order, without a pause, to find its first matches early.
 pub(crate) const KEY_WALK_MAX: usize = 2 * KEYS_MAX;
 
-/// Posting lists that a search holds for its patterns. With more, it scores each match by its record.
+/// The most posting lists that a query's patterns expand to. With more, scoring reads each matching document.
 pub(crate) const WORD_LISTS_MAX: usize = 64 * 1024;
 
-/// Terms of a phrase or a SLOP that is checked by the index's positions, all of which are read for one
-/// document in one step. A longer one is checked by the records.
+/// The most terms in a phrase or SLOP query that is checked against the word positions in posting lists,
+/// which cannot pause within a document. For a longer one, each candidate document is read.
 pub(crate) const NEAR_TERMS_MAX: usize = 48;
 
-/// Posting lists in which each candidate is sought. With more, reading its record is faster.
+/// The most posting lists in which a phrase check seeks a document. With more, it reads the document.
 pub(crate) const NEAR_LISTS_MAX: usize = 256;
 
-/// Keys of one SORTBY. Sorting is not done in slices.
+/// The most keys in one SORTBY, since sorting cannot pause.
 pub const SORT_KEYS_MAX: usize = 16;
 
-/// Vectors of one document in one field, which are stored in one step.
+/// The most vectors in one field of a document, since they are stored without a pause.
 pub const DOCUMENT_VECTORS_MAX: usize = 4096;
 
-/// The work that a shard may do for each millisecond of a TIMEOUT; generous, since units are estimates. No
-/// clock is used: clients request 10 ms, which a round trip between zones may take.
+/// The work (about nanoseconds) that a shard may do per millisecond of a TIMEOUT; generous, as it is
+/// estimated. No clock is used: clients request 10 ms, which a round trip between zones may take.
 pub(crate) const UNITS_PER_TIMEOUT_MS: u64 = 2_000_000;
 
-/// The most rows that a shard sorts, so that an index and a scan give the same bytes. More would stall it.
+/// The most rows that a shard sorts before it sends them; more would stall it. Sorting makes its reply the
+/// same bytes with and without the index.
 pub(crate) const COMPARABLE_ROWS_MAX: usize = 10_000;
 
-/// Rows of a cursor's batch, unless a page has more. The front end merges them in one step.
+/// The most rows that a cursor fetches at once, unless a page has more. They are merged without a pause.
 pub(crate) const BATCH_ROWS_MAX: usize = 10_000;
 
-/// The memory that a cursor's batch aims at.
+/// The target size of the rows that a cursor fetches from the shards at once.
 pub(crate) const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
-/// The most skipped rows whose content FT.SEARCH loads. With a greater offset, another phase is cheaper.
+/// The greatest LIMIT offset for which FT.SEARCH loads the skipped rows too. Beyond it, finding the page's
+/// keys first is cheaper.
 pub(crate) const SKIPPED_ROWS_MAX: usize = 500;
 
-/// Attempts of a search with a large offset to load only its page. Then it loads the skipped rows too.
+/// The most attempts of a search with a large offset to load only its page. Then it loads skipped rows too.
 pub(crate) const PAGE_TRIES_MAX: u8 = 3;
 
-/// Work that FT.INFO spends on validating documents that the build has not reached. It only counts the rest,
-/// since clients poll it with a timeout of a few seconds.
+/// The most work (about nanoseconds) that FT.INFO spends on validating documents that are not indexed yet. It
+/// only counts the rest, since clients poll it with a timeout of a few seconds.
 pub(crate) const INFO_CHECK_UNITS_MAX: u64 = 20_000_000;

@@ -26,10 +26,10 @@ use crate::value::{Row, Value};
 pub(crate) use style::Styles;
 use style::{Style, Tags};
 
-/// The work for each byte of a text, which is mostly that of stemming.
+/// The cost of highlighting one byte of text, in work units of about a nanosecond. Most of it is stemming.
 const BYTE_UNITS: u64 = 40;
 
-/// The part of a plan that rewrites texts.
+/// The part of a search plan that applies HIGHLIGHT and SUMMARIZE to the returned texts.
 #[derive(Debug)]
 pub(crate) struct Markup {
     query: Query,
@@ -39,11 +39,11 @@ pub(crate) struct Markup {
 /// A word of a text that a term of the query matches.
 struct Hit {
     bytes: Range<usize>,
-    /// The number of words before it, without stop words.
+    /// The number of words before this one in the text, not counting stop words.
     position: usize,
     /// A position in [`Query::terms`].
     term: usize,
-    /// The word, if the term is a pattern and so stands for several.
+    /// The matched word, if the query term is a pattern and so can match several different words.
     expansion: Vec<u8>,
 }
 
@@ -58,7 +58,7 @@ struct Marker<'a> {
 }
 
 impl Markup {
-    /// Plans the markup. With RETURN, a name in FIELDS that is not returned is ignored.
+    /// Plans HIGHLIGHT and SUMMARIZE. With RETURN, a name in FIELDS that is not returned is ignored.
     pub(crate) fn new(
         query: Query,
         mut styles: Styles,
@@ -76,7 +76,7 @@ impl Markup {
         Ok(Self { query, styles })
     }
 
-    /// Whether SUMMARIZE needs the counting phase, to choose fragments by the rarity of their words.
+    /// Returns whether SUMMARIZE needs word counts from all shards, to prefer fragments with rare words.
     pub(crate) fn needs_counts(&self) -> bool {
         self.styles.has_summary() && !self.query.terms.is_empty()
     }
@@ -129,7 +129,7 @@ impl Markup {
                     let mut entries = value.elements().to_vec();
                     for entry in entries.chunks_mut(2) {
                         if let [Value::Text(name), value] = entry {
-                            // The field of SORTBY also comes under its name in the schema.
+                            // The SORTBY field appears under its schema name, so look up its stored name.
                             let field = order.filter(|field| *field.name() == **name);
                             let stored = field.map_or(&**name, |field| &field.identifier().text);
                             rewrite(name, stored, value)?;
@@ -158,7 +158,7 @@ impl Marker<'_> {
                     check_memory(out.len())?;
                 }
             }
-            // With HIGHLIGHT, Redis leaves a text without a hit whole.
+            // Shorten a text without a match only if there is no HIGHLIGHT, as Redis does.
             Some(summary) if style.tags.is_none() => out = summary.head(text),
             _ => put_marked(text, 0..text.len(), &hits, style.tags, &mut out)?,
         }
@@ -218,7 +218,7 @@ impl Marker<'_> {
     }
 }
 
-/// Adds the terms of a node that matches. A negation has none, nor has an alternative that fails.
+/// Adds the terms by which a query node matches. Negations and alternatives that do not match add none.
 fn add_matching_terms(node: &Node, matcher: &Matcher<'_>, terms: &mut Vec<usize>) -> Result<()> {
     match node {
         Node::Text(term) => terms.push(*term),
@@ -253,7 +253,7 @@ fn words(text: &[u8]) -> impl Iterator<Item = (Range<usize>, Vec<u8>)> {
     places.filter_map(|bytes| Some((bytes.clone(), tokenize(&text[bytes]).next()?)))
 }
 
-/// Appends a part of a text, with tags around its hits.
+/// Appends a part of a text, with the HIGHLIGHT tags around each matching word.
 fn put_marked(
     text: &[u8],
     mut bytes: Range<usize>,

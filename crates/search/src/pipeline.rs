@@ -34,7 +34,7 @@ use group::Groups;
 use sort::TopRows;
 pub(crate) use sort::{Sort, SortKey};
 
-/// The arguments of one step. Property names are resolved later, since PARAMS may come last.
+/// The unparsed arguments of one aggregation step. Names are resolved later, since PARAMS may come last.
 #[derive(Debug)]
 pub(crate) enum Clause<'a> {
     Load(ArgCursor<'a>),
@@ -57,7 +57,7 @@ pub(crate) enum Clause<'a> {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Fills a column.
+    /// APPLY: stores the expression's value in the column at this position.
     Apply(Expression, usize),
     Filter(Expression),
 }
@@ -72,11 +72,11 @@ enum Sink {
 pub(crate) struct Stage {
     steps: Vec<Step>,
     sink: Sink,
-    /// The number of rows that reached the sink.
+    /// The number of rows that have passed the stage's filters, and reached its sort or grouping.
     count: u64,
 }
 
-/// The content of a shard's sink, on its way into a partial result.
+/// A shard's sorted rows or its groups, ready to be encoded for the node that merges them.
 #[derive(Debug)]
 pub(crate) enum Output {
     Rows(Vec<Row>),
@@ -105,7 +105,7 @@ pub(crate) struct Builder<'a> {
     input: Option<Vec<Column>>,
     columns: Columns<'a>,
     stages: Vec<Stage>,
-    /// The steps of the stage that has no sink yet.
+    /// The APPLY and FILTER steps since the last sort or grouping. They go into the next stage.
     steps: Vec<Step>,
 }
 
@@ -190,7 +190,7 @@ impl<'a> Builder<'a> {
                     check_limit(keys.len(), SORT_KEYS_MAX, "sort keys")?;
                 }
                 match self.stages.last_mut().map(|stage| &mut stage.sink) {
-                    // As in Redis, a LIMIT just before a SORTBY cuts the sorted rows.
+                    // As in Redis, a LIMIT just before a SORTBY applies after the sort.
                     Some(Sink::Top(top))
                         if self.steps.is_empty() && top.wanted_by_key().is_some() =>
                     {
@@ -267,7 +267,7 @@ impl<'a> Builder<'a> {
 }
 
 impl Stage {
-    /// A stage that keeps the best rows.
+    /// Creates a stage that keeps the first `count` rows in the order of `by`.
     pub(crate) fn top(count: usize, by: SortKey) -> Self {
         let sink = Sink::Top(TopRows::new(Sort::by([by]).limited(0, count)));
         Self {
@@ -277,7 +277,7 @@ impl Stage {
         }
     }
 
-    /// Returns how many rows the stage keeps, if they are chosen by key order alone.
+    /// Returns how many rows the stage keeps, if they are simply those with the first document keys.
     pub(crate) fn wanted_by_key(&self) -> Option<usize> {
         match &self.sink {
             Sink::Top(top) if !has_filter(&self.steps) => top.wanted_by_key(),
@@ -285,7 +285,7 @@ impl Stage {
         }
     }
 
-    /// Limits the stage to a cursor's batch of `rows` rows. Returns `false` unless the stage sorts by key.
+    /// Limits the stage to the next `rows` rows of a cursor. Returns `false` unless it sorts by document key.
     pub(crate) fn narrow_to_batch(&mut self, batch: Option<Batch>, rows: usize) -> bool {
         match &mut self.sink {
             Sink::Top(top) if top.wanted_by_key().is_some() => {
@@ -299,7 +299,7 @@ impl Stage {
         }
     }
 
-    /// Returns the key after which a cursor's later batch begins.
+    /// Returns the key after which the rows begin, if this search continues a cursor.
     pub(crate) fn last_key(&self) -> Option<&[u8]> {
         match &self.sink {
             Sink::Top(top) => top.last_key(),
@@ -307,7 +307,7 @@ impl Stage {
         }
     }
 
-    /// Returns the key after which a cursor's later batch begins, and the number of its rows.
+    /// If this search continues a cursor, returns the key after which the rows begin, and their number.
     pub(crate) fn later_batch(&self) -> Option<(&[u8], usize)> {
         match &self.sink {
             Sink::Top(top) => top.last_key().zip(top.wanted_by_key()),
@@ -315,7 +315,7 @@ impl Stage {
         }
     }
 
-    /// Whether a key lies outside a later batch. It must not be added.
+    /// Returns whether a key lies outside the rows that a continued cursor fetches, and so must not be added.
     pub(crate) fn passes_over(&self, key: &[u8]) -> bool {
         matches!(&self.sink, Sink::Top(top) if top.passes_over(key))
     }
@@ -331,7 +331,7 @@ impl Stage {
         }
     }
 
-    /// Counts rows that the sink would not keep.
+    /// Adds matches to the total count without building their rows, which the stage would not keep.
     pub(crate) fn skip(&mut self, rows: u64) {
         self.count += rows;
     }
@@ -341,7 +341,7 @@ impl Stage {
         for step in &self.steps {
             match step {
                 Step::Apply(expression, column) => {
-                    // The row of a group grows by each column that is computed from it.
+                    // Grow the row first: a row from GROUPBY has no room yet for the columns that APPLY adds.
                     row.values
                         .resize(row.values.len().max(column + 1), Value::Null);
                     row.values[*column] = expression.evaluate(&row.values, units)?;
@@ -358,7 +358,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Ends the stage at a shard. Also returns the number of rows that reached the sink.
+    /// Ends the stage at a shard. Returns the number of rows that passed its filters, and its rows or groups.
     pub(crate) fn take_output(&mut self) -> (u64, Output) {
         match &mut self.sink {
             Sink::Top(top) => (self.count, Output::Rows(top.take_rows())),
@@ -379,7 +379,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Ends the stage at the front end.
+    /// Ends the stage after all shards' outputs are merged, and returns its rows.
     pub(crate) fn into_table(self) -> Table {
         match self.sink {
             Sink::Top(top) => Table {
@@ -429,7 +429,6 @@ impl Table {
     }
 }
 
-/// Parses the offset and the count of LIMIT.
 pub(crate) fn parse_limit(words: &mut ArgCursor<'_>) -> Result<(usize, usize)> {
     match (words.integer_of("LIMIT")?, words.integer_of("LIMIT")?) {
         (1.., 0) => Err(Error::new("A LIMIT of 0 results needs the offset 0")),

@@ -33,32 +33,24 @@ const DEFAULT_LIMIT: usize = 10;
 /// A command that queries all shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Command {
-    /// FT.SEARCH.
     Search = 0,
-    /// FT.AGGREGATE.
     Aggregate = 1,
-    /// FT.HYBRID.
     Hybrid = 2,
-    /// FT.TAGVALS.
     TagValues = 3,
-    /// FT.INFO.
     Info = 4,
     /// Up to [`KEYS_MAX`] keys of documents, for FT.DROPINDEX with DD.
     Keys = 5,
-    /// FT.GET.
     Get = 6,
-    /// FT.MGET.
     GetMany = 7,
-    /// FT.SPELLCHECK.
     Spellcheck = 8,
 }
 
 #[derive(Debug)]
 pub(crate) struct Plan {
-    /// Only the first branch is scored.
+    /// The queries that the shards run: two for FT.HYBRID, else one. Only the first is scored.
     pub(crate) branches: Vec<Branch>,
     pub(crate) fusion: Option<Fusion>,
-    /// The pipeline, with only the stages that the front end runs.
+    /// The pipeline, with only the stages that run after the shards' results are merged.
     pub(crate) pipeline: Pipeline,
     pub(crate) format: Format,
     pub(crate) markup: Option<Markup>,
@@ -108,7 +100,7 @@ pub(crate) struct SearchFormat {
 pub(crate) struct CursorOptions {
     pub(crate) count: usize,
     pub(crate) max_idle_ms: u64,
-    /// The size of a full [batch](crate::batch); `None` if the rows come at once.
+    /// The rows that the cursor fetches in one [batch](crate::batch); `None` if it fetches all at once.
     pub(crate) batch_rows: Option<usize>,
 }
 
@@ -141,7 +133,7 @@ impl CursorOptions {
                 cursor.count = words.integer_of::<NonZeroUsize>(option)?.get();
             }
             ("MAXIDLE", Some(cursor)) => {
-                // redis-py sends a fraction.
+                // Accept a fractional number, which redis-py sends.
                 cursor.max_idle_ms =
                     (words.magnitude_of(option)? as u64).clamp(1, CURSOR_IDLE_MS_MAX);
             }
@@ -185,7 +177,7 @@ impl Plan {
         ))
     }
 
-    /// Whether a first phase must count documents and words.
+    /// Returns whether all shards must count documents and words before the search itself.
     pub(crate) fn needs_counts(&self) -> bool {
         let first = &self.branches[0];
         matches!(self.format, Format::Info | Format::Spelling)
@@ -199,7 +191,7 @@ impl Plan {
         self.branches[0].scorer == Some(Scorer::Bm25Normalized)
     }
 
-    /// Returns a plan whose only row ends with the highest BM25STD among the matches of this plan.
+    /// Returns a plan whose only row ends with the highest BM25STD score among this plan's matches.
     pub(crate) fn for_best_score(mut self, definition: &Definition) -> Result<Self> {
         let (query, mut builder) = (self.branches.swap_remove(0).query, Builder::new(definition));
         add_distances(&query, &mut builder, false)?;
@@ -212,7 +204,7 @@ impl Plan {
         })
     }
 
-    /// Adapts the plan to the result of the counting phase.
+    /// Adapts the plan to the document and word counts that the shards have reported.
     pub(crate) fn follow_counts(&mut self, statistics: &Statistics) {
         if let Some(spelling) = &mut self.spelling {
             spelling.seek_misspelled(&mut self.branches[0].query, statistics);
@@ -293,7 +285,7 @@ impl Plan {
     }
 }
 
-/// Adds the first columns, so that the distance from each probe has the position of the probe.
+/// Adds the first columns of a row: column `i` holds the distance from the query's `i`th vector.
 fn add_distances(query: &Query, builder: &mut Builder<'_>, are_shown: bool) -> Result<()> {
     for (at, probe) in query.probes.iter().enumerate() {
         let name = probe.alias.as_deref().unwrap_or_default();

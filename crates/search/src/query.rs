@@ -33,7 +33,7 @@ pub(crate) use score::{Scorer, Statistics, highest_frequency};
 pub(crate) struct Query {
     pub(crate) root: Node,
     pub(crate) terms: Vec<TextTerm>,
-    /// The vectors of VECTOR_RANGE, and last that of KNN.
+    /// The query vectors: those of VECTOR_RANGE clauses, and last the one of KNN.
     pub(crate) probes: Vec<Probe>,
 }
 
@@ -44,18 +44,18 @@ pub(crate) enum Node {
     And(Vec<Node>, Proximity),
     Or(Vec<Node>),
     Not(Box<Node>),
-    /// Matches every document, and adds to the score of some.
+    /// `~`: matches every document, and adds to the score of those that match the operand.
     Optional(Box<Node>),
     Weighted(f64, Box<Node>),
     /// A position in [`Query::terms`].
     Text(usize),
-    /// Any of these tags. Programs list thousands of ids.
+    /// Matches any of these tags. It is a set, because applications list thousands of ids.
     Tags(FieldId, BTreeSet<Vec<u8>>),
     TagPattern(FieldId, Pattern),
     Numeric(FieldId, RangeInclusive<f64>),
     Geo(FieldId, Circle),
     Missing(FieldId),
-    /// A position in [`Query::probes`].
+    /// A VECTOR_RANGE clause, with the position of its vector in [`Query::probes`].
     VectorRange(usize),
     Keys(BTreeSet<Vec<u8>>),
 }
@@ -111,13 +111,13 @@ impl Query {
         }
     }
 
-    /// The position of the probe of KNN, and its k.
+    /// For a KNN query, returns the position of its vector in `probes`, and its k.
     pub(crate) fn nearest(&self) -> Option<(usize, usize)> {
         let k = self.probes.last()?.k()?;
         Some((self.probes.len() - 1, k))
     }
 
-    /// Returns a query vector that every result must be near, so that its graph can propose the candidates.
+    /// Returns a query vector that every result must be near, so that an HNSW search can find the candidates.
     pub(crate) fn leading_probe(&self) -> Option<&Probe> {
         let nearest = self.nearest().map(|(probe, _)| probe);
         Some(&self.probes[nearest.or_else(|| self.root.required_range())?])

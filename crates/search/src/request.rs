@@ -32,7 +32,7 @@ pub(crate) fn encode(command: Command, words: &[&[u8]]) -> Vec<u8> {
     request
 }
 
-/// Decodes the plan, and the statistics for its scores. A request without statistics asks for counts.
+/// Decodes the plan, and the statistics for scoring. A request without them asks a shard for its own.
 pub(crate) fn decode(
     request: &[u8],
     definition: &Definition,

@@ -34,10 +34,10 @@ use exclusions::Exclusions;
 use loader::Loader;
 use selection::{Selection, Sources};
 
-/// The work of parsing and planning, for each byte of a request.
+/// The cost of parsing and planning one byte of a request, in work units of about a nanosecond.
 const REQUEST_BYTE_UNITS: u64 = 20;
 
-/// A shard's part of one phase. Call [`Self::scan`] for keys, then [`Self::step`], then [`Self::finish`].
+/// One search request at one shard. Call [`Self::scan`] for keys, then [`Self::step`], then [`Self::finish`].
 pub struct ShardSearch {
     snapshot: Snapshot,
     clock: UnixMillis,
@@ -48,7 +48,7 @@ pub struct ShardSearch {
     /// Whether the search may stop after [`KEYS_MAX`] matches, as for FT.DROPINDEX with DD.
     takes_any_keys: bool,
     spent_units: u64,
-    /// The work that TIMEOUT allows.
+    /// The work units (about nanoseconds) that the query's TIMEOUT allows.
     timely_units: u64,
     /// Whether the work is complete, or why it has failed.
     outcome: Result<bool>,
@@ -60,7 +60,8 @@ enum Task {
 }
 
 impl ShardSearch {
-    /// Starts on the index's documents that lie in `indexed_slots`, are not `dirty`, and live at `clock`.
+    /// Starts a search. It uses the index only for `indexed_slots`, and not for keys that have expired by
+    /// `clock` or are `dirty` (written since they were indexed).
     pub fn begin<'k>(
         request: &[u8],
         index: &Index,
@@ -125,14 +126,14 @@ impl ShardSearch {
         self.is_building = is_building;
     }
 
-    /// Makes steps read JSON paths as text, as shards of 0.4.0 do, so that their groups and ours merge.
+    /// Makes aggregations read JSON values as text, as release 0.4.0 does, so that groups from both merge.
     pub fn keep_json_as_text(&mut self) {
         if let Task::Select(loader, _) = &mut self.task {
             loader.keeps_json_as_text = true;
         }
     }
 
-    /// Makes the search fail once it holds more than `bytes`. The partial result is a further copy.
+    /// Makes the search fail once it holds more than `bytes`. The result of `finish` is not counted.
     pub fn limit_memory(&mut self, bytes: usize) {
         if let Task::Select(loader, _) = &mut self.task {
             loader.room_bytes = bytes;
@@ -148,16 +149,16 @@ impl ShardSearch {
         self.outcome.is_ok() && !is_full
     }
 
-    /// Evaluates a dirty key, or a key of a slot that is not indexed. Returns the work.
+    /// Evaluates a key that is not indexed yet, or has changed since. Returns the work units spent.
     ///
-    /// Each key must come only once, and before the first step. A key that is no document is ignored.
+    /// Each key must come only once, and before the first step. A key outside the definition is ignored.
     pub fn scan(&mut self, stored: Stored<'_>) -> u64 {
         self.slice(u64::MAX, |search, budget| {
             search.evaluate(stored, budget).map(|()| false)
         })
     }
 
-    /// Works for about `units`, and returns whether the search is ready to finish.
+    /// Works for about `units` nanoseconds, and returns whether the search is ready to finish.
     ///
     /// `look_up` must show all keys, also the scanned ones, as they were when the search began.
     pub fn step<'v>(&mut self, units: u64, look_up: &dyn Fn(&[u8]) -> Option<Stored<'v>>) -> bool {
@@ -165,12 +166,10 @@ impl ShardSearch {
         self.outcome != Ok(false)
     }
 
-    /// The work so far, with that of [`Self::begin`].
     pub fn spent_units(&self) -> u64 {
         self.spent_units
     }
 
-    /// The memory of the rows or groups that are being collected, or are encoded.
     pub fn memory_bytes(&self) -> usize {
         match &self.task {
             Task::Count(_) => 0,

@@ -18,21 +18,19 @@ use crate::limits::{RESULT_BYTES_MAX, UNSLICED_UNITS_MAX};
 use crate::syntax::number;
 use crate::value::{Value, is_long};
 
-/// The work of finding a key, and a few of its fields.
+/// The cost of finding a key and a few of its fields, in work units of about a nanosecond.
 const OPEN_UNITS: u64 = 600;
 
 /// A key of the keyspace that holds a collection.
 #[derive(Clone, Copy, Debug)]
 pub struct Stored<'a> {
-    /// The key, as clients see it.
     pub key: &'a [u8],
-    /// The slot that holds the key.
     pub slot: Slot,
-    /// The key's value. It is no document unless it has the type of the index.
+    /// The key's value. It is indexed only if it has the index's type, hash or JSON.
     pub value: CollectionRef<'a>,
     /// The key's expiry time. The key has expired when this is before the clock.
     pub expiry: Option<UnixMillis>,
-    /// The keyspace's keyed hash, which finds fields.
+    /// The keyspace's seeded hash function, which is needed to look up a hash's fields.
     pub locator: &'a Locator,
 }
 
@@ -46,7 +44,7 @@ pub(crate) struct Content<'a> {
     filter_units: u64,
 }
 
-/// A value that an identifier selects.
+/// A value that a hash field name or a JSON path selects.
 pub(crate) enum Item<'a> {
     Bytes(WordBytes<'a>),
     Json(json::Value<'a>),
@@ -126,7 +124,7 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// The first selected value. With `as_array`, JSON gives the text of an array of all.
+    /// Returns the first value that a field name or JSON path selects. With `as_array`, a JSON array of all.
     pub(crate) fn load(&self, identifier: &Identifier, as_array: bool) -> Result<Value> {
         let items = self.select(identifier)?;
         match items.first() {
@@ -135,7 +133,7 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// Like [`Self::load`], for a step: a JSON number is a number, and an array stands for its first item.
+    /// Like [`Self::load`], for expressions: JSON numbers stay numbers; an array yields its first item.
     pub(crate) fn operand(&self, identifier: &Identifier, as_array: bool) -> Result<Value> {
         let items = self.select(identifier)?;
         Ok(match items.first() {
@@ -260,13 +258,13 @@ impl Item<'_> {
         }
     }
 
-    /// The value that a step or a filter computes with.
+    /// Returns the value as expressions and filters see it.
     pub(crate) fn to_operand(&self) -> Value {
         let Self::Json(value) = self else {
             return self.to_value();
         };
         match value.as_number() {
-            // Such integers are mostly ids, which must neither change nor fall into one group.
+            // Keep the digits of integers too long for a double: they are mostly ids, and must not merge.
             Some(number @ json::Number::Integer(_)) if is_long(number.to_f64()) => {
                 Value::json(number.to_f64().into(), &value.text())
             }

@@ -76,7 +76,6 @@ impl<'a> Grammar<'a> for ArgCursor<'a> {
     }
 }
 
-/// A position in a query or an expression.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scanner<'a> {
     text: &'a [u8],

@@ -34,7 +34,7 @@ pub(crate) enum Value {
     Null,
 }
 
-/// A JSON array or long integer, whose text has more information than the operand that steps compute with.
+/// A JSON array or long integer: its exact text, and the simpler value that expressions compute with.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Json {
     /// A null, a number or a text.
@@ -42,7 +42,7 @@ pub(crate) struct Json {
     text: Box<[u8]>,
 }
 
-/// A double with one zero and one NaN, as an integer of the same order.
+/// A double, encoded as an integer that sorts in the same order. Both zeros are equal, and so are all NaNs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Number(u64);
 
@@ -50,7 +50,7 @@ pub(crate) struct Number(u64);
 pub(crate) struct Row {
     /// The document's key, or nothing for a group.
     pub(crate) key: Vec<u8>,
-    /// The position after the latest sort or grouping, and 0 before the first.
+    /// The row's position after the latest sort or grouping, which breaks later ties; 0 before the first.
     pub(crate) rank: usize,
     pub(crate) values: Vec<Value>,
 }
@@ -118,7 +118,7 @@ impl Value {
         }
     }
 
-    /// The exact operand, if that is a JSON integer which shares its double with another.
+    /// Returns the exact value of a JSON integer that is too long for a double; `None` for any other value.
     pub(crate) fn long_integer(&self) -> Option<i128> {
         let Self::Json(json) = self else {
             return None;
@@ -276,7 +276,7 @@ impl Row {
         size_of::<Self>() + self.key.len() + memory_bytes(&self.values)
     }
 
-    /// Writes the key and the values. A row has no rank before it reaches the front end.
+    /// Encodes the key and the values. `rank` is set only after the shards' rows are merged.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         put_block(out, &self.key);
         self.values.iter().for_each(|value| value.encode(out));
@@ -291,7 +291,7 @@ impl Row {
     }
 }
 
-/// Whether several integers round to this double.
+/// Returns whether a double is so large that several integers round to it.
 pub(crate) fn is_long(number: f64) -> bool {
     number.abs() >= (1_u64 << f64::MANTISSA_DIGITS) as f64
 }
@@ -305,7 +305,6 @@ pub(crate) fn decode_values(reader: &mut Reader<'_>, count: usize) -> Result<Vec
     (0..count).map(|_| Value::decode(reader)).collect()
 }
 
-/// Reads a count from a partial result, and adds it to a sum.
 pub(crate) fn add_count(sum: &mut u64, reader: &mut Reader<'_>) -> Result<()> {
     *sum = sum.saturating_add(reader.varint("count")?);
     Ok(())

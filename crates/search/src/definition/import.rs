@@ -75,7 +75,7 @@ fn index_args(info: &Reply) -> Option<Vec<Vec<u8>>> {
         match &name[..] {
             b"key_type" => words.extend(["ON".into(), value.word()?]),
             b"prefixes" => words.extend(counted(b"PREFIX", value.words()?)),
-            // This one only speeds up `*`.
+            // This option only speeds up the query `*` in Redis, so ignore it.
             b"indexes_all" => {}
             name if DEFAULTS.contains(&(name, &value.word()?)) => {}
             name => words.extend([

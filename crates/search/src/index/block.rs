@@ -17,7 +17,7 @@ use std::ops::Range;
 use super::compact::Compact;
 
 const DOCUMENTS_MAX: usize = 128;
-/// Each write copies its block. Only a single document may make one much larger.
+/// The size above which a block of postings is split, since each write copies it. One document may exceed it.
 const BYTES_MAX: usize = 2048;
 const HEADER_BYTES: usize = 6;
 const WIDTHS: [usize; 4] = [0, 1, 2, 4];
@@ -26,12 +26,12 @@ const WIDTHS: [usize; 4] = [0, 1, 2, 4];
 #[derive(Clone, Debug)]
 pub(super) struct Block(Compact);
 
-/// Adjacent documents of a block.
+/// A slice of a block of postings: consecutive documents with their word positions.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Run<'a> {
     first: u32,
     gaps: Array<'a>,
-    /// For each document, the number of its positions less one.
+    /// For each document, the number of the word's occurrences minus one.
     pub(super) repeats: Array<'a>,
     pub(super) positions: Array<'a>,
 }
@@ -44,7 +44,7 @@ pub(super) struct Array<'a> {
 }
 
 impl Block {
-    /// The block of one document, or `None` without positions.
+    /// Creates a block with one document, or returns `None` if `positions` is empty.
     pub(super) fn of(id: u32, positions: &[u32]) -> Option<Self> {
         let repeats = (positions.len().checked_sub(1)? as u32).to_le_bytes();
         let positions = Vec::from_iter(positions.iter().flat_map(|at| at.to_le_bytes()));
@@ -56,7 +56,7 @@ impl Block {
         }])
     }
 
-    /// Joins runs of rising ids, or returns `None` if all are empty.
+    /// Concatenates slices of blocks with ascending ids into one block; `None` if all are empty.
     pub(super) fn join(runs: &[Run<'_>]) -> Option<Self> {
         let runs = runs.iter().filter(|run| run.len() > 0);
         let first = runs.clone().next()?.first;
@@ -64,7 +64,7 @@ impl Block {
             let pairs = runs.clone().zip(runs.clone().skip(1));
             pairs.map(|(run, next)| (next.first - run.last() - 1, next))
         };
-        // Positions take at least a byte, since their number follows from their size.
+        // Give positions a width of at least one byte: their count is derived from their array's size.
         let (mut bits, mut len, mut numbers) = ([0, 0, 1], 0, 0);
         links().for_each(|(gap, _)| bits[0] |= gap);
         for run in runs.clone() {
@@ -134,7 +134,7 @@ impl Block {
         if run.len() <= DOCUMENTS_MAX && self.0.len() <= BYTES_MAX {
             return None;
         }
-        // New documents have the highest ids, so a build leaves full blocks behind.
+        // Split off only the last document if it is the new one, so that appending leaves full blocks.
         let at = match run.last() == id {
             true => run.len() - 1,
             false => run.len() / 2,

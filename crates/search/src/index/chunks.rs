@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-/// The first write after a snapshot copies one chunk, and the list of chunks.
+/// The items in a chunk. The first write after a snapshot copies one chunk, and the list of chunks.
 const CHUNK_ITEMS: usize = 256;
 
 /// A chunk grows by doubling, and is freed with its last item. So small and sparse arrays are cheap.

@@ -22,20 +22,21 @@ use crate::text::lowercase;
 use crate::value::{Number, Value};
 
 const NO_CODE: u16 = u16::MAX;
-/// The prefix of a value that is no text, and so has no known position in the sort order.
+/// The sort prefix for a value that is not text, and whose position in the sort order is therefore unknown.
 const NO_PREFIX: u64 = u64::MAX >> u16::BITS;
-/// The memory of the largest value that gets a code.
+/// The size of the largest value that gets a code: a 16-bit number that stands for it in GROUPBY.
 const CODED_BYTES_MAX: usize = 192;
-/// The codes that any field may use. It gets one more for each [`DOCUMENTS_PER_CODE`] documents.
+/// The number of distinct values of a field that may get a 16-bit code, plus one for each
+/// [`DOCUMENTS_PER_CODE`] documents.
 const CODES_MIN: usize = 64;
 const DOCUMENTS_PER_CODE: usize = 32;
-/// The memory of a code's entry, beyond its value.
+/// The memory of one entry in the map from values to codes, not counting the value.
 const CODE_BYTES: usize = 32;
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Columns(Arc<BTreeMap<FieldId, Chunks<NonZeroU64>>>);
 
-/// The codes of all fields. Searches only compare cells, so a snapshot needs none of this.
+/// The 16-bit codes that stand for each field's values. Searches only compare codes, and never read this map.
 #[derive(Default)]
 pub(super) struct Codes {
     fields: BTreeMap<FieldId, FieldCodes>,
@@ -44,18 +45,18 @@ pub(super) struct Codes {
 
 #[derive(Default)]
 struct FieldCodes {
-    /// The code of each value, and the number of cells that have it.
+    /// The code of each value, and the number of documents that have that value.
     used: BTreeMap<Value, (u16, u32)>,
     /// The released codes. Together with `used`, they form a range that starts at 1.
     free: Vec<u16>,
 }
 
-/// One field of a snapshot.
+/// One field's values in an index snapshot, packed into 64 bits for each document, for sorting and grouping.
 #[derive(Clone, Copy)]
 pub(crate) struct Column<'a> {
     snapshot: &'a Snapshot,
     field: FieldId,
-    /// `None` for a numeric field that is not SORTABLE, whose cells are made from the records.
+    /// Each document's packed value. `None` for a numeric field without SORTABLE: documents are read.
     cells: Option<&'a Chunks<NonZeroU64>>,
     is_numeric: bool,
 }
@@ -69,7 +70,7 @@ impl Columns {
         ))
     }
 
-    /// Updates a document's cells when its record changes from the first of `versions` to the second.
+    /// Updates a document's packed sort values when it changes from the first of `versions` to the second.
     pub(super) fn set(
         &mut self,
         id: u32,
@@ -116,7 +117,6 @@ impl Columns {
         self.0.values().map(Chunks::memory_bytes).sum()
     }
 
-    /// Returns an iterator that frees one chunk per item.
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> + Send {
         (Arc::unwrap_or_clone(self.0).into_values()).flat_map(Chunks::into_garbage)
     }
@@ -178,18 +178,18 @@ impl<'a> Column<'a> {
         self.is_numeric
     }
 
-    /// The work of reading a cell.
+    /// Returns the cost of reading one document's value, in work units of about a nanosecond.
     pub(crate) fn cell_units(&self) -> u64 {
         if self.cells.is_some() { 6 } else { 60 }
     }
 
-    /// Returns a grouping key that only documents with equal values share, if the cell has one.
+    /// Returns a grouping key that only documents with equal values share; `None` if the value has no code.
     #[inline]
     pub(crate) fn identity(&self, id: u32) -> Option<u64> {
         Some(self.cell(id)).filter(|cell| self.is_numeric || *cell as u16 != NO_CODE)
     }
 
-    /// Returns a number that never decreases along the order of a SORTBY, if one is known. Null comes last.
+    /// Returns an integer that sorts like the document's value, but may tie; `None` if unknown. Null is last.
     #[inline]
     pub(crate) fn rank(&self, id: u32, is_descending: bool) -> Option<u64> {
         let ascending = match self.cell(id) {

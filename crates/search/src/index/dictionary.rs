@@ -130,7 +130,6 @@ impl Dictionary {
 }
 
 impl Terms<'_> {
-    /// Skips the terms before `target`.
     pub(super) fn skip_to(&mut self, target: &Term) {
         let is_reached = |entry: &Entry| entry.term <= *target;
         let has_skipped = |entries: &&[Entry]| entries.first().is_some_and(is_reached);

@@ -9,9 +9,9 @@ use super::union::{IdSet, Ids};
 use crate::budget::Budget;
 use crate::query::Proximity;
 
-/// The work of seeking a candidate in one list.
+/// The cost of seeking a document in one posting list, in work units of about a nanosecond.
 pub(super) const SEEK_UNITS: u64 = 30;
-/// The work of reading and passing a position, for each group.
+/// The cost of reading one word position, for each term of a phrase, in work units of about a nanosecond.
 const POSITION_UNITS: u64 = 3;
 
 #[derive(Debug)]
@@ -26,9 +26,9 @@ pub(super) struct Filter {
 #[derive(Debug)]
 struct Group {
     cursors: Vec<Cursor>,
-    /// The sorted positions in the current candidate, if there are several cursors.
+    /// The sorted word positions in the current document, merged if there are several posting lists.
     merged: Vec<u32>,
-    /// The number of positions that lie before any window that could still fit.
+    /// The number of word positions that are too early to be part of a phrase match.
     passed: usize,
 }
 
@@ -80,8 +80,8 @@ impl Filter {
         Some(self.kept.take(budget))
     }
 
-    /// Whether one position of each group lies in a short enough window. Each round takes the earliest
-    /// choice from some position on. If that ends too late, no window begins before its end less the width.
+    /// Returns whether the phrase's words occur within the slop. Each iteration takes every word's first
+    /// position from `start` on. If they span too much, no match begins before the last minus the width.
     fn fit(&mut self, budget: &mut Budget) -> bool {
         let groups = self.groups.len() as u64;
         let (Proximity { slop, is_in_order }, [first, second, ..]) =
@@ -123,7 +123,7 @@ impl Group {
         (self.cursors.iter_mut()).any(|cursor| cursor.seek(id) == Some(id))
     }
 
-    /// As [`Self::has`], and prepares [`Self::positions`].
+    /// Like [`Self::has`], but also loads the document's word positions for [`Self::positions`].
     #[inline]
     fn read(&mut self, id: u32) -> bool {
         self.passed = 0;
@@ -157,8 +157,8 @@ impl Group {
     }
 }
 
-/// Whether a position of each list lies in one window. This merge has no branch that is hard to predict, and
-/// decides most phrases alone.
+/// Returns whether two words, given by their positions, occur less than `width` apart. This merge has no
+/// branch that is hard to predict, and decides most phrases alone.
 fn has_near_pair(first: &[u32], second: &[u32], width: i64, is_in_order: bool) -> bool {
     let least = if is_in_order { 1 } else { 1 - width };
     let (mut left, mut right) = (0, 0);

@@ -9,12 +9,12 @@ use crate::limits::EDITS_MAX;
 use crate::text::characters;
 
 pub(super) struct Automaton<'a> {
-    /// The characters of the word in their order as bytes. Bit `i + 1` is set if one is at position `i`.
+    /// The word's distinct characters, sorted. Each has a mask with bit `i + 1` set if it is at position `i`.
     positions: Vec<(&'a [u8], u64)>,
-    /// The same for ASCII, by value.
+    /// The masks of `positions` for ASCII characters, indexed by the character.
     ascii_positions: [u64; 128],
     edits: usize,
-    /// The bit that stands for the whole word.
+    /// The bit of a state that says that the whole word has matched.
     end: u64,
 }
 
@@ -29,10 +29,10 @@ pub(super) enum Verdict<'a> {
 }
 
 impl<'a> Automaton<'a> {
-    /// `None` if the word has more characters than a state has bits.
+    /// Builds the automaton, or returns `None` if the word has more characters than a state has bits.
     pub(super) fn new(word: &'a [u8], edits: usize) -> Option<Self> {
-        // Text need not be UTF-8, so any character may go on with the bytes from 0x80 to 0xbf, and become
-        // another. These two entries keep a skip from passing over such words.
+        // Text need not be valid UTF-8: bytes from 0x80 to 0xbf may follow any character, and make it a
+        // different one. These two entries keep the dictionary scan from skipping such words.
         let mut positions = BTreeMap::from([(&[0x80][..], 0), (&[0xff][..], 0)]);
         let (mut ascii_positions, mut end) = ([0; 128], 1_u64);
         for character in characters(word) {
@@ -80,7 +80,8 @@ impl<'a> Automaton<'a> {
         found.map_or(0, |(_, positions)| *positions)
     }
 
-    /// All edits are used up after `len` bytes, so only a character that follows a `reached` position fits.
+    /// Finds the next prefix that could match once `len` bytes have used up all edits. The next character
+    /// must then be one that follows a `reached` position in the query's word.
     fn skip(&self, reached: u64, len: usize, rest: &[u8]) -> Verdict<'a> {
         for &(character, positions) in &self.positions {
             let fits = reached << 1 & positions != 0 || matches!(character, [0x80 | 0xff]);

@@ -23,11 +23,11 @@ use crate::query::{Node, Proximity, Query};
 use crate::text::Pattern;
 use crate::value::Number;
 
-/// The work of checking a candidate, whose record is rarely in the CPU cache.
+/// The cost of checking a document against the query, in work units (about nanoseconds). Mostly cache misses.
 pub(crate) const CANDIDATE_UNITS: u64 = 200;
-/// The work of a walk for each posting, if no two have the same term.
+/// The cost of each posting in a scan over a range of terms, if no two postings have the same term.
 const POSTING_UNITS: u64 = 60;
-/// The least work of an operation.
+/// The least cost of a set operation, in work units of about a nanosecond.
 const OPERATION_UNITS: u64 = 200;
 
 #[derive(Debug)]
@@ -35,9 +35,9 @@ pub(crate) struct Lookup {
     /// The remaining operations, in postfix order. When all have run, the stack holds the result.
     operations: VecDeque<Operation>,
     stack: Vec<Ids>,
-    /// The estimated number of candidates.
+    /// The estimated number of documents that the look-up yields.
     estimate: u64,
-    /// The estimated work of the operations.
+    /// The estimated cost of the operations, in work units of about a nanosecond.
     cost: u64,
     is_exact: bool,
 }
@@ -45,14 +45,14 @@ pub(crate) struct Lookup {
 #[derive(Debug)]
 enum Operation {
     Push(Union),
-    /// Narrows the top of the stack.
+    /// Removes the documents that lack the required words, or phrase, from the set on top of the stack.
     Filter(Filter),
     Intersect,
     Unite,
     Subtract,
 }
 
-/// Builds the look-ups for one snapshot.
+/// Translates queries into set operations on the posting lists of one index snapshot.
 #[derive(Clone, Copy)]
 pub(crate) struct Planner<'a>(pub(crate) &'a Snapshot);
 
@@ -104,14 +104,14 @@ impl Planner<'_> {
             }
             Node::Missing(field) => self.class(Class::Missing(*field)),
             Node::VectorRange(_) => self.class(Class::Valid).exact_if(false),
-            // A document that has failed has a key too.
+            // Not exact: a document that could not be indexed is also found by its key, but must not match.
             Node::Keys(keys) => {
                 (self.terms(keys.iter().map(|key| Term::of_key(key)))).exact_if(false)
             }
         }
     }
 
-    /// Looks up the documents of a class whose term has no value, such as [`Class::Valid`].
+    /// Looks up the documents that have a flag-like term, such as [`Class::Valid`].
     pub(crate) fn class(self, class: Class) -> Lookup {
         self.terms(iter::once(class.term(&[])))
     }
@@ -210,7 +210,7 @@ impl Lookup {
         if !other.is_exact {
             return self.exact_if(false);
         }
-        // The difference copies a bitmap of all documents.
+        // Charge for the set difference, which copies a bitmap of all documents.
         self.cost += self.estimate / 8;
         self.combine(other, Operation::Subtract)
     }
@@ -305,8 +305,8 @@ impl Lookup {
     }
 }
 
-/// Returns the posting lists with word positions for each child of an intersection that matches by words.
-/// `None` if only the document's record shows which words count, or if there are too many.
+/// Returns the posting lists with word positions for each operand of a phrase or SLOP query. Returns `None`
+/// if there are too many, or if only the document itself shows which of its words count.
 fn placed_words<'a>(
     children: &[Node],
     query: &Query,
@@ -326,8 +326,8 @@ fn placed_words<'a>(
     (term_count <= NEAR_TERMS_MAX && list_count <= NEAR_LISTS_MAX).then_some(groups)
 }
 
-/// Adds the terms whose positions are those of a matching node. Returns whether the node matches exactly
-/// if one of them occurs, or `None` if the positions depend on more than the terms.
+/// Adds the terms whose word positions count for a query node in a phrase. Returns true if any one of them
+/// makes the node match, false if it needs more, and `None` if the positions depend on more than the terms.
 fn add_placed_terms(node: &Node, terms: &mut Vec<usize>) -> Option<bool> {
     let before = terms.len();
     match node {

@@ -11,9 +11,9 @@ use super::records::Records;
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::value::ALLOCATION_BYTES;
 
-/// The work of decoding a document's id.
+/// The cost of decoding a document's id, in work units of about a nanosecond.
 pub(super) const DECODE_UNITS: u64 = 2;
-/// The work of sharing a block with a copy of its list, and of releasing it later.
+/// The cost of cloning and later dropping the reference to a block, when its posting list is copied.
 const SHARE_UNITS: u64 = 40;
 
 /// The posting list of a word or stem in one field, with at least one document.
@@ -50,12 +50,12 @@ pub(crate) struct Impact {
     pub(crate) density: f32,
 }
 
-/// New positions of a word in one document; none if the word has gone.
+/// The new positions of a word in one document; empty if the document no longer has the word.
 pub(super) struct Edit<'a> {
     pub(super) id: u32,
     pub(super) positions: &'a [u32],
     pub(super) old_length: u32,
-    /// The records of the index, which already include the document's new record.
+    /// The index's documents, which already include the new version of this one.
     pub(super) records: &'a Records,
 }
 
@@ -68,14 +68,14 @@ pub(crate) struct Cursor {
     ids: Vec<u32>,
     /// The number of `ids` that the cursor has passed.
     passed: usize,
-    /// A zero, and for each of `ids` the number of positions up to its last; empty until it is needed.
+    /// The offsets into `positions` at which each document of `ids` begins, and the end. Empty until needed.
     ends: Vec<u32>,
     /// All positions of the block; empty until they are needed.
     positions: Vec<u32>,
 }
 
 impl Impact {
-    /// The bounds of short lists, which store none. No document has more words than bytes.
+    /// The trivial bounds for short lists, which store none: no document has more words than bytes.
     const UNKNOWN: Self = Self {
         count: DOCUMENT_BYTES_MAX as u32,
         density: DOCUMENT_BYTES_MAX as f32,
@@ -98,7 +98,7 @@ impl Impact {
 }
 
 impl Occurrences {
-    /// The list after an edit, or `None` if it is empty.
+    /// Applies an edit to a posting list. Returns `None` if no document is left.
     pub(super) fn edit(list: Option<Self>, edit: &Edit<'_>) -> Option<Self> {
         let mut blocks = match list.map(|list| list.0) {
             None => return Block::of(edit.id, edit.positions).map(Self::short),
@@ -188,7 +188,7 @@ impl Occurrences {
         Self(List::Short(block))
     }
 
-    /// Returns the blocks with their bounds, or none for a short list.
+    /// Returns the blocks with their frequency bounds. A short list stores no bounds, and returns nothing.
     #[inline]
     fn entries(&self) -> &[Entry] {
         match &self.0 {
@@ -215,7 +215,7 @@ impl Blocks {
                 halves.map(|half| Entry::new(half, edit.records)),
             );
         }
-        // Recomputing the bounds reads each document's length, so it happens only if this document set one.
+        // Recomputing the block's frequency bounds is slow, so do it only if this document had the maximum.
         let held_bound = old_count > 0
             && (old_count == impact.count && old_count > 1
                 || Impact::of(old_count, edit.old_length).density == impact.density);
@@ -282,7 +282,7 @@ impl Entry {
 }
 
 impl Cursor {
-    /// The memory with a decoded block.
+    /// Returns the cursor's memory, assuming that it has decoded a block.
     pub(crate) fn memory_bytes(&self) -> usize {
         let numbers = 2 * self.list.len().min(256) as usize + self.positions.capacity();
         size_of::<Self>() + numbers * size_of::<u32>()
@@ -300,7 +300,7 @@ impl Cursor {
         Some(rest[skipped])
     }
 
-    /// The positions in the document that [`Self::seek`] has found.
+    /// Returns the word's positions in the document that [`Self::seek`] has found.
     #[inline]
     pub(super) fn positions(&mut self) -> &[u32] {
         if self.positions.is_empty() {
@@ -311,7 +311,7 @@ impl Cursor {
         &self.positions[self.ends[self.passed] as usize..self.ends[self.passed + 1] as usize]
     }
 
-    /// The bounds for the documents in a range of ids; `None` if there is no such document.
+    /// Returns upper bounds of the word's frequency in a range of document ids; `None` if it is absent.
     pub(crate) fn impact(&mut self, ids: &Range<u32>) -> Option<Impact> {
         self.seek(ids.start).filter(|id| *id < ids.end)?;
         let Some((first, others)) = self.list.entries()[self.block..].split_first() else {
@@ -327,8 +327,8 @@ impl Cursor {
         Some(impact)
     }
 
-    /// Visits the selected documents in a range of ids, each with its number of occurrences. It decodes only
-    /// the blocks that `is_wanted` accepts by their share of the range and their bounds. Returns the work.
+    /// Visits the selected documents in a range of ids, each with the word's count. Decodes only the blocks
+    /// whose ids and frequency bounds `is_wanted` accepts. Returns the work units spent.
     #[inline]
     pub(crate) fn read(
         &mut self,

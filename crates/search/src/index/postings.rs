@@ -8,7 +8,7 @@ use roaring::RoaringBitmap;
 use super::occurrences::Occurrences;
 use crate::value::ALLOCATION_BYTES;
 
-/// The longest plain list. Each change copies it. A bitmap becomes a list again at half of this.
+/// The most ids in a plain list, which each change copies. More use a bitmap, until only half are left.
 const LIST_IDS: usize = 128;
 /// The memory of a bitmap's part for 65,536 ids, beyond its content.
 const CONTAINER_BYTES: usize = 64;
@@ -68,7 +68,7 @@ impl Postings {
         }
     }
 
-    /// Not for a word, whose list is read with a cursor.
+    /// Returns whether a document is listed. Must not be used for a word's postings, which need a cursor.
     pub(super) fn contains(&self, id: u32) -> bool {
         match self {
             Self::Bitmap(bitmap) => bitmap.contains(id),
@@ -76,7 +76,7 @@ impl Postings {
         }
     }
 
-    /// Not for a word, whose list is read with a cursor.
+    /// Iterates over the document ids. Must not be used for a word's postings, which need a cursor.
     pub(super) fn iter(&self) -> impl Iterator<Item = u32> {
         let bitmap = match self {
             Self::Bitmap(bitmap) => Some(bitmap.iter()),

@@ -12,9 +12,9 @@ use crate::query::highest_frequency;
 pub(crate) struct Records {
     documents: Chunks<Document>,
     lengths: Chunks<NonZeroU32>,
-    /// For each document, the bits of its highest word frequency, if that is above 1.
+    /// For each document, its highest word frequency as the bits of an `f64`, if that is above 1.
     highest_frequencies: Chunks<NonZeroU64>,
-    /// The sum of the documents' lengths.
+    /// The total number of words in all documents, weighted by field.
     length: u64,
     buffer_bytes: usize,
 }
@@ -35,7 +35,7 @@ impl Records {
         bits.map_or(1.0, |bits| f64::from_bits(bits.get()))
     }
 
-    /// Sets or removes the record of an id, and returns the old record.
+    /// Sets or removes the indexed document with this id, and returns the old one.
     pub(super) fn set(
         &mut self,
         id: u32,
@@ -72,7 +72,6 @@ impl Records {
             + self.highest_frequencies.memory_bytes()
     }
 
-    /// Returns an iterator that frees one chunk per item.
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> + Send {
         (self.documents.into_garbage())
             .chain(self.lengths.into_garbage())

@@ -18,10 +18,10 @@ const HEADER_BYTES: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Class {
-    /// Every document that has not failed.
+    /// Lists every document that was indexed without an error.
     Valid,
     Failed,
-    /// The length and then the bytes, which is the order in which ties break.
+    /// A document's key, encoded as its length and then its bytes. Results that tie are sorted in this order.
     Key,
     Slot,
     Expiry,
@@ -51,7 +51,7 @@ impl Class {
         Term::concat(&[class, (field >> 8) as u8, field as u8], value)
     }
 
-    /// The terms from the value `first` to the last value that begins with `last`.
+    /// Returns the range of terms from the value `first` through all values that begin with `last`.
     pub(crate) fn span(self, first: &[u8], last: &[u8]) -> Range<Term> {
         let last = self.term(last);
         let at = last

@@ -8,18 +8,17 @@ use roaring::RoaringBitmap;
 use super::{Index, TERM_UNITS};
 
 impl Index {
-    /// Like [`Self::remove`], but leaves most of the work and the memory to [`Self::purge`].
+    /// Like [`Self::remove`], but only marks the document as deleted. [`Self::purge`] frees it later.
     pub fn bury(&mut self, key: &[u8]) -> u64 {
         self.tombstones.extend(self.current.id_of(key));
         TERM_UNITS
     }
 
-    /// Whether [`Self::purge`] has work.
     pub fn has_tombstones(&self) -> bool {
         !self.tombstones.is_empty()
     }
 
-    /// Removes buried documents for about `units`, and returns the work.
+    /// Frees documents that are marked as deleted, for about `units` nanoseconds. Returns the units spent.
     pub fn purge(&mut self, units: u64) -> u64 {
         let mut spent = 0;
         while spent < units
@@ -36,7 +35,7 @@ impl Index {
         &self.tombstones
     }
 
-    /// Clears a key's tombstone, before its record is replaced or removed.
+    /// Clears a key's deletion mark, before its document is replaced or removed.
     pub(super) fn forget_tombstone(&mut self, key: &[u8]) {
         if self.has_tombstones()
             && let Some(id) = self.current.id_of(key)

@@ -11,11 +11,11 @@ use super::postings::Postings;
 use super::walk::Walk;
 use crate::budget::Budget;
 
-/// The work of beginning with a list or a block, which is rarely in the CPU cache.
+/// The cost of opening a posting list or block, in work units (about nanoseconds). Mostly a cache miss.
 pub(super) const LIST_UNITS: u64 = 30;
-/// The work of sorting an id, or of taking it from a bitmap.
+/// The cost of sorting an id, or of reading it from a bitmap, in work units of about a nanosecond.
 const ID_UNITS: u64 = 10;
-/// Sorting is faster than a pass over a bit for each document while it has one id for this many.
+/// With at most one id per this many documents, sorting the ids is faster than scanning a bitmap.
 const DOCUMENTS_PER_SORTED_ID: usize = 512;
 
 pub(crate) type Ids = Arc<RoaringBitmap>;
@@ -61,7 +61,7 @@ impl Union {
             .then(|| self.postings.iter().map(Postings::len).sum())
     }
 
-    /// The operands, if all are lists of words.
+    /// Returns the operands, if all of them are the posting lists of words, which have positions.
     pub(super) fn words(&self) -> Option<Vec<&Occurrences>> {
         let lists = self.postings.iter().map(Postings::as_word);
         self.walks.is_empty().then(|| lists.collect())?
@@ -137,7 +137,7 @@ impl IdSet {
         ids.into()
     }
 
-    /// Adds one block of a word's list, or all of other postings. Returns whether more blocks follow.
+    /// Adds one block of a word's posting list, or any other list whole. Returns whether more blocks follow.
     fn add_part(
         &mut self,
         postings: &Postings,

@@ -13,7 +13,7 @@ use crate::limits::{EDITS_MAX, WORD_LISTS_MAX};
 use crate::query::{Form, Query, TextTerm};
 use crate::text::Pattern;
 
-/// The work of moving to a later term nearby.
+/// The cost of skipping to a nearby later term in the dictionary, in work units of about a nanosecond.
 const SKIP_UNITS: u64 = 100;
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(super) struct Walk {
 pub(crate) struct Expansion {
     /// The posting lists of each term, by ascending field.
     lists: Vec<Vec<(FieldId, Occurrences)>>,
-    /// The term and the field of each walk that has yet to run. The last runs first.
+    /// The pending dictionary scans that expand patterns, each with its term and field. The last runs first.
     walks: Vec<(usize, FieldId, Walk)>,
     is_complete: bool,
     list_count: usize,
@@ -42,7 +42,7 @@ impl Walk {
         }
     }
 
-    /// Visits the postings of matching terms while the budget lasts. Returns whether the walk has ended.
+    /// Visits the postings of matching terms while the budget lasts. Returns whether all terms were tested.
     pub(super) fn run(
         &mut self,
         snapshot: &Snapshot,

@@ -12,16 +12,15 @@ use crate::syntax::{ArgCursor, Grammar};
 /// The bytes before and after a highlighted word.
 pub(super) type Tags = [Vec<u8>; 2];
 
-/// The clauses of a search. Each may come several times, for different fields.
+/// The HIGHLIGHT and SUMMARIZE clauses of a search. Each may come several times, for different fields.
 #[derive(Default, Debug)]
 pub(crate) struct Styles {
     tags: ByField<Tags>,
     summaries: ByField<Summary>,
-    /// Whether a field that no clause names is left alone, in spite of a clause without FIELDS.
+    /// True if only fields listed in some FIELDS are rewritten, even if another clause has no FIELDS.
     are_for_named_fields: bool,
 }
 
-/// The clauses that apply to one field.
 #[derive(Clone, Copy)]
 pub(super) struct Style<'a> {
     pub(super) tags: Option<&'a Tags>,
@@ -73,7 +72,7 @@ impl Styles {
         Ok(())
     }
 
-    /// The style of a field that has these names in the reply and in the schema; `None` if it stays as it is.
+    /// Returns the clauses that apply to a field, given its names in the reply and in the schema.
     pub(super) fn of(&self, names: [&[u8]; 2]) -> Option<Style<'_>> {
         let (tags, summary) = (self.tags.named(names), self.summaries.named(names));
         let is_left_alone = self.are_for_named_fields && tags.is_none() && summary.is_none();

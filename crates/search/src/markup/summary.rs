@@ -10,18 +10,16 @@ use std::ops::Range;
 
 use super::Hit;
 
-/// The greatest gap in words between two hits of one fragment.
+/// The greatest gap in words between two matching words of one SUMMARIZE fragment.
 const GAP_WORDS: usize = 8;
 /// The assumed bytes of a word, which convert a length in words into one in bytes.
 const WORD_BYTES: usize = 6;
 
-/// The options of SUMMARIZE.
 #[derive(Debug)]
 pub(super) struct Summary {
     pub(super) fragments_max: u32,
-    /// The words of a fragment that are no hits.
+    /// The number of words in a fragment besides the matching ones: the LEN of SUMMARIZE.
     pub(super) context_words: u32,
-    /// The bytes that follow each fragment.
     pub(super) separator: Vec<u8>,
 }
 
@@ -36,7 +34,7 @@ impl Default for Summary {
 }
 
 impl Summary {
-    /// The best fragments: the bytes of each with its context, and its hits.
+    /// Returns the best fragments of a text: each one's byte range with context, and its matching words.
     pub(super) fn fragments<'h>(
         &self,
         text: &[u8],
@@ -60,7 +58,7 @@ impl Summary {
         best.iter().enumerate().map(with_context).collect()
     }
 
-    /// The beginning of a text without a hit.
+    /// Returns the beginning of a text, which is the summary if none of its words match.
     pub(super) fn head(&self, text: &[u8]) -> Vec<u8> {
         let words = (self.context_words as usize).saturating_mul(self.fragments_max as usize);
         let mut len = (words.saturating_add(1).saturating_mul(WORD_BYTES)).min(text.len());
@@ -68,13 +66,13 @@ impl Summary {
             len -= 1;
         }
         let head = Vec::from_iter(with_single_spaces(&text[..len]));
-        // Of a single word, Redis keeps one byte, which may be half a character.
+        // Keep a lone word whole. Redis keeps only one byte of it, which may be half a character.
         let last = head.iter().rposition(is_separator);
         let head = last.map_or(&head[..], |last| &head[..=last]);
         head.trim_ascii_end().to_vec()
     }
 
-    /// The bytes of a fragment and its context, which reads no byte outside `floor..=ceiling`.
+    /// Returns the byte range of a fragment with its surrounding words, limited to `floor..=ceiling`.
     fn with_context(
         &self,
         text: &[u8],
@@ -91,7 +89,7 @@ impl Summary {
         let before = &text[start.saturating_sub(reach).max(floor)..start];
         let before = whole_words(before.iter());
         let behind = match text.get(end..=ceiling.min(end + reach)) {
-            // The byte after the last hit always stays.
+            // Always keep the byte after the last matching word.
             Some([_, behind @ ..]) => 1 + whole_words(behind.iter().rev()),
             _ => 0,
         };
@@ -99,7 +97,6 @@ impl Summary {
     }
 }
 
-/// Turns each run of white space into one space.
 pub(super) fn with_single_spaces(text: &[u8]) -> impl Iterator<Item = u8> {
     text.chunk_by(|one, next| one.is_ascii_whitespace() && next.is_ascii_whitespace())
         .map(|run| match run[0].is_ascii_whitespace() {
@@ -112,7 +109,7 @@ fn span(hits: &[Hit]) -> Range<usize> {
     hits[0].bytes.start..hits[hits.len() - 1].bytes.end
 }
 
-/// The number of bytes after the first word, which may be cut, and the separators that follow it.
+/// Counts the bytes that are left after skipping the first word, which may be partial, and its separators.
 fn whole_words<'a>(bytes: impl Iterator<Item = &'a u8>) -> usize {
     let rest = bytes.skip_while(|byte| !is_separator(byte));
     rest.skip_while(|byte| is_separator(byte)).count()

@@ -9,7 +9,7 @@ use crate::limits::COLUMNS_MAX;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Source {
-    /// A step fills the column.
+    /// An APPLY step, a GROUPBY or the fusion of FT.HYBRID computes the value.
     Computed,
     Key,
     Score,
@@ -17,11 +17,11 @@ pub(crate) enum Source {
     Distance(usize),
     /// A field of the schema; a number if the field is numeric.
     Field(FieldId),
-    /// Like `Field`, but in lower case if the field sorts that way.
+    /// Like `Field`, but in lower case if the field sorts case-insensitively.
     SortKey(FieldId),
     /// The list of a field's indexed tags.
     Tags(FieldId),
-    /// The list of the encoded [`NearWord`](crate::query::NearWord)s of the document.
+    /// For FT.SPELLCHECK: the document's words that resemble misspelled ones, as encoded `NearWord`s.
     NearWords,
     /// A hash field or a JSON path, as text.
     Stored(Identifier),
@@ -47,7 +47,7 @@ impl Column {
             )
     }
 
-    /// The field, if this is the nameless column that FT.SEARCH sorts by.
+    /// Returns the field, if this is the hidden column that holds the SORTBY value of FT.SEARCH.
     pub(crate) fn search_order(&self) -> Option<FieldId> {
         match self.source {
             Source::SortKey(field) if self.name.is_empty() => Some(field),
@@ -60,7 +60,7 @@ impl Column {
 #[derive(Debug)]
 pub(crate) struct Columns<'a> {
     list: Vec<Column>,
-    /// `None` for groups, which can load nothing.
+    /// The schema from which fields are loaded. `None` after GROUPBY, when nothing can be loaded.
     definition: Option<&'a Definition>,
 }
 
@@ -72,7 +72,7 @@ impl<'a> Columns<'a> {
         }
     }
 
-    /// Adds a column that only steps read, and returns its position.
+    /// Adds a column that the pipeline reads but the client does not get, and returns its position.
     pub(crate) fn add_hidden(&mut self, name: &[u8], source: Source) -> Result<usize> {
         self.list.push(Column {
             name: name.to_vec(),
@@ -119,7 +119,7 @@ impl<'a> Columns<'a> {
 
     pub(crate) fn load_all(&mut self) -> Result<()> {
         self.schema()?;
-        // The steps so far keep their columns in lower case.
+        // Add the original text of lower-cased fields as new columns. Earlier steps keep the old ones.
         for at in 0..self.list.len() {
             if let Source::SortKey(field) = self.list[at].source
                 && self.list[at].is_shown
@@ -156,7 +156,7 @@ impl<'a> Columns<'a> {
         self.list
     }
 
-    /// Without LOAD, a step sees a field as it sorts, as in Redis.
+    /// Loads a field that a step names without LOAD. As in Redis, it is in lower case if it sorts that way.
     fn load_implicitly(&mut self, name: &[u8]) -> Result<usize> {
         let (at, fields) = (self.load(name, name)?, self.schema()?.fields());
         if let Source::Field(field) = self.list[at].source

@@ -19,7 +19,7 @@ type Operator = fn(&Value, &Value) -> Value;
 /// `!` binds more loosely than a comparison, as in Redis.
 const NOT_PRECEDENCE: u8 = 3;
 const POWER_PRECEDENCE: u8 = 6;
-/// Token, precedence and meaning. A token stands before any that is its prefix.
+/// Each operator's token, precedence and function. `<=` must come before `<`, and so on for other prefixes.
 const OPERATORS: &[(&str, u8, Operator)] = &[
     ("||", 1, |a, b| (a.is_true() || b.is_true()).into()),
     ("&&", 2, |a, b| (a.is_true() && b.is_true()).into()),

@@ -16,7 +16,7 @@ use crate::value::Value;
 #[derive(Clone, Debug)]
 pub(crate) struct Filter {
     expression: Expression,
-    /// One for each column of the expression.
+    /// The source of the value for each column that the expression reads.
     inputs: Vec<Input>,
 }
 
@@ -33,7 +33,7 @@ enum Input {
 impl Filter {
     pub(crate) fn parse(text: &[u8], definition: &Definition) -> Result<Self> {
         let mut columns = Columns::new(Some(definition));
-        // That lets the expression name fields outside the schema.
+        // Act as if `LOAD *` was given, so that the expression may name fields outside the schema.
         columns.load_all()?;
         let expression = Expression::parse(text, &mut columns, &Parameters::default())?;
         let inputs = columns.into_list().into_iter().map(|column| {

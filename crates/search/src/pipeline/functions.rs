@@ -144,7 +144,7 @@ fn parse_time(values: &[Value]) -> Option<Value> {
     if let Some(seconds) = parsed.timestamp() {
         return Some((seconds as f64).into());
     }
-    // This changes nothing if the text has a minute.
+    // Default the minute to 0. This has no effect if the text gave one.
     _ = parsed.set_minute(0);
     let time_of_day = parsed.to_naive_time().unwrap_or(NaiveTime::MIN);
     let local = parsed.to_naive_date().ok()?.and_time(time_of_day).and_utc();
@@ -183,7 +183,7 @@ fn occurrences(values: &[Value]) -> Option<Value> {
     if part.is_empty() {
         return Some(((text.len() + 1) as f64).into());
     }
-    // For each length of a match, that of the longest shorter match that ends at the same byte.
+    // The KMP failure function: for each prefix of `part`, the length of its longest proper border.
     let mut borders = vec![0, 0];
     let advance = |borders: &[u32], mut len: u32, byte: &u8| {
         while len > 0 && part.get(len as usize) != Some(byte) {

@@ -13,7 +13,7 @@ use crate::limits::{GROUPS_PER_ROW_MAX, UNSLICED_UNITS_MAX};
 use crate::syntax::{ArgCursor, Grammar};
 use crate::value::{self, Row, Value, decode_values};
 
-/// The work of finding a group, or of updating one reducer.
+/// The cost of finding a group, or of updating one reducer, in work units of about a nanosecond.
 const UPDATE_UNITS: u64 = 60;
 
 #[derive(Clone, Default, Debug)]
@@ -25,7 +25,6 @@ pub(crate) struct Groups {
     memory_bytes: usize,
 }
 
-/// The arguments of one GROUPBY.
 #[derive(Debug)]
 pub(crate) struct GroupClause<'a> {
     properties: ArgCursor<'a>,
@@ -94,7 +93,7 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Adds a row to its groups, and returns the work.
+    /// Adds a row to its groups, and returns the work units spent.
     pub(super) fn add(&mut self, row: &Row) -> Result<u64> {
         let lens = self
             .columns
@@ -129,7 +128,7 @@ impl Groups {
         let Some((values, reducers)) = self.groups.pop_first() else {
             return false;
         };
-        // A group without values and reducers needs a byte too.
+        // Write a marker byte, so that even a group without values and reducers has a non-empty encoding.
         out.push(0);
         values.iter().for_each(|value| value.encode(out));
         reducers.iter().for_each(|reducer| reducer.encode(out));
@@ -172,7 +171,6 @@ impl Groups {
         self.initial.len()
     }
 
-    /// See [`Stage::add_to_one_group`](super::Stage::add_to_one_group).
     pub(super) fn add_to_one(
         &mut self,
         row: &mut Row,

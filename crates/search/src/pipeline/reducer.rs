@@ -41,13 +41,13 @@ pub(super) enum Reducer {
         summary: Summary,
         counts: BTreeMap<Value, u64>,
     },
-    /// Keeps the whole row, so that several FIRST_VALUE of a group choose the same one.
+    /// FIRST_VALUE. It keeps the whole row, so that several such reducers of a group choose the same row.
     First {
         column: usize,
         by: Option<SortKey>,
         best: Option<Row>,
     },
-    /// Keeps the values with the lowest hashes.
+    /// RANDOM_SAMPLE. It keeps the values with the lowest hashes.
     Sample {
         column: usize,
         size: usize,
@@ -106,7 +106,7 @@ impl Reducer {
             "TOLIST" => histogram(column(&mut args)?, Summary::List),
             "QUANTILE" => match (column(&mut args)?, args.magnitude_of(&name)?) {
                 (column, share @ ..=1.0) => {
-                    // The resolution only tunes Redis's estimate.
+                    // Skip the optional resolution argument, which only tunes Redis's estimate.
                     if args.has_count() {
                         args.next();
                     }

@@ -14,7 +14,7 @@ impl Stage {
         }
     }
 
-    /// Returns a value of the first sort key after which the stage keeps no more rows.
+    /// Returns the value of the first sort key beyond which a row cannot make the LIMIT any more, if known.
     pub(crate) fn cutoff_number(&self) -> Option<f64> {
         match &self.sink {
             Sink::Top(top) => top.cutoff()?.values[top.leading_key()?.0.column].to_number(),
@@ -22,8 +22,8 @@ impl Stage {
         }
     }
 
-    /// The columns by which the stage groups and the number of its reducers, if it can take
-    /// [whole groups](Self::add_to_one_group).
+    /// Returns the GROUPBY columns and the number of reducers, if the stage can take [many rows of a group at
+    /// once](Self::add_to_one_group).
     pub(crate) fn grouped_columns(&self) -> Option<(&[usize], usize)> {
         match &self.sink {
             Sink::Groups(groups) if self.steps.is_empty() => {
@@ -33,8 +33,8 @@ impl Stage {
         }
     }
 
-    /// Adds `rows` rows to the group of `row`, which has no lists. `vary` rewrites `row` into each of them.
-    /// Returns the work.
+    /// Adds `rows` rows to the group of `row`, none of whose values is a list. `vary(i, row)` turns `row`
+    /// into the `i`th of them. Returns the work units spent.
     pub(crate) fn add_to_one_group(
         &mut self,
         row: &mut Row,

@@ -30,9 +30,9 @@ pub(crate) struct Sort {
 pub(crate) struct TopRows {
     sort: Sort,
     rows: Vec<Row>,
-    /// Whether the row at `sort.end - 1` is the worst of those up to it.
+    /// True once the best `sort.end` rows so far come first in `rows`, with the worst of them last.
     is_pruned: bool,
-    /// The key after which a cursor's later batch begins.
+    /// The key after which the rows begin, if this search continues a cursor.
     last_key: Option<Vec<u8>>,
     memory_bytes: usize,
 }
@@ -76,7 +76,7 @@ impl Sort {
         }
     }
 
-    /// Narrows the range that is kept.
+    /// Applies a LIMIT to the rows that are kept so far.
     pub(crate) fn limited(self, offset: usize, count: usize) -> Self {
         let start = self.start.saturating_add(offset);
         Self {
@@ -109,7 +109,7 @@ impl TopRows {
         self.sort = self.sort.clone().limited(offset, count);
     }
 
-    /// The number of wanted rows, if their keys alone decide the order.
+    /// Returns the number of wanted rows, if the documents' keys alone decide the order.
     pub(super) fn wanted_by_key(&self) -> Option<usize> {
         (self.sort.keys.is_empty() || self.sort.end == 0).then_some(self.sort.end)
     }
@@ -156,7 +156,7 @@ impl TopRows {
         check_memory(self.memory_bytes).map(|()| (row.memory_bytes() / 2 + 5 * comparisons) as u64)
     }
 
-    /// Removes and returns all rows up to the end of the range. Only the front end can apply the offset.
+    /// Removes and returns the best rows, with those that LIMIT skips: the offset applies after merging.
     pub(super) fn take_rows(&mut self) -> Vec<Row> {
         self.prune();
         if self.rows.len() <= COMPARABLE_ROWS_MAX {
@@ -179,7 +179,7 @@ impl TopRows {
             .collect()
     }
 
-    /// The first key of the order, and the number of wanted rows.
+    /// Returns the first sort key, and the number of wanted rows.
     pub(super) fn leading_key(&self) -> Option<(SortKey, usize)> {
         Some((*self.sort.keys.first()?, self.sort.end))
     }

@@ -10,13 +10,13 @@ use crate::error::Result;
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Sum {
-    /// Nonzero, rising in magnitude, and without common bits; or one number that is not finite.
+    /// The exact sum, as nonzero floats of rising magnitude without common bits; or one non-finite float.
     parts: Vec<f64>,
 }
 
 impl Sum {
     pub(super) fn add(&mut self, mut carry: f64) {
-        // The usual case with integers: nothing is lost.
+        // Fast path, usual for integers: the addition has no rounding error.
         if let [only] = &mut self.parts[..]
             && let (sum, 0.0) = two_sum(carry, *only)
             && sum != 0.0

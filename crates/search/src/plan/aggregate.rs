@@ -28,7 +28,7 @@ pub(super) fn plan(mut args: ArgCursor<'_>, definition: &Definition) -> Result<P
         builder.columns().add(b"__score", Source::Score)?;
     }
     options.add_steps(&clauses, &mut builder)?;
-    // BM25 has no meaning for `*`, where redis-py expects the score of TFIDF.
+    // Without words, as for `*`, BM25 has no meaning, and redis-py expects the score of TFIDF.
     let default_scorer = if query.terms.is_empty() {
         Scorer::TfIdf
     } else {
@@ -38,7 +38,7 @@ pub(super) fn plan(mut args: ArgCursor<'_>, definition: &Definition) -> Result<P
     let mut pipeline = builder.build();
     if let (Some(cursor), [stage], None) = (&mut cursor, &mut pipeline.stages[..], query.nearest())
     {
-        // A row beyond the page shows that the cursor goes on.
+        // Fetch one row more than a page, to learn whether the cursor has another page.
         let rows = batch
             .as_ref()
             .map_or(0, |batch| batch.rows)

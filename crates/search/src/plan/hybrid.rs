@@ -37,7 +37,6 @@ enum Method {
     Linear([f64; 2]),
 }
 
-/// The arguments of the VSIM clause.
 struct VectorClause<'a> {
     field: &'a [u8],
     vector: &'a [u8],
@@ -48,7 +47,7 @@ struct VectorClause<'a> {
 
 struct CombineClause<'a> {
     method: Method,
-    /// The number of rows that each list contributes.
+    /// The number of rows that the text search and the vector search each contribute to the fusion.
     window: usize,
     alias: Option<&'a [u8]>,
 }
@@ -258,7 +257,7 @@ impl Fusion {
         Table::of(fused.into_values().collect())
     }
 
-    /// Gives the rows of both lists their own scores in place of fused ones.
+    /// Returns the text and vector results separately, with each row's own score as its fused score.
     pub(crate) fn keep_apart(self, mut lists: impl Iterator<Item = Table>) -> [Table; 2] {
         [TEXT_SCORE, VECTOR_SCORE].map(|column| {
             let mut rows = lists.next().expect("two lists").rows;
@@ -287,7 +286,7 @@ impl Fusion {
     }
 }
 
-/// Adds the score columns. One with an alias is shown. Without LOAD, so are the key and the fused score.
+/// Adds the score columns. The client gets those with an alias; without LOAD also the key and fused score.
 fn add_scores(
     aliases: [Option<&[u8]>; 3],
     has_load: bool,

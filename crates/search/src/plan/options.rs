@@ -26,7 +26,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Parses the arguments of a shared option. Returns `false` for any other option.
+    /// Parses an option that several search commands share. Returns `false` for any other option.
     pub(super) fn accept(&mut self, option: &str, args: &mut ArgCursor<'a>) -> Result<bool> {
         let syntax = &mut self.syntax;
         match option {
@@ -46,7 +46,7 @@ impl<'a> Options<'a> {
             }
             "SCORER" => self.scorer = Some(Scorer::parse(args.value_of(option)?)?),
             "TIMEOUT" => self.timeout_ms = Some(args.integer_of(option)?).filter(|ms| *ms > 0),
-            // The count is always exact.
+            // Ignore these options: the total count is always exact.
             "WITHCOUNT" | "WITHOUTCOUNT" => {}
             _ => return Ok(false),
         }

@@ -56,7 +56,7 @@ pub(super) fn plan(mut args: ArgCursor<'_>, definition: &Definition) -> Result<P
                 column,
             )
         }
-        // WITHSORTKEYS then shows a null.
+        // Without SORTBY, add an empty sort column, so that WITHSORTKEYS shows a null.
         None => (
             score.filter(|_| is_ranked).map(SortKey::descending),
             columns.add_hidden(b"", Source::Computed)?,
@@ -123,7 +123,7 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// Plans HIGHLIGHT and SUMMARIZE. They parse the query again, since the shard consumes the branch's copy.
+/// Plans HIGHLIGHT and SUMMARIZE. They parse the query again, since the search consumes the first copy.
 fn markup(
     text: &[u8],
     options: &Options<'_>,

@@ -20,21 +20,21 @@ use crate::syntax::{ArgCursor, Grammar, bad_arguments};
 use crate::text::{Pattern, lowercase};
 use crate::value::{Row, Value};
 
-/// The work of comparing a dictionary's word with a word of the query, beside the edit distance.
+/// The cost (about nanoseconds) of comparing a dictionary's word with a query's, besides the edit distance.
 const COMPARE_UNITS: usize = 100;
 /// The memory of a suggestion, beside its word.
 const SUGGESTION_BYTES: usize = 200;
 
 #[derive(Default, Debug)]
 pub(crate) struct Spelling {
-    /// The word of each term of the plan's query, and the fields in which the client's query seeks it.
+    /// Each word of the query, with the fields in which the client's query searches for it.
     words: Vec<(Vec<u8>, Vec<FieldId>)>,
     edits: usize,
-    /// The encoded dictionaries of TERMS INCLUDE, by name. Only the front end reads their contents.
+    /// The encoded dictionaries of TERMS INCLUDE, by name. The shards do not get their contents.
     included: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The same for TERMS EXCLUDE.
+    /// The encoded dictionaries of TERMS EXCLUDE, by name.
     excluded: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The result of the counting phase.
+    /// The number of documents with each word of the query, summed over all shards.
     statistics: Statistics,
 }
 
@@ -99,7 +99,7 @@ impl Spelling {
         Ok(())
     }
 
-    /// Turns the query into a fuzzy search for the words that the counting phase found in no document.
+    /// Turns the query into a fuzzy search for those of its words that no document contains.
     pub(crate) fn seek_misspelled(&mut self, query: &mut Query, statistics: &Statistics) {
         self.statistics.clone_from(statistics);
         let nodes = self.misspelled().map(|at| {
@@ -109,9 +109,9 @@ impl Spelling {
         query.root = Node::Or(nodes.collect());
     }
 
-    /// Builds the reply from the groups of the second phase.
+    /// Builds the reply from the rows that count the documents with each suggested word.
     pub(crate) fn report(&self, groups: &[Row]) -> Result<Report> {
-        // For each term and near word: the number of its documents, and whether a sought field contains it.
+        // For each query word and suggestion: its number of documents, and whether a queried field has it.
         let mut found = vec![BTreeMap::<&[u8], (f64, bool)>::new(); self.words.len()];
         for group in groups {
             if let [Value::Text(encoded), count] = &group.values[..]

@@ -13,16 +13,16 @@ use crate::definition::Definition;
 
 /// The weights, besides 0, that allow pruning. Others could overflow a score or lose its digits when nested.
 const USUAL_WEIGHTS: RangeInclusive<f64> = 1e-4..=1e4;
-/// A relative safety margin, far above the rounding error between a sum of shares and a score.
+/// A relative safety margin, far above the rounding error between a score and its bound summed term by term.
 const MARGIN: f64 = 1e-9;
 
 #[derive(Debug)]
 pub(crate) struct Ceiling {
     scorer: Scorer,
     shares: Vec<Share>,
-    /// The most that conditions without words add.
+    /// The most that the query's conditions other than words, such as tags, add to a score.
     constant: f64,
-    /// The factor of the whole sum.
+    /// The factor by which the sum over all terms is multiplied to give the score.
     scale: f64,
 }
 
@@ -75,7 +75,7 @@ impl Ceiling {
         is_bounded.then_some(ceiling)
     }
 
-    /// The sum of shares below which a score is less than `score`.
+    /// Returns the least sum of the terms' contributions with which a document can reach `score`.
     pub(crate) fn least_sum(&self, score: f64) -> f64 {
         let weighted = match self.scorer {
             Scorer::Bm25Tanh => libm::atanh(score * (1.0 - MARGIN)) * TANH_FACTOR,
@@ -88,12 +88,12 @@ impl Ceiling {
         self.shares[term]
     }
 
-    /// Whether the norm of a document is its highest frequency, and not its length.
+    /// Returns whether the scorer normalizes by a document's highest word frequency, and not by its length.
     pub(crate) fn divides_by_frequency(&self) -> bool {
         self.scorer == Scorer::TfIdf
     }
 
-    /// The most that a term adds with at most this frequency, and this ratio of frequency to length.
+    /// Returns the most that a term adds to a score, given bounds on its frequency and on frequency / length.
     pub(crate) fn share_max(&self, term: usize, frequency: f64, density: f64) -> f64 {
         let norm = match self.divides_by_frequency() {
             true => 1.0,
@@ -102,7 +102,7 @@ impl Ceiling {
         self.shares[term].of(frequency, norm)
     }
 
-    /// Applies the weights above each term and tag. Returns whether all are usual.
+    /// Multiplies the query's weights into each term's score bound. Returns false if one is too extreme.
     fn weigh(&mut self, node: &Node, weight: f64, scores_tags: bool, query: &Query) -> bool {
         match node {
             Node::And(children, _) | Node::Or(children) => {
@@ -126,7 +126,7 @@ impl Ceiling {
 }
 
 impl Share {
-    /// Returns the term's share of a score. A document with a frequency above 0 has a norm of at least 1.
+    /// Returns the term's contribution to a score. `norm` is the document's length or highest word frequency.
     #[inline]
     pub(crate) fn of(self, frequency: f64, norm: f64) -> f64 {
         let norm = if norm > 1.0 { norm } else { 1.0 };

@@ -14,7 +14,7 @@ use crate::text::{Pattern, is_word_byte};
 
 type KnownField<'a> = (FieldId, &'a Field);
 
-/// Parses `a | b}`. An unknown field has no tags.
+/// Parses the tags after a `{`, such as `a | b}`. An unknown field matches no tag.
 pub(super) fn tags(
     scanner: &mut Scanner<'_>,
     field: Option<KnownField<'_>>,
@@ -132,7 +132,6 @@ pub(crate) fn range(
     ))
 }
 
-/// Parses a comparison such as `>= 5`, if one comes next.
 pub(super) fn comparison(
     scanner: &mut Scanner<'_>,
     field: Option<KnownField<'_>>,

@@ -12,25 +12,24 @@ use crate::error::{Result, check_limit};
 use crate::limits::{GROUPS_PER_ROW_MAX, UNSLICED_UNITS_MAX};
 use crate::text::Pattern;
 
-/// The work of one node of the query, beyond the bytes that it reads.
+/// The cost of evaluating one query node, besides the bytes that it reads, in units of about a nanosecond.
 pub(super) const NODE_UNITS: usize = 20;
-/// The work of keeping and sorting a word's position. It also bounds the memory of the lists.
+/// The cost (about nanoseconds) of storing and sorting a word's position. Charging it also bounds memory.
 const POSITION_UNITS: usize = 40;
 
 /// Where the vectors of a document are.
 #[derive(Clone, Copy)]
 pub(crate) enum Vectors<'a> {
     Scanned(&'a Extracted),
-    /// The store for each probe of the query, and the document's id.
+    /// The vector index for each vector of the query, and the document's id in them.
     Indexed(&'a [Snapshot], u32),
 }
 
 /// A document's term frequencies from the index, which save reading its words.
 #[derive(Clone, Copy)]
 pub(crate) struct Frequencies<'a> {
-    /// For each term of the query, the sum of the fields' weights over its occurrences; `None` without one.
+    /// For each query term, its count in the document, weighted by field; `None` if it does not occur.
     pub(crate) terms: &'a [Option<f64>],
-    /// See [`highest_frequency`](super::highest_frequency).
     pub(crate) highest: f64,
 }
 
@@ -40,7 +39,7 @@ pub(crate) struct Frequencies<'a> {
 pub(crate) struct NearWord<'a> {
     /// A position in [`Query::terms`].
     pub(crate) term: usize,
-    /// The field that contains the word. `None` stands for any field, and so occurs once in a document.
+    /// The field that contains the word. Each word is also listed once with `None`, to count its documents.
     pub(crate) field: Option<FieldId>,
     pub(crate) word: &'a [u8],
 }
@@ -67,7 +66,7 @@ pub(crate) struct Matcher<'a> {
     vectors: Vectors<'a>,
     pub(super) frequencies: Option<Frequencies<'a>>,
     units: Cell<u64>,
-    /// Caches the last probe and its distance, which is needed first for the match and then for the row.
+    /// Caches the distance from the last query vector, which is needed to match and again to build the row.
     latest_distance: Cell<Option<(usize, f64)>>,
     /// The answers of [`Self::are_near`] for nested intersections, by the address of their children. Without
     /// this cache, each is evaluated for its match and again for its positions, which would double the work
@@ -107,7 +106,7 @@ impl<'a> Matcher<'a> {
         Ok(self.document.failure().is_none() && self.matches(&self.query.root)?)
     }
 
-    /// The distance from a probe, unless the document has no vector within its radius.
+    /// Returns the distance from query vector `at`; `None` if the document has none within its radius.
     pub(crate) fn distance(&self, at: usize) -> Result<Option<f64>> {
         if let Some((probe, distance)) = self.latest_distance.get()
             && probe == at
@@ -217,7 +216,7 @@ impl<'a> Matcher<'a> {
         })
     }
 
-    /// Whether one word of each child lies in a short enough window. Children without words do not count.
+    /// Returns whether the operands' words occur within the slop. Operands without words do not count.
     pub(super) fn are_near(&self, children: &[Node], proximity: Proximity) -> Result<bool> {
         if proximity.is_free() {
             return Ok(true);
@@ -259,7 +258,7 @@ impl<'a> Matcher<'a> {
         Ok(lists.is_empty() || any(lists.iter().flatten(), fits_from)?)
     }
 
-    /// Returns a field of the record, and charges the work of `passes` passes over it.
+    /// Returns a field of the indexed document, and charges the work of `passes` passes over it.
     pub(super) fn read(&self, field: FieldId, passes: usize) -> Result<FieldData<'a>> {
         let data = self.document.field(field);
         self.spend(field + data.len() * passes).map(|()| data)
@@ -303,7 +302,6 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// As [`Iterator::any`], and stops at an error too.
 fn any<T>(items: impl IntoIterator<Item = T>, test: impl Fn(T) -> Result<bool>) -> Result<bool> {
     for item in items {
         if test(item)? {

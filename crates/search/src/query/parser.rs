@@ -88,7 +88,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// An intersection of unions, as dialect 1 has them.
+    /// Parses an intersection of unions: in dialect 1, `|` binds more tightly than a space.
     fn unions(&mut self, goes_on: fn(Token<'a>) -> bool) -> Parsed {
         self.intersection(|parser| parser.union(Self::operand), goes_on)
     }
@@ -110,7 +110,7 @@ impl<'a> Parser<'a> {
         loop {
             let is_run = self.begins_run();
             match operand(self)? {
-                // A slop counts over all words, also if a stop word has ended their run.
+                // Flatten the words into one intersection, so that SLOP covers those after a stop word too.
                 Some(Node::And(words, own)) if is_run && own == proximity => children.extend(words),
                 node => children.extend(node),
             }
@@ -145,7 +145,7 @@ impl<'a> Parser<'a> {
         Ok(node)
     }
 
-    /// Parses `-` or `~` with its operand. In dialect 1 that goes on over the tokens that the sign `reaches`.
+    /// Parses `-` or `~` with its operand, which in dialect 1 spans all tokens that `reaches` accepts.
     fn signed(&mut self, sign: fn(Box<Node>) -> Node, reaches: fn(Token<'a>) -> bool) -> Parsed {
         self.scanner.skip_byte();
         let operand = match self.syntax.dialect {
@@ -175,8 +175,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Adjacent words and parameters in dialect 1. As in Redis, a stop word or a pattern ends them, and so
-    /// does a number behind the second word.
+    /// Parses adjacent words and parameters as one operand, in dialect 1. As in Redis, a stop word or a
+    /// pattern ends the operand, and so does a number after the second word.
     fn run(&mut self) -> Parsed {
         let mut words = Vec::new();
         while self.begins_run() && (words.len() < 2 || !matches!(self.peek(), Token::Number(_))) {
@@ -237,7 +237,7 @@ impl<'a> Parser<'a> {
             for field in listed {
                 fields::expect_type(&self.definition.fields()[field], FieldType::Text)?;
             }
-            // In Redis the field also covers the patterns and numbers that follow. A sign must not.
+            // As in Redis, `@field:` also covers following patterns and numbers, but not after `-` or `~`.
             match follows_sign {
                 true => self.unary(true)?,
                 false => self.intersection(Self::operand, |next| {
@@ -359,7 +359,7 @@ impl<'a> Parser<'a> {
     }
 
     fn text(&mut self, fields: Vec<FieldId>, form: Form, pattern: Pattern) -> Result<Node> {
-        // The look-up in each field copies the word.
+        // Count a long word as several clauses, since the look-up in each field copies it.
         self.count(fields.len().max(1) * (1 + pattern.prefix().len() / PATTERN_BYTES_MAX))?;
         self.terms.push(TextTerm {
             fields,

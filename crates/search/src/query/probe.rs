@@ -8,7 +8,7 @@ use crate::definition::{Definition, FieldId, VectorOptions};
 use crate::error::{Error, Result};
 use crate::syntax::{bad_arguments, magnitude, named, parse};
 
-/// The hybrid policies, and whether each computes the distance of every match of the filter.
+/// The values of HYBRID_POLICY, and whether each computes the distance of every match of the filter.
 const POLICIES: &[(&str, bool)] = &[("ADHOC_BF", true), ("ADHOC", true), ("BATCHES", false)];
 
 #[derive(Debug)]

@@ -19,7 +19,7 @@ use crate::error::Result;
 use crate::syntax::named;
 use crate::value::add_count;
 
-/// Clients' tests expect the digits that single precision gives.
+/// BM25's k1, rounded to single precision, because clients' tests expect the digits that this gives.
 pub(super) const K1: f64 = 1.2_f32 as f64;
 pub(super) const B: f64 = 0.75;
 pub(super) const TANH_FACTOR: f64 = 4.0;
@@ -57,7 +57,7 @@ pub(crate) enum Scorer {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Statistics {
     pub(crate) documents: u64,
-    /// The sum of the documents' lengths.
+    /// The total number of words in all documents, weighted by field.
     pub(crate) length: u64,
     /// The number of documents that match each term of the query.
     pub(crate) frequencies: Vec<u64>,
@@ -95,7 +95,6 @@ impl Scorer {
         !matches!(self, Self::DocumentScore | Self::Hamming)
     }
 
-    /// Computes the score of a document, which must match the query.
     pub(crate) fn score(
         self,
         matcher: &Matcher<'_>,
@@ -120,7 +119,7 @@ impl Scorer {
         Ok(match self {
             Self::Bm25 | Self::LegacyBm25 => weighted,
             Self::Bm25Tanh => libm::tanh(weighted / TANH_FACTOR),
-            // A write after the phase that found the best score may have exceeded it.
+            // Cap at 1: a document written since the best score was found may score higher.
             Self::Bm25Normalized => {
                 (statistics.best_score).map_or(weighted, |best| (weighted / best).min(1.0))
             }
@@ -175,7 +174,7 @@ impl Scoring<'_> {
         })
     }
 
-    /// The sum of the fields' weights over the occurrences of a term; `None` without one.
+    /// Returns a term's occurrences in the document, each weighted by its field; `None` if it has none.
     fn frequency(&self, term: usize) -> Result<Option<f64>> {
         if let Some(frequencies) = self.matcher.frequencies {
             return Ok(frequencies.terms[term]);
@@ -223,7 +222,6 @@ impl Statistics {
         }
     }
 
-    /// Returns the inverse document frequency of a term.
     pub(super) fn idf(&self, term: usize, scorer: Scorer) -> f64 {
         let (matching, documents) = self.counts(term);
         match scorer {
@@ -241,8 +239,8 @@ impl Statistics {
         self.length.max(1) as f64 / self.counts(term).1
     }
 
-    /// Returns the number of documents with a term, and of all documents. The statistics are one phase older
-    /// than the scored document, and may not count it.
+    /// Returns the number of documents with a term, and of all documents. The statistics were collected
+    /// before the search, and may not include the document that is being scored.
     fn counts(&self, term: usize) -> (f64, f64) {
         let matching = self.frequencies[term].max(1) as f64;
         (matching, matching.max(self.documents as f64))
@@ -263,7 +261,7 @@ impl Statistics {
     }
 }
 
-/// The greatest sum of the fields' weights over the occurrences of one word, and at least 1.
+/// Returns the frequency of a document's most frequent word, weighted by field, and at least 1.
 pub(crate) fn highest_frequency(document: &Document, definition: &Definition) -> f64 {
     let mut frequencies = BTreeMap::new();
     let fields = definition.fields().iter().zip(document.fields());

@@ -18,7 +18,7 @@ pub(super) enum Token<'a> {
     Word(&'a [u8]),
     /// A word with stars or percent signs, a wildcard, or a parameter.
     Pattern,
-    /// A bracket, a field or `ismissing`.
+    /// An opening bracket, an `@field` or `ismissing`.
     Other,
 }
 

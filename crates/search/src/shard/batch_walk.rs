@@ -9,20 +9,21 @@ use std::iter;
 use crate::index::Snapshot;
 use crate::pipeline::Stage;
 
-/// The ids that the walk takes from the index at once.
+/// The number of document ids that are read from the index at a time.
 const STRIDE: usize = 256;
 
 pub(super) struct BatchWalk {
     pub(super) ids: Box<dyn Iterator<Item = u32> + Send>,
-    /// The count of the stage at which no later key can be in the batch.
+    /// The stage's row count at which the cursor's batch is full, so that no later key is needed.
     pub(super) count_max: u64,
 }
 
 impl BatchWalk {
-    /// Returns `None` for a first batch, or if the query has so few `matches` that visiting all is cheaper.
+    /// Continues a cursor by scanning keys in order. `None` at its start, or if visiting all `matches` is
+    /// cheaper than the scan.
     pub(super) fn new(stage: &Stage, snapshot: &Snapshot, matches: u64, keys: u64) -> Option<Self> {
         let (last_key, rows) = stage.later_batch()?;
-        // The walk meets `keys / matches` keys for each row.
+        // The scan costs `keys / matches` keys for each row. Skip it if visiting all matches costs no more.
         if matches.saturating_mul(matches) <= keys.saturating_mul(rows as u64) {
             return None;
         }

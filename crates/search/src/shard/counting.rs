@@ -17,10 +17,10 @@ pub(super) struct Counting {
     /// The look-ups that have yet to run: that of all documents, then one for each term. The last runs first.
     lookups: Vec<Lookup>,
     failed: Lookup,
-    /// The excluded and the failed documents, whose records must be read.
+    /// The documents that must still be read one by one: those that are stale, or could not be indexed.
     unread: Option<IntoIter>,
     scanned: u64,
-    /// True for FT.INFO, the only command that gets figures which differ between an index and a scan.
+    /// True for FT.INFO, the only command whose figures depend on whether a document is indexed yet.
     is_info: bool,
 }
 

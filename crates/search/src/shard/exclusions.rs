@@ -16,10 +16,10 @@ use crate::budget::Budget;
 use crate::index::{Class, Index, Lookup, Planner, Snapshot};
 
 pub(super) struct Exclusions {
-    /// The look-ups of the skipped and of the outdated documents, until both have run.
+    /// The look-ups of the documents to skip and of those with an expired hash field, until both have run.
     lookups: Option<(Lookup, Lookup)>,
     excluded: RoaringBitmap,
-    /// The excluded documents that the search has yet to read again.
+    /// The documents with an expired hash field, whose keys the search has yet to read again.
     outdated: RoaringBitmap,
 }
 
@@ -80,7 +80,7 @@ impl Exclusions {
     }
 }
 
-/// Few ranges that cover the hidden slots and no indexed one. They bridge the slots without documents.
+/// Returns few slot ranges that cover all of `hidden` and none of `indexed`. They may include other slots.
 fn merged_runs(hidden: &SlotSet, indexed: &SlotSet) -> impl Iterator<Item = (u16, u16)> {
     let mut from = Some(0);
     iter::from_fn(move || {

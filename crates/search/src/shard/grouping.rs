@@ -13,30 +13,30 @@ use crate::index::{self, Ids, Snapshot};
 use crate::pipeline::{Column, Source, Stage};
 use crate::value::Row;
 
-/// The work of sorting one window into buckets, if all its ids are matches.
+/// The target cost (about nanoseconds) of grouping one range of document ids, if all of them match.
 const WINDOW_UNITS: u64 = 500_000;
-/// The work of finding a match's bucket, beyond reading its cell.
+/// The cost (about nanoseconds) of finding a match's group, besides reading its value.
 const BUCKET_UNITS: u64 = 6;
 /// The bytes of rows that go to the reducers in one step, counted once for each reducer.
 const STEP_BYTES: usize = 512 * 1024;
-/// The entries of the bucket hash table, and how many a look-up probes before it makes a new bucket.
+/// The most entries in the hash table of groups. After `TRIES` collisions a document starts a new bucket.
 const CAPACITY_MAX: usize = 8192;
 const TRIES: usize = 4;
 
 pub(super) struct Grouping {
     windows: Windows,
-    /// The fields in which the documents of a bucket are equal.
+    /// The fields in which all documents of a bucket (a batch of matches for one group) are equal.
     shared: Vec<FieldId>,
-    /// The other columns of a row, with their numeric fields.
+    /// The row's other columns, which differ within a group, each with the numeric field that fills it.
     varying: Vec<(usize, FieldId)>,
     reducer_count: usize,
-    /// The matches of the window by bucket.
+    /// The matches in the current range of document ids, ordered so that equal `shared` values are adjacent.
     ids: Vec<u32>,
-    /// The ranges of `ids` that the stage has yet to get. None is empty.
+    /// The ranges of `ids` with equal values that have yet to be added to their group. None is empty.
     buckets: Vec<Range<usize>>,
 }
 
-/// An entry of the table: the documents of bucket `parent` that have `identity` go to bucket `child`.
+/// A hash table entry: the documents of bucket `parent` whose next field is `identity` go to bucket `child`.
 #[derive(Clone, Copy, Default)]
 struct Split {
     identity: u64,
@@ -46,7 +46,7 @@ struct Split {
 }
 
 impl Grouping {
-    /// Returns `None` unless the stage groups, and the index has a column for every property that it reads.
+    /// Returns `None` unless the stage is a GROUPBY that reads only SORTABLE or numeric fields.
     pub(super) fn new(
         matches: &Ids,
         stage: &Stage,
@@ -83,7 +83,7 @@ impl Grouping {
         size_of_val(&self.ids[..]) + size_of_val(&self.buckets[..])
     }
 
-    /// A document whose row [`Self::add_rows`] needs, or `None` at the end.
+    /// Returns the first document of the next batch of matches with equal values; `None` at the end.
     pub(super) fn next(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> Option<u32> {
         if self.buckets.is_empty() && self.windows.advance() {
             self.fill_buckets(snapshot, budget);
@@ -91,7 +91,7 @@ impl Grouping {
         Some(self.ids[self.buckets.last()?.start])
     }
 
-    /// Adds the rows of the current bucket to the stage, from the row of the document of [`Self::next`].
+    /// Adds a batch of equal matches to their group. `row` is that of the document from [`Self::next`].
     pub(super) fn add_rows(
         &mut self,
         row: &mut Row,
@@ -147,7 +147,7 @@ impl Grouping {
     }
 }
 
-/// Splits the buckets of `ids` by one more field, and returns the number of the last new bucket.
+/// Splits the groups (buckets) of `ids` by one more field's values. Returns the last new bucket's number.
 fn split(ids: &[u32], buckets: &mut [u32], cells: index::Column<'_>) -> u32 {
     let capacity = (2 * ids.len()).next_power_of_two().min(CAPACITY_MAX);
     let (mut table, mut last) = (vec![Split::default(); capacity + TRIES], 0);

@@ -13,7 +13,7 @@ use crate::stored::Content;
 use crate::text::lowercase;
 use crate::value::{Row, Value};
 
-/// Opens a key in the view of the search's moment.
+/// Opens a key as it was when the search began.
 pub(super) type Open<'a, 'v> = &'a dyn Fn(&[u8]) -> Option<Content<'v>>;
 
 pub(super) struct Loader {
@@ -22,7 +22,6 @@ pub(super) struct Loader {
     statistics: Statistics,
     loads_arrays: bool,
     pub(super) keeps_json_as_text: bool,
-    /// See [`crate::ShardSearch::limit_memory`].
     pub(super) room_bytes: usize,
     markup: Option<Box<Markup>>,
 }
@@ -62,7 +61,7 @@ impl Loader {
         &self.statistics
     }
 
-    /// Overwrites a row with the key and the columns that are not deferred.
+    /// Overwrites a row with the key and the columns that the pipeline reads. The others are loaded later.
     pub(super) fn fill(
         &self,
         row: &mut Row,

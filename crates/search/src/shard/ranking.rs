@@ -16,18 +16,18 @@ use crate::index::{Cursor, Expansion, Ids, Impact, Records, Snapshot};
 use crate::query::{Ceiling, Frequencies};
 
 const WINDOW_IDS_MAX: usize = 4096;
-/// The hits that a window may hold. A query with many terms gets narrower windows.
+/// The most (term, document) pairs held at once. A query with many terms ranks fewer documents at a time.
 const HITS_MAX: usize = 1 << 18;
-/// The candidates of a window that are offered first, since they may raise the cutoff above all others.
+/// The number of most promising documents that are scored first, since their scores may rule out the rest.
 const FAVOURITES: usize = 32;
-/// The work of finding the position of a window in a list.
+/// The cost (about nanoseconds) of seeking to a range of document ids in a posting list.
 const LIST_UNITS: u64 = 20;
-/// The work of finding a list's bound in a window, which may decode a block.
+/// The cost (about nanoseconds) of finding a posting list's score bound, which may decode a block.
 const BOUND_UNITS: u64 = 60;
-/// The work of marking or testing a match, and that of adding a share to it.
+/// The cost (about nanoseconds) of marking or testing a match. `HIT_UNITS` is that of adding to its score.
 const MATCH_UNITS: u64 = 2;
 const HIT_UNITS: u64 = 4;
-/// The work of comparing a word of a record with a term.
+/// The cost (about nanoseconds) of comparing one word of a document with a query term.
 const TOKEN_UNITS: u64 = 8;
 
 pub(super) struct Ranking {
@@ -35,29 +35,29 @@ pub(super) struct Ranking {
     /// The upper bounds of scores, or `None` if every candidate is wanted.
     ceiling: Option<Ceiling>,
     terms: Vec<Term>,
-    /// The term and the list whose bound in the window is next, until all are known.
+    /// The term and posting list whose score bound is computed next; `None` once all are known for these ids.
     unbounded: Option<(usize, usize)>,
-    /// The terms that the window has yet to read, each with the sum of the bounds of those before it. The
-    /// last comes first.
+    /// The terms that are still to be read for the current range of ids, each with the sum of the score
+    /// bounds of the terms before it. The last is read first.
     unread: Vec<(usize, f64)>,
-    /// The number of lists of the last unread term that have been read.
+    /// The number of posting lists that have been read for the last term in `unread`.
     read_lists: usize,
-    /// Whether most documents with a term are candidates. Then a window need not mark the candidates: the
-    /// few documents that reach the cutoff are looked up among them.
+    /// True if most documents with a query term are candidates. Then `alive` starts with all ids, and only
+    /// the few documents that score high enough are checked against the candidates.
     is_dense: bool,
-    /// The documents of the window that have not dropped out, until all terms are read.
+    /// The documents in the current id range that can still score high enough, until all terms are read.
     alive: Mask,
-    /// The documents of the window that have a share.
+    /// The documents in the current id range that contain any of the terms read so far.
     reached: Mask,
-    /// The offsets that were alive at the end, and have yet to be offered. The last comes first.
+    /// The documents left in `alive` after all terms, as offsets, that are yet to be returned, last first.
     survivors: Vec<u32>,
-    /// The sum of the shares so far for each of `alive`, and the greatest of them.
+    /// The partial score of each document in `alive`, from the terms read so far. `sum_max` is the greatest.
     sums: Vec<f64>,
     sum_max: f64,
-    /// The frequencies of a term with several lists while they are read; 0 outside `touched`.
+    /// A term's frequency in each document, summed over its posting lists so far; 0 outside `touched`.
     partial: Vec<f64>,
     touched: Mask,
-    /// The counts for the latest document of [`Self::next`].
+    /// Each term's frequency in the document that [`Self::next`] returned last.
     frequencies: Vec<Option<f64>>,
     highest_frequency: f64,
     cursor_bytes: usize,
@@ -65,33 +65,33 @@ pub(super) struct Ranking {
 
 struct Term {
     lists: Vec<List>,
-    /// Whether all weights are small integers. Only then is a product exactly the sum that a scan makes.
+    /// True if all field weights are small integers. Only then does multiplying round like repeated addition.
     has_whole_weights: bool,
-    /// The sum of the lists' bounds in the window.
+    /// The upper bound of the term's frequency in the current range of ids: the sum over its posting lists.
     bound: Bound,
-    /// The term's frequency in the candidates that have it, by rising offset in the window.
+    /// The term's frequency in each candidate that has it, by ascending offset in the current range of ids.
     hits: Vec<(u32, f64)>,
 }
 
 struct List {
     cursor: Cursor,
     weight: f64,
-    /// The list's bound in the window, or `None` if it has no document there.
+    /// The upper bound of the word's frequency in the current range of ids; `None` if it is absent.
     bound: Option<Bound>,
 }
 
-/// An [`Impact`] times the weight of its field.
+/// Upper bounds of a word's frequency (an [`Impact`]), multiplied by the weight of its field.
 #[derive(Clone, Copy, Default)]
 struct Bound {
     frequency: f64,
     density: f64,
 }
 
-/// A set of offsets in a window.
+/// A bitmap of documents, by their offset in the current range of ids.
 struct Mask([u64; WINDOW_IDS_MAX / 64]);
 
 impl Ranking {
-    /// Returns `None` if the patterns are not expanded, or if reading the candidates' records is cheaper.
+    /// Returns `None` if the patterns are not expanded, or if reading the documents is cheaper than postings.
     pub(super) fn new(
         candidates: &Ids,
         expansion: &Expansion,
@@ -181,7 +181,7 @@ impl Ranking {
                     self.maybe_list_survivors(budget);
                 }
             } else if let Some(offset) = self.survivors.pop() {
-                // The cutoff rises with the offered matches, so more of the window drop out.
+                // Check the score again: the cutoff has risen with each match that was returned.
                 let id = self.windows.current().start + offset;
                 budget.spend(MATCH_UNITS);
                 if self.sums[offset as usize] < least || !self.windows.contains(id) {
@@ -210,7 +210,7 @@ impl Ranking {
         }
     }
 
-    /// Finds the bounds of the lists from this one on. Returns where to resume if the budget is spent first.
+    /// Computes each posting list's score bound. Returns where to resume if the budget is spent first.
     fn find_bounds(
         &mut self,
         (first_term, mut first_list): (usize, usize),
@@ -230,7 +230,8 @@ impl Ranking {
         None
     }
 
-    /// Orders the terms by their bounds, and marks the candidates unless none can reach the `least` sum.
+    /// Starts on a range of ids. Sorts the terms by their score bounds, and marks the candidates as alive
+    /// unless none can reach the partial score `least`.
     fn open_window(&mut self, least: f64, budget: &mut Budget) {
         let window = self.windows.current();
         for (at, term) in self.terms.iter_mut().enumerate() {
@@ -255,7 +256,7 @@ impl Ranking {
             return self.unread.clear();
         }
         (self.sum_max, self.reached) = (0.0, Mask::EMPTY);
-        // With a least sum above 0, the documents without a share will drop out.
+        // Start with all ids: since `least` is above 0, those without any term are dropped anyway.
         if self.is_dense && least > 0.0 {
             self.alive = Mask::FULL;
             self.sums.fill(0.0);
@@ -269,10 +270,10 @@ impl Ranking {
         budget.spend(candidates * MATCH_UNITS);
     }
 
-    /// Collects the hits of a term, after which a candidate needs the `least` sum. Returns whether all lists
-    /// are read.
+    /// Reads a term's posting lists for the current range of ids, skipping blocks in which no candidate can
+    /// reach the partial score `least`. Returns whether all lists are read.
     ///
-    /// The candidates in a skipped block get too low a frequency. But even the right one is too low.
+    /// Candidates in a skipped block get too low a frequency, but the true one would not save them either.
     fn read_lists(&mut self, at: usize, least: f64, budget: &mut Budget) -> bool {
         let (window, term) = (self.windows.current(), &mut self.terms[at]);
         let (start, alive, is_alone) = (window.start, &self.alive, term.lists.len() == 1);
@@ -365,7 +366,7 @@ impl Ranking {
             false
         });
         budget.spend(LIST_UNITS + self.survivors.len() as u64 * HIT_UNITS);
-        // No sum is negative, so their bits have their order.
+        // Compare the floats by their bits, which is valid because none is negative.
         let sum = |offset: &u32| self.sums[*offset as usize].to_bits();
         if self.ceiling.is_some() && !self.survivors.is_empty() {
             let others = self.survivors.len().saturating_sub(FAVOURITES);
@@ -390,7 +391,7 @@ impl Bound {
         }
     }
 
-    /// Rounds up by more than a sum may have lost of its small parts.
+    /// Subtracts a bound. The result is padded, in case the sum in `self` lost small terms to rounding.
     fn minus(self, part: Self) -> Self {
         Self {
             frequency: self.frequency * (1.0 + 1e-10) - part.frequency,
@@ -423,7 +424,7 @@ impl Mask {
         self.0[words].iter().any(|word| *word != 0)
     }
 
-    /// Visits the offsets in rising order.
+    /// Keeps the offsets for which `keeps` returns true. Visits them in ascending order.
     #[inline]
     fn retain(&mut self, mut keeps: impl FnMut(u32) -> bool) {
         for (word, first) in self.0.iter_mut().zip((0..).step_by(64)) {

@@ -26,12 +26,12 @@ use crate::plan::Branch;
 use crate::query::{Ceiling, Matcher, Query, Scorer, Vectors};
 use crate::value::Row;
 
-/// The work of visiting a key in the dictionary.
+/// The cost of visiting one key in the index, in work units of about a nanosecond.
 const KEY_UNITS: u64 = 40;
-/// Checking the records of this many candidates is about as fast as finding the words of a pattern.
+/// The number of candidates up to which checking each one is as fast as expanding a pattern into its words.
 const FEW_CANDIDATES: u64 = 100;
 
-/// The index snapshot, the loader and the keys, which all branches of a search read.
+/// The inputs that all queries of one search read: the index snapshot, the row loader and the keys.
 pub(super) struct Sources<'a, 'v> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) loader: &'a Loader,
@@ -40,24 +40,23 @@ pub(super) struct Sources<'a, 'v> {
 
 pub(super) struct Selection {
     query: Query,
-    /// The vectors for each probe of the query.
+    /// The vector index for each vector of the query.
     stores: Vec<kvorum_vectors::Snapshot>,
     expansion: Expansion,
     collector: Collector,
     state: State,
-    /// The number of all matches, once it is known that not all will be offered.
+    /// The number of all matches, if some of them are only counted and never become rows.
     total: Option<u64>,
     encoded: Vec<u8>,
     /// The memory that the stage had when its output was taken.
     output_bytes: usize,
-    /// The number of keys in the index.
     key_count: u64,
-    /// The count at which no further candidate is visited.
+    /// The number of matches after which the search stops.
     count_max: u64,
 }
 
 enum State {
-    /// Finding the words of patterns, for a better look-up and for ranking.
+    /// Expanding prefix, wildcard and fuzzy patterns into words, for a more precise look-up and for ranking.
     Expanding,
     LookingUp(Lookup),
     Visiting {
@@ -94,7 +93,7 @@ impl Selection {
         let lookup = Planner(index.snapshot()).node(&query.root, &query, &expansion);
         let needs_words =
             scorer.is_some() || !lookup.is_exact() && lookup.estimate() > FEW_CANDIDATES;
-        // The search of a graph cannot wait for the words.
+        // An HNSW search must run right away, so it cannot wait for patterns to be expanded into words.
         let uses_graph = query
             .leading_probe()
             .is_some_and(|probe| probe.uses_graph());
@@ -133,8 +132,8 @@ impl Selection {
             .is_some_and(|probe| probe.uses_graph())
     }
 
-    /// Takes the candidates from the graph, unless measuring all matches is better. A snapshot has no graph,
-    /// so this must happen when the search begins.
+    /// Takes the candidates from the HNSW graph, unless computing the distance of every match is better. An
+    /// index snapshot has no graph, so this must happen when the search begins.
     pub(super) fn search_graph(
         &mut self,
         index: &Index,
@@ -146,7 +145,7 @@ impl Selection {
             return;
         };
         let snapshot = index.snapshot();
-        // Checking words at each node would read long records, so their look-up may take more.
+        // Allow a text filter a costlier look-up: checking it per visited vector would read long texts.
         let filter_units_max = match self.query.terms.is_empty() {
             true => GRAPH_FILTER_UNITS_MAX,
             false => GRAPH_UNITS_MAX / 2,
@@ -154,7 +153,7 @@ impl Selection {
         let filter = (lookup.cost() <= filter_units_max)
             .then(|| lookup.run(snapshot, budget))
             .flatten();
-        // A range has no k to fill, so its candidates can be checked later.
+        // Only KNN must filter during the search, to find k matches. A range's results are checked later.
         let needs_check =
             self.query.nearest().is_some() && (filter.is_none() || !lookup.is_exact());
         let check_units = Cell::new(0);
@@ -165,7 +164,7 @@ impl Selection {
             document.is_some_and(|document| {
                 let matcher =
                     Matcher::new(&self.query, document, Vectors::Indexed(&self.stores, id));
-                // A matcher that exceeds its limit has spent so much that the graph's result is discarded.
+                // An error may count as no match: it means so much work that the HNSW result is discarded.
                 let is_match = matcher.is_match() == Ok(true);
                 check_units.update(|units| units + CANDIDATE_UNITS + matcher.spent_units());
                 is_match
@@ -325,7 +324,7 @@ impl Selection {
         }
     }
 
-    /// Chooses the strategy for visiting the candidates that reads the fewest records.
+    /// Chooses the strategy for visiting the candidates that reads the fewest documents.
     fn begin_visit(
         &mut self,
         mut ids: Ids,
@@ -350,7 +349,7 @@ impl Selection {
             *Arc::make_mut(&mut ids) -= excluded;
         }
         let Collector { scorer, stage, .. } = &self.collector;
-        // A match that is not offered is still counted, so only exact candidates may be skipped.
+        // Skipped candidates still count as matches, so skip only if all candidates are known to match.
         let order = (stage.leading_key())
             .filter(|(_, wanted)| are_exact && (1..ids.len()).contains(&(*wanted as u64)));
         let total = Some(stage.count() + ids.len());
@@ -382,7 +381,7 @@ impl Selection {
         State::Visiting { ids, are_exact }
     }
 
-    /// Offers the next candidate, or ends the visit after the last.
+    /// Adds the next candidate to the result if it matches. After the last, begins to encode the result.
     fn visit(
         &mut self,
         next: Poll<Option<u32>>,
@@ -417,8 +416,8 @@ impl Selection {
         self.state = State::Encoding(output);
     }
 
-    /// If only the first keys of many matches are wanted, a walk over all keys in order meets them soon.
-    /// The other matches are then only counted.
+    /// Finds the first matches in key order by scanning all keys in order, which is fast if many of them
+    /// match. The other matches are then only counted.
     fn first_by_key(
         &mut self,
         matches: &Ids,

@@ -15,16 +15,16 @@ pub(super) struct Sieve {
     field: FieldId,
     is_descending: bool,
     wanted: usize,
-    /// The ranks up to `cutoff` so far, less some that tie with it.
+    /// The sort values seen so far that are at most `cutoff`, without some that tie with it.
     best: Vec<u64>,
-    /// The highest rank that a wanted row can have.
+    /// The highest sort value (as an integer that sorts ascending) with which a row can still make the LIMIT.
     cutoff: u64,
-    /// The matches of the window that have yet to be offered, with their ranks.
+    /// The matches that may make the LIMIT and are yet to be returned, each after its sort value.
     passed: Vec<(u64, u32)>,
 }
 
 impl Sieve {
-    /// Returns `None` unless a column has the order of the sort key, whose values come from `source`.
+    /// Returns `None` unless the index has a packed column of values that sorts like the sort key's `source`.
     pub(super) fn new(
         matches: &Ids,
         source: &Source,
@@ -57,7 +57,7 @@ impl Sieve {
         size_of_val(&self.best[..]) + size_of_val(&self.passed[..])
     }
 
-    /// Returns the next match to offer to the stage, or `Pending` if the budget is spent first.
+    /// Returns the next match that may make the LIMIT, or `Pending` if the budget is spent first.
     pub(super) fn next(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> Poll<Option<u32>> {
         loop {
             if let Some((_, id)) = self.passed.pop() {
@@ -73,8 +73,8 @@ impl Sieve {
         }
     }
 
-    /// The cutoff falls before any match of the window is offered. So it costs no more if each match is
-    /// better than those before, as with the newest first.
+    /// Filters the matches of one id range by `cutoff`, which it lowers before any of them is returned. So it
+    /// costs no more if each match beats all earlier ones, as when sorting by newest first.
     fn sift(&mut self, column: Column<'_>, budget: &mut Budget) {
         let (is_descending, cutoff) = (self.is_descending, self.cutoff);
         let matches = self

@@ -7,7 +7,7 @@ use crate::index::Ids;
 pub(super) struct Windows {
     ids: Ids,
     width: u32,
-    /// The ids of the current window, from a candidate on. Empty before the first [`Self::advance`].
+    /// The current range of document ids, which starts at a candidate. Empty before [`Self::advance`].
     current: Range<u32>,
 }
 
@@ -20,7 +20,7 @@ impl Windows {
         }
     }
 
-    /// Moves to the next window with a candidate. Returns `false` if there is none.
+    /// Moves to the next range of ids that has a candidate. Returns `false` if there is none.
     pub(super) fn advance(&mut self) -> bool {
         let start = self.ids.range(self.current.end..).next();
         let next = start.map(|start| start..start.saturating_add(self.width));
@@ -35,7 +35,7 @@ impl Windows {
         self.ids.contains(id)
     }
 
-    /// Visits the candidates in the current window, and returns their number.
+    /// Visits the candidates in the current range of ids, and returns their number.
     #[inline]
     pub(super) fn for_each(&self, mut visit: impl FnMut(u32)) -> u64 {
         let (mut ids, count) = (
@@ -45,7 +45,7 @@ impl Windows {
         if count * 8 < u64::from(self.width) * 7 {
             ids.for_each(visit);
         } else {
-            // Nearly all ids are candidates, as for `*`, so the runs are long.
+            // Nearly all ids are candidates, as for the query `*`, so iterate over ranges of consecutive ids.
             while let Some(run) = ids.next_range() {
                 (*run.start()..*run.end() + 1).for_each(&mut visit);
             }
