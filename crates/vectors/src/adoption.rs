@@ -15,7 +15,7 @@ use crate::limits::{ROW_UNITS, TREE_UNITS};
 use crate::store::{Node, Store};
 use crate::table::Table;
 
-/// The state of restoring a graph's links from its cache file.
+/// The state of restoring an HNSW graph's links from the file in which they were saved before a restart.
 pub(crate) struct Adoption {
     decoder: CacheDecoder,
     pass: Pass,
@@ -42,7 +42,7 @@ impl Adoption {
         }
     }
 
-    /// Reads one record, and returns the units spent.
+    /// Reads one saved node, and returns the work units (about nanoseconds) spent.
     pub(crate) fn step(&mut self, graph: &mut Graph, store: &Store) -> u64 {
         self.pass = match (self.decoder.next_record(), self.pass) {
             (Ok(Some(record)), _) => return self.apply(&record, graph, store),

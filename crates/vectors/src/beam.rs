@@ -20,7 +20,7 @@ pub(crate) struct Neighbour {
     pub(crate) node: Node,
 }
 
-/// The graph and the target that each step of a search reads.
+/// The HNSW graph, the vectors and the query vector that each step of a search reads.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) layers: &'a Layers,
@@ -28,12 +28,12 @@ pub(crate) struct Context<'a> {
     pub(crate) target: Target<'a>,
 }
 
-/// A search in progress.
+/// A best-first search in one layer of an HNSW graph, which runs in short steps.
 pub(crate) struct Beam {
     layer: u8,
-    /// The number of accepted nodes to keep: *ef* in the paper.
+    /// The number of nearest nodes to keep among those that pass the filter: *ef* in the HNSW paper.
     width: usize,
-    /// Accepted nodes up to this distance are kept even beyond the width.
+    /// Nodes up to this distance that pass the filter are kept, even if there are more than `width`.
     radius: f64,
     /// A bitmap of the visited nodes.
     visited: Vec<u64>,
@@ -97,7 +97,7 @@ impl Beam {
         Self { radius, ..self }
     }
 
-    /// Measures the nodes that the last step reached, and expands one more. Returns the units spent.
+    /// Measures newly reached nodes, and visits the nearest one's neighbours. Returns the work units spent.
     pub(crate) fn step(
         &mut self,
         context: Context<'_>,

@@ -34,7 +34,7 @@ use crate::table::Table;
 const MAGIC: &[u8] = b"kvorumVG";
 const VERSION: u8 = 1;
 
-/// Encodes a snapshot of a graph in slices.
+/// Serializes a snapshot of an HNSW graph incrementally, so that a restart need not rebuild the graph.
 pub struct CacheEncoder {
     /// The file's header; empty once `encode` has written it.
     header: Vec<u8>,
@@ -45,7 +45,7 @@ pub struct CacheEncoder {
     checksum: Option<u32>,
 }
 
-/// Reads a cache one record at a time.
+/// Reads a saved HNSW graph, one node at a time.
 pub(crate) struct CacheDecoder {
     bytes: Vec<u8>,
     parameters: Parameters,
@@ -62,10 +62,10 @@ struct Position {
     checksum: u32,
 }
 
-/// A node in a cache. Its lists are not too long, but their links may lead anywhere.
+/// A node of a saved HNSW graph. The lengths of its neighbour lists are validated, but not their targets.
 pub(crate) struct Record {
     pub(crate) number: u32,
-    /// `None` for a node that was not linked, which has no lists either.
+    /// The hash of the node's vector; `None` if the node was not in the graph, and so has no neighbour lists.
     pub(crate) hash: Option<u64>,
     /// For each layer, the numbers of the neighbours' records.
     pub(crate) lists: Vec<Vec<u32>>,
@@ -84,7 +84,7 @@ impl CacheEncoder {
         }
     }
 
-    /// Appends the next bytes for about `units`, and returns whether the cache is complete.
+    /// Appends the next bytes for about `units` nanoseconds, and returns whether the file is complete.
     pub fn encode(&mut self, units: u64, out: &mut Vec<u8>) -> bool {
         let Some(checksum) = self.checksum.take() else {
             return true;
@@ -124,7 +124,7 @@ impl CacheEncoder {
 }
 
 impl CacheDecoder {
-    /// Checks that the header is that of an index with this definition.
+    /// Opens a saved graph. Fails unless its header has the same space and parameters.
     pub(crate) fn new(
         bytes: Vec<u8>,
         space: Space,

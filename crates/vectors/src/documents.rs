@@ -18,18 +18,18 @@ struct Posting {
     previous_of_node: Option<u32>,
 }
 
-/// The relation between documents and nodes. A clone is a snapshot.
+/// Maps documents to their vectors' graph nodes, and back. A clone is a snapshot.
 #[derive(Clone, Default)]
 pub(crate) struct Documents {
     postings: Table<Posting>,
     posting_ids: IdPool,
     first_of_document: Table<Option<u32>>,
     first_of_node: Table<Option<u32>>,
-    /// The number of documents that have a posting.
+    /// The number of documents that have a vector.
     len: usize,
 }
 
-/// The documents that may have a node outside the graph. Every query compares them exactly.
+/// The documents with a vector that may not be in the HNSW graph yet. Every query compares them exactly.
 #[derive(Default)]
 pub(crate) struct Pending {
     /// The pending document ids, without duplicates. A removed document stays until it is popped.
@@ -105,7 +105,7 @@ impl Documents {
             .chain(self.first_of_node.into_garbage())
     }
 
-    /// Checks that both kinds of lists have the same postings.
+    /// Checks that the lists by document and the lists by node hold the same pairs.
     pub(crate) fn check(&self, nodes: impl Iterator<Item = Node>) {
         let pairs = |node| self.with_node(node).map(move |document| (document, node));
         let mut pairs: Vec<_> = nodes.flat_map(pairs).collect();

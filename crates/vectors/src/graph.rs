@@ -13,7 +13,7 @@ use crate::limits::ROW_UNITS;
 use crate::store::Node;
 use crate::table::{IdPool, Table, prefetch};
 
-/// Memory of a level and a node in a B-tree that is half full.
+/// The memory of one entry of `Graph::linked`, assuming that its B-tree is half full.
 const LINKED_ENTRY_BYTES: usize = 18;
 
 /// The parameters of the HNSW paper.
@@ -34,7 +34,7 @@ pub(crate) enum State {
     Linked,
     /// A tombstone. No new link leads to it.
     Removed,
-    /// A tombstone that the running sweep will free.
+    /// A tombstone that the running garbage collection (the sweep) will free.
     Condemned,
 }
 
@@ -42,9 +42,9 @@ pub(crate) enum State {
 struct Header {
     state: State,
     level: u8,
-    /// A bit for each layer in which the node lacks links that it had in the cache.
+    /// A bit for each layer in which some of the node's saved links could not be restored after a restart.
     damaged_layers: u32,
-    /// The node's row in `upper` for layer 1, if its level is above 0.
+    /// The row in `Layers::upper` with the node's neighbours in layer 1, if the node reaches that layer.
     upper_row: u32,
 }
 
@@ -52,7 +52,7 @@ struct Header {
 #[derive(Clone)]
 pub(crate) struct Layers {
     headers: Table<Header>,
-    /// Layer 0, by node. A row's first value is the length of the list, which saves a cache miss.
+    /// Each node's neighbours in layer 0. A row begins with their number, which saves a cache miss.
     base: Table<Node>,
     /// Rows of the same form for all other layers.
     upper: Table<Node>,
@@ -65,7 +65,7 @@ pub(crate) struct Graph {
     parameters: Parameters,
     layers: Layers,
     upper_rows: IdPool,
-    /// Exactly the nodes in [`State::Linked`], by level.
+    /// Exactly the nodes in [`State::Linked`], sorted by their highest layer.
     linked: BTreeSet<(u8, Node)>,
     /// The number of tombstones.
     removed: usize,
@@ -111,7 +111,7 @@ impl Layers {
         prefetch(self.base.row(node.0));
     }
 
-    /// Whether a list has lost links, or is about to lose some to the running sweep.
+    /// Returns whether a node's neighbour list has lost links, or has some to tombstones about to be freed.
     pub(crate) fn needs_repair(&self, node: Node, layer: u8) -> bool {
         let is_condemned = |&other| self.state(other) == State::Condemned;
         self.headers.get(node.0).damaged_layers & 1 << layer != 0
@@ -197,7 +197,7 @@ impl Graph {
         self.header_mut(node).damaged_layers &= !(1 << layer);
     }
 
-    /// Frees a condemned tombstone, whose state becomes [`State::Absent`].
+    /// Frees a tombstone to which no live node links any more. Its state becomes [`State::Absent`].
     pub(crate) fn free(&mut self, node: Node) {
         for layer in 1..=self.layers.level(node) {
             self.upper_rows.release(self.layers.upper_row(node, layer));
@@ -250,7 +250,7 @@ impl Graph {
             linked.extend(self.layers.is_linked(node).then_some((level, node)));
             removed += usize::from(self.layers.is_tombstone(node));
             upper_rows += usize::from(level);
-            // Condemned nodes link to each other while they are freed, but nothing reaches them.
+            // Skip tombstones that are being freed: they may link to freed nodes, but no search reaches them.
             if !matches!(self.layers.state(node), State::Absent | State::Condemned) {
                 (0..=level).for_each(|layer| self.check_list(node, layer));
             }

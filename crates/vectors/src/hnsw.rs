@@ -17,14 +17,13 @@ use crate::space::Space;
 use crate::store::{Node, Store};
 use crate::sweep::Sweep;
 
-/// A graph and its unfinished work.
 pub(crate) struct Hnsw {
     graph: Graph,
     /// The documents that have a node which is not linked yet.
     pending: Pending,
     rng: Prng,
     adoption: Option<Adoption>,
-    /// Whether the adoption waits for the caller to set all documents again.
+    /// True while restoring the saved links waits for the caller to add all documents again.
     is_paused: bool,
     adopted: usize,
     /// The insertion or repair in progress. Its node is never a tombstone.
@@ -74,7 +73,7 @@ impl Hnsw {
         }
     }
 
-    /// Does one step of maintenance, and returns the units of work spent.
+    /// Does one step of graph maintenance, and returns the work units (about nanoseconds) spent.
     pub(crate) fn step(&mut self, store: &mut Store, documents: &Documents) -> u64 {
         if let Some(adoption) = &mut self.adoption {
             let units = adoption.step(&mut self.graph, store);
@@ -105,7 +104,7 @@ impl Hnsw {
         (self.pending.stack().len() + repairs).max(usize::from(is_busy))
     }
 
-    /// Returns the graph, unless restoring it from a cache is still in progress.
+    /// Returns the graph, unless restoring it from a saved file is still in progress.
     pub(crate) fn graph(&self) -> Option<&Graph> {
         self.adoption.is_none().then_some(&self.graph)
     }
@@ -178,7 +177,7 @@ impl Hnsw {
         units
     }
 
-    /// Starts to insert a node of the last pending document, or pops the document if none is left.
+    /// Starts to insert one of a queued document's vectors, or dequeues the document if all are in the graph.
     fn step_document(&mut self, document: u32, documents: &Documents) -> u64 {
         let mut units = ROW_UNITS;
         let unlinked = documents.nodes_of(document).find(|&node| {
@@ -195,7 +194,7 @@ impl Hnsw {
         units
     }
 
-    /// Draws a level: one node in M reaches the next layer. The paper's logarithm would vary by machine.
+    /// Draws a node's top layer: one in M reaches the next. The HNSW paper's logarithm would vary by machine.
     fn random_level(&mut self) -> u8 {
         let m = self.graph.parameters().m as u64;
         (0..LEVEL_MAX).take_while(|_| self.rng.chance(1, m)).count() as u8

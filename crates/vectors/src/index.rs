@@ -69,8 +69,8 @@ impl VectorIndex {
         }
     }
 
-    /// Starts to restore the graph from the bytes of a [`CacheEncoder`], before the first [`Self::maintain`].
-    /// Nothing is linked until [`Self::end_restore`], and searches are exact meanwhile.
+    /// Starts to restore the HNSW graph from the bytes of a [`CacheEncoder`], before the first
+    /// [`Self::maintain`]. Nothing is linked until [`Self::end_restore`], and searches are exact meanwhile.
     ///
     /// Only the header is checked immediately. Maintenance discards a cache that turns out to be damaged or
     /// mostly out of date, and [`Self::adopted_vectors`] then stays zero.
@@ -86,7 +86,7 @@ impl VectorIndex {
         }
     }
 
-    /// Declares that all documents are set again, so that their vectors can adopt the cached links.
+    /// Declares that all documents have been added again after a restart, so the saved links can be restored.
     pub fn end_restore(&mut self) {
         if let Some(hnsw) = &mut self.hnsw {
             hnsw.end_restore();
@@ -123,8 +123,8 @@ impl VectorIndex {
         self.set(document, &[]);
     }
 
-    /// Links and repairs until the units are spent or the backlog is empty. Returns the units spent,
-    /// which may exceed the given ones by about 2 M distances.
+    /// Inserts into and repairs the HNSW graph for about `units` nanoseconds, or until nothing is left.
+    /// Returns the work units spent, which may exceed `units` by about 2 M distance computations.
     pub fn maintain(&mut self, units: u64) -> u64 {
         let mut spent = 0;
         if let Some(hnsw) = &mut self.hnsw {
@@ -157,7 +157,7 @@ impl VectorIndex {
         let hnsw = self.hnsw.as_ref()?;
         let sketch = match goal {
             Goal::Nearest { .. } => self.store.vectors().encode_sketch(vector.as_ref()),
-            // An estimate could put a node on the wrong side of the radius.
+            // Use no quantised query: its approximate distances could fall on the wrong side of the radius.
             Goal::Within { .. } => Vec::new(),
         };
         let query = Query {
@@ -191,13 +191,12 @@ impl VectorIndex {
         Some(CacheEncoder::new(self.hnsw.as_ref()?.graph()?, &self.store))
     }
 
-    /// The number of documents that have a vector.
     #[must_use]
     pub fn document_count(&self) -> usize {
         self.documents.len()
     }
 
-    /// The number of distinct vectors that got their links from a cache.
+    /// Returns the number of distinct vectors whose links were restored from a saved graph.
     #[must_use]
     pub fn adopted_vectors(&self) -> usize {
         self.hnsw.as_deref().map_or(0, Hnsw::adopted)
@@ -256,7 +255,7 @@ impl Snapshot {
             .min_by(f64::total_cmp)
     }
 
-    /// The work of [`Self::distance`] for a document.
+    /// Returns the cost of [`Self::distance`] for a document, in work units of about a nanosecond.
     #[must_use]
     pub fn distance_units(&self, document: u32) -> u64 {
         let vectors = self.documents.nodes_of(document).count() as u64;
@@ -265,13 +264,13 @@ impl Snapshot {
 }
 
 impl Garbage {
-    /// Frees memory for about `units`, and returns whether all is freed.
+    /// Frees memory for about `units` nanoseconds, and returns whether all is freed.
     pub fn free(&mut self, units: u64) -> bool {
         self.0.try_fold(units, u64::checked_sub).is_some()
     }
 }
 
-/// Restores an index from any bytes, as they are and with a correct checksum. It must not panic.
+/// Fuzz target: restores a graph from the bytes, once unchanged and once with a corrected checksum.
 ///
 /// The index has M = 2, the metric L2, and the vectors `[0]` to `[63]` of [`ElementType::Uint8`].
 pub fn fuzz(bytes: &[u8]) {

@@ -11,7 +11,7 @@ use std::ops::{Add, Mul, Sub};
 use half::{bf16, f16};
 use multiversion::multiversion;
 
-/// Four AVX2 registers of `f32`, which hide the latency of an addition.
+/// The number of partial sums. They fill four AVX2 registers of `f32`, which hides an addition's latency.
 const LANES: usize = 32;
 
 /// The type of a vector's elements.
@@ -31,7 +31,7 @@ pub enum ElementType {
     Uint8,
 }
 
-/// The term that a pair of elements adds to a sum.
+/// The function of two elements that is summed over a pair of vectors.
 #[derive(Clone, Copy)]
 pub(crate) enum Term {
     Product,
@@ -39,7 +39,6 @@ pub(crate) enum Term {
 }
 
 impl ElementType {
-    /// The size of one element.
     #[must_use]
     pub fn bytes(self) -> usize {
         match self {
@@ -53,7 +52,7 @@ impl ElementType {
     /// Appends `number` as one element. Floats round, perhaps to infinity; integer types refuse to round.
     pub(crate) fn encode(self, number: f64, blob: &mut Vec<u8>) -> Option<()> {
         match self {
-            // `f16::from_f64` rounds once on some CPUs and twice on others.
+            // Convert via `f32`: `f16::from_f64` rounds once on some CPUs and twice on others.
             Self::Float16 => blob.extend(f16::from_f32(number as f32).to_le_bytes()),
             Self::BFloat16 => blob.extend(bf16::from_f32(number as f32).to_le_bytes()),
             Self::Float32 => blob.extend((number as f32).to_le_bytes()),
@@ -84,7 +83,7 @@ impl ElementType {
     }
 }
 
-/// The sum of a term over two blobs of equal length.
+/// Sums the products or squared differences of the elements of two encoded vectors of equal length.
 #[multiversion(targets("x86_64+avx+avx2"))]
 pub(crate) fn sum(element_type: ElementType, term: Term, a: &[u8], b: &[u8]) -> f64 {
     match element_type {
@@ -108,7 +107,7 @@ pub(crate) fn integer_product(a: &[u8], b: &[u8]) -> i32 {
     sum
 }
 
-// Only inlined code gets the instruction set of its caller.
+// Must be inlined, so that it is compiled for the SIMD instruction set of its caller.
 #[inline(always)]
 fn sum_decoded<const N: usize, F>(
     term: Term,

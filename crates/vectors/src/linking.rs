@@ -17,7 +17,7 @@ use crate::graph::{Graph, Layers};
 use crate::limits::{DESCENT_WIDTH, ROW_UNITS, TREE_UNITS};
 use crate::store::{Node, Vectors};
 
-/// An insertion or a repair in progress.
+/// The state of finding a node's neighbours, either to insert it or to replace its links to removed nodes.
 pub(crate) struct Linking {
     node: Node,
     layer: u8,
@@ -37,7 +37,8 @@ enum Phase {
     Done,
 }
 
-/// Selects candidates, nearest first, unless a selected node is nearer to them than the list's owner is.
+/// HNSW's neighbour heuristic: takes candidates nearest first, but skips any that is nearer to an already
+/// selected node than to `owner`.
 struct Selection {
     owner: Node,
     candidates: VecDeque<Neighbour>,
@@ -62,9 +63,9 @@ impl Linking {
     }
 
     pub(crate) fn repair(graph: &Graph, node: Node, layer: u8) -> Self {
-        // The entry point helps a node that has no links left.
+        // Also search from the graph's entry point, in case the node has no links left.
         let (_, start) = graph.entry_point().expect("the node itself is linked");
-        // The upper layers have few nodes, and all searches depend on them.
+        // Search more widely in the upper layers: they have few nodes, and all searches depend on them.
         let width = match layer {
             0 => graph.parameters().links_max(0),
             _ => graph.parameters().insertion_width(),
@@ -80,7 +81,7 @@ impl Linking {
         }
     }
 
-    /// Does one step, and returns the units spent. The caller drops the linking if its node is removed.
+    /// Does one step, and returns the work units spent. The caller drops `self` if its node is removed.
     pub(crate) fn step(&mut self, graph: &mut Graph, vectors: &Vectors) -> u64 {
         let (node, layer) = (self.node, self.layer);
         match &mut self.phase {
@@ -126,7 +127,8 @@ impl Linking {
         matches!(self.phase, Phase::Done)
     }
 
-    /// Starts the selection if the node is in this layer. Returns the units spent.
+    /// Starts to choose neighbours among the candidates, or descends if the node is not in this layer.
+    /// Returns the work units spent.
     fn end_search(
         &mut self,
         mut candidates: Vec<Neighbour>,
@@ -232,7 +234,7 @@ impl Selection {
         if !is_redundant {
             self.selected.push(candidate);
         }
-        // These vectors are in the CPU cache.
+        // Charge half for the distances, since these vectors are in the CPU cache.
         ROW_UNITS + units / 2
     }
 
@@ -245,7 +247,7 @@ impl Selection {
     }
 }
 
-/// Creates the search of one layer. Above the node's own level, it only finds the next layer's start.
+/// Creates the search of one layer. Above the node's top layer, it only finds where the next search starts.
 fn insertion_beam(graph: &Graph, node: Node, layer: u8, start: Node) -> Beam {
     let is_above = layer > graph.layers().level(node);
     let width = if is_above {

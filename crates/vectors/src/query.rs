@@ -37,15 +37,14 @@ pub enum Goal {
     },
 }
 
-/// Distinct documents: those that the graph found, then all that it does not cover yet. The latter
-/// are not filtered, and may have no vector any more. Later changes of the index have no effect.
+/// The distinct documents that the HNSW search found, then all that are not in the graph yet. The latter are
+/// not filtered, and may have no vector any more. Later changes of the index have no effect.
 pub struct Candidates {
     found: BTreeSet<u32>,
     pending: Stack,
     spent_units: u64,
 }
 
-/// A query, and the parts of the index that it reads.
 pub(crate) struct Query<'a> {
     pub(crate) graph: &'a Graph,
     pub(crate) pending: &'a Pending,
@@ -57,11 +56,10 @@ pub(crate) struct Query<'a> {
     pub(crate) allows: &'a dyn Fn(u32) -> bool,
 }
 
-/// The units that a query has left.
+/// The work units (about nanoseconds) that a query has left.
 struct Budget(u64);
 
 impl Candidates {
-    /// The work that the search of the graph took.
     #[must_use]
     pub fn spent_units(&self) -> u64 {
         self.spent_units
@@ -77,7 +75,7 @@ impl Iterator for Candidates {
 }
 
 impl Query<'_> {
-    /// Searches the graph. `None`, here and in the methods below, means that the caller must compare exactly.
+    /// Searches the graph. Here and below, `None` means that the caller must compare all vectors.
     pub(crate) fn run(&self) -> Option<Candidates> {
         let units = self.plan()?;
         let budget = &mut Budget(units);
@@ -108,7 +106,7 @@ impl Query<'_> {
             Goal::Nearest { .. } => self.width() as f64 / allowed_share,
             Goal::Within { .. } => self.width() as f64,
         };
-        // Pending documents cost the same either way.
+        // Ignore documents that are not in the graph yet: both strategies compare them exactly.
         let exact_distances =
             allowed_share * self.graph.linked().max(self.covered_documents()) as f64;
         let graph_distances =
@@ -161,13 +159,13 @@ impl Query<'_> {
                     return Some(found);
                 }
             }
-            // Several of the nodes belong to the same document, or to pending ones.
+            // Too few documents: some nodes share one, or theirs are queued for insertion. Search again.
             width *= 4;
         }
     }
 
-    /// Replaces estimates with true distances. Returns `None` if their errors exceed their differences, as
-    /// when a target is far from a tight cluster: the search then chose its nodes by chance.
+    /// Replaces distances estimated from quantised vectors with true ones. Returns `None` if the errors
+    /// exceed the differences, as for a query far from a tight cluster: the nodes were then chosen by chance.
     fn rerank(&self, estimated: &[Neighbour], budget: &mut Budget) -> Option<Vec<Neighbour>> {
         let target = Target {
             sketch: &[],
@@ -242,8 +240,8 @@ impl Query<'_> {
         Some(())
     }
 
-    /// Returns a node's documents that pass the filter, except pending ones, which are candidates anyway.
-    /// Stops when the budget is spent, since any number of documents may share a node.
+    /// Returns a node's documents that pass the filter, except those queued for insertion, which are
+    /// candidates anyway. Stops when the budget is spent, since any number of documents may share a node.
     fn allowed_documents(&self, node: Node, budget: &mut Budget) -> impl Iterator<Item = u32> {
         (self.documents.with_node(node))
             .take_while(|_| budget.spend(2 * ROW_UNITS).is_some())

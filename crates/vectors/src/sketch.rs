@@ -32,7 +32,7 @@ impl<'a> Sketch<'a> {
     }
 }
 
-/// The size of a sketch, or `None` if the vectors are too small to gain from one.
+/// Returns the size of a quantised vector, or `None` if the vectors are too small to gain from that.
 pub(crate) fn bytes(space: Space) -> Option<usize> {
     let gains = space.dimensions() >= SKETCH_DIMENSIONS_MIN && space.element_type().bytes() > 1;
     gains.then_some(space.dimensions() + TRAILER_BYTES)
@@ -49,7 +49,7 @@ pub(crate) fn encode(space: Space, vector: VectorRef<'_>) -> Vec<u8> {
     );
     let round = |number: f64| (number + 0.5_f64.copysign(number)) as i8 as u8;
     let mut bytes: Vec<u8> = numbers.iter().map(|number| round(number * scale)).collect();
-    // A vector without a usable norm gets a step that is too coarse for any estimate.
+    // Without a usable norm, make the quantisation step infinite, so that no distance is estimated from it.
     let step = if norm.is_normal() {
         1.0 / (scale * f64::from(norm)) as f32
     } else {
@@ -59,7 +59,7 @@ pub(crate) fn encode(space: Space, vector: VectorRef<'_>) -> Vec<u8> {
     bytes
 }
 
-/// An estimate of the distance, unless a sketch is empty or too coarse.
+/// Estimates the distance from two quantised vectors; `None` if one is empty or too coarse.
 #[inline]
 pub(crate) fn distance(metric: Metric, a: &[u8], b: &[u8]) -> Option<f64> {
     let (a, b) = (Sketch::decode(a)?, Sketch::decode(b)?);
@@ -72,7 +72,7 @@ pub(crate) fn distance(metric: Metric, a: &[u8], b: &[u8]) -> Option<f64> {
     })
 }
 
-/// The work of [`distance`] for sketches of this size.
+/// Returns the cost of [`distance`] for quantised vectors of this size, in units of about a nanosecond.
 pub(crate) fn distance_units(bytes: usize) -> u64 {
     2 * ROW_UNITS + bytes as u64 / 6
 }

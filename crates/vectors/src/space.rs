@@ -58,7 +58,6 @@ pub(crate) struct VectorRef<'a> {
 }
 
 impl Space {
-    /// Checks the number of dimensions.
     pub fn new(
         element_type: ElementType,
         dimensions: usize,
@@ -74,25 +73,21 @@ impl Space {
         })
     }
 
-    /// The type of each element.
     #[must_use]
     pub fn element_type(self) -> ElementType {
         self.element_type
     }
 
-    /// The number of elements in a vector.
     #[must_use]
     pub fn dimensions(self) -> usize {
         self.dimensions
     }
 
-    /// The definition of distance.
     #[must_use]
     pub fn metric(self) -> Metric {
         self.metric
     }
 
-    /// The length of a vector's blob.
     #[must_use]
     pub fn blob_bytes(self) -> usize {
         self.dimensions * self.element_type.bytes()
@@ -138,7 +133,7 @@ impl Space {
         self.distance_between(a.as_ref(), b.as_ref())
     }
 
-    /// The work of one distance, most of which is waiting for memory.
+    /// Returns the cost of one distance in work units (about nanoseconds), mostly waiting for memory.
     #[must_use]
     pub fn distance_units(self) -> u64 {
         2 * ROW_UNITS + (self.blob_bytes() / 6).max(self.dimensions / 2) as u64

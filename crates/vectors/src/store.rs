@@ -14,7 +14,7 @@ use crate::sketch;
 use crate::space::{Space, VectorRef};
 use crate::table::{IdPool, Table, prefetch};
 
-/// Memory of a hash and a node in a B-tree that is two thirds full.
+/// The memory of one entry of `Store::by_hash`, assuming that its B-tree is two thirds full.
 const HASH_ENTRY_BYTES: usize = 22;
 
 /// The id of a distinct vector, in the store and in the graph.
@@ -72,7 +72,7 @@ impl Vectors {
         }
     }
 
-    /// The sketch of a query; empty if the nodes have none.
+    /// Returns the quantised form of a query vector; empty if the stored vectors are not quantised.
     pub(crate) fn encode_sketch(&self, vector: VectorRef<'_>) -> Vec<u8> {
         match self.sketches {
             Some(_) => sketch::encode(self.space, vector),
@@ -80,7 +80,6 @@ impl Vectors {
         }
     }
 
-    /// Prefetches the bytes that [`Self::estimate`] will read.
     #[inline]
     pub(crate) fn prefetch(&self, target: Target<'_>, node: Node) {
         prefetch(match target.sketch {
@@ -89,7 +88,7 @@ impl Vectors {
         });
     }
 
-    /// Returns the distance by sketches if they suffice, or else the true one. Adds the work to `units`.
+    /// Returns the distance by quantised vectors if precise enough, else the true one. Adds to `units`.
     #[inline]
     pub(crate) fn estimate(&self, target: Target<'_>, node: Node, units: &mut u64) -> f64 {
         if let Some(distance) =
@@ -150,7 +149,7 @@ impl Store {
         self.by_hash.get(&hash).copied()
     }
 
-    /// Stops sharing a node. Its vector stays readable until [`Self::free`].
+    /// Keeps [`Self::intern`] from reusing a node. Its vector stays readable until [`Self::free`].
     pub(crate) fn retire(&mut self, node: Node) {
         let hash = self.hashes.get(node.0);
         if self.find(hash) == Some(node) {

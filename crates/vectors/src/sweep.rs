@@ -14,11 +14,11 @@ use crate::limits::ROW_UNITS;
 use crate::linking::Linking;
 use crate::store::{Node, Store};
 
-/// A sweep in progress.
+/// The state of a garbage collection that cuts all links to removed nodes, and then frees them.
 pub(crate) struct Sweep {
     pass: Pass,
     next: Node,
-    /// Nodes from this id on were allocated during the pass, and need no visit.
+    /// Nodes from this id on were allocated after the current scan began, and need no visit.
     end: u32,
 }
 
@@ -35,7 +35,7 @@ impl Sweep {
         Self::at_start_of(Pass::Condemn, store)
     }
 
-    /// Visits one node. Returns the units spent, and a repair that must end before the next step.
+    /// Visits one node. Returns the work units spent, and any relinking to finish before the next call.
     pub(crate) fn step(&mut self, graph: &mut Graph, store: &mut Store) -> (u64, Option<Linking>) {
         let (node, mut units) = (self.next, ROW_UNITS);
         match (self.pass, graph.layers().state(node)) {

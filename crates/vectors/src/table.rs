@@ -20,11 +20,10 @@ pub(crate) struct Table<T> {
     groups: Vec<Arc<Vec<Chunk<T>>>>,
     width: usize,
     rows_per_chunk_log2: u32,
-    /// The sum of the lengths of all chunks.
+    /// The number of values that all chunks together hold.
     values: usize,
 }
 
-/// A copy-on-write stack of ids.
 #[derive(Clone, Default)]
 pub(crate) struct Stack {
     ids: Table<u32>,
