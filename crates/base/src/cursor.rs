@@ -44,7 +44,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the number of bytes read so far.
     #[must_use]
     pub fn position(&self) -> usize {
         self.at
@@ -55,7 +54,6 @@ impl<'a> Reader<'a> {
         self.bytes.len() - self.at
     }
 
-    /// Returns whether all input has been read.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.remaining() == 0

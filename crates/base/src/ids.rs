@@ -73,7 +73,7 @@ macro_rules! counter {
             }
         }
 
-        /// The distance between two values; zero where the right one is larger.
+        /// The distance between two values; zero if the right one is larger.
         impl ::std::ops::Sub for $name {
             type Output = u64;
             fn sub(self, other: Self) -> u64 {
@@ -130,16 +130,16 @@ counter!(
     Index
 );
 counter!(
-    /// A version of the shard manager's maps.
+    /// A version of the cluster's topology, as the shard manager publishes it to clients.
     Epoch
 );
 counter!(
-    /// Milliseconds since the Unix epoch: always a logged or reported time, never read from a clock
-    /// inside a pure crate.
+    /// Milliseconds since the Unix epoch. Deterministic code gets it from the log or its caller, never from a
+    /// clock.
     UnixMillis
 );
 
-/// The id of a client connection: an index into the shell's table plus a generation, so that a late reply
+/// The id of a client connection: an index into the I/O layer's table plus a generation, so that a late reply
 /// never reaches the next connection with that index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ConnId {

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 
 pub const DATABASES: u8 = 16;
 
-/// The first byte of a name with a database prefix. It never occurs in UTF-8, so hardly a key begins with it.
+/// The first byte of a key's internal name if it has a database prefix. UTF-8 keys never begin with it.
 const MARK: u8 = 0xff;
 
 /// Returns the internal name of a key, which includes its database.

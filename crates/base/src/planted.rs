@@ -34,7 +34,7 @@ macro_rules! bugs {
     };
 }
 
-/// The bug that a replica, a front end or a coordinator has, if any.
+/// The deliberate bug, if any, that a test has planted in a component to check that the simulator finds it.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Planted {
     #[cfg(any(debug_assertions, feature = "planted"))]
@@ -42,7 +42,6 @@ pub struct Planted {
 }
 
 impl Planted {
-    /// Plants `bug`.
     #[cfg(any(debug_assertions, feature = "planted"))]
     #[must_use]
     pub const fn with(bug: Bug) -> Self {

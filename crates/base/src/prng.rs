@@ -33,7 +33,6 @@ impl Prng {
         }
     }
 
-    /// Returns a uniformly distributed `u64`.
     pub fn next_u64(&mut self) -> u64 {
         let result = self.state[1].wrapping_mul(5).rotate_left(7).wrapping_mul(9);
         let shifted = self.state[1] << 17;

@@ -13,11 +13,11 @@ const QUESTION_MARK: [u8; 2] = [255, 253];
 /// The id of one attempt of a write. Replicas keep the write's reply (its receipt) under this id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReceiptId {
-    /// The incarnation of the front end that sent the write.
+    /// The id of the process that sent the write for a client. It changes with each restart.
     pub sender: u64,
-    /// The sequence number among the sender's attempts at this group.
+    /// The sequence number among the writes that this sender has sent to this group.
     pub number: u64,
-    /// The sender needs no receipt of this group with a lower number.
+    /// The sender needs no stored reply with a lower `number`, so the group may drop those.
     pub oldest: u64,
     /// The only group that may run the write.
     pub group: GroupId,
@@ -25,7 +25,7 @@ pub struct ReceiptId {
     pub term: Term,
 }
 
-/// A front end's query to a group for the outcome of a write.
+/// A query to a group for the outcome of a write, from a sender that has not received the reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Question {
     pub id: ReceiptId,
@@ -34,7 +34,6 @@ pub struct Question {
 }
 
 impl ReceiptId {
-    /// Appends the encoded id to `out`.
     pub fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&ID_MARK);
         out.extend_from_slice(&self.sender.to_le_bytes());

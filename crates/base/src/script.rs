@@ -22,7 +22,6 @@ use std::path::{Path, PathBuf};
 /// One command line of a script.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Command {
-    /// The first word.
     pub name: String,
     /// The positional arguments: the words without `=`, in order.
     pub args: Vec<String>,

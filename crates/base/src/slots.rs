@@ -89,7 +89,6 @@ impl SlotSet {
         was_there
     }
 
-    /// Removes all slots of `other`.
     pub fn remove_all(&mut self, other: &Self) {
         for (word, other) in self.words.iter_mut().zip(other.words.iter()) {
             *word &= !other;

@@ -18,14 +18,15 @@ use std::sync::Arc;
 use crate::crc::crc32c_from;
 use crate::cursor::{Malformed, Reader, put_block, put_varint};
 
-/// The shortest text that is worth deduplicating in a table.
+/// The shortest text, such as a script, that is worth sending only once and then referring to by number.
 pub const TEXT_BYTES_MIN: usize = 64;
 
 /// The most bytes of texts in one table. Further texts stay in their message, and the next message starts a
-/// new table. A receiver refuses more, so changing this needs a new level.
+/// new table. A receiver refuses more, so changing this needs a new feature level.
 pub const TABLE_BYTES_MAX: usize = 1 << 20;
 
-/// The longest message with a short form: its receiver holds it twice. Changing this needs a new level.
+/// The longest message whose texts are replaced by numbers; its receiver holds both forms. Changing this
+/// needs a new feature level.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 /// The sender's table of the texts that it has sent, and can now refer to by number.
@@ -67,8 +68,8 @@ pub fn range_in(whole: &[u8], part: &[u8]) -> Range<usize> {
 }
 
 impl SentTexts {
-    /// Appends the short form of a message whose texts lie in the ascending ranges `texts`. It must reach the
-    /// receiver before any later one; otherwise the table must be dropped.
+    /// Appends `message`, replacing each text in the ascending ranges `texts` by its number if it was sent
+    /// before. The result must arrive before any later one; otherwise this table must be dropped.
     pub fn shorten(&mut self, message: &[u8], texts: &[Range<usize>], out: &mut Vec<u8>) {
         assert!(
             message.len() <= MESSAGE_BYTES_MAX,
@@ -102,7 +103,7 @@ impl SentTexts {
 }
 
 impl<'a> ShortForm<'a> {
-    /// Parses a short form, and checks all that can be checked without the table.
+    /// Parses a message whose known texts are replaced by numbers. Checks all that needs no table.
     ///
     /// # Errors
     /// If the bytes are no short form, or the message would be too long.
@@ -122,7 +123,6 @@ impl<'a> ShortForm<'a> {
         })
     }
 
-    /// Returns the encoded short form.
     #[must_use]
     pub fn encoded(&self) -> &'a [u8] {
         self.encoded
@@ -143,7 +143,7 @@ impl<'a> ShortForm<'a> {
 }
 
 impl KeptTexts {
-    /// Appends the full message of a short form to `out`, and adds its new texts to the table.
+    /// Appends the message to `out` with its numbered texts restored, and adds its new texts to the table.
     ///
     /// # Errors
     /// If the sender's table differs from this one, which is then useless.
@@ -194,7 +194,7 @@ impl KeptTexts {
     }
 }
 
-/// Calls `takes` with each fragment of a short form, and fails if it returns false.
+/// Calls `takes` with each fragment of a shortened message, and fails if it returns false.
 fn each_fragment<'a>(
     encoded: &'a [u8],
     mut takes: impl FnMut(Fragment<'a>) -> bool,
