@@ -1,13 +1,13 @@
-//! The bugs that tests can plant in this crate, and in those below it. See [`kvorum_base::planted`].
+//! The bugs that tests can inject into this crate and its dependencies. See [`kvorum_base::planted`].
 
 pub use kvorum_node::bugs::*;
 
 kvorum_base::bugs! {
-    /// The bugs that the simulator's machines play.
+    /// The bugs that tests can inject into the simulated machines, to prove that the checkers catch them.
     OF_SIM:
-    /// A node that lost synced records goes on acknowledging.
+    /// A node that has lost synced log records keeps acknowledging entries.
     DAMAGED_REPLICA_ACKS = "damaged-replica-acks",
-    /// After a failed sync the next one's success is believed for both.
+    /// A node keeps running after a failed fsync, and trusts the next fsync to cover the failed writes.
     SYNCED_AFTER_FAILURE = "synced-after-failure",
     /// A node whose directory was emptied starts under its old id.
     WIPED_NODE_RETURNS = "wiped-node-returns",

@@ -1,56 +1,55 @@
-//! The disk of one simulated node: what was written, what of it is durable, and what a power cut
-//! leaves.
+//! The disk of one simulated node: the written data, the durable part of it, and the result of a power cut.
 //!
-//! Every file has two contents: the page cache, which every reader sees, and the platter. A sync
-//! copies the one to the other, sector by sector. Killing the process loses nothing; a power cut
-//! throws the page cache away, and of the sectors that were written and not synced it keeps **any
-//! subset**. A sync that fails marks its sectors clean all the same, as Linux does: the next sync
-//! succeeds without writing them, readers see good bytes, and the next power cut takes them away.
+//! Every file has two contents: the page cache, which every reader sees, and the platter. An fsync copies the
+//! one to the other, sector by sector. Killing the process loses nothing; a power cut discards the page
+//! cache, and keeps **any subset** of the sectors that were written and not synced. A failed fsync still
+//! marks its sectors clean, as Linux does: the next fsync succeeds without writing them, readers see good
+//! bytes, and the next power cut loses them.
 //!
-//! Directories are such a pair too: a file that was made, renamed or removed without a sync of its
-//! directory may be found either way after a power cut. Segments are recycled, so that a fresh
-//! segment is full of an earlier one's bytes.
+//! Directories are such a pair too: a file that was created, renamed or removed without an fsync of its
+//! directory may be found either way after a power cut. Segments are recycled, so a new segment is full of an
+//! earlier one's bytes.
 //!
-//! Media assumption, the log's own: a sector of 512 bytes is written whole or not at all. Bits flip
-//! only where [`Disk::flip_bit`] says so.
+//! Like the log, the disk assumes that a sector of 512 bytes is written whole or not at all. Bits flip only
+//! through [`Disk::flip_bit`].
 //!
-//! It knows nothing of what the bytes mean, and does not keep time: how long an operation takes is
-//! asked of it ([`Disk::sync_time`]) and waited for by the host.
+//! The disk does not interpret the bytes, and has no clock: the host queries how long an operation takes
+//! ([`Disk::sync_time`]) and waits for that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kvorum_base::Prng;
 
-/// The unit that a power cut spares or takes, in bytes.
+/// The unit of an atomic write, in bytes: a power cut keeps or loses a whole sector.
 pub const SECTOR: usize = 512;
 
-/// How many freed segments are kept to be recycled.
+/// The most freed log segment files that are kept for reuse.
 const POOL_MAX: usize = 4;
 
-/// Names a file: in the log by segment, among snapshots by group and number, else by a fixed name.
+/// The name of a file on the simulated disk.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum FileName {
     /// A segment of the log.
     Segment(u32),
-    /// A segment's file that waits for its next use.
+    /// The file of a freed log segment, kept for reuse.
     Pooled(u64),
     /// A snapshot that is complete.
     Snapshot { group: u64, number: u64 },
     /// A snapshot that is being written.
     Unfinished { group: u64, number: u64 },
-    /// The node's identity.
+    /// The file that records the node's identity.
     Manifest,
-    /// The next content of the manifest, being written.
+    /// A new version of the manifest that is still being written.
     ManifestDraft,
 }
 
-/// What can go wrong, and how slow it is. Changed at any time.
+/// The disk's fsync latency and injected faults. Tests may change them at any time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Conduct {
     pub sync_min: Duration,
     pub sync_max: Duration,
-    /// How many bytes there is room for.
+    /// The disk's capacity in bytes.
     pub capacity: u64,
     /// Whether the next sync fails, once.
     pub fail_next_sync: bool,
@@ -67,20 +66,20 @@ impl Default for Conduct {
     }
 }
 
-/// A sync or write that failed. What it covered is in an unknown state for ever.
+/// The error of a failed fsync. The data that it covered may never become durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Failed;
 
-/// No room.
+/// The error of a full disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Full;
 
-/// One file's bytes. `inode` numbers survive renames.
+/// One file's bytes, both in the page cache and on the durable medium.
 #[derive(Clone, Default)]
 struct Content {
-    /// What readers see.
+    /// The bytes in the page cache, which readers see.
     cached: Vec<u8>,
-    /// What a power cut leaves, before the draw over `dirty`.
+    /// The durable bytes. A power cut leaves these, plus a random subset of the `dirty` sectors.
     platter: Vec<u8>,
     /// Sectors written since the last sync.
     dirty: BTreeSet<usize>,
@@ -103,7 +102,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// An empty disk for segments of this size.
+    /// Creates an empty disk for log segments of `segment_size` bytes.
     #[must_use]
     pub fn new(prng: Prng, segment_size: usize) -> Self {
         assert_eq!(
@@ -122,12 +121,12 @@ impl Disk {
         }
     }
 
-    /// What can go wrong.
+    /// Returns the disk's latency and fault settings, for a test to change.
     pub fn conduct_mut(&mut self) -> &mut Conduct {
         &mut self.conduct
     }
 
-    /// How long the sync that begins now will take.
+    /// Returns a random duration for an fsync.
     pub fn sync_time(&mut self) -> Duration {
         let (min, max) = (self.conduct.sync_min, self.conduct.sync_max);
         let micros = self
@@ -136,11 +135,11 @@ impl Disk {
         Duration::from_micros(micros)
     }
 
-    /// Makes the file of a segment in its full size, out of a freed one if there is one, and syncs
-    /// the directory. One that an earlier life has made is taken as it is.
+    /// Creates a log segment's file at its full size, reusing a freed file if possible, and syncs the
+    /// directory. A file that already exists from before a restart is kept.
     ///
     /// # Errors
-    /// If there is no room.
+    /// If the disk is full.
     pub fn prepare_segment(&mut self, segment: u32) -> Result<(), Full> {
         let name = FileName::Segment(segment);
         if self.names.contains_key(&name) {
@@ -162,10 +161,10 @@ impl Disk {
         Ok(())
     }
 
-    /// Gives a segment back. The directory is not synced: after a power cut it may be there again.
+    /// Frees a log segment's file. The directory is not synced, so a power cut may bring the file back.
     ///
     /// # Panics
-    /// If there is no such segment, or an older one is still there: they are freed in order.
+    /// If `segment` is not the oldest existing one, since segments must be freed in order.
     pub fn free_segment(&mut self, segment: u32) {
         let oldest = self.segments().next();
         assert_eq!(
@@ -183,10 +182,10 @@ impl Disk {
         }
     }
 
-    /// Writes into a segment, as far as the page cache.
+    /// Writes bytes into a log segment, in the page cache only.
     ///
     /// # Panics
-    /// If the place is not one that the log may write: not in the segment, or not whole sectors.
+    /// If the segment does not exist, or the write is not whole sectors within it.
     pub fn write_segment(&mut self, segment: u32, offset: usize, bytes: &[u8]) {
         assert_eq!(offset % SECTOR, 0, "a frame starts on a sector");
         assert_eq!(bytes.len() % SECTOR, 0, "a frame is whole sectors");
@@ -208,7 +207,7 @@ impl Disk {
     /// Syncs the log's segments.
     ///
     /// # Errors
-    /// If the sync was made to fail. The sectors count as clean all the same.
+    /// If an fsync failure was injected. The sectors still count as clean, as on Linux.
     pub fn sync_segments(&mut self) -> Result<(), Failed> {
         let inodes: Vec<Inode> = self
             .names
@@ -223,10 +222,10 @@ impl Disk {
         if fails { Err(Failed) } else { Ok(()) }
     }
 
-    /// Writes a whole file under this name, replacing what was there, as far as the page cache.
+    /// Creates or replaces a whole file, in the page cache only.
     ///
     /// # Errors
-    /// If there is no room.
+    /// If the disk is full.
     pub fn write_file(&mut self, name: FileName, bytes: &[u8]) -> Result<(), Full> {
         if self.used() + bytes.len() as u64 > self.conduct.capacity {
             return Err(Full);
@@ -238,10 +237,10 @@ impl Disk {
         Ok(())
     }
 
-    /// Syncs one file's bytes, but not its name.
+    /// Syncs one file's contents, but not its directory entry.
     ///
     /// # Errors
-    /// If the sync was made to fail.
+    /// If an fsync failure was injected.
     ///
     /// # Panics
     /// If there is no such file.
@@ -252,7 +251,7 @@ impl Disk {
         if fails { Err(Failed) } else { Ok(()) }
     }
 
-    /// Renames a file over whatever has the new name. Not durable before [`Disk::sync_directory`].
+    /// Renames a file, replacing any file named `to`. Not durable before [`Disk::sync_directory`].
     ///
     /// # Panics
     /// If there is no such file.
@@ -269,26 +268,26 @@ impl Disk {
         self.names.remove(name);
     }
 
-    /// Makes all names durable.
+    /// Makes all creations, renames and removals of files durable.
     pub fn sync_directory(&mut self) {
         self.synced_names = self.names.clone();
         let live: BTreeSet<Inode> = self.names.values().copied().collect();
         self.contents.retain(|inode, _| live.contains(inode));
     }
 
-    /// What a reader sees under this name.
+    /// Returns a file's contents as the page cache has them.
     #[must_use]
     pub fn read(&self, name: &FileName) -> Option<&[u8]> {
         let inode = self.names.get(name)?;
         Some(&self.contents[inode].cached)
     }
 
-    /// All names, in order.
+    /// Returns the names of all files, sorted.
     pub fn names(&self) -> impl Iterator<Item = &FileName> {
         self.names.keys()
     }
 
-    /// The segments that are there, oldest first.
+    /// Returns the numbers of the existing log segments, oldest first.
     pub fn segments(&self) -> impl Iterator<Item = u32> + '_ {
         self.names.keys().filter_map(|name| match name {
             FileName::Segment(segment) => Some(*segment),
@@ -296,10 +295,10 @@ impl Disk {
         })
     }
 
-    /// Cuts the power. Of the sectors that were not synced any subset survives, and so does any
-    /// subset of the changes of names.
+    /// Cuts the power. A random subset of the unsynced sectors survives, and a random subset of the unsynced
+    /// directory changes.
     pub fn power_cut(&mut self) {
-        // One draw for the whole cut makes "all", "nothing" and "nearly all" as likely as a mixture.
+        // Pick one survival rate per power cut, so that none, all and nearly all surviving are common.
         let survive_per_mille = match self.prng.below(4) {
             0 => 0,
             1 => 1000,
@@ -321,8 +320,8 @@ impl Disk {
         self.contents.retain(|inode, _| live.contains(inode));
     }
 
-    /// A journalled directory keeps its changes in order: what survives is a mixture by file, where
-    /// a file has its old name or its new one but never both or a stranger's.
+    /// Returns the directory after a power cut. As on a journalling file system, each file has either its old
+    /// name or its new one, never both.
     fn names_after_cut(&mut self, survive_per_mille: u64) -> BTreeMap<FileName, Inode> {
         let by_inode = |names: &BTreeMap<FileName, Inode>| -> BTreeMap<Inode, FileName> {
             names
@@ -342,11 +341,11 @@ impl Disk {
                 old.get(&inode)
             };
             if let Some(name) = name {
-                // Where a file was renamed over another, the later inode is the newer one.
+                // If two files end up with the same name, the newer inode wins.
                 result.insert(name.clone(), inode);
             }
         }
-        // Renaming over a file is atomic: until it is durable the old one is there.
+        // Renaming over a file is atomic: until the rename is durable, the old file remains.
         for (name, inode) in &self.synced_names {
             if self.names.contains_key(name) {
                 result.entry(name.clone()).or_insert(*inode);
@@ -355,8 +354,8 @@ impl Disk {
         result
     }
 
-    /// Flips one bit of what is durable in a file of this kind, within the bytes that `range` picks
-    /// of it. Returns which file, and where.
+    /// Flips one random bit in a file, both on disk and in the page cache. `is_victim` returns each file's
+    /// eligible bytes. Returns the file's name and the byte's offset.
     pub fn flip_bit(
         &mut self,
         is_victim: impl Fn(&FileName, &[u8]) -> Option<std::ops::Range<usize>>,
@@ -422,7 +421,7 @@ impl Disk {
 }
 
 impl Content {
-    /// Copies one sector to the platter.
+    /// Makes one sector durable.
     fn harden(&mut self, sector: usize) {
         let start = sector * SECTOR;
         let end = (start + SECTOR).min(self.cached.len());

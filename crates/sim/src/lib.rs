@@ -1,16 +1,16 @@
-//! The judge: simulated network and disk, schedules, workloads, checkers, lab scenarios.
+//! The deterministic simulator: network and disk, fault schedules, workloads, checkers, lab scenarios.
 //!
-//! One seed gives one course of events, on one thread, in virtual time. Everything that production
-//! leaves to chance (when a message arrives, which sectors a power cut spares, when a sync returns)
-//! is drawn here from the seed, so that a failure can be looked at as often as one likes. The fakes
-//! implement no logic of the store's own: what is judged is what ships.
+//! One seed gives one sequence of events, on one thread, in virtual time. Everything that is nondeterministic
+//! in production (when a message arrives, which sectors survive a power cut, when an fsync returns) is
+//! derived from the seed, so that a failure can be replayed at will. The fakes implement none of the store's
+//! logic: the code under test is the code that ships.
 //!
 //! - [`world`]: virtual clock, event queue, tasks;
 //! - [`net`]: a network of calls that loses, delays and reorders;
 //! - [`disk`]: a disk that keeps only what was synced, and not always that;
 //! - [`checkers`]: the properties, one file each;
-//! - [`cluster`]: whole nodes judged entry by entry, and [`planted`]: is the judge any good?
-//! - [`labs`]: the scenarios of the 6.824 course.
+//! - [`cluster`]: whole nodes checked entry by entry, and [`planted`]: injected bugs that test the checkers;
+//! - [`labs`]: the scenarios of MIT's 6.824 course.
 //!
 //! The course's scenarios are `tests/it/lab_2a.rs` to `tests/it/lab_5.rs`; 4A is in the crate `cluster`.
 //! Those about sharding run several groups on nodes of their own, under the real shard manager.
@@ -27,11 +27,11 @@ pub mod world;
 
 /// Runs a scenario on many seeds, one after the other, and names the seed of one that fails.
 ///
-/// It runs one seed, up to two with `KVORUM_TEST_THOROUGH`, and all with `KVORUM_TEST_LONG`.
-/// With `KVORUM_SEED` only that seed is run; with `KVORUM_SEEDS`, that many.
+/// It runs one seed by default, up to two with `KVORUM_TEST_THOROUGH`, and all `count` with
+/// `KVORUM_TEST_LONG`. `KVORUM_SEED` selects a single seed, and `KVORUM_SEEDS` sets the number of seeds.
 ///
 /// # Panics
-/// Whatever the scenario panics with, after the seed was printed.
+/// If the scenario panics. The seed is printed first.
 pub fn on_seeds(count: u64, scenario: impl Fn(u64)) {
     let number = |name| {
         std::env::var(name)

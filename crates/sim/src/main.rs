@@ -1,6 +1,6 @@
 //! The simulator's command line.
 //!
-//! Exits with an error if anything failed, and prints how to see it again. What it takes is in [`USAGE`].
+//! Exits with an error if anything failed, and prints how to reproduce it. [`USAGE`] lists the options.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,14 +14,14 @@ use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::scenario::{self, Report};
 use kvorum_sim::planted;
 
-/// The system's allocator takes a seventh of a seed's time.
+/// A faster allocator, since the system's takes a seventh of a simulation's run time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// From this many seeds on everything that is counted must have come to pass.
+/// With at least this many seeds, the simulator fails if a coverage event never happened.
 const COVERED_FROM: u64 = 200;
-/// What only one seed in a hundred or so meets, and from how many seeds on it is demanded too. A test
-/// draws seeds that are made for it.
+/// The coverage events that only about one seed in a hundred produces, and the number of seeds from which
+/// they are required too. A separate test uses seeds that are tailored to them.
 const RARE: [Mark; 2] = [Mark::BroughtTogether, Mark::BundlesRebalanced];
 const RARE_COVERED_FROM: u64 = 1000;
 
@@ -52,7 +52,7 @@ struct Args {
     first: u64,
     jobs: u64,
     is_traced: bool,
-    /// The flag that says what the seeds are about, with a space before it; empty for everything.
+    /// The flag that selects the workload, such as ` --loans`, with a leading space; empty for the default.
     about: &'static str,
     planted: Option<String>,
     dangers_of: Option<Bug>,
@@ -78,7 +78,7 @@ impl Args {
         }
     }
 
-    /// Whether such a run fails if this never came to pass.
+    /// Returns whether these arguments require the coverage event `mark` to happen at least once.
     fn demands(&self, mark: Mark) -> bool {
         let from = if RARE.contains(&mark) {
             RARE_COVERED_FROM
@@ -153,7 +153,7 @@ fn parse() -> Result<Args, String> {
     Ok(parsed)
 }
 
-/// Six digits are easy to type and enough to be new each time.
+/// Returns a seed from the clock. Six digits are easy to type, and seldom repeat.
 fn fresh_seed() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.map_or(1, |now| u64::from(now.subsec_nanos())) / 1_000
@@ -172,7 +172,7 @@ fn main() -> ExitCode {
         }
     };
     if !args.is_traced {
-        // A panic inside a simulation is a verdict like others, and is printed as one.
+        // Silence the panic hook: a panic in a simulation is caught and reported like any other failure.
         std::panic::set_hook(Box::new(|_| ()));
     }
     match &args.planted {
@@ -181,7 +181,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs seeds on several threads; each simulation is on one.
+/// Runs the seeds on several threads, one simulation per thread at a time, and prints the results.
 fn judge(args: &Args) -> ExitCode {
     let begun = Instant::now();
     let last = args.first + (args.seeds - 1);
@@ -231,7 +231,7 @@ fn judge(args: &Args) -> ExitCode {
         coverage.events as f64 / seconds,
         args.seeds as f64 * 60.0 / seconds,
     );
-    // Said last: of a long output the end is what is kept.
+    // Print the commands that reproduce failures last, so that they survive a truncated log.
     let about = args.about;
     for seed in &failures {
         println!("  cargo run --release -p kvorum-sim -- --seed {seed}{about} --trace");

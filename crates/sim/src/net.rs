@@ -1,13 +1,12 @@
-//! The network of the 6.824 labs, in virtual time: calls with replies over one-way ends.
+//! The network of MIT's 6.824 labs, in virtual time: RPCs over one-way links.
 //!
-//! An *end* belongs to one caller and leads to one server; a reply comes back on the same call. An
-//! end that is switched off, or that leads to nobody, answers "no" after a random pause. A network
-//! that is not reliable delays and drops requests and drops replies; one that reorders holds replies
-//! back for up to two seconds and then delivers them without asking whether the link still exists,
-//! which is how a reply of a long gone term arrives. No order between calls is promised even on a
-//! reliable network.
+//! An *end* is a link from one caller to one server; a reply comes back on the same call. A call over an end
+//! that is disabled, or that has no server, fails after a random delay. An unreliable network delays and
+//! drops requests, and drops replies. A reordering one holds replies back for up to two seconds, and then
+//! delivers them even if the link is gone, which is how a reply from an old term arrives. Calls may be
+//! reordered even on a reliable network.
 //!
-//! It carries opaque payloads and knows nothing of what they say.
+//! Payloads are opaque to the network.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,31 +17,30 @@ use kvorum_base::Prng;
 
 use crate::world::{Joining, World, ms, promise};
 
-/// What a request or a reply weighs.
+/// A request or reply that the simulated network can carry.
 pub trait Payload: 'static {
-    /// Its length in bytes as it would be encoded.
+    /// Returns the size in bytes that the message would have if it were encoded.
     fn size(&self) -> usize;
 }
 
-/// Names a server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ServerId(pub usize);
 
-/// One caller's way to one server, in one life of the caller.
+/// Identifies a one-way link from one caller to one server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct EndId(usize);
 
-/// The dangers of the network. They are read when a call is made, and can change at any time.
+/// The network's settings for loss and delay. They can change at any time, and apply to later calls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Weather {
     /// Whether nothing is delayed or dropped on a link that is up.
     pub reliable: bool,
     /// Whether a call over a dead link takes up to seven seconds to fail, not a tenth of one.
     pub long_delays: bool,
-    /// Whether two replies of three are held back for 200 ms to 2.2 s.
+    /// True if two out of three replies are delayed by 200 ms to 2.2 s.
     pub long_reordering: bool,
-    /// Each request takes between nothing and this long, which mixes the order of what was sent at
-    /// one instant. Zero in the labs.
+    /// The longest random delay added to each request, which reorders requests sent at the same instant. Zero
+    /// in the 6.824 lab tests.
     pub jitter_max: Duration,
 }
 
@@ -57,11 +55,11 @@ impl Default for Weather {
     }
 }
 
-/// Requests lost, of a thousand, on a network that is not reliable; the same again for replies.
+/// The requests that an unreliable network drops per thousand. It drops replies at the same rate.
 const LOST_PER_THOUSAND: u64 = 100;
 /// The longest delay of a request on a network that is not reliable.
 const DELAY_MAX_MS: u64 = 26;
-/// How often a call that is being handled looks whether its link and its server still exist.
+/// How often a call in progress checks whether its link and its server still exist.
 const DEAD_CHECK: Duration = ms(100);
 
 type Handler<Q, A> = Rc<dyn Fn(Q, Answering<Q, A>)>;
@@ -87,7 +85,7 @@ struct Inner<Q: Payload, A: Payload> {
     bytes: Cell<u64>,
 }
 
-/// The network. Clones are the same network.
+/// A handle to a simulated RPC network. Clones share the network.
 pub struct Net<Q: Payload, A: Payload> {
     inner: Rc<Inner<Q, A>>,
 }
@@ -117,20 +115,20 @@ impl<Q: Payload, A: Payload> Call<Q, A> {
     }
 }
 
-/// The duty to answer one call. Dropped without an answer, it ends the call as lost.
+/// A server's handle for answering one call. Dropping it without an answer fails the call.
 pub struct Answering<Q: Payload, A: Payload> {
     call: Option<Rc<Call<Q, A>>>,
 }
 
 impl<Q: Payload, A: Payload> Answering<Q, A> {
-    /// Sends the answer. Whether it arrives is the network's business.
+    /// Sends the answer, which the network may still drop or delay.
     pub fn answer(mut self, answer: A) {
         if let Some(call) = self.call.take() {
             Net::returned(&call, answer);
         }
     }
 
-    /// Whether the caller still waits: it gives up when its link or this server is gone.
+    /// Returns whether the caller still waits. It gives up when its link or this server is gone.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.call
@@ -151,7 +149,7 @@ impl<Q: Payload, A: Payload> Drop for Answering<Q, A> {
 }
 
 impl<Q: Payload, A: Payload> Net<Q, A> {
-    /// A reliable network without servers.
+    /// Creates a reliable network without servers.
     #[must_use]
     pub fn new(world: &World) -> Self {
         Self {
@@ -167,19 +165,19 @@ impl<Q: Payload, A: Payload> Net<Q, A> {
         }
     }
 
-    /// The present dangers.
+    /// Returns the current settings for loss and delay.
     #[must_use]
     pub fn weather(&self) -> Weather {
         self.inner.weather.get()
     }
 
-    /// Changes the dangers; calls that are under way keep the old ones.
+    /// Changes the settings for loss and delay. Calls in progress keep the old ones.
     pub fn set_weather(&self, weather: Weather) {
         self.inner.weather.set(weather);
     }
 
-    /// Puts a server under this name. One that was there before is gone: calls that it is handling
-    /// fail, and its count of calls is forgotten.
+    /// Registers a server's request handler under `id`. If that replaces an earlier server, its calls in
+    /// progress fail, and its call count is reset.
     pub fn add_server(&self, id: ServerId, handler: impl Fn(Q, Answering<Q, A>) + 'static) {
         let server = Rc::new(Server {
             handler: Rc::new(handler),
@@ -188,12 +186,11 @@ impl<Q: Payload, A: Payload> Net<Q, A> {
         self.inner.servers.borrow_mut().insert(id, server);
     }
 
-    /// Takes the server away.
     pub fn delete_server(&self, id: ServerId) {
         self.inner.servers.borrow_mut().remove(&id);
     }
 
-    /// Makes a way to this server. It is switched off at first, and the server need not exist.
+    /// Creates a link to `server`, which need not exist yet. The link starts out disabled.
     #[must_use]
     pub fn make_end(&self, server: ServerId) -> EndId {
         let mut ends = self.inner.ends.borrow_mut();
@@ -204,24 +201,24 @@ impl<Q: Payload, A: Payload> Net<Q, A> {
         EndId(ends.len() - 1)
     }
 
-    /// Switches a way on or off.
+    /// Enables or cuts a link.
     pub fn enable(&self, end: EndId, enabled: bool) {
         self.inner.ends.borrow_mut()[end.0].enabled = enabled;
     }
 
-    /// How many calls were made, lost ones included.
+    /// Returns the number of calls made, including lost ones.
     #[must_use]
     pub fn calls(&self) -> u64 {
         self.inner.calls.get()
     }
 
-    /// How many bytes were sent: all requests, and the replies that arrived.
+    /// Returns the total size of all requests sent, and of the replies that arrived.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.inner.bytes.get()
     }
 
-    /// How many calls reached this server since it was added; 0 if there is none.
+    /// Returns the number of calls that reached a server since it was added; 0 if it does not exist.
     #[must_use]
     pub fn incoming(&self, id: ServerId) -> u64 {
         self.inner
@@ -231,14 +228,14 @@ impl<Q: Payload, A: Payload> Net<Q, A> {
             .map_or(0, |server| server.incoming.get())
     }
 
-    /// Calls and waits for the answer: `None` if it was lost, wherever that happened.
+    /// Sends a request and waits for the answer; `None` if either was lost.
     pub fn ask(&self, end: EndId, request: Q) -> impl Future<Output = Option<A>> + use<Q, A> {
         let (promise, joining): (_, Joining<Option<A>>) = promise();
         self.call(end, request, move |answer| promise.keep(answer));
         async move { joining.await.flatten() }
     }
 
-    /// Calls; `done` is run once, with `None` if request or answer was lost.
+    /// Sends a request, and later calls `done` once: with the answer, or `None` if either was lost.
     pub fn call(&self, end: EndId, request: Q, done: impl FnOnce(Option<A>) + 'static) {
         let inner = &self.inner;
         inner.calls.set(inner.calls.get() + 1);
@@ -295,7 +292,7 @@ impl<Q: Payload, A: Payload> Net<Q, A> {
         Self::watch(call);
     }
 
-    /// While a call is being handled, its caller must not hang on a link or server that is gone.
+    /// Periodically checks a call in progress, and fails it if its link or server is gone.
     fn watch(call: &Rc<Call<Q, A>>) {
         let waiting = Rc::downgrade(call);
         call.net.inner.world.after(DEAD_CHECK, move || {
@@ -330,7 +327,7 @@ impl<Q: Payload, A: Payload> Net<Q, A> {
         }
         drop(prng);
         let dead = Self::is_dead(call);
-        // Out of the watch: from here on the answer arrives or is lost, whatever becomes of the link.
+        // Taking `done` stops the periodic link check, so a later cut no longer affects this answer.
         let Some(done) = call.done.borrow_mut().take() else {
             return;
         };

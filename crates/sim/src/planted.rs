@@ -1,7 +1,7 @@
-//! Judging the judge: each planted bug must be caught, and by the checker that is meant for it.
+//! Tests the checkers: each deliberately injected (*planted*) bug must be caught by the checker meant for it.
 //!
-//! A checker that never spoke proves nothing. For every bug the simulator runs seeds until a failure
-//! and looks who found it. The same seeds pass without the bug: that is the other half of the proof.
+//! A checker that has never failed proves nothing. For every bug, the simulator runs seeds until one fails,
+//! and verifies which checker found it. The same seed must pass without the bug.
 
 use kvorum_base::Bug;
 
@@ -13,10 +13,10 @@ use crate::cluster::spans::{Theme, search};
 use crate::cluster::{subscriptions, workers};
 use crate::world::ms;
 
-/// Within this many seeds a bug must be caught.
+/// The number of seeds within which an injected bug must be caught.
 pub const SEEDS_MAX: u64 = 400;
 
-/// One bug for each rule of reads without an entry.
+/// The injectable bugs that each break one rule for read-only scripts that run without a log entry.
 const OF_SPECULATIONS: &[Bug] = &[
     bugs::SPECULATION_UNCHECKED,
     bugs::FETCHES_UNCHECKED,
@@ -31,7 +31,8 @@ const OF_SPECULATIONS: &[Bug] = &[
     bugs::LISTED_SLOTS_UNCHECKED,
 ];
 
-/// One bug for each rule of shared reads, epochs, polls and old directories. Tests stage each.
+/// The injectable bugs that only scripted tests trigger: in batched reads and writes, in pops of empty keys,
+/// and in detecting rolled-back disks.
 const STAGED: &[Bug] = &[
     bugs::LATE_READER_JOINS,
     bugs::SHARED_READ_PASSES_LOCK,
@@ -63,7 +64,7 @@ const STAGED: &[Bug] = &[
     bugs::WRONG_VOTE_UNTOLD,
 ];
 
-/// The bugs that a whole node can have.
+/// Returns all bugs that can be injected into a simulated node.
 fn all() -> impl Iterator<Item = Bug> {
     let lists = [
         bugs::OF_RAFT,
@@ -77,8 +78,8 @@ fn all() -> impl Iterator<Item = Bug> {
     lists.into_iter().flatten().copied()
 }
 
-/// The checkers of which one must catch the bug. (A replica's own assertions may come first where a
-/// bug breaks an invariant of its own.)
+/// Returns the checkers of which one must catch the injected bug. A replica's own assertions may fire first
+/// if the bug breaks one of its invariants.
 #[must_use]
 pub fn meant_for(bug: Bug) -> &'static [&'static str] {
     match bug {
@@ -150,8 +151,8 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
     }
 }
 
-/// The same for the bugs of loans, ranges, receipts, tracking and search. A bug without a checker is never
-/// caught.
+/// Continues [`meant_for`] for the remaining bugs, such as those in cross-shard requests and retries. A bug
+/// without a checker counts as never caught.
 fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
     match bug {
         bugs::LOCK_IGNORED
@@ -218,7 +219,7 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
     }
 }
 
-/// The dangers without which the bug does no harm; they are met in every seed of its hunt.
+/// Returns the faults without which the bug does no harm. Every run that looks for it injects them.
 #[must_use]
 pub fn needs(bug: Bug) -> &'static [Danger] {
     match bug {
@@ -261,7 +262,7 @@ pub fn needs(bug: Bug) -> &'static [Danger] {
     }
 }
 
-/// What clients do over shards while the bug is hunted: nothing, unless it is a bug of loans or ranges.
+/// Returns the cross-shard workloads that expose the bug; none if it does not affect such requests.
 fn themes(bug: Bug) -> &'static [Theme] {
     match bug {
         bugs::LOCKED_KEY_READ
@@ -302,10 +303,10 @@ fn themes(bug: Bug) -> &'static [Theme] {
     }
 }
 
-/// Whether whole nodes come to do harm by it often enough. One wants a snapshot to be sent in the very moment
-/// of a change of members: it is hunted by the walks over `kvorum-raft`, which have nothing else to do. Three
-/// need rare pairs of commands or deadlines on remote keys, and are hunted by the tests of `kvorum-kv`. The
-/// others need rare moments of an upgrade, a restart, a repair, a round or a sick node, which tests stage.
+/// Returns whether random cluster runs trigger the bug often enough. One of the others needs a snapshot sent
+/// during a membership change, and is left to the randomized tests of `kvorum-raft`. Three need rare commands
+/// or expiry times in cross-shard requests, and are left to the tests of `kvorum-kv`. The rest need rare
+/// timing in an upgrade, a restart, a repair, a read or an unhealthy node, which scripted tests provide.
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
     !STAGED.contains(bug)
@@ -328,10 +329,10 @@ fn can_do_harm(bug: &Bug) -> bool {
         )
 }
 
-/// The bug of this name.
+/// Returns the injectable bug called `name`.
 ///
 /// # Errors
-/// If there is none.
+/// If no bug has that name.
 pub fn named(name: &str) -> Result<Bug, String> {
     all().find(|bug| bug.name() == name).ok_or_else(|| {
         let names: Vec<_> = all().map(Bug::name).collect();
@@ -339,7 +340,7 @@ pub fn named(name: &str) -> Result<Bug, String> {
     })
 }
 
-/// The drills that stage the harm of a bug of receipts.
+/// Returns the scripted faults that expose a bug in retrying writes after a failover; `None` for others.
 fn drills(bug: Bug) -> Option<&'static [Drill]> {
     Some(match bug {
         bugs::WRITE_OUTLIVES_TERM => &[Drill::WritesOfAnOldTerm],
@@ -352,7 +353,7 @@ fn drills(bug: Bug) -> Option<&'static [Drill]> {
     })
 }
 
-/// Other faults would empty the caches, and hide the bug.
+/// Returns options that expose a `CLIENT TRACKING` bug. They omit other faults, which flush clients' caches.
 fn options_for_tracking(drawn: Options, bug: Bug) -> Options {
     Options {
         nodes: 3,
@@ -367,7 +368,7 @@ fn options_for_tracking(drawn: Options, bug: Bug) -> Options {
     }
 }
 
-/// What seed `seed` is about when it hunts for `bug`.
+/// Returns the options for a run with `seed` that tries to expose `bug`.
 #[must_use]
 pub fn options(seed: u64, bug: Bug) -> Options {
     let mut options = Options::draw(seed);
@@ -400,7 +401,7 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     if meant_for(bug) == ["tracking"] {
         return options_for_tracking(options, bug);
     }
-    // Misfortunes get deepest where nothing else happens.
+    // Disable membership changes and routers, so that the faults are explored more deeply.
     (options.changes, options.spares) = (false, 0);
     (options.is_seated, options.routers) = (false, 0);
     options.themes = themes(bug);
@@ -411,7 +412,7 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     options.orders_by_key = bug == bugs::QUEUED_BY_RANGE;
     options.is_ordered = options.themes == [Theme::Ranges] || bug == bugs::LOCK_STAYS_BEHIND;
     if !options.themes.is_empty() {
-        // Loans meet each other most where the shards are well, and other clients are few.
+        // Cross-shard requests conflict most when shards are healthy and other clients are few.
         (options.nodes, options.shards, options.clients) = (3, 3, 1);
         (options.phase_activities, options.storm) = (20, ms(10_000));
         options.upgrades = bug == bugs::LENDS_AT_FIRST_LEVEL;
@@ -425,14 +426,14 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     favouring(bug, options)
 }
 
-/// The same seed in the circumstances that a bug needs to do harm.
+/// Adjusts a run's options to the conditions that the bug needs to do harm.
 fn favouring(bug: Bug, mut options: Options) -> Options {
     match bug {
-        // With the new leader's own entry in the same message there is nothing to count.
+        // Send entries singly, so that old ones reach a quorum before the new leader's own entry does.
         bugs::OLD_TERM_COMMIT => options.append_bytes = 1,
-        // Who was away for a second already needs a snapshot.
+        // Keep so little log in memory that a follower needs a snapshot after one second's absence.
         bugs::RESET_MISSING => (options.log_cache_bytes, options.calm_max) = (512, ms(500)),
-        // Leaders must change while pieces are on their way.
+        // Make snapshots frequent and slow, so that the leader changes during a transfer.
         bugs::FOREIGN_CHUNK_RESUMED => (options.log_cache_bytes, options.chunk_bytes) = (512, 600),
         bugs::WRITE_AFTER_SEALED
         | bugs::RECEIVED_UNCHECKED
@@ -440,11 +441,11 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
         | bugs::CLOCK_STEPS_BACK
         | bugs::SEALED_CANCELLED
         | bugs::FENCE_ON_ONE_SHARD => options.shards = options.shards.max(2),
-        // A slot must move between a removal in it and the next question for a version there.
+        // A slot must move between the deletion of one of its keys and the next read of a version in it.
         bugs::VERSIONS_NOT_MOVED => {
             (options.shards, options.think_max) = (options.shards.max(2), ms(10));
         }
-        // Leaders must change while orders are withdrawn.
+        // The leader must change while the shard manager cancels a membership change.
         bugs::STALE_ORDER_EXECUTED => {
             options.make_changes();
             (options.shards, options.calm_max) = (1, ms(500));
@@ -458,7 +459,7 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
             (options.nodes, options.routers, options.think_max) = (5, 1, ms(10));
             (options.upgrades, options.dangers) = (false, vec![Danger::Partition]);
         }
-        // Subscriptions are judged after the storm.
+        // Keep the fault phase short, since subscriptions are checked only after it.
         bugs::SUBSCRIBE_CONFIRMED_EARLY | bugs::CENSUS_GAP_IGNORED | bugs::STALE_CENSUS_TRUSTED => {
             (options.nodes, options.storm, options.operations_min) = (3, ms(1_000), 0);
         }
@@ -471,9 +472,9 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
             ) = (100, ms(6_000), 0);
         }
         bugs::RETURN_SHOWN_EARLY => options.segment_bytes = 32 << 10,
-        // A late lock stands for one way to its home and back, and the copy of the return must come then.
+        // A stale lock lasts one round trip, and a duplicate of the keys' return must arrive within it.
         bugs::LATE_RETURN_APPLIED => (options.calm_max, options.latency) = (ms(2_000), ms(10)),
-        // No median protects the clocks of one node's shards, so a jump leaves them apart.
+        // A single node has no peers to outvote its clock, so a jump makes its shards' clocks diverge.
         bugs::LOAN_WITHOUT_CLOCK => (options.nodes, options.calm_max) = (1, ms(500)),
         // Only a new shard is small enough to lose all of its slots in one move.
         bugs::HOME_LEAVES_WITH_LOANS => {
@@ -488,11 +489,11 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
     options
 }
 
-/// Hunts for one bug, or for `all`; tells of each as it goes.
+/// Checks that the bug `name`, or `all` bugs, are caught when injected. Reports each result to `tell`.
 ///
 /// # Errors
-/// If a bug was not caught, or by a checker that is not meant for it, or a seed fails without it;
-/// or if this build has no planted bugs.
+/// If a bug was not caught by a checker meant for it, if a seed fails without the bug, or if `name` is
+/// unknown.
 #[cfg(any(debug_assertions, feature = "planted"))]
 pub fn hunt(name: &str, first: u64, jobs: usize, mut tell: impl FnMut(&str)) -> Result<(), String> {
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -531,10 +532,10 @@ pub fn hunt(name: &str, first: u64, jobs: usize, mut tell: impl FnMut(&str)) -> 
     }
 }
 
-/// Without the feature there is nothing to hunt.
+/// Stands in for the search for injected bugs, in builds without the feature `planted`.
 ///
 /// # Errors
-/// Always.
+/// Always, since this build cannot inject bugs.
 #[cfg(not(any(debug_assertions, feature = "planted")))]
 pub fn hunt(_: &str, _: u64, _: usize, _: impl FnMut(&str)) -> Result<(), String> {
     Err("this build has no planted bugs: build with --features planted".to_owned())
@@ -590,7 +591,7 @@ mod tests {
 
     use super::*;
 
-    /// Two bugs with one name would be planted together.
+    /// Bugs are selected by name, so two with the same name would always be injected together.
     #[test]
     fn each_bug_has_its_own_name() {
         let mut names = BTreeSet::new();

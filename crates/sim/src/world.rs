@@ -1,11 +1,11 @@
-//! Virtual time: a clock that only moves when nothing is left to do, a queue of what happens when,
-//! and tasks that wait for it.
+//! Virtual time: a clock that advances only when no task can run, a queue of timers, and tasks that wait for
+//! them.
 //!
-//! Everything of one simulation runs on one thread, in an order that depends on the seed alone.
-//! A test is an `async` function: it sleeps, and in the meantime the queue runs on. Two things due at
-//! the same instant happen in the order in which they were asked for.
+//! A whole simulation runs on one thread, in an order that depends on the seed alone. A test is an `async`
+//! function: while it sleeps, other timers fire. Two events due at the same instant happen in the order in
+//! which they were scheduled.
 //!
-//! It deliberately knows neither networks, disks nor replicas.
+//! This module deliberately knows nothing of networks, disks or replicas.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -20,14 +20,13 @@ use std::time::Duration;
 use kvorum_base::Prng;
 pub use kvorum_history::Time;
 
-/// Shorthand for a delay.
 #[must_use]
 pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// How many events one instant may hold. Messages without delay that answer each other for ever
-/// would stop the clock; nothing honest comes near this number.
+/// The most events at one simulated instant. Undelayed messages that answer each other forever would stop the
+/// clock; no correct run comes near this number.
 const EVENTS_PER_INSTANT_MAX: u64 = 2_000_000;
 
 enum Action {
@@ -69,10 +68,10 @@ impl Ord for Timer {
 
 type TaskId = u64;
 
-/// The task that [`World::run`] was given; spawned ones count from 1.
+/// The id of the task passed to [`World::run`]. Spawned tasks count from 1.
 const MAIN: TaskId = 0;
 
-/// Tasks that can go on. A mutex only because wakers must be `Send`; there is one thread.
+/// The tasks that are ready to be polled. It has a mutex only because wakers must be `Send`.
 type Ready = Arc<Mutex<VecDeque<TaskId>>>;
 
 struct TaskWaker {
@@ -106,14 +105,14 @@ struct Inner {
     events_this_instant: Cell<u64>,
 }
 
-/// A simulation's clock, queue, tasks and chance. Clones are the same world.
+/// A handle to a simulation's clock, timers, tasks and random generator. Clones share them.
 #[derive(Clone)]
 pub struct World {
     inner: Rc<Inner>,
 }
 
 impl World {
-    /// A world at time zero. The same seed gives the same course of events.
+    /// Creates a simulation at time zero. The same seed gives the same sequence of events.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -131,19 +130,18 @@ impl World {
         }
     }
 
-    /// The present moment.
     #[must_use]
     pub fn now(&self) -> Time {
         self.inner.now.get()
     }
 
-    /// How many timers have fired so far.
+    /// Returns the number of timers that have fired so far.
     #[must_use]
     pub fn events(&self) -> u64 {
         self.inner.events.get()
     }
 
-    /// A draw in `0..bound`.
+    /// Returns a random number in `0..bound`.
     ///
     /// # Panics
     /// If `bound` is zero.
@@ -152,25 +150,24 @@ impl World {
         self.inner.prng.borrow_mut().below(bound)
     }
 
-    /// True `numerator` times out of `denominator`.
+    /// Returns true with a probability of `numerator / denominator`.
     #[must_use]
     pub fn chance(&self, numerator: u64, denominator: u64) -> bool {
         self.below(denominator) < numerator
     }
 
-    /// A generator of its own for a part of the simulation, so that one part's number of draws does
-    /// not shift another's.
+    /// Returns a separate random generator for one part of the simulation, so that drawing more numbers in
+    /// one part does not change those of another.
     #[must_use]
     pub fn fork_prng(&self) -> Prng {
         self.inner.prng.borrow_mut().fork()
     }
 
-    /// Does this later, after everything that is already due by then.
+    /// Runs `action` after `delay`, and after all events already scheduled for that time.
     pub fn after(&self, delay: Duration, action: impl FnOnce() + 'static) {
         self.push(self.now() + delay, Action::Run(Box::new(action)));
     }
 
-    /// Waits.
     pub fn sleep(&self, delay: Duration) -> Sleep {
         Sleep {
             world: self.clone(),
@@ -179,7 +176,7 @@ impl World {
         }
     }
 
-    /// Runs this beside everything else. It ends unfinished when the world's main task does.
+    /// Spawns a concurrent task. It is dropped unfinished when [`World::run_to_end`] returns.
     pub fn spawn<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> Joining<T> {
         let (promise, joining) = promise();
         let id = self.inner.tasks_made.get() + 1;
@@ -197,21 +194,21 @@ impl World {
         joining
     }
 
-    /// Runs the world until this task is done, and then drops whatever is still waiting: tasks and
-    /// timers hold the world that holds them, and a simulation that is not ended is never freed.
+    /// Runs the simulation until `main` finishes, and then drops all remaining tasks and timers. They form
+    /// reference cycles with the `World`, which would otherwise never be freed.
     ///
     /// # Panics
-    /// As [`World::run`].
+    /// In the same cases as [`World::run`].
     pub fn run_to_end<T>(&self, main: impl Future<Output = T>) -> T {
         let output = self.run(main);
         self.clear();
         output
     }
 
-    /// Runs the world until this task is done. What is still waiting goes on in the next run.
+    /// Runs the simulation until `main` finishes. Other tasks and timers continue in the next call.
     ///
     /// # Panics
-    /// If the task waits and nothing will ever happen again, or if the clock cannot move on.
+    /// If `main` waits although no timer is left, or if endless events keep the clock from advancing.
     pub fn run<T>(&self, main: impl Future<Output = T>) -> T {
         let mut main = pin!(main);
         let waker = self.waker(MAIN);
@@ -248,7 +245,7 @@ impl World {
     }
 
     fn poll_spawned(&self, id: TaskId) {
-        // Taken out while it runs: it may spawn others.
+        // Remove the task from the map while polling it, since it may spawn tasks and so borrow the map.
         let Some(mut task) = self.inner.tasks.borrow_mut().remove(&id) else {
             return;
         };
@@ -310,7 +307,7 @@ impl World {
     }
 }
 
-/// A pause; see [`World::sleep`].
+/// The future that [`World::sleep`] returns.
 pub struct Sleep {
     world: World,
     due: Time,
@@ -339,17 +336,17 @@ struct PromiseState<T> {
     waker: Option<Waker>,
 }
 
-/// One value that somebody waits for; see [`promise`].
+/// The sending half of a one-shot channel; see [`promise`].
 pub struct Promise<T> {
     place: Rc<RefCell<PromiseState<T>>>,
 }
 
-/// The other side of a [`Promise`]: `None` if the promise was dropped instead of kept.
+/// The receiving half of a one-shot channel. It yields `None` if the [`Promise`] is dropped unused.
 pub struct Joining<T> {
     place: Rc<RefCell<PromiseState<T>>>,
 }
 
-/// A value to come, and the means to wait for it.
+/// Creates a one-shot channel.
 #[must_use]
 pub fn promise<T>() -> (Promise<T>, Joining<T>) {
     let place = Rc::new(RefCell::new(PromiseState {
@@ -366,7 +363,7 @@ pub fn promise<T>() -> (Promise<T>, Joining<T>) {
 }
 
 impl<T> Promise<T> {
-    /// Hands the value over.
+    /// Sends the value, and wakes the receiver.
     pub fn keep(self, value: T) {
         self.place.borrow_mut().value = Some(value);
     }
@@ -383,7 +380,7 @@ impl<T> Drop for Promise<T> {
 }
 
 impl<T> Joining<T> {
-    /// Whether the value is there, or will never be.
+    /// Returns whether the value has arrived, or the sender was dropped.
     #[must_use]
     pub fn is_over(&self) -> bool {
         let place = self.place.borrow();

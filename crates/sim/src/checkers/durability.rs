@@ -1,43 +1,39 @@
-//! What was acknowledged is there, and what was refused is not.
+//! Durability: every acknowledged write is present at the end, and no refused write is.
 //!
-//! Clients write keys that are written once and never again, so the end of the run tells without any
-//! search: an acknowledged one must hold its value, a refused one must not exist, and of one whose
-//! outcome is unknown nothing is known.
+//! Clients write each of these keys only once, so a final read decides without any search: an acknowledged
+//! key must hold its value, a refused one must not exist, and one with an unknown outcome may do either.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// What became of a write.
+/// The outcome of a write, as its client saw it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fate {
-    /// Acknowledged.
     Written,
-    /// Refused.
     Refused,
-    /// Nobody knows.
     Unknown,
 }
 
-/// Every key that is written once.
+/// The value and outcome of every write to a key that is written only once.
 #[derive(Default, Debug)]
 pub struct Ledger {
     writes: BTreeMap<Vec<u8>, (Vec<u8>, Fate)>,
 }
 
 impl Ledger {
-    /// A client wrote `value` under a key of its own, with this outcome.
+    /// Records the only write to `key`, and its outcome.
     pub fn wrote(&mut self, key: &[u8], value: &[u8], fate: Fate) {
         let before = self.writes.insert(key.to_vec(), (value.to_vec(), fate));
         assert_eq!(before, None, "a key of the ledger is written once");
     }
 
-    /// Every key, to be read at the end.
+    /// Returns all recorded keys, to be read at the end of the run.
     #[must_use]
     pub fn keys(&self) -> Vec<Vec<u8>> {
         self.writes.keys().cloned().collect()
     }
 
-    /// The acknowledged keys that begin with this.
+    /// Returns the keys that start with `prefix` and whose write was acknowledged.
     pub fn written<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Vec<u8>> {
         let from = self.writes.range(prefix.to_vec()..);
         from.take_while(move |(key, _)| key.starts_with(prefix))
@@ -45,10 +41,10 @@ impl Ledger {
             .map(|(key, _)| key)
     }
 
-    /// Compares with what a read found.
+    /// Checks the value that a final read of `key` found against the recorded write.
     ///
     /// # Errors
-    /// If it is not what was promised.
+    /// If an acknowledged write is missing, a refused one is present, or the value differs.
     pub fn check(&self, key: &[u8], found: Option<&Rc<[u8]>>) -> Result<(), String> {
         let name = String::from_utf8_lossy(key);
         let (value, fate) = &self.writes[key];

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use kvorum_base::{ReplicaId, Term};
 use kvorum_raft::Raft;
 
-/// Who was ever seen to lead, by term.
+/// The leader that was observed in each term.
 #[derive(Default, Debug)]
 pub struct ElectionSafety {
     leaders: BTreeMap<Term, ReplicaId>,
 }
 
 impl ElectionSafety {
-    /// Looks at a replica after a turn. True if it leads in a term that had no leader before.
+    /// Checks a replica's role. Returns true if it is the first leader observed in its term.
     ///
     /// # Errors
-    /// If another one led in its term.
+    /// If another replica has led in the same term.
     pub fn observe(&mut self, raft: &Raft) -> Result<bool, String> {
         if !raft.is_leader() {
             return Ok(false);
@@ -30,7 +30,7 @@ impl ElectionSafety {
         }
     }
 
-    /// The newest term that had a leader.
+    /// Returns the newest term that had a leader.
     #[must_use]
     pub fn newest(&self) -> Term {
         self.leaders.keys().next_back().copied().unwrap_or_default()

@@ -1,13 +1,12 @@
-//! Time to live goes by the logged clock, and by nothing else.
+//! Keys expire by the *logged clock*, the time that a shard's log entries carry, and by nothing else.
 //!
-//! The clock that counts is the one in the state of whoever answers. It is not known to clients, but
-//! it is known to the judge within bounds: an operation sees a state that holds everything committed
-//! when it was called, and nothing that nobody had applied when it returned. So a key that lives for
-//! 100 ms may vanish when some replica's clock has gone 100 ms further, and must have vanished once
-//! that much is committed. [`LoggedClock`] keeps these two bounds over time; the model of a key does
-//! the rest.
+//! The clock that counts is the one in the state of the replica that answers. Clients do not know it, but the
+//! simulator knows bounds for it: an operation sees a state that holds every entry committed when it was
+//! called, and none that no replica had applied when it returned. So a key with a TTL of 100 ms may expire
+//! when some replica's clock has advanced by 100 ms, and must have expired once such an entry is committed.
+//! [`LoggedClock`] records these two bounds over time; the model of a key does the rest.
 //!
-//! [`super::time`] checks that this clock keeps to the true time.
+//! [`super::time`] checks that this clock stays close to the true time.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,43 +19,43 @@ use kvorum_history::strings::{Input, Output, State, Strings};
 
 use crate::world::Time;
 
-/// The bounds of the logged clocks of all groups over virtual time, in Unix milliseconds. Which group answers
-/// is not known to clients either: keys move.
+/// Bounds over time on the clocks that the shards' log entries carry, in Unix milliseconds. They cover all
+/// shards together: keys move, so a client does not know which shard answered.
 #[derive(Clone, Default, Debug)]
 pub struct LoggedClock {
     groups: BTreeMap<GroupId, Bounds>,
 }
 
-/// Those of one group.
+/// The bounds on one shard's clock, as pairs of simulated time and Unix milliseconds.
 #[derive(Clone, Default, Debug)]
 struct Bounds {
-    /// The clock that every answer given from then on is at or after.
+    /// The lower bounds: a request sent after the given time sees at least the given clock.
     committed: Vec<(Time, u64)>,
-    /// The latest clock in any state.
+    /// The upper bounds: the highest clock that any replica had applied by the given time.
     applied: Vec<(Time, u64)>,
 }
 
 impl LoggedClock {
-    /// A replica has applied an entry, which is committed by that, and its clock says this.
+    /// Records that a replica has applied a committed entry that sets the shard's clock to `clock`.
     pub fn applied(&mut self, group: GroupId, clock: UnixMillis, now: Time) {
         let bounds = self.groups.entry(group).or_default();
         rise(&mut bounds.applied, clock.get(), now);
         rise(&mut bounds.committed, clock.get(), now);
     }
 
-    /// The clock in the state that an operation called now will see says at least this.
+    /// Returns the lowest shard clock that an operation sent at `called` can have seen.
     #[must_use]
     pub fn lowest(&self, called: Time) -> u64 {
-        // What is applied at that very instant may come after the call.
+        // An entry applied at exactly the time of the call may have come after it.
         let lowest = |bounds: &Bounds| {
             let known = bounds.committed.partition_point(|(at, _)| *at < called);
             known.checked_sub(1).map(|at| bounds.committed[at].1)
         };
-        // A group that was not there yet answers with the clock of those whose slots it got.
+        // Skip shards created later: they start from the clock of the shard that gave them slots.
         self.groups.values().filter_map(lowest).min().unwrap_or(0)
     }
 
-    /// The clock in the state that an operation saw that has returned says at most this.
+    /// Returns the highest shard clock that an operation that completed at `returned` can have seen.
     #[must_use]
     pub fn highest(&self, returned: Time) -> u64 {
         if returned == Time::NEVER {
@@ -76,7 +75,7 @@ fn rise(clocks: &mut Vec<(Time, u64)>, clock: u64, now: Time) {
     }
 }
 
-/// The model of a key whose time to live goes by the logged clock: every moment is told by it.
+/// The model of a string key for the linearizability check, with TTLs measured by the shards' clocks.
 #[derive(Clone, Debug)]
 pub struct LoggedStrings {
     clock: Rc<LoggedClock>,
@@ -84,7 +83,6 @@ pub struct LoggedStrings {
 }
 
 impl LoggedStrings {
-    /// The model under this clock.
     #[must_use]
     pub fn new(clock: Rc<LoggedClock>) -> Self {
         let strings = Strings {

@@ -1,5 +1,5 @@
-//! What was committed in a term is in the log of every leader of a later one (Raft paper, figure 3:
-//! leader completeness).
+//! An entry committed in a term is in the log of every leader of a later term (Raft paper, figure 3: leader
+//! completeness).
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use kvorum_raft::Raft;
 
 use super::state_machine::Committed;
 
-/// Looks at a replica that was just elected.
+/// Checks that a newly elected leader has all entries that were committed in earlier terms.
 ///
 /// # Errors
-/// If it lacks an entry, or holds another one in its place.
+/// If the leader lacks such an entry, or has a different one at its index.
 pub fn check(raft: &Raft, committed: &BTreeMap<Index, Committed>) -> Result<(), String> {
     for (index, entry) in committed.range(raft.base_index().next()..) {
-        // A leader that is elected late, in an old term, need not know what newer terms did.
+        // A leader that wins an old term late need not have the entries that newer terms committed.
         if entry.since >= raft.term() {
             continue;
         }
@@ -31,16 +31,16 @@ pub fn check(raft: &Raft, committed: &BTreeMap<Index, Committed>) -> Result<(), 
     Ok(())
 }
 
-/// The commit index that the leader of each term was last seen with.
+/// The last observed commit index of each term's leader.
 #[derive(Default, Debug)]
 pub struct Commits(BTreeMap<Term, Index>);
 
 impl Commits {
-    /// Looks at a replica after a turn.
+    /// Checks that a leader advances its commit index only to entries of its own term.
     ///
     /// # Errors
-    /// If it leads, and has committed up to an entry of an earlier term: a later leader may lack that
-    /// (figure 8), though only one storm in hundreds elects such a one.
+    /// If a leader has committed up to an entry of an earlier term. A later leader may lack that entry (Raft
+    /// paper, figure 8), although only one run in hundreds elects such a leader.
     pub fn observe(&mut self, raft: &Raft) -> Result<(), String> {
         let (term, commit) = (raft.term(), raft.commit());
         let has_risen = raft.is_leader()

@@ -1,24 +1,22 @@
-//! After the storm: all live nodes come to the same state.
+//! Liveness: once the faults stop, all live replicas of a group converge to the same state.
 
 use kvorum_base::{GroupId, Index};
 use kvorum_node::Node;
 
-/// What a node must agree on with the others.
+/// A summary of a replica's log and state, which must become equal on all replicas of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
-    /// Everything up to here is in its state.
     pub applied: Index,
-    /// Its log ends here.
+    /// The index of the last entry in the replica's log.
     pub last: Index,
-    /// Its state.
+    /// The hash of the replica's keyspace.
     pub hash: u64,
-    /// The state's level.
+    /// The shard's feature version, which rises after an upgrade.
     pub level: u32,
-    /// Whether it knows who leads.
     pub has_leader: bool,
 }
 
-/// Where a node stands with a group; `None` if it has no state.
+/// Returns a summary of a node's replica of `group`; `None` if it has no complete state.
 #[must_use]
 pub fn position(node: &Node, group: GroupId) -> Option<Position> {
     let replica = node.inspect(group).filter(|replica| replica.is_whole)?;
@@ -32,7 +30,8 @@ pub fn position(node: &Node, group: GroupId) -> Option<Position> {
     })
 }
 
-/// Whether these nodes stand at the same place with nothing left to do, and have at least this level.
+/// Returns whether all replicas are equal, know a leader, have applied their whole log, and have reached the
+/// feature version `level`.
 #[must_use]
 pub fn has_converged(positions: &[Option<Position>], level: u32) -> bool {
     let Some(Some(first)) = positions.first() else {

@@ -1,7 +1,8 @@
-//! At every moment one shard at most may use a key, and a loan loses nothing on its way.
+//! Checks *loans*: a shard (the *lender*) locks keys and sends them to the shard that runs a cross-shard
+//! request (the *home*). At most one shard may use a key at any moment, and no data is lost on the way.
 //!
-//! Clients notice a broken rule of loans only if a second misfortune comes at the right moment. The states
-//! show it every time. As for [`super::owners`], the newest state of each group counts.
+//! Clients notice a violation only if a second fault comes at the right moment, but the replicas' states show
+//! it every time. As for [`super::owners`], the newest state of each group counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,29 +13,29 @@ use kvorum_shard::Summary;
 
 use crate::cluster::coverage::Mark;
 
-/// What is known of one lock.
+/// The observations about one lock, which a shard holds on keys while another shard borrows them.
 #[derive(Debug)]
 struct Lent {
-    /// Which of its keys were there when it was made.
+    /// For each locked key, whether it existed when the lock was taken.
     stored: Vec<bool>,
-    /// The lender's clock before the lock.
+    /// The clock of the shard that owns the keys, just before it locked them.
     clock_lent: UnixMillis,
-    /// The home's clock before it closed the loan, once it has.
+    /// The borrowing shard's clock just before it finished with the keys; `None` until then.
     clock_closed: Option<UnixMillis>,
-    /// What came to pass with it.
+    /// The coverage events that happened to this lock.
     marks: BTreeSet<Mark>,
 }
 
 #[derive(Default, Debug)]
 struct Group {
     applied: Index,
-    /// The newest entry that a replica had applied when it was seen in the middle of a step.
+    /// The highest applied index at which a replica was observed partway through the next entry.
     unfinished_after: Index,
-    /// The loans that were open then.
+    /// The loans (keys borrowed from other shards) that were in use at `unfinished_after`.
     open_while_unfinished: BTreeSet<LoanId>,
     clock: UnixMillis,
-    /// The loans that it has closed, each with the group's last clock seen before the close. The lender's
-    /// lock may be seen only later.
+    /// The loans (borrowed keys) that this shard has finished with, each with its last clock observed before
+    /// that. The matching lock at the keys' own shard may be observed only later.
     closed: BTreeMap<(LoanId, LockedAt), UnixMillis>,
     locks: BTreeMap<(LoanId, LockedAt), Lent>,
 }
@@ -49,17 +50,17 @@ impl Group {
     }
 }
 
-/// The locks and loans of all groups.
+/// Checks that keys which one shard lends to another for a cross-shard request have one user at a time.
 #[derive(Default, Debug)]
 pub struct Loans {
     groups: BTreeMap<GroupId, Group>,
     returned: BTreeSet<LoanId>,
-    /// What came to pass with the locks that have ended, since somebody took it.
+    /// The coverage events of released locks, until the caller collects them.
     pub marks: Vec<Mark>,
 }
 
 impl Loans {
-    /// A replica of a group is in the middle of its next step.
+    /// Records the borrowed keys of a replica that is partway through applying an entry.
     pub fn observe_unfinished(&mut self, id: GroupId, state: &Summary) {
         let applied = state.applied();
         let group = self.groups.entry(id).or_default();
@@ -72,10 +73,10 @@ impl Loans {
         }
     }
 
-    /// A replica of a group is in this term, has applied this much, and then has this keyspace.
+    /// Checks a replica's locked and borrowed keys, after it has applied the entries up to `applied`.
     ///
     /// # Errors
-    /// If a rule of loans is broken.
+    /// If two shards can use one key, a locked key changes or moves, or a key's clock goes backwards.
     pub fn observe(
         &mut self,
         id: GroupId,
@@ -136,7 +137,7 @@ impl Loans {
             }
             let lender = self.groups.entry(loan.lender).or_default();
             let Some(lent) = lender.locks.get_mut(&(*id, loan.since)) else {
-                // A replica that catches up shows loans that its group has closed since.
+                // A lagging replica still shows borrowed keys that its shard has already returned.
                 let is_past =
                     applied < group.unfinished_after && !group.open_while_unfinished.contains(id);
                 if !is_past && loan.phase == Phase::Open && lender.applied >= loan.since.1 {
@@ -208,8 +209,8 @@ mod tests {
 
     use super::*;
 
-    /// With parallel steps a primary may be seen only in the middle of entries. A follower then shows the
-    /// newest whole state, with a loan that the primary has closed and the lender has taken back.
+    /// A primary that applies entries on other threads may be observed only partway through them. The newest
+    /// complete state is then a follower's, which still shows borrowed keys that their shard has unlocked.
     #[test]
     fn an_open_loan_without_a_lock_is_a_failure_unless_its_home_has_closed_it_since() {
         let [mut lender, unlocked, mut home] = [(0, 8191), (0, 8191), (8192, 16383)].map(|run| {

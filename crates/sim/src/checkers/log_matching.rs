@@ -1,9 +1,9 @@
 //! If two logs hold an entry of the same index and term, it is the same entry, and so are all before
 //! it (Raft paper, figure 3: log matching).
 //!
-//! By induction it is enough that an (index, term) has one content and one predecessor's term
-//! everywhere. Only what is new in a log is looked at: a replica's own log is followed by a view,
-//! which also tells when a newer leader replaced entries.
+//! By induction it suffices that an (index, term) has the same content and the same preceding term
+//! everywhere. Only the new entries of a log are checked. The checker keeps a copy of each log's terms, which
+//! also shows when a newer leader has replaced entries.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,34 +11,34 @@ use kvorum_base::crc::crc32c;
 use kvorum_base::{Index, ReplicaId, Term};
 use kvorum_raft::{Entry, Raft};
 
-/// What an entry is, in short.
+/// The checksum of an entry's data, and the term of the entry before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Print {
     content: u32,
     previous: Option<Term>,
 }
 
-/// The entries of all logs.
+/// Checks Raft's log matching property against all entries observed in any replica's log.
 #[derive(Default, Debug)]
 pub struct LogMatching {
     entries: HashMap<(Index, Term), Print>,
-    /// By replica: what its log was seen to hold.
+    /// The term at each index of each replica's log, as last observed.
     views: BTreeMap<ReplicaId, BTreeMap<Index, Term>>,
 }
 
-/// A short word for the content of an entry.
+/// Returns a checksum of an entry's data.
 #[must_use]
 pub fn print_of(entry: &Entry) -> u32 {
     crc32c(&entry.data)
 }
 
 impl LogMatching {
-    /// The replica begins another life: its log is what its disk kept.
+    /// Forgets a restarted replica's log, which now has only the entries that its disk kept.
     pub fn restarted(&mut self, replica: ReplicaId) {
         self.views.remove(&replica);
     }
 
-    /// Looks at a replica's log after a turn. Returns whether entries were replaced by others.
+    /// Checks the new entries in a replica's log. Returns whether earlier entries were truncated.
     ///
     /// # Errors
     /// If an entry differs from that of another log.

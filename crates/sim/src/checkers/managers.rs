@@ -1,8 +1,9 @@
-//! The shard manager's group: all replicas make the same state of the same entries, an order that its issuer
-//! repeats happens once, and what an issuer was told stays true.
+//! Checks the shard manager's Raft group: all replicas compute the same state from the same entries, an admin
+//! request (*order*) that its client (*issuer*) retries runs once, and every reply stays true.
 //!
-//! The judge applies the committed entries to a state of its own, one by one. So it knows what each entry
-//! did, and what every replica must hold, however it came there: by entries, a snapshot or a restart.
+//! The checker applies the committed entries to a state of its own, one by one. So it knows the effect of
+//! each entry, and the state that every replica must hold, whether it got there by entries, a snapshot or a
+//! restart.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,48 +12,44 @@ use std::sync::Arc;
 use kvorum_base::{Index, ReplicaId, Term};
 use kvorum_cluster::{IssuerId, Mode, Plan, Refusal, Reply, Request, State};
 
-/// An order of an issuer: who gave it, and its number.
+/// Identifies an admin request to the shard manager: the client's session id and a sequence number.
 pub type OrderName = (IssuerId, u64);
 
-/// An entry of the shard manager's log, and what it did.
+/// A committed request to the shard manager (the cluster's controller), with its reply and its effect.
 #[derive(Clone, Debug)]
 pub struct Decided {
-    /// In which term it was proposed: so by which primary.
+    /// The term in which the request was proposed, which identifies the leader.
     pub term: Term,
-    /// What was asked.
     pub request: Request,
-    /// What it was answered.
     pub reply: Reply,
-    /// The state before it.
     pub before: Arc<State>,
-    /// The state after it.
     pub after: Arc<State>,
-    /// Whether it was an order that had been carried out already.
+    /// True if the request was a retry of one that had already been executed.
     pub is_repeated: bool,
 }
 
-/// What is known of the group.
+/// Checks the replicas of the shard manager (the cluster's controller) against a reference state.
 #[derive(Debug)]
 pub struct Managers {
-    /// What the committed entries make.
+    /// The reference state: the result of applying all committed entries.
     state: Arc<State>,
-    /// By the index of a request: the hash of the state after it.
+    /// The hash of the reference state after each request, by log index.
     hashes: BTreeMap<Index, u64>,
-    /// By replica: the state that was last looked at.
+    /// The applied index at which each replica was last checked.
     examined: BTreeMap<ReplicaId, Index>,
-    /// By machine: the state that the node there knew when it was last looked at.
+    /// For each machine, the applied index of its node's copy of the manager's state at the last check.
     known: BTreeMap<usize, Index>,
-    /// What became of issuers' orders.
+    /// The first reply to each admin request.
     replies: BTreeMap<OrderName, Reply>,
-    /// Orders whose issuers were told that they are not carried out and never will be.
+    /// The admin requests whose clients were told that they were not executed and never will be.
     refused: BTreeSet<OrderName>,
 }
 
 impl Managers {
-    /// The group of a cluster that is made with this plan.
+    /// Creates the checker for a cluster whose initial layout is `plan`.
     ///
     /// # Panics
-    /// If the plan is none.
+    /// If the plan is invalid.
     #[must_use]
     pub fn new(plan: &Plan) -> Self {
         let state = State::initial(plan).expect("a sound plan");
@@ -66,7 +63,7 @@ impl Managers {
         }
     }
 
-    /// The node on this machine begins another life, and with it the replica there, if there is one.
+    /// Forgets the last observed state of a restarted node, and of its shard manager replica if it has one.
     pub fn restarted(&mut self, machine: usize, replica: Option<ReplicaId>) {
         self.known.remove(&machine);
         if let Some(replica) = replica {
@@ -74,11 +71,11 @@ impl Managers {
         }
     }
 
-    /// The next request is committed.
+    /// Applies the next committed request to the reference state, and returns its effect.
     ///
     /// # Errors
-    /// If it is an order that its issuer believes not to be given, one that happens twice, or one that
-    /// tears a bundle.
+    /// If the request was reported as never executed, takes effect twice, or separates slots that must stay
+    /// in one shard.
     pub fn committed(
         &mut self,
         index: Index,
@@ -131,10 +128,10 @@ impl Managers {
         Ok(decided)
     }
 
-    /// Looks at the state of a replica after a turn.
+    /// Checks a replica's state against the reference state.
     ///
     /// # Errors
-    /// If it is not what the entries up to there make.
+    /// If the state differs from the result of the committed entries up to its applied index.
     pub fn examined(&mut self, replica: ReplicaId, state: Option<&State>) -> Result<(), String> {
         let Some(state) = state else {
             return Err(format!(
@@ -149,10 +146,10 @@ impl Managers {
             .map_err(|text| format!("replica {replica}: {text}"))
     }
 
-    /// Looks at what a node knows after a turn, be it from its own replica, from another node or remembered.
+    /// Checks a node's copy of the shard manager's state, wherever the node got it from.
     ///
     /// # Errors
-    /// If it is not what the entries up to there make, or older than what it knew.
+    /// If the copy differs from the reference state at its index, or is older than the node's last copy.
     pub fn known_at(
         &mut self,
         machine: usize,
@@ -164,7 +161,7 @@ impl Managers {
         let node = machine + 1;
         match applied.cmp(&before) {
             Ordering::Equal => Ok(()),
-            // That was looked at.
+            // The copy is the state of the node's own replica, which `examined` has checked.
             Ordering::Greater if own.is_some_and(|own| Arc::ptr_eq(own, state)) => Ok(()),
             Ordering::Less => Err(format!("node {node} knew {before}, and now only {applied}")),
             Ordering::Greater => self
@@ -184,10 +181,10 @@ impl Managers {
         }
     }
 
-    /// An issuer is told what became of its order.
+    /// Checks the reply that a client has received for an admin request.
     ///
     /// # Errors
-    /// If that is not what became of it.
+    /// If the committed log gives a different reply.
     pub fn replied(&self, name: OrderName, reply: &Reply) -> Result<(), String> {
         let known = self.replies.get(&name);
         if is_answer(reply) && known != Some(reply) {
@@ -199,10 +196,10 @@ impl Managers {
         Ok(())
     }
 
-    /// An issuer is told, and believes, that its order is not carried out and never will be.
+    /// Records that a client was told that its admin request was not executed and never will be.
     ///
     /// # Errors
-    /// If it was.
+    /// If the request was executed.
     pub fn not_done(&mut self, name: OrderName) -> Result<(), String> {
         self.refused.insert(name);
         match self.replies.get(&name) {
@@ -215,7 +212,7 @@ impl Managers {
     }
 }
 
-/// Whether a reply says what became of an order, and not that this is forgotten.
+/// Returns whether a reply gives the request's outcome, rather than saying that its session forgot it.
 fn is_answer(reply: &Reply) -> bool {
     !matches!(
         reply,
@@ -223,7 +220,7 @@ fn is_answer(reply: &Reply) -> bool {
     )
 }
 
-/// Whether anything was done between two states.
+/// Returns whether two states differ in anything that an admin request can change.
 fn differ(before: &State, after: &State) -> bool {
     before.epoch() != after.epoch()
         || before.newest().number != after.newest().number
@@ -256,7 +253,7 @@ mod tests {
         }
     }
 
-    /// With an issuer, which its second entry opened.
+    /// Returns a checker, and the id of an admin client session that the entry at index 2 has opened.
     fn opened() -> (Managers, IssuerId) {
         let mut managers = managers();
         let opened = managers.committed(Index(2), Term(1), Command::OpenIssuer.into());

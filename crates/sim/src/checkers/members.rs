@@ -1,61 +1,60 @@
-//! Replicas come and go by order, and only so: one that was deleted never comes back, one that was let go is
-//! never a member again, and one becomes a voter only when it holds what was committed when that was
-//! ordered, and a state.
+//! Checks membership changes: a deleted replica never comes back, a removed one is never a member again, and
+//! a learner becomes a voter only once it has a state and all entries that were committed when the shard
+//! manager ordered its promotion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{Index, ReplicaId};
 use kvorum_raft::{Membership, Raft};
 
-/// What a replica was seen to have.
 #[derive(Clone, Copy, Default, Debug)]
 struct SeenReplica {
-    /// Its disk holds everything up to here.
+    /// The highest index that the replica was observed to have synced.
     persisted: Index,
     has_had_state: bool,
 }
 
-/// What is known of the members of one group.
+/// Checks the membership changes of one Raft group.
 #[derive(Default, Debug)]
 pub struct Members {
     held: BTreeMap<ReplicaId, SeenReplica>,
-    /// What was committed when a learner was ordered to become a voter.
+    /// For each learner, the commit index at the time when its promotion to voter was requested.
     needed: BTreeMap<ReplicaId, Index>,
-    /// Those that are never voters: the group refused to make them such.
+    /// The learners that must never become voters, because the group refused their promotion.
     refused: BTreeSet<ReplicaId>,
-    /// Those that were ordered to be deleted, since the group went on without them.
+    /// The replicas that the group has removed, and whose deletion was requested.
     let_go: BTreeSet<ReplicaId>,
-    /// Those of which it is proven that they are deleted.
+    /// The replicas whose deletion was confirmed.
     deleted: BTreeSet<ReplicaId>,
-    /// The voters of the last membership.
+    /// The voters of the last committed membership.
     voters: BTreeSet<ReplicaId>,
 }
 
 impl Members {
-    /// A learner is ordered to become a voter, when so much is committed.
+    /// Records that a learner's promotion to voter was requested while the commit index was `commit`.
     pub fn promoted(&mut self, replica: ReplicaId, commit: Index) {
         self.needed.insert(replica, commit);
     }
 
-    /// It is proven that a learner does not become a voter: its group refused the order.
+    /// Records that the group has refused to promote a learner to voter.
     pub fn not_promoted(&mut self, replica: ReplicaId) {
         self.refused.insert(replica);
     }
 
-    /// A replica is ordered to be deleted, since its group committed members without it.
+    /// Records that the group has removed a replica, and that its deletion was requested.
     pub fn let_go(&mut self, replica: ReplicaId) {
         self.let_go.insert(replica);
     }
 
-    /// It is proven that a replica is deleted.
+    /// Records that a replica's deletion was confirmed.
     pub fn deleted(&mut self, replica: ReplicaId) {
         self.deleted.insert(replica);
     }
 
-    /// Looks at a replica after a turn.
+    /// Records how far a replica has synced its log, and whether it has a state machine.
     ///
     /// # Errors
-    /// If it was deleted once.
+    /// If the replica was deleted earlier.
     pub fn examined(&mut self, raft: &Raft, has_state: bool) -> Result<(), String> {
         let replica = raft.id();
         if self.deleted.contains(&replica) {
@@ -67,10 +66,10 @@ impl Members {
         Ok(())
     }
 
-    /// These members were committed, for the first time that anybody saw.
+    /// Checks a membership that was just observed as committed for the first time.
     ///
     /// # Errors
-    /// If one of them must not be what it is.
+    /// If it contains a removed replica, or a voter whose promotion was refused or came too early.
     pub fn committed(&mut self, membership: &Membership) -> Result<(), String> {
         let id = membership.id;
         if let Some(replica) = membership.replicas().find(|id| self.let_go.contains(id)) {

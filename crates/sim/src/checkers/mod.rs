@@ -1,8 +1,8 @@
-//! The properties that must hold, one file each, and the models that they are measured against.
+//! The properties that must hold, one file each, and the models that they are checked against.
 //!
-//! Some look at histories of clients when a run is over, some at the replicas after each turn. What
-//! the replicas say of themselves is believed only where a lie would show elsewhere. The check of
-//! linearizability is in [`kvorum_history`].
+//! Some checkers examine the clients' histories after a run, and some the replicas after each event-loop
+//! iteration. A replica's own reports are trusted only where a false one would show elsewhere. The
+//! linearizability check is in [`kvorum_history`].
 
 pub mod durability;
 pub mod election_safety;

@@ -1,8 +1,8 @@
-//! A slot has one owner at most, whatever moves where and whoever fails meanwhile; and for each slot the
-//! logged clock goes on where it was, and the level never falls.
+//! A hash slot has at most one owner, whatever moves or fails. When a slot moves to another shard, neither
+//! the clock by which its keys expire nor its feature version (*level*) goes backwards.
 //!
-//! What counts is what a group has decided as far as anybody has applied it: a replica that is behind may
-//! still believe that it serves a slot, and nothing comes of it.
+//! Only the newest state that any replica of a group has applied counts: a lagging replica may still believe
+//! that it serves a slot, which is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,46 +12,46 @@ use kvorum_base::{GroupId, Index, Slot, SlotSet, UnixMillis};
 use kvorum_kv::LEVEL_FIRST;
 use kvorum_shard::Summary;
 
-/// What the newest state of each group says.
+/// Tracks which shard serves each hash slot, by the newest applied state of each shard.
 #[derive(Default, Debug)]
 pub struct Owners {
     groups: BTreeMap<GroupId, (Index, Arc<SlotSet>, u32)>,
-    /// The level at which a slot was last seen served by the group that gives it away.
+    /// For each slot that has left its shard, that shard's feature version at the time.
     levels: BTreeMap<Slot, u32>,
-    /// The clock at which a slot was sealed by the group that gives it away.
+    /// For each moving slot, the source shard's clock when it stopped serving the slot.
     given: BTreeMap<Slot, UnixMillis>,
-    /// The slots that have had a range of an ordered database.
+    /// The slots that have ever held a key range of a range-partitioned database.
     ranged: BTreeSet<Slot>,
     have_loans: bool,
 }
 
 impl Owners {
-    /// The group that serves a key, unless its slot is between two.
+    /// Returns the shard that serves a key; `None` while its slot is being handed to another shard.
     #[must_use]
     pub fn of(&self, key: &[u8]) -> Option<GroupId> {
         self.of_slot(slot_of(key))
     }
 
-    /// The group that serves a slot, unless it is between two.
+    /// Returns the shard that serves a slot; `None` while it is being handed to another shard.
     #[must_use]
     pub fn of_slot(&self, slot: Slot) -> Option<GroupId> {
         let mut groups = self.groups.iter();
         groups.find_map(|(group, (_, served, _))| served.contains(slot).then_some(*group))
     }
 
-    /// Whether the slot of a hashed key has had a range, whose keys lie there whatever their names are.
+    /// Returns whether the key's hash slot has ever also held keys of a range-partitioned database.
     #[must_use]
     pub fn has_met_range(&self, key: &[u8]) -> bool {
         self.ranged.contains(&slot_of(key))
     }
 
-    /// Whether all slots have reached a level at which keys are lent.
+    /// Returns whether all shards have reached a feature version that supports cross-shard requests.
     #[must_use]
     pub fn have_loans(&self) -> bool {
         self.have_loans
     }
 
-    /// Whether a rule holds for all slots.
+    /// Returns whether every slot is served by a shard whose feature version enables `rule`.
     #[must_use]
     pub fn all_follow(&self, rule: kvorum_kv::Rule) -> bool {
         let following = self
@@ -62,10 +62,10 @@ impl Owners {
             == u32::from(kvorum_base::slot::SLOT_COUNT)
     }
 
-    /// A replica of a group has this state.
+    /// Checks the slots that a replica's state serves, if it is its shard's newest state.
     ///
     /// # Errors
-    /// If another group serves one of them too, or the clock or level of one steps back.
+    /// If another shard serves one of the slots too, or a slot's clock or feature version goes backwards.
     pub fn observe(&mut self, group: GroupId, state: &Summary) -> Result<(), String> {
         let (applied, moves) = (state.applied(), state.moves());
         let (served, clock, level) = (state.served(), state.clock(), state.level());

@@ -1,24 +1,23 @@
-//! Requests of one connection take effect in their order, also when they are sent together.
+//! The requests of one connection take effect in order, even when they are pipelined.
 //!
-//! Concurrent requests of one client may be ordered anyhow for all that linearizability says, so
-//! this has a check of its own: on a key that nobody else touches, the replies of a pipeline must be
-//! those of running it step by step.
+//! Linearizability allows any order for a client's concurrent requests, so this needs its own check: on a key
+//! that no other client touches, a pipeline must get the same replies as its commands run one by one.
 
 use std::rc::Rc;
 
 use kvorum_history::strings::{Input, Output, Value};
 
-/// What a client's own key holds, as it can tell by itself.
+/// The expected value of a key that only one client uses.
 #[derive(Clone, Default, Debug)]
 pub struct OwnKey {
     value: Option<Vec<u8>>,
 }
 
 impl OwnKey {
-    /// Runs a step and says what it must return.
+    /// Applies a command to the expected value, and returns the expected reply.
     ///
     /// # Panics
-    /// For commands that pipelines of own keys do not use.
+    /// If the command is not one that the workload's pipelines use.
     pub fn run(&mut self, input: &Input) -> Output {
         let bytes = self.value.clone().unwrap_or_default();
         match input {
@@ -39,10 +38,10 @@ impl OwnKey {
         }
     }
 
-    /// Runs a whole pipeline and compares.
+    /// Applies a pipeline's commands in order, and compares each actual reply with the expected one.
     ///
     /// # Errors
-    /// If a reply is another one.
+    /// If a reply differs.
     pub fn check(
         &mut self,
         key: &str,

@@ -1,37 +1,37 @@
-//! A restart forgets no promise: not the term that was said, not the vote that was given, not the
-//! entries that were acknowledged. Everything else rests on that, and what breaks it may do visible
-//! harm only much later, or hardly ever.
+//! A restart loses no *promise*: no term that a replica has sent, no vote that it has given, and no entry
+//! that it has acknowledged. Raft's safety rests on that, and a violation may do visible harm only much
+//! later, or hardly ever.
 //!
-//! What a replica promised is taken from the messages that left it.
+//! The checker learns a replica's promises from the messages that it sends.
 
 use std::collections::BTreeMap;
 
 use kvorum_base::{Index, ReplicaId, Term};
 use kvorum_raft::{AppendOutcome, Body, Message, Raft};
 
-/// What one replica has said so far.
+/// The term, vote and acknowledgements that one replica has sent so far.
 #[derive(Clone, Copy, Default, Debug)]
 struct Said {
     term: Term,
     vote: Option<(Term, ReplicaId)>,
-    /// Everything up to here was acknowledged and not replaced since.
+    /// The index up to which the replica has acknowledged entries that no leader has replaced since.
     matched: Index,
-    /// It has begun another life, which nobody has looked at.
+    /// True if the replica has restarted and was not checked since.
     is_restarted: bool,
 }
 
-/// What every replica has said so far.
+/// Checks that restarts lose no term, vote or acknowledged entry that a replica has sent to others.
 #[derive(Default, Debug)]
 pub struct Promises {
     replicas: BTreeMap<ReplicaId, Said>,
 }
 
 impl Promises {
-    /// A replica sent a message to another.
+    /// Records the term, vote or acknowledgement in a message that a replica has sent.
     pub fn said(&mut self, from: ReplicaId, to: ReplicaId, message: &Message) {
         let said = self.replicas.entry(from).or_default();
         match &message.body {
-            // Their term is one that somebody might stand in.
+            // Pre-vote messages carry a possible future term, which the sender need not persist.
             Body::PreVote { .. } | Body::PreVoteReply { .. } => return,
             Body::Vote { .. } => said.vote = Some((message.term, from)),
             Body::VoteReply { granted: true } => said.vote = Some((message.term, to)),
@@ -44,15 +44,14 @@ impl Promises {
         said.term = said.term.max(message.term);
     }
 
-    /// The replica begins another life.
     pub fn restarted(&mut self, replica: ReplicaId) {
         self.replicas.entry(replica).or_default().is_restarted = true;
     }
 
-    /// Looks at a replica after a turn.
+    /// Checks a replica's Raft state against its earlier messages, if it has just restarted.
     ///
     /// # Errors
-    /// If it came back from a restart without what it had promised.
+    /// If the restart lost a term, a vote or an acknowledged entry.
     pub fn observe(&mut self, raft: &Raft) -> Result<(), String> {
         let said = self.replicas.entry(raft.id()).or_default();
         if std::mem::take(&mut said.is_restarted) {

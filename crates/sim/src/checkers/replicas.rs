@@ -1,28 +1,27 @@
-//! All replicas hold the same state at the same index, and the same logged clock.
+//! All replicas hold the same state, and the same expiry clock, at the same applied index.
 
 use std::collections::BTreeMap;
 
 use kvorum_base::{Index, ReplicaId, UnixMillis};
 use kvorum_kv::Keyspace;
 
-/// The states by applied index, as first seen.
+/// Checks that all replicas of a group have the same state hash and clock at each applied index.
 #[derive(Default, Debug)]
 pub struct Replicas {
     states: BTreeMap<Index, (u64, UnixMillis, ReplicaId)>,
-    /// By replica: what it was last seen to have applied.
+    /// The applied index at which each replica was last checked.
     examined: BTreeMap<ReplicaId, Index>,
 }
 
 impl Replicas {
-    /// The replica begins another life.
     pub fn restarted(&mut self, replica: ReplicaId) {
         self.examined.remove(&replica);
     }
 
-    /// Looks at a replica's state after a turn; true if it has changed.
+    /// Checks a replica's state. Returns whether its applied index has changed since the last check.
     ///
     /// # Errors
-    /// If another replica's state was another one at that index.
+    /// If another replica had a different state at that index.
     pub fn observe(
         &mut self,
         replica: ReplicaId,

@@ -1,9 +1,9 @@
-//! Transactions over any keys happen whole, once, and in one order that respects real time and pipelines.
+//! Transactions over any keys run atomically, once, and in one order that respects real time and pipelines.
 //!
-//! Clients only append to the keys that are judged here, and they never append a number twice. So the last
-//! read of a key shows the order of all writes to it, and every other read shows its place between two of
-//! them. No search is needed: these facts and real time are the edges of a graph, and an order exists exactly
-//! if the graph has no cycle.
+//! Clients only append to the keys that are checked here, and never append a number twice. So the last read
+//! of a key shows the order of all writes to it, and every other read shows between which two writes it ran.
+//! No search is needed: these facts and real time are the edges of a graph, and an order exists exactly if
+//! the graph has no cycle.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,37 +11,36 @@ use kvorum_history::Outcome;
 
 use crate::world::Time;
 
-/// What a transaction did with one key.
+/// A transaction's read or write of one key, which holds a list of numbers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Access {
-    /// It appended this number. The reply, if one came, told the new length.
+    /// An append of this number, with the list's new length if a reply came.
     Append(u64, Option<usize>),
-    /// It read these numbers.
+    /// A read that returned these numbers.
     Read(Vec<u64>),
 }
 
-/// A command, a transaction or a script.
+/// One atomic request of a client: a command, a MULTI block or a script.
 #[derive(Clone, Debug)]
 pub struct Transaction {
-    /// When it was not under way yet.
+    /// A time at or before which the client sent the request.
     pub called: Time,
-    /// When its client stopped waiting.
+    /// The time at which the client got the reply or gave up.
     pub returned: Time,
-    /// What its client was told.
     pub outcome: Outcome<()>,
-    /// The number of its pipeline, if that keeps its order over all keys. Its members are listed in order.
+    /// The id of the request's pipeline, if that is guaranteed to run in order across all keys.
     pub pipeline: Option<usize>,
-    /// What it did if it happened, by key and in its own order.
+    /// The reads and writes that the transaction made if it ran, in order, each with its key.
     pub accesses: Vec<(String, Access)>,
 }
 
-/// What each key holds at the end.
+/// The list of numbers that each key holds at the end of the run.
 pub type Lists = BTreeMap<String, Vec<u64>>;
 
-/// Checks all transactions against the lists that they left.
+/// Checks that the transactions are strictly serializable, given the keys' final contents.
 ///
 /// # Errors
-/// If no order of whole transactions explains what clients saw.
+/// If no serial order of the transactions explains the clients' replies.
 pub fn check(transactions: &[Transaction], lists: &Lists) -> Result<(), String> {
     let has_left_something = |transaction: &Transaction| {
         appends(transaction).any(|(key, number)| lists[key].contains(&number))
@@ -82,7 +81,7 @@ pub fn check(transactions: &[Transaction], lists: &Lists) -> Result<(), String> 
 /// Checks that the answered requests of one pipeline reached each key in their order.
 ///
 /// # Errors
-/// If one found a key shorter than an earlier one left it.
+/// If a request found a key's list shorter than an earlier request left it.
 pub fn check_pipeline(pipeline: &[Transaction]) -> Result<(), String> {
     let mut lengths = BTreeMap::new();
     for (key, access) in pipeline.iter().flat_map(|request| &request.accesses) {
@@ -105,7 +104,7 @@ fn appends(transaction: &Transaction) -> impl Iterator<Item = (&str, u64)> {
     })
 }
 
-/// Who wrote each element of each list.
+/// Returns, for each element of each list, the index of the transaction that appended it.
 fn writers<'a>(
     happened: &[&Transaction],
     lists: &'a Lists,
@@ -129,7 +128,7 @@ fn writers<'a>(
     Ok(writers)
 }
 
-/// How many elements the list had before this access; `None` if the access fits nowhere.
+/// Returns the list's length just before this access; `None` if the access contradicts the final list.
 fn place(access: &Access, list: &[u64]) -> Option<usize> {
     match access {
         Access::Read(numbers) => list.starts_with(numbers).then_some(numbers.len()),
@@ -140,8 +139,8 @@ fn place(access: &Access, list: &[u64]) -> Option<usize> {
     }
 }
 
-/// A request comes after the answered ones before it in its pipeline. One with an unknown outcome may happen
-/// at any later time.
+/// Adds graph edges that order each request after the answered ones before it in its pipeline. A request with
+/// an unknown outcome may take effect at any later time.
 fn add_pipelines(happened: &[&Transaction], later: &mut [Vec<usize>]) {
     let mut last_done = BTreeMap::<usize, usize>::new();
     for (own, transaction) in happened.iter().enumerate() {
@@ -157,7 +156,7 @@ fn add_pipelines(happened: &[&Transaction], later: &mut [Vec<usize>]) {
     }
 }
 
-/// Adds a chain of nodes, one for each call. An edge for each pair of transactions would be too many.
+/// Adds real-time order to the graph, as a chain with one node per call to avoid an edge for each pair.
 fn add_real_time(happened: &[&Transaction], later: &mut Vec<Vec<usize>>) {
     let count = happened.len();
     let mut calls: Vec<usize> = (0..count).collect();
@@ -166,7 +165,7 @@ fn add_real_time(happened: &[&Transaction], later: &mut Vec<Vec<usize>>) {
         later.push(vec![*own, count + place + 1]);
         let transaction = happened[*own];
         if transaction.outcome == Outcome::Done(()) {
-            // A request and a reply both travel, so a call at the moment of a return is the later one.
+            // Messages take time, so a call at the instant of this reply is ordered after it.
             let next =
                 calls.partition_point(|other| happened[*other].called < transaction.returned);
             later[*own].push(count + next);
@@ -175,7 +174,7 @@ fn add_real_time(happened: &[&Transaction], later: &mut Vec<Vec<usize>>) {
     later.push(Vec::new());
 }
 
-/// The nodes of some cycle, in their order.
+/// Returns the nodes of some cycle in the graph, in order.
 fn cycle(later: &[Vec<usize>]) -> Option<Vec<usize>> {
     let mut earlier = vec![0_usize; later.len()];
     later.iter().flatten().for_each(|node| earlier[*node] += 1);
@@ -194,7 +193,7 @@ fn cycle(later: &[Vec<usize>]) -> Option<Vec<usize>> {
     stuck.find_map(|node| way_back(later, node))
 }
 
-/// The shortest way from a node to itself.
+/// Returns the shortest path from `start` back to itself.
 fn way_back(later: &[Vec<usize>], start: usize) -> Option<Vec<usize>> {
     let mut reached_from = vec![None; later.len()];
     let mut queue = VecDeque::from([start]);

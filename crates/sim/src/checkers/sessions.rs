@@ -1,13 +1,12 @@
-//! A command that is repeated through a session happens once.
+//! A command that is retried within a client session runs exactly once.
 //!
-//! Each session increments a counter of its own, number after number, and repeats each until it is
-//! answered. So number n must be answered with n: more means that an attempt was executed twice,
-//! less that one was answered and lost.
+//! Each session increments its own counter, and retries each increment until it is answered. So the nth
+//! increment must return n: more means that one ran twice, less that one was acknowledged and lost.
 
-/// Checks the answer to the increment with this number.
+/// Checks that a session's `number`th increment of its counter returned `number`.
 ///
 /// # Errors
-/// If it was executed twice, or never.
+/// If an increment was executed twice, or was lost.
 pub fn check(session: &str, number: u64, answered: i64) -> Result<(), String> {
     if answered == number as i64 {
         return Ok(());

@@ -1,22 +1,23 @@
-//! The promise of local reads, for counters that only rise.
+//! Checks the staleness bound of reads that a node serves locally, on counters that only rise.
 //!
 //! A read shows every increment that was acknowledged more than the bound before it was sent. It also shows
-//! every value that a client of the same front end had been told by then. A strict read shows all of them.
+//! every value that a client of the same node or router had received by then. A linearizable read shows all
+//! of them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::world::Time;
 
-/// The name of this checker in failures.
+/// The name under which this checker's failures are reported.
 pub const CHECKER: &str = "staleness";
 
-/// What clients have been told of some counters.
+/// The values of some shared counters that clients have received so far.
 #[derive(Default, Debug)]
 pub struct Counters {
     /// For each counter: each new highest acknowledged value, with the time of its reply.
     acknowledged: BTreeMap<usize, Vec<(Time, i64)>>,
-    /// The highest value that was told, by counter and front end.
+    /// The highest value that clients have received, by counter and by the node or router that sent it.
     told: BTreeMap<(usize, usize), i64>,
 }
 
@@ -28,13 +29,13 @@ impl Counters {
         self.tell((counter, front), value);
     }
 
-    /// Notes a value that a client has read, or has heard of in a message.
+    /// Records a value that a client has read, or has received in a pub/sub message.
     pub fn tell(&mut self, at: (usize, usize), value: i64) {
         let highest = self.told.entry(at).or_default();
         *highest = value.max(*highest);
     }
 
-    /// The least that a read may show which is sent now. Without a bound it is strict.
+    /// Returns the lowest value that a read sent now may return. Without `bound`, the read is linearizable.
     #[must_use]
     pub fn floor(&self, counter: usize, front: usize, bound: Option<Duration>, now: Time) -> i64 {
         let Some(bound) = bound else {

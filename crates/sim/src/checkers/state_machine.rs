@@ -1,7 +1,7 @@
-//! No two replicas ever apply different entries at one index (Raft paper, figure 3: state-machine
-//! safety), and what was once committed stays what it is.
+//! No two replicas ever apply different entries at one index (Raft paper, figure 3: state-machine safety),
+//! and a committed entry never changes.
 //!
-//! It also keeps, for the other checkers, what is committed and since when.
+//! This checker also records, for the others, which entries are committed and since which term.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,10 +16,8 @@ use kvorum_raft::{Entry, Membership, Payload, Raft};
 
 use super::log_matching::print_of;
 
-/// A committed entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Committed {
-    /// Its term.
     pub term: Term,
     /// The term in which it was first seen to be committed.
     pub since: Term,
@@ -30,28 +28,27 @@ pub struct Committed {
 #[derive(Default, Debug)]
 pub struct StateMachine {
     committed: BTreeMap<Index, Committed>,
-    /// By replica: the commit index up to which it was looked at, in its present life.
+    /// The commit index up to which each replica was checked since its last restart.
     examined: BTreeMap<ReplicaId, Index>,
-    /// The memberships that were committed since somebody asked.
+    /// The memberships committed since the last call of `take_memberships`.
     memberships: Vec<Arc<Membership>>,
-    /// The requests to the shard manager that were committed since somebody asked.
+    /// The requests to the shard manager committed since the last call of `take_requests`.
     requests: Vec<(Index, Term, Request)>,
-    /// By replica: the entries that were in its log and not committed, of those that must not be missed.
+    /// Copies of each replica's uncommitted entries, in case it compacts them before the next check.
     open: BTreeMap<ReplicaId, Vec<Entry>>,
-    /// The (session, number) of every session's command in the log.
+    /// The session and sequence number of every committed exactly-once command (`KVORUM.ONCE`).
     once: BTreeSet<Vec<u8>>,
     repeated: u64,
 }
 
 impl StateMachine {
-    /// The replica begins another life.
     pub fn restarted(&mut self, replica: ReplicaId) {
         self.examined.remove(&replica);
         self.open.remove(&replica);
     }
 
-    /// Keeps the entries that are not committed yet, all of them or new members only: who commits one may
-    /// have no use for it any more at the end of the same turn, and drop it.
+    /// Copies a replica's uncommitted entries: all of them, or only membership changes. The replica may
+    /// commit and compact an entry before the checker next sees its log.
     pub fn keep_open_entries(&mut self, raft: &Raft, all: bool) {
         let open = raft.entries(raft.commit().next()..=raft.last_index());
         let is_kept = |entry: &&Entry| all || matches!(entry.payload, Payload::Membership(_));
@@ -61,7 +58,7 @@ impl StateMachine {
         }
     }
 
-    /// Looks at what a replica committed in its last turn.
+    /// Checks the entries that a replica has committed since the last check.
     ///
     /// # Errors
     /// If another entry is committed at an index, or the commit index fell.
@@ -76,7 +73,7 @@ impl StateMachine {
         }
         let dropped = self.open.remove(&raft.id()).unwrap_or_default();
         let base = commit.min(raft.base_index());
-        // Where another entry is committed its own one was replaced, and not dropped.
+        // Skip copies at indexes already known as committed: a leader may have overwritten those entries.
         let is_news = |entry: &&Entry| !self.committed.contains_key(&entry.index);
         let dropped = dropped.into_iter().filter(|entry| entry.index <= base);
         let dropped: Vec<Entry> = dropped.filter(|entry| is_news(&entry)).collect();
@@ -108,23 +105,22 @@ impl StateMachine {
         Ok(())
     }
 
-    /// The memberships that were committed since this was last asked, in their order.
+    /// Returns the memberships committed since the last call, in log order.
     pub fn take_memberships(&mut self) -> Vec<Arc<Membership>> {
         std::mem::take(&mut self.memberships)
     }
 
-    /// The requests to the shard manager that were committed since this was last asked, in their order.
+    /// Returns the requests to the shard manager committed since the last call, in log order.
     pub fn take_requests(&mut self) -> Vec<(Index, Term, Request)> {
         std::mem::take(&mut self.requests)
     }
 
-    /// What is committed, by index.
     #[must_use]
     pub fn committed(&self) -> &BTreeMap<Index, Committed> {
         &self.committed
     }
 
-    /// The last entry that is committed, for all the judge has seen.
+    /// Returns the highest index that was observed as committed.
     #[must_use]
     pub fn last(&self) -> Index {
         self.committed
@@ -134,7 +130,7 @@ impl StateMachine {
             .unwrap_or_default()
     }
 
-    /// How many commands of sessions are in the log more than once.
+    /// Returns how often an exactly-once command (`KVORUM.ONCE`) was committed again by a retry.
     #[must_use]
     pub fn repeated(&self) -> u64 {
         self.repeated
@@ -162,7 +158,7 @@ impl StateMachine {
     }
 }
 
-/// Session, end and number: the first 24 bytes of the first argument.
+/// Returns the first 24 bytes of a `KVORUM.ONCE`'s first argument: session, its expiry, and sequence number.
 fn name_of_once(command: &[u8]) -> Result<Vec<u8>, Malformed> {
     let mut reader = Reader::new(command);
     reader.u16("operation")?;

@@ -1,10 +1,10 @@
-//! The promise about time, to the millisecond.
+//! Checks kvorum's guarantee about time, to the millisecond.
 //!
-//! Let *e* be the difference of the correct wall clocks plus one frame's delay. Every time that a request
+//! Let *e* be the skew between the correct wall clocks plus one message delay. Every time that a request
 //! stores or reports lies between its arrival and its reply, give or take *e*, and no key expires more than
 //! *e* early.
 //!
-//! [`ClockLead`] checks in every seed that no logged clock is ahead, which no delay can excuse. How far a
+//! [`ClockLead`] checks in every run that no shard's clock is ahead, which no delay can excuse. How far a
 //! time may be behind depends on the network, so tests that control it check their requests with [`Span`].
 
 use kvorum_base::{NodeId, UnixMillis};
@@ -14,16 +14,16 @@ use crate::world::Time;
 /// The true time at the start of every simulation, in Unix milliseconds.
 pub const WALL_START_MS: u64 = 1_700_000_000_000;
 
-/// How far a wrong clock may move a logged clock ahead in a storm, where frames take seconds.
+/// How far one wrong wall clock may push a shard's clock ahead, while faults delay messages by seconds.
 const LEAD_MS_MAX: u64 = 2_000;
 
-/// The Unix milliseconds that a correct wall clock shows at a moment of the simulation.
+/// Returns the Unix milliseconds that a correct wall clock shows at the simulated time `at`.
 #[must_use]
 pub fn true_time(at: Time) -> u64 {
     WALL_START_MS + at.as_millis()
 }
 
-/// How far logged clocks may be ahead of the true time: no further than some wall clock has been.
+/// Checks that no shard's clock is further ahead of the true time than some node's wall clock has been.
 #[derive(Debug)]
 pub struct ClockLead {
     allowed_ms: u64,
@@ -32,7 +32,7 @@ pub struct ClockLead {
 }
 
 impl ClockLead {
-    /// For a cluster of this many nodes, whose clocks are correct.
+    /// Creates the checker for a cluster of `nodes` nodes, whose wall clocks start out correct.
     #[must_use]
     pub fn new(nodes: usize) -> Self {
         Self {
@@ -41,7 +41,7 @@ impl ClockLead {
         }
     }
 
-    /// A node's wall clock was set to this distance from the true time.
+    /// Records that a node's wall clock was set `offset_ms` ahead of the true time.
     pub fn note_wall_offset(&mut self, offset_ms: i64) {
         self.allowed_ms = self.allowed_ms.max(offset_ms.try_into().unwrap_or(0));
         if self.has_median {
@@ -49,7 +49,7 @@ impl ClockLead {
         }
     }
 
-    /// Checks a clock that a node has applied.
+    /// Checks the clock in a shard's state on `node` against the true time.
     ///
     /// # Errors
     /// If the clock is too far ahead.
@@ -63,14 +63,12 @@ impl ClockLead {
     }
 }
 
-/// A request from its call to its reply, and the *e* of its cluster.
+/// The time from a request to its reply, and the clock error that the cluster is allowed.
 #[derive(Clone, Copy, Debug)]
 pub struct Span {
-    /// When the client sent the request.
     pub called: Time,
-    /// When the client had the reply.
     pub returned: Time,
-    /// The promised *e*, in milliseconds.
+    /// The allowed error in milliseconds: the skew between wall clocks plus one message delay.
     pub error_ms: u64,
 }
 
@@ -78,7 +76,7 @@ impl Span {
     /// Checks a time that the request has stored or reported, in Unix milliseconds.
     ///
     /// # Errors
-    /// If the time is further than *e* outside the span.
+    /// If the time is more than `error_ms` before the request or after its reply.
     pub fn check_time(self, time: u64) -> Result<(), String> {
         let early_ms = true_time(self.called).saturating_sub(time);
         let late_ms = time.saturating_sub(true_time(self.returned));
@@ -90,10 +88,10 @@ impl Span {
         Ok(())
     }
 
-    /// Checks that a key to which the request gave this TTL may have expired at `seen`.
+    /// Checks that a key to which the request gave the TTL `ttl_ms` may have expired by the time `seen`.
     ///
     /// # Errors
-    /// If it has expired more than *e* early.
+    /// If the key has expired more than `error_ms` early.
     pub fn check_expiry(self, ttl_ms: u64, seen: Time) -> Result<(), String> {
         match (self.called.as_millis() + ttl_ms).saturating_sub(seen.as_millis()) {
             early_ms if early_ms > self.error_ms => {

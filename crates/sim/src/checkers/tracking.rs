@@ -1,7 +1,7 @@
-//! The promises of client tracking, checked on the cache of one connection.
+//! The guarantees of `CLIENT TRACKING`, checked on the client-side cache of one connection.
 //!
-//! - A copy is *stale* once a read that began after it arrived has found another value. A stale copy must be
-//!   invalidated within [`STALE_TICKS_MAX`] ticks of its front end, whatever faults there are.
+//! - A cached value (*copy*) is *stale* once a read that began after it arrived has found another value. It
+//!   must then be invalidated within [`STALE_TICKS_MAX`] ticks of its node or router, despite any faults.
 //! - A client's own write invalidates the keys that it names before the next reply.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,8 @@ use kvorum_history::strings::Value;
 
 use crate::world::{Time, ms};
 
-/// A front end gives a silent feed up after 120 ticks. The rest is for messages on their way.
+/// The ticks within which a stale cached value must be invalidated. A node or router gives up on a silent
+/// stream of invalidations after 120 ticks; the rest allows for messages in flight.
 pub const STALE_TICKS_MAX: u64 = 150;
 
 #[derive(Debug)]
@@ -20,18 +21,18 @@ struct Cached {
     next_audit: Time,
 }
 
-/// The copies of one tracking connection. The absence of a key is cached too.
+/// The client-side cache of one `CLIENT TRACKING` connection. The absence of a key is cached too.
 #[derive(Default, Debug)]
 pub struct Cache {
     copies: BTreeMap<String, Cached>,
-    /// The keys of stale copies, each with the ticks since that was noticed.
+    /// The keys whose cached value is stale, each with the ticks since that was noticed.
     stale: BTreeMap<String, u64>,
     /// The keys whose write the last reply has acknowledged.
     written: Vec<String>,
 }
 
 impl Cache {
-    /// Stores the result of a read. An earlier copy stays, since a real client would not have read again.
+    /// Caches the result of a read. An earlier value stays, since a real client would not have read again.
     pub fn insert(&mut self, key: String, value: Option<Value>, now: Time) {
         self.copies.entry(key).or_insert(Cached {
             value,
@@ -40,7 +41,7 @@ impl Cache {
         });
     }
 
-    /// Drops a copy. Says whether there was one.
+    /// Removes a key from the cache. Returns whether it was cached.
     pub fn remove(&mut self, key: &str) -> bool {
         self.stale.remove(key);
         self.copies.remove(key).is_some()
@@ -60,7 +61,7 @@ impl Cache {
         }
     }
 
-    /// The keys whose audit is due by this time. A copy is audited whenever its age has doubled.
+    /// Returns the keys due by `by` to be compared with the store, which is whenever their age has doubled.
     pub fn due(&self, by: Time) -> impl Iterator<Item = &String> {
         self.copies
             .iter()
@@ -68,7 +69,7 @@ impl Cache {
             .map(|(key, _)| key)
     }
 
-    /// Compares a copy with the result of a read that began at `begun`. Says whether they are equal.
+    /// Compares a cached value with the result of a read that began at `begun`. Returns whether they match.
     pub fn audit(&mut self, key: &str, found: Option<&Value>, begun: Time) -> bool {
         let Some(copy) = self.copies.get_mut(key).filter(|copy| copy.arrived < begun) else {
             return false;
@@ -81,10 +82,10 @@ impl Cache {
         is_equal
     }
 
-    /// Counts a tick in which the front end has run.
+    /// Counts one tick in which the connection's node or router was running.
     ///
     /// # Errors
-    /// If a copy has been stale for too long.
+    /// If a cached value has been stale for too long.
     pub fn tick(&mut self) -> Result<(), String> {
         for (key, ticks) in &mut self.stale {
             *ticks += 1;

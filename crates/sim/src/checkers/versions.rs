@@ -1,34 +1,33 @@
-//! The version of a key never falls, and rises with every change, whether the key is there or not.
+//! The version of a key never falls, and rises with every change, whether or not the key exists.
 
 use std::collections::BTreeMap;
 
 use crate::world::Time;
 
-/// What is known of one key, up to now.
 #[derive(Clone, Copy, Default, Debug)]
 struct Key {
     /// The highest version that a finished read returned.
     highest: u64,
-    /// A change was acknowledged after that read; a read that begins later must see more.
+    /// True if a write was acknowledged since the last read, so the next read must see a higher version.
     is_changed: bool,
 }
 
-/// Versions by key, of keys that one client alone changes and reads.
+/// Checks the version numbers of keys that only one client writes and reads.
 #[derive(Default, Debug)]
 pub struct Versions {
     keys: BTreeMap<Vec<u8>, Key>,
 }
 
 impl Versions {
-    /// A change of the key was acknowledged.
+    /// Records that a write to the key was acknowledged.
     pub fn changed(&mut self, key: &[u8]) {
         self.keys.entry(key.to_vec()).or_default().is_changed = true;
     }
 
-    /// A read of the version returned.
+    /// Checks the version that a read of `key` has returned.
     ///
     /// # Errors
-    /// If it is lower than before, or as before although the key has changed.
+    /// If the version has fallen, or is unchanged although the key was written.
     pub fn read(&mut self, key: &[u8], version: u64, now: Time) -> Result<(), String> {
         let known = self.keys.entry(key.to_vec()).or_default();
         let before = *known;

@@ -1,9 +1,9 @@
-//! A client's end: one connection to one node, and the rules by which a client goes on when it is
+//! The client side: one connection to one node, and the rules by which a client continues when it is
 //! redirected, refused, or not answered.
 //!
-//! A connection is a stream in both directions: bytes arrive in order, cut wherever chance cuts them.
-//! When it breaks, what was sent and not answered has an unknown outcome, and only what goes through
-//! a session is sent again.
+//! A connection is a stream in both directions: bytes arrive in order, split at random points. When it
+//! breaks, unanswered requests have an unknown outcome, and only those in an exactly-once session are sent
+//! again.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -22,45 +22,45 @@ use super::sockets::{Arrival, Server};
 use super::workload::request;
 use crate::world::{Promise, Time, World, ms, promise};
 
-/// The longest time that bytes of a client are on their way.
+/// The longest network delay between a client and a server, in microseconds.
 const TRAVEL_US_MAX: u64 = 600;
 
-/// What comes back on a connection.
+/// An event that a client receives on its connection.
 pub(crate) enum Received {
     Bytes(Vec<u8>),
-    /// It was closed from the other side.
+    /// The server has closed the connection.
     Broken,
 }
 
 pub(crate) type Listener = Box<dyn Fn(Received)>;
 
 struct Waiting {
-    /// Replies still to come.
+    /// The number of replies still to come.
     missing: usize,
     promise: Promise<()>,
 }
 
-/// One connection, as the client holds it.
+/// The client's end of one simulated TCP connection.
 pub struct Connection {
     world: World,
     server: Weak<dyn Server>,
     life: u64,
     id: ConnId,
     prng: RefCell<Prng>,
-    /// How long bytes take, if that is fixed. Then they are not cut either.
+    /// A fixed network delay in place of a random one. If set, writes are not split into chunks either.
     travel: Option<Duration>,
-    /// When the last bytes that were sent arrive, each way.
+    /// The arrival time of the last bytes sent in each direction.
     to_node: Cell<Time>,
     to_client: Cell<Time>,
     bytes: RefCell<Vec<u8>>,
     replies: RefCell<Vec<Reply>>,
-    /// The version of RESP in which it reads replies.
+    /// The RESP version in which replies are parsed.
     pub(super) version: Cell<u8>,
     waiting: RefCell<Option<Waiting>>,
-    /// Who reads, if it is not a client that waits for replies.
+    /// A callback that receives the raw bytes, in place of a client that waits for parsed replies.
     listener: Option<Listener>,
     is_broken: Cell<bool>,
-    /// What the node writes is lost.
+    /// True if all bytes that the server writes to this connection are dropped.
     pub(super) is_deaf: Cell<bool>,
     exchanges: Cell<u64>,
     /// The time between two requests of a pipeline.
@@ -108,14 +108,14 @@ impl Connection {
         self.id
     }
 
-    /// Whether the process at the other end is there, and not paused.
+    /// Returns whether the server process that accepted this connection is alive and not paused.
     pub(super) fn is_server_running(&self) -> bool {
         self.server
             .upgrade()
             .is_some_and(|server| server.is_running(self.life))
     }
 
-    /// When what is sent now arrives: never before what was sent earlier.
+    /// Returns the network delay for bytes sent now, such that they never overtake earlier bytes.
     fn arrival(&self, last: &Cell<Time>) -> Duration {
         let travel = self.prng.borrow_mut().range(20, TRAVEL_US_MAX);
         let due = (self.world.now() + self.travel.unwrap_or(Duration::from_micros(travel)))
@@ -124,19 +124,19 @@ impl Connection {
         due - self.world.now()
     }
 
-    /// What the client sends in this time arrives at its end.
+    /// Holds back all bytes that the client sends during the next `time`, until that time is over.
     pub(super) fn stall(&self, time: Duration) {
         self.to_node
             .set(self.to_node.get().max(self.world.now() + time));
     }
 
-    /// What the node writes in this time arrives at its end.
+    /// Holds back all bytes that the server sends during the next `time`, until that time is over.
     pub(super) fn stall_answers(&self, time: Duration) {
         self.to_client
             .set(self.to_client.get().max(self.world.now() + time));
     }
 
-    /// Sends bytes, cut at random places.
+    /// Sends bytes to the server, split into chunks at random points.
     pub(super) fn send(self: &Rc<Self>, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let mut prng = self.prng.borrow_mut();
@@ -156,7 +156,7 @@ impl Connection {
         }
     }
 
-    /// The node writes.
+    /// Delivers bytes that the server has written to the client, after a network delay.
     pub(super) fn answered(self: &Rc<Self>, bytes: Vec<u8>) {
         if bytes.is_empty() || self.is_deaf.get() {
             return;
@@ -186,7 +186,7 @@ impl Connection {
         }
     }
 
-    /// The connection is closed from the node's side: what was written before still arrives.
+    /// Closes the connection from the server's side. Bytes written earlier still arrive.
     pub(super) fn broken_by_server(self: &Rc<Self>) {
         let connection = Rc::clone(self);
         self.world.after(self.arrival(&self.to_client), move || {
@@ -198,8 +198,8 @@ impl Connection {
         });
     }
 
-    /// Sends requests and waits for as many replies; fewer come back if the connection breaks or the
-    /// time is over. Then it must not be used again. Without requests it waits for one message.
+    /// Sends requests and waits for one reply each. Returns fewer if the connection breaks or times out, and
+    /// it must then not be used again. Without requests, waits for one pushed message.
     pub(crate) async fn exchange(
         self: &Rc<Self>,
         requests: &[Request],
@@ -223,7 +223,7 @@ impl Connection {
         self.send(&bytes);
         let connection = Rc::downgrade(self);
         self.world.after(timeout, move || {
-            // A later exchange has a time of its own.
+            // This timeout must not cancel a later call of `exchange`.
             if let Some(connection) = connection.upgrade()
                 && connection.exchanges.get() == number
             {
@@ -234,7 +234,7 @@ impl Connection {
         std::mem::take(&mut *self.replies.borrow_mut())
     }
 
-    /// The client closes it: behind what is still on its way, as a stream does it.
+    /// Closes the connection from the client's side. Bytes sent earlier still arrive first.
     pub(crate) fn close(self: &Rc<Self>) {
         let closed = Rc::clone(self);
         self.world.after(self.arrival(&self.to_node), move || {
@@ -245,22 +245,22 @@ impl Connection {
     }
 }
 
-/// The arguments of one request, its name first.
+/// The arguments of one request, starting with the command name.
 pub type Request = Vec<Vec<u8>>;
 
-/// How one attempt ended.
+/// The outcome of sending a request once.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// It was carried out, with this reply; an error that is a result is one as well.
+    /// The request was executed, with this reply, which may be an error such as `WRONGTYPE`.
     Done(Reply),
-    /// It certainly was not carried out.
+    /// The request was certainly not executed.
     Refused,
-    /// Nobody knows.
+    /// The request may or may not have been executed.
     Unknown,
 }
 
 impl Answer {
-    /// What a reply says of the request.
+    /// Classifies a reply by whether it shows that the request was executed.
     #[must_use]
     pub fn of(reply: Reply) -> Self {
         let Reply::Error(text) = &reply else {
@@ -276,10 +276,10 @@ impl Answer {
     }
 }
 
-/// The node that a redirect names, from 0; `None` if the reply is none.
+/// Returns the index, from 0, of the node that a `MOVED` reply names; `None` for any other reply.
 ///
 /// # Panics
-/// If it names no node of the simulation.
+/// If the redirect names no simulated node.
 #[must_use]
 pub fn redirected_to(reply: &Reply) -> Option<usize> {
     let Reply::Error(text) = reply else {
@@ -290,7 +290,7 @@ pub fn redirected_to(reply: &Reply) -> Option<usize> {
     Some(usize::from(port - PORT_BASE - 1))
 }
 
-/// The errors that say: this did not happen.
+/// The prefixes of the errors that guarantee that the request was not executed.
 const REFUSALS: &[&str] = &[
     "MOVED ",
     "TRYAGAIN ",
@@ -302,30 +302,26 @@ const REFUSALS: &[&str] = &[
     "READONLY ",
 ];
 
-/// What a request is told that has waited for a lock or a loan until its deadline.
+/// Parts of the errors for a request that timed out waiting for keys locked by a cross-shard request.
 const WAITS_FOR_KEYS: &[&str] = &["need the same keys", "has not lent", "is lent to"];
 
-/// One client: at most one connection, and an idea of where to go with the next one.
+/// A simulated Redis client: at most one connection, and the address for its next one.
 pub struct Client {
-    /// The cluster that it talks to.
     pub cluster: Rc<Cluster>,
-    /// Which client, from 0.
     pub number: usize,
-    /// Its chances.
     pub prng: RefCell<Prng>,
     connection: RefCell<Option<Rc<Connection>>>,
-    /// A machine, or behind those a router.
+    /// The index of the machine to connect to. The indexes after the last machine's stand for routers.
     target: Cell<usize>,
-    /// To which port of the target.
+    /// The kind of port to connect to on the `target` machine.
     mode: Cell<PortMode>,
-    /// The database that each of its connections selects.
+    /// The database that the client selects on each new connection.
     database: Cell<u8>,
-    /// How long it pauses behind each request of a pipeline.
+    /// How long the client pauses after each request of a pipeline.
     pub(super) pace: Cell<Duration>,
 }
 
 impl Client {
-    /// A client without a connection.
     #[must_use]
     pub fn new(cluster: &Rc<Cluster>, number: usize) -> Self {
         let options = &cluster.options;
@@ -349,23 +345,23 @@ impl Client {
         }
     }
 
-    /// A draw in `0..bound`.
+    /// Returns a random number in `0..bound`.
     pub fn below(&self, bound: u64) -> u64 {
         self.prng.borrow_mut().below(bound)
     }
 
-    /// True this many times of a thousand.
+    /// Returns true with a probability of `per_mille` in 1000.
     pub fn chance(&self, per_mille: u64) -> bool {
         self.below(1000) < per_mille
     }
 
-    /// Sends requests in one pipeline, once. Says what became of each.
+    /// Sends requests in one pipeline, without retries, and returns the outcome of each.
     pub async fn ask(&self, requests: &[Request]) -> Vec<Answer> {
         let timeout = ms(500 + self.below(self.cluster.options.deadline_ms + 2_000));
         let before = self.place();
         let answers = self.query_within(requests, timeout).await;
-        // Who is redirected has no connection either. In the storm it goes anywhere all the same, so that
-        // all kinds of nodes are asked; afterwards it must get through, and goes where it is sent.
+        // A redirect closes the connection too. During faults the client picks a random node anyway, so that
+        // all kinds of nodes get requests. Afterwards it must succeed, so it follows the redirect.
         let is_sent = self.cluster.is_calm.get() && self.place() != before;
         if self.connection.borrow().is_none() && !is_sent {
             self.try_elsewhere();
@@ -373,7 +369,7 @@ impl Client {
         answers
     }
 
-    /// Asks and hangs up if that takes longer than `timeout`; the next request goes to the same node.
+    /// Sends requests, and disconnects if the replies take longer than `timeout`. Keeps the same target.
     pub async fn query_within(&self, requests: &[Request], timeout: Duration) -> Vec<Answer> {
         let Some(connection) = self.connection() else {
             return vec![Answer::Refused; requests.len()];
@@ -403,7 +399,7 @@ impl Client {
         answers
     }
 
-    /// What it sends first on each connection.
+    /// Returns the commands that the client sends first on each new connection.
     fn greeting(&self) -> Vec<Request> {
         let database = self.database.get();
         let select = (database != 0).then(|| request(&["SELECT", &database.to_string()]));
@@ -412,7 +408,7 @@ impl Client {
         select.into_iter().chain(order).collect()
     }
 
-    /// Whether the process at this place promises now that all commands of a connection keep their order.
+    /// Returns whether this port of `target` now guarantees that a pipeline runs in order across all keys.
     pub(super) fn is_ordered_at(&self, target: usize, mode: PortMode) -> bool {
         let cluster = &self.cluster;
         !cluster.options.orders_by_key
@@ -425,18 +421,18 @@ impl Client {
             }
     }
 
-    /// The machine or router that it talks to, and the port.
+    /// Returns the index of the machine or router that the client connects to, and the kind of port.
     pub(super) fn place(&self) -> (usize, PortMode) {
         (self.target.get(), self.mode.get())
     }
 
-    /// Whether it takes the cluster for one Redis: at a router, or at that port of a node.
+    /// Returns whether the client uses a router, or a node's port that serves the cluster as a single Redis.
     #[must_use]
     pub fn is_routed(&self) -> bool {
         self.router().is_some() || self.mode.get() == PortMode::Redis
     }
 
-    /// The router that it talks to, if it is one.
+    /// Returns the index of the router that the client connects to; `None` if it connects to a node.
     fn router(&self) -> Option<usize> {
         self.target
             .get()
@@ -456,27 +452,26 @@ impl Client {
         connection
     }
 
-    /// Whether the next request goes over the connection that the last one went over.
+    /// Returns whether the client has a connection that is not broken.
     pub fn is_connected(&self) -> bool {
         let connection = self.connection.borrow();
         (connection.as_ref()).is_some_and(|connection| !connection.is_broken.get())
     }
 
-    /// Closes the connection, if there is one.
     pub fn disconnect(&self) {
         if let Some(connection) = self.connection.borrow_mut().take() {
             connection.close();
         }
     }
 
-    /// Goes on in this database.
+    /// Uses `database` for all further requests, reconnecting if necessary.
     pub fn select(&self, database: u8) {
         if self.database.replace(database) != database {
             self.disconnect();
         }
     }
 
-    /// Goes on at this port of this node.
+    /// Disconnects, and sends all further requests to this port of `node`.
     pub fn go_to(&self, node: usize, mode: PortMode) {
         self.disconnect();
         self.target.set(node);
@@ -498,7 +493,7 @@ impl Client {
         }
     }
 
-    /// Redirects are a front end's own business.
+    /// Fails the run on a `MOVED` reply, which a port that acts as a single Redis must never send.
     fn judge_router(&self, replies: &[Reply]) {
         for reply in replies {
             self.cluster.hit(if self.router().is_some() {

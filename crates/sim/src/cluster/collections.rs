@@ -1,11 +1,11 @@
-//! Collections in the workload, judged by the model that strings have.
+//! Requests on collections, whose linearizability is checked with the model for strings.
 //!
-//! A field of a hash is a string that is set, read and removed; a list to which elements of one length are
-//! put is a string to which they are appended, and so is a stream. A member of a sorted set is a string that
-//! holds its score, one of a set a string that is there or not. So no second model is needed, whose mistakes
-//! could be those of the first: requests are others, and replies are translated.
+//! A hash field acts as a string that is set, read and removed. A list or stream of equally long elements
+//! acts as a string to which they are appended. A member of a sorted set is a string that holds its score,
+//! and a member of a set is a string that exists or not. So only requests and replies are translated, and no
+//! second model is needed, which could repeat the mistakes of the first.
 //!
-//! In a history a list has the name of its key, and a field that of its key, a mark, and its own.
+//! In a history, a list is named by its key, and a field by its key, a separator and its own name.
 
 use kvorum_history::strings::{Input, KeyInput, Ttl};
 
@@ -14,24 +14,24 @@ use super::reply::Reply;
 use super::workload::{Call, Worker, call, request};
 use crate::world::ms;
 
-/// How long every element of a list is.
+/// The fixed length of each list or stream element, so that a count converts to a string length.
 const ELEMENT_BYTES: usize = 14;
 
-/// What stands between a hash and its field in the name of an object.
+/// The separator between a hash's key and a field, in the name under which the field's history is kept.
 const MARK: char = '#';
 
-/// How the names of lists, streams, sets and sorted sets begin.
+/// The key prefixes of lists, streams, sets and sorted sets.
 const LIST: &str = "q";
 const STREAM: &str = "r";
 const SET: &str = "s";
 const SORTED_SET: &str = "z";
 
-/// The name of a field among the objects of a history.
+/// Returns the name under which the linearizability check treats a hash field as a key of its own.
 pub(super) fn field_name(hash: &str, field: &str) -> String {
     format!("{hash}{MARK}{field}")
 }
 
-/// The request that reads an object.
+/// Returns the request that reads the key, hash field or set member that the history calls `name`.
 pub(super) fn read_of(name: &[u8]) -> Request {
     let mut parts = name.splitn(2, |byte| char::from(*byte) == MARK);
     let key = parts.next().unwrap_or_default().to_vec();
@@ -48,7 +48,7 @@ pub(super) fn read_of(name: &[u8]) -> Request {
     }
 }
 
-/// What a string would have answered.
+/// Translates the reply to a collection command into the reply of the equivalent string command.
 pub(super) fn translated(request: &Request, reply: &Reply) -> Reply {
     match (&request[0][..], reply) {
         (b"HSET" | b"ZADD", Reply::Int(_)) | (b"HSETNX" | b"HSETEX" | b"SADD", Reply::Int(1)) => {
@@ -63,7 +63,7 @@ pub(super) fn translated(request: &Request, reply: &Reply) -> Reply {
             Reply::Bulk((*is_there == 1).then(|| MEMBER.as_bytes().into()))
         }
         (b"RPUSH" | b"LLEN" | b"XLEN", Reply::Int(len)) => Reply::Int(len * ELEMENT_BYTES as i64),
-        // XADD and XLEN in one step: an id does not tell the length.
+        // An atomic XADD and XLEN, since the id that XADD returns does not give the stream's length.
         (b"KVORUM.EXEC", Reply::Array(replies)) => match &replies[..] {
             [Reply::Bulk(Some(_)), Reply::Int(len)] => Reply::Int(len * ELEMENT_BYTES as i64),
             _ => reply.clone(),
@@ -97,11 +97,11 @@ pub(super) fn translated(request: &Request, reply: &Reply) -> Reply {
     }
 }
 
-/// What a member of a set holds as a string.
+/// The value that stands for an existing set member when it is modelled as a string key.
 const MEMBER: &str = "1";
 
 impl Worker {
-    /// Something asked of a shared list or stream, or of parts of a shared hash, set or sorted set.
+    /// Returns a random request on a list, stream, hash, set or sorted set that all clients share.
     pub(super) fn collection(&mut self) -> Call {
         match self.client.below(10) {
             0..3 => return self.list(),
@@ -135,8 +135,8 @@ impl Worker {
         }
     }
 
-    /// A call that gives a field a deadline, takes it away, or looks whether it has passed. One hash has a
-    /// single field, so its key and its length tell of that field too.
+    /// Returns a random request that sets or removes a hash field's TTL, or checks whether it has expired.
+    /// One of the hashes has a single field, so EXISTS and HLEN on it reveal that field's expiry too.
     pub(super) fn short_lived_field(&mut self) -> Call {
         let is_alone = self.client.chance(500);
         let hash = self.key(if is_alone { "e" } else { "ee" }, 1);
@@ -179,7 +179,7 @@ impl Worker {
         }
     }
 
-    /// All fields in one request.
+    /// Returns an HMGET or HSET of all three fields of `hash`.
     fn fields(&mut self, hash: &str) -> Call {
         let reads = self.client.chance(500);
         let mut request = request(&[if reads { "HMGET" } else { "HSET" }, hash]);
@@ -199,12 +199,12 @@ impl Worker {
         Call { request, parts }
     }
 
-    /// A member of a set, or of a sorted set, where it has a score.
+    /// Returns a random request on one member of a set or sorted set.
     fn member(&mut self) -> Call {
         let is_sorted = self.client.chance(500);
         let set = self.key(if is_sorted { SORTED_SET } else { SET }, 2);
         let member = format!("m{}", self.client.below(3));
-        // As unique as that, and a number.
+        // Turn the unique value into a number, which is still unique.
         let score = self.unique().replace('c', "1").replace('-', "000000");
         let (args, input) = match (self.client.below(8), is_sorted) {
             (0..3, true) => (vec!["ZSCORE", &set, &member], Input::Get),

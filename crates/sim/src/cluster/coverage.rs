@@ -1,22 +1,21 @@
-//! How often what matters came to pass. A simulator that never tore a log tail proves nothing about
-//! torn tails, and says so.
+//! Counts how often important events happened. A simulator that never tore a log tail proves nothing about
+//! torn tails, and reports that.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 macro_rules! marks {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
-        /// Something that must come to pass in enough seeds.
+        /// A coverage event, which must happen at least once in a large enough set of runs.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Mark {
             $($(#[$doc])* $variant,)*
         }
 
         impl Mark {
-            /// All of them.
             pub const ALL: &[Mark] = &[$(Mark::$variant,)*];
 
-            /// What it is called in the report.
+            /// Returns the event's name in the coverage report.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -32,260 +31,249 @@ marks! {
     Elections = "elections",
     /// Uncommitted entries were replaced by a newer leader's.
     Truncations = "conflicting truncations",
-    /// A local read showed less than a strict one would have.
+    /// A read with bounded staleness returned an older value than a linearizable read would have.
     StaleReads = "stale local reads",
-    /// A script or a transaction was answered without an entry.
+    /// A read-only script or transaction ran optimistically, and was answered without a log entry.
     SpeculationsConfirmed = "speculations confirmed",
-    /// One went through the log after all.
+    /// An optimistic run of a script or transaction was abandoned, and the request went through the log.
     SpeculationsGivenUp = "speculations given up",
-    /// The reads of a run had changed.
+    /// Keys changed after a script or transaction had read them optimistically, outside the log.
     SpeculationConflicts = "conflicts of speculations",
-    /// A run needed replies from a primary.
+    /// A script or transaction that ran outside the log had to fetch data from a shard's primary.
     SpeculationFetches = "fetches of speculations",
-    /// A run left the event loop.
+    /// A script or transaction that ran outside the log took so long that it moved to another thread.
     LongSpeculations = "long speculations",
-    /// A step changed documents and a Bloom filter in several shards.
+    /// One transaction changed JSON documents and a Bloom filter in several shards.
     DocumentsOverShards = "steps on documents over shards",
-    /// Every shard found the same with its index as with a scan.
+    /// A search gave the same result by index as by a full scan, on every shard.
     SearchesVerified = "searches compared with a scan",
-    /// Such a search missed documents that were evicted.
+    /// A search found fewer documents than were written, because some were evicted.
     SearchesAfterEviction = "searches after eviction",
-    /// A snapshot file was stored.
     SnapshotsStored = "snapshots stored",
     /// A leader's snapshot was installed.
     SnapshotInstalls = "snapshot installs",
-    /// A piece of a leader's snapshot came that was not the first.
+    /// A follower received a snapshot chunk other than the first.
     SnapshotPieces = "further pieces of snapshots",
     /// A leader read an entry from its disk for a follower.
     EntriesRead = "entries read for followers",
-    /// Such a read met a bad sector.
+    /// A leader's read of old entries for a follower hit a bad sector.
     BadReads = "damaged reads of old entries",
     /// A replica dropped its state from memory to make room for a snapshot.
     Unloads = "states unloaded for a snapshot",
-    /// It loaded that state again, since the snapshot broke off.
+    /// A replica reloaded its state from disk, because the snapshot that was to replace it broke off.
     Reloads = "states loaded again",
-    /// A leader slowed its writers for a follower.
+    /// A leader throttled clients' writes so that a follower could catch up.
     Throttled = "writers slowed for a follower",
-    /// A start read a snapshot that was a patch.
+    /// A starting node read an incremental snapshot.
     PatchesRead = "patches read",
-    /// A start applied entries while it read them.
+    /// A starting node applied entries while it was still reading its log.
     Replays = "logs applied while read",
-    /// A replica got its state from its own disk while its node ran.
+    /// A replica loaded its state from disk while its node was already running.
     LateLoads = "states loaded after the start",
-    /// A start cut a torn batch off.
+    /// A starting node cut a partly written batch off the end of its log.
     TornTails = "torn tails",
     /// A read came to a leader while another led in a newer term.
     DeposedReads = "reads at a deposed primary",
-    /// A field of a hash was written with its deadline.
+    /// A hash field was written with a TTL.
     FieldDeadlines = "fields with deadlines",
-    /// Links were cut.
+    /// The network between nodes was partitioned.
     Partitions = "partitions",
-    /// Frames arrived twice.
+    /// The network delivered a message twice.
     Duplicates = "duplicated frames",
-    /// A process was killed.
     Kills = "kills",
     /// One node lost its power.
     PowerCuts = "power cuts of one",
-    /// A process was ended around a sync.
+    /// A process was killed or lost power during an fsync, or just after it.
     Ambushes = "ends around a sync",
     /// All nodes lost their power.
     PowerCutsOfAll = "power cuts of all",
     /// A leader was killed soon after its election.
     FallenLeaders = "leaders killed soon after their election",
-    /// A bit of the log flipped and the node came up lost.
+    /// A node found a flipped bit in its log at startup, and stayed out of all Raft groups.
     LostNodes = "lost nodes",
     /// A bit of a snapshot flipped.
     FlippedSnapshots = "flipped snapshots",
-    /// A replica without a state got it from the leader.
+    /// A replica with a corrupt snapshot file got a new state from the leader.
     Repairs = "states repaired",
-    /// An operation ended without an answer.
+    /// A request ended with an unknown outcome.
     Unknown = "unknown outcomes",
-    /// An operation was refused.
     Refused = "refused operations",
     /// A client followed a redirect.
     Redirects = "redirects followed",
-    /// A logged command of a session came a second time, and was answered from the table.
+    /// A retried exactly-once command was committed again, and answered with its stored reply.
     SessionRetries = "session retries answered from the table",
-    /// A key was removed after its time.
     Expired = "expired keys",
-    /// A process stood still.
+    /// A process was paused.
     Pauses = "pauses",
-    /// A disk was slow.
     SlowDisks = "slow disks",
-    /// A sync hung.
+    /// An fsync blocked for a long time.
     HangingDisks = "hanging disks",
-    /// A disk was full when a segment or a snapshot was to be made.
+    /// A disk was full when a log segment or a snapshot file was to be created.
     FullDisks = "full disks",
-    /// A sync failed.
     FailedSyncs = "failed syncs",
-    /// A wall clock jumped.
     ClockJumps = "clock jumps",
-    /// A leader was told to hand over.
+    /// A leader was asked to transfer its leadership.
     Transfers = "transfers",
-    /// A node ended in good order.
+    /// A node shut down gracefully.
     Shutdowns = "shutdowns",
-    /// A segment's file was used again.
+    /// A log segment's file was freed for reuse.
     Recycled = "segments recycled",
-    /// An idle group's entries were carried to the head of the log.
+    /// An idle group's entries were copied to the head of the node's shared log, to free old segments.
     Carries = "carries",
     /// A pipeline mixed reads and writes of one key.
     MixedPipelines = "mixed pipelines",
-    /// A transaction was carried out.
+    /// A MULTI/EXEC transaction ran.
     Transactions = "transactions carried out",
     /// A transaction found a watched key changed.
     WatchesBroken = "transactions behind a change",
-    /// A transaction or a script that names its keys ran over several shards.
+    /// A transaction, or a script that declares its keys, ran over several shards.
     TransactionsOverShards = "transactions over shards",
-    /// A script used keys of other shards that its request did not name.
+    /// A script used keys of other shards that it had not declared in `KEYS`.
     UndeclaredOverShards = "scripts with undeclared keys over shards",
     /// An MGET read several shards.
     ReadsOverShards = "MGETs over shards",
-    /// A listener has read what was written before a message.
+    /// A subscriber read a key that was written just before a pub/sub message that it received.
     WritesHeardOf = "writes read after their message",
-    /// A message came that was published at another node right after its subscription.
+    /// A subscriber got a message that was published at another node right after it had subscribed.
     MessagesBehindSubscriptions = "messages right behind their subscription",
-    /// Accounts in several shards were added up.
+    /// A client summed the balances of bank accounts that lie in several shards.
     SumsOverShards = "sums over shards",
     /// A transaction ran that watched a key of another shard.
     WatchesOverShards = "watches over shards that held",
-    /// Such a transaction found a watched key changed.
+    /// A transaction was aborted because a watched key in another shard had changed.
     WatchesBrokenOverShards = "watches over shards that broke",
-    /// A session's script over shards was sent again, and got the same reply.
+    /// A cross-shard script was retried in an exactly-once session, and got the same reply.
     RepeatedOverShards = "session retries over shards",
-    /// An element went to a list of another shard.
+    /// LMOVE or BLMOVE moved an element to a list in another shard.
     ElementsOverShards = "elements moved over shards",
-    /// A large value got a name in another shard.
+    /// A large value was renamed to a key in another shard.
     RenamesOverShards = "renames over shards",
-    /// A transaction over shards used keys that get deadlines.
+    /// A cross-shard transaction used keys with a TTL.
     DeadlinesOverShards = "deadlines over shards",
     /// KEYS and DBSIZE ran inside a transaction or a script, over several shards.
     AllKeysInOneStep = "counts of all shards in one step",
     /// A scan looked for what a transaction over shards had just written.
     ScansBehindTransactions = "scans behind transactions over shards",
-    /// Keys were lent, and came back.
+    /// A shard lent keys to another shard for a cross-shard request, and got them back.
     Loans = "loans",
-    /// They went to their home in several pieces.
+    /// Keys lent to another shard for a cross-shard request were sent in several chunks.
     LentInPieces = "loans sent in pieces",
-    /// They came back in several pieces.
+    /// Keys borrowed for a cross-shard request were returned to their shard in several chunks.
     ReturnedInPieces = "loans returned in pieces",
-    /// A lock outlived the term of its lender's primary.
+    /// A shard changed its leader while it had keys locked for another shard's request.
     LocksOverPrimaries = "loans whose lender's primary fell",
-    /// A loan outlived the term of its home's primary.
+    /// A shard changed its leader while it held keys borrowed from another shard.
     LoansOverPrimaries = "loans whose home's primary fell",
-    /// A late request locked the keys of a loan that was over.
+    /// A delayed message locked keys again for a cross-shard request that had already finished.
     LateLocks = "late locks",
-    /// A lender tried commands on a large value, which stayed there.
+    /// A shard ran another shard's commands tentatively on a large value, instead of sending the value.
     Trials = "trials at lenders",
-    /// Such a trial was one round of a request with remote keys.
+    /// A cross-shard request sent commands to a key's shard and awaited the replies, instead of fetching it.
     Rounds = "rounds on remote keys",
-    /// A request waited for a lock or a loan until its deadline.
+    /// A request timed out while it waited for keys that a cross-shard request had locked.
     WaitedInVain = "deadlines passed waiting for keys",
-    /// A step met a lock or lacked a key.
+    /// A command was rolled back, because it met a locked key or needed a key of another shard.
     TakenBack = "steps taken back",
-    /// A home joined the bursts of front ends.
+    /// A shard merged the pipelined writes of several nodes or routers into one ordered batch (an epoch).
     Epochs = "epochs",
-    /// It refused a burst for one.
+    /// A shard refused a node's pipelined writes that were to be merged with those of other nodes.
     EpochRefusals = "bursts refused for epochs",
-    /// A state left the event loop.
+    /// A replica applied commands on another thread, outside the event loop.
     LongSteps = "long steps",
-    /// It did so for commands that are not long.
+    /// A replica applied short commands on another thread, to use more CPU cores.
     ParallelSteps = "parallel steps",
-    /// A script was taken back for good.
+    /// A script exceeded a resource limit, and was rolled back and not retried.
     LimitsPassed = "scripts stopped at a limit",
-    /// The shard manager brought slots together that requests had used together.
+    /// The shard manager moved slots into one shard, because requests had used them together.
     BroughtTogether = "slots brought together",
-    /// The slots were evened out while there were bundles.
+    /// Slots were rebalanced while some sets of slots had to stay in one shard.
     BundlesRebalanced = "rebalancings around bundles",
-    /// The target of a move has its slots.
+    /// The target shard of a slot move received the slots.
     MovesReceived = "moves received",
-    /// The target of a move refused it.
+    /// The target shard of a slot move refused the move.
     MovesRefused = "moves refused",
-    /// The source of a move ended it.
+    /// The source shard of a slot move cancelled the move.
     MovesCancelled = "moves cancelled",
-    /// Another primary of the source began the stream anew.
+    /// A new leader of a slot move's source shard restarted the data transfer.
     StreamsBegunAnew = "streams begun anew",
-    /// A command came to its place in the log when its slot was not served any more.
+    /// A command was refused when it was applied, because its slot had moved since it was proposed.
     RefusedAtApply = "commands refused when applied",
-    /// A pipeline of reads was answered where any replica may answer.
+    /// A pipeline of reads was answered on a connection that allows reads from followers.
     ReplicaReads = "pipelines read at replicas",
-    /// A replica was made by order.
+    /// A node created a replica at the shard manager's request.
     ReplicasMade = "replicas made",
-    /// A learner became a voter.
     Promoted = "learners promoted",
-    /// A learner became a voter in the place of another.
+    /// A learner became a voter, replacing another voter.
     Replaced = "replicas replaced",
-    /// A replica was deleted by order.
+    /// A node deleted a replica at the shard manager's request.
     ReplicasDeleted = "replicas deleted",
-    /// A group's log refused an order.
+    /// A Raft group refused a task from the shard manager, such as a membership change.
     OrdersRefused = "orders refused",
-    /// A new group had a majority.
+    /// A new Raft group was created on a majority of its nodes.
     GroupsFounded = "groups founded",
     /// A group was deleted on all of its nodes.
     GroupsRetired = "groups retired",
     /// A replica of the shard manager's group became its leader.
     ManagerElections = "elections of the shard manager's primary",
-    /// Another primary of the shard manager than the first one proposed what was to be done next.
+    /// A later leader of the shard manager continued the rebalancing or repairs that an earlier one planned.
     PlansOfSuccessors = "plans of later primaries of the shard manager",
-    /// A move was closed under another primary of the shard manager than opened it.
+    /// A slot move began under one leader of the shard manager, and ended under another.
     MovesOverPrimaries = "moves closed under another primary of the shard manager",
     /// The shard manager's group changed its own replicas.
     ManagersReplaced = "replicas of the shard manager replaced",
-    /// An order was in the shard manager's log a second time, and happened once.
+    /// A retried admin request was in the shard manager's log twice, and took effect once.
     OrdersRepeated = "orders repeated",
-    /// A node was told an old state of the shard manager.
+    /// A node was sent an outdated copy of the shard manager's state.
     OldStates = "old states told",
-    /// A node's directory was emptied.
+    /// A node's data directory was erased.
     WipedNodes = "wiped nodes",
-    /// A router passed an answer on.
+    /// A client got a reply through a router.
     ThroughRouters = "answers through routers",
-    /// A node answered at its one-Redis port.
+    /// A client got a reply at a node's port that serves the whole cluster as a single Redis.
     ThroughNodes = "answers at one-Redis ports of nodes",
-    /// A router's process was killed.
     RoutersKilled = "routers killed",
-    /// A router's process stood still.
     RoutersPaused = "routers paused",
-    /// A router ended in good order.
+    /// A router shut down gracefully.
     RoutersStopped = "routers stopped in good order",
-    /// A whole scan through a router, while slots may have moved.
+    /// A client completed a SCAN through a router, while slots may have moved.
     ScansThroughRouters = "scans through routers",
-    /// A pinned view was read.
+    /// A client read a page of a named snapshot (`KVORUM.VIEW`).
     ViewsRead = "pages of pinned views",
-    /// A pinned view was asked for at a replica that could not show it.
+    /// A client requested a named snapshot (`KVORUM.VIEW`) from a replica that did not have it.
     ViewsElsewhere = "pinned views that a node did not have",
-    /// The views of a mark that counted were added up.
+    /// A client summed the account balances in a consistent snapshot of all shards (`KVORUM.MARK`).
     MarksCounted = "marks that counted",
-    /// A shard said that it had gone on since its view.
+    /// A snapshot of all shards (`KVORUM.MARK`) failed, because one shard changed after its part was taken.
     MarksSpoiled = "marks spoiled",
-    /// A database became ordered.
+    /// A database was switched from hash to range partitioning.
     DatabasesOrdered = "databases ordered",
-    /// A client had a range split.
+    /// A client split a key range of a range-partitioned database.
     RangesSplit = "ranges split",
-    /// A client had two ranges joined.
+    /// A client merged two key ranges of a range-partitioned database.
     RangesJoined = "ranges joined",
-    /// The slot of a range was told to move.
+    /// A slot that holds a key range of a range-partitioned database was chosen to move.
     RangesMoved = "ranges moved",
-    /// The keys of an ordered database were read, and compared with a sorted set.
+    /// The keys of a range-partitioned database were read, and compared with the expected keys.
     ReadsInOrder = "reads of ordered databases",
-    /// The write of a writer that was replaced was refused.
+    /// A write with an outdated fencing token was refused.
     WritesFenced = "writes kept out by a fence",
     /// An invalidation named a key that its client had cached.
     CopiesInvalidated = "cached copies invalidated",
-    /// A tracking client was told to drop everything.
+    /// A `CLIENT TRACKING` client was told to flush its whole cache.
     CachesEmptied = "caches emptied",
-    /// A copy was still cached, and right, a while after the last write of a seed.
+    /// A client's cached value was still cached, and correct, seconds after the run's last write.
     CopiesLasting = "cached copies that lasted",
-    /// A key was removed for room.
     Evicted = "evicted keys",
-    /// An older program was replaced by the newer one.
+    /// A node was restarted with the newer binary.
     Upgrades = "nodes upgraded",
-    /// A node began to hold data that the older program cannot read.
+    /// A node raised the feature version of its data, so that older binaries cannot read it.
     LevelsRaised = "levels raised",
-    /// Connections were broken under clients.
+    /// A client's connection was broken on purpose.
     Disconnects = "disconnects",
 }
 
 impl Mark {
-    /// The marks that only seeds about caches meet.
+    /// The coverage events that only runs with `--caches` produce.
     pub const OF_CACHES: [Self; 4] = [
         Self::CopiesInvalidated,
         Self::CachesEmptied,
@@ -293,34 +281,30 @@ impl Mark {
         Self::Evicted,
     ];
 
-    /// The marks that only seeds about healing meet.
+    /// The coverage events that only runs with `--healing` produce.
     pub const OF_HEALING: [Self; 3] = [Self::Unloads, Self::Reloads, Self::Throttled];
 }
 
-/// Counts by mark, and what the run as a whole amounts to.
+/// The count of each coverage event, and the totals of one or more runs.
 #[derive(Clone, Default, Debug)]
 pub struct Coverage {
     counts: BTreeMap<Mark, u64>,
-    /// Timers fired.
+    /// The number of timers that have fired.
     pub events: u64,
-    /// Operations of clients.
+    /// The number of requests that clients have sent.
     pub operations: u64,
-    /// Virtual time, in microseconds.
     pub simulated_us: u64,
 }
 
 impl Coverage {
-    /// It came to pass.
     pub fn hit(&mut self, mark: Mark) {
         self.add(mark, 1);
     }
 
-    /// It came to pass this often.
     pub fn add(&mut self, mark: Mark, count: u64) {
         *self.counts.entry(mark).or_default() += count;
     }
 
-    /// How often it came to pass.
     #[must_use]
     pub fn count(&self, mark: Mark) -> u64 {
         self.counts.get(&mark).copied().unwrap_or(0)
@@ -336,14 +320,14 @@ impl Coverage {
         self.simulated_us += other.simulated_us;
     }
 
-    /// What never came to pass.
+    /// Returns the coverage events that never happened.
     #[must_use]
     pub fn missing(&self) -> Vec<Mark> {
         let is_missing = |mark: &Mark| self.count(*mark) == 0;
         Mark::ALL.iter().copied().filter(is_missing).collect()
     }
 
-    /// One line for each mark.
+    /// Returns a text with one line for each coverage event: its count and its name.
     #[must_use]
     pub fn report(&self) -> String {
         let mut text = String::new();

@@ -1,7 +1,7 @@
-//! How many round trips a request takes, in virtual time.
+//! Measures how many network round trips a request takes, in virtual time.
 //!
-//! Three nodes stand equally far apart, and each leads one shard. Syncs take no time, and clients are next to
-//! their node. Other clients keep batches and rounds of reads in flight in every shard, on keys of their own.
+//! Three nodes are equally far apart, and each leads one shard. Fsyncs take no time, and clients are next to
+//! their node. Other clients keep writes and reads in flight in every shard, on keys of their own.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,15 +19,15 @@ use super::reply::Reply;
 use super::schedule::leads;
 use crate::world::ms;
 
-/// Clients that are measured, at the first node, and how often each asks.
+/// The number of measured clients, all at the first node, and how often each sends its pipeline.
 const CLIENTS: usize = 8;
 const REPEATS: usize = 30;
-/// What the other clients at each node send.
+/// The commands that unmeasured clients at each node send, as background load.
 const BACKGROUND: [&str; 6] = ["SET a 1", "SET b 1", "SET c 1", "GET a", "GET b", "GET c"];
 
-/// The median number of round trips for each pipeline, sent to the one-Redis port of the first node.
+/// Returns the median number of network round trips that each pipeline takes, sent to the first node.
 ///
-/// Semicolons separate commands. The words `a`, `b` and `c` stand for fresh keys of the shards that the
+/// Semicolons separate commands. The arguments `a`, `b` and `c` stand for fresh keys of the shards that the
 /// first, second and third node lead.
 ///
 /// # Panics
@@ -97,7 +97,7 @@ async fn start(cluster: &Rc<Cluster>) {
     }
 }
 
-/// One client, which pauses for up to two round trips before each pipeline. Gives how long each took.
+/// Sends a pipeline `repeats` times, with random pauses of up to two round trips. Returns each latency.
 async fn repeat(
     cluster: Rc<Cluster>,
     node: usize,

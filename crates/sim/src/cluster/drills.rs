@@ -1,8 +1,8 @@
-//! A failover is a pause: one fault at a time, which the clients of a router must not notice.
+//! *Drills*: one fault at a time, which the clients of a router may notice only as a pause.
 //!
-//! In a storm any request may fail. Here a majority is always back in time, so every error is a failure, and
-//! so is a count that is not the last one plus one. Slots move meanwhile. Several drills stage the race that
-//! one rule of receipts is for.
+//! Under random faults any request may fail. Here a majority is always back in time, so every error fails the
+//! run, and so does a counter that does not rise by exactly one. Slots move meanwhile. Several drills stage a
+//! race for one rule of *receipts*, the stored replies that make a retry after a failover safe.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -20,32 +20,32 @@ use super::schedule::leads;
 use super::workload::request;
 use crate::world::ms;
 
-/// Longer than the deadline of a request.
+/// How long a failed node stays unavailable, which is longer than a request's timeout.
 const OUTAGE_MS: u64 = 6_000;
 
-/// What happens to the node that leads the first shard.
+/// A single scripted fault of the node that leads the first shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Drill {
-    /// It is killed.
     Kill,
-    /// It stands still.
+    /// The node's process is paused.
     Freeze,
-    /// It is cut off from the other nodes, and not from the router.
+    /// The node is cut off from the other nodes, but not from the router.
     Isolate,
-    /// The router's links to it break, and what they carried arrives afterwards.
+    /// The router's connections to the node break, and the requests in flight arrive afterwards.
     LateWrites,
-    /// What those links carry arrives when it has handed over and leads again.
+    /// The router's requests arrive late, after the node has lost and regained its leadership.
     WritesOfAnOldTerm,
-    /// Its answers are lost for a while, and then the links break.
+    /// The node's replies are dropped for 1.8 seconds, and then its connections break.
     LostAnswers,
-    /// Its answers are lost, and all nodes start again from snapshots. Only here may an outcome be unknown.
+    /// The node's replies are dropped, and all nodes restart from snapshots, which lack the replies stored
+    /// for retries. Only in this fault may a request's outcome be unknown.
     LostReceipts,
-    /// Its whole zone loses power, once the shard manager has spread the groups.
+    /// The node's whole zone loses power, once every group has voters in all three zones.
     LoseZone,
 }
 
 impl Drill {
-    /// Those for three nodes.
+    /// The faults that suit a cluster of three nodes.
     pub const FAILOVERS: &[Self] = &[
         Self::Kill,
         Self::Freeze,
@@ -163,11 +163,11 @@ pub(super) async fn strike(cluster: &Rc<Cluster>, drill: Drill, host: &Rc<Host>)
     hosts.iter().for_each(Host::start);
 }
 
-/// One client counts its two keys up: alone, in a pipeline, in a transaction, or after a blocking pop.
+/// Increments two keys and checks the results, singly, pipelined or in MULTI; also tests blocking pops.
 async fn count(client: Client, may_be_unknown: Rc<Cell<bool>>) {
     let (cluster, own) = (&client.cluster, (client.number / 2).to_string());
     let (other, list) = (format!("other {own}"), format!("{{{own}}} list"));
-    // For each key, the least and the most that it may have.
+    // The lowest and the highest value that each key may have.
     let mut counts = [(0, 0); 2];
     while !cluster.is_closing.get() && cluster.failure().is_none() {
         cluster.world.sleep(ms(client.below(60))).await;
@@ -214,7 +214,7 @@ async fn count(client: Client, may_be_unknown: Rc<Cell<bool>>) {
     }
 }
 
-/// The integers in some replies; `None` if any is an error, or a pop that found nothing.
+/// Returns the integers in the replies; `None` if any is an error, or a pop that found nothing.
 fn numbers_in(answers: &[Answer]) -> Option<Vec<i64>> {
     let mut numbers = Vec::new();
     for answer in answers {

@@ -1,5 +1,4 @@
-//! What the cluster is made with: the first replicas of its groups, and the plan that its shard manager
-//! begins with.
+//! The cluster's initial layout: the first replicas of its groups, and the shard manager's first state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,23 +11,22 @@ use kvorum_node::GroupSpec;
 
 use super::options::{Options, addresses_of, node_id};
 
-/// The cluster that is simulated.
 pub const CLUSTER: ClusterId = ClusterId(7);
 
-/// The number of a machine's directory.
+/// Returns the id of a machine's data directory.
 #[must_use]
 pub fn directory_of(machine: usize) -> u64 {
     1000 + machine as u64
 }
 
 impl Options {
-    /// The shards that it begins with.
+    /// Returns the ids of the cluster's initial shards.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
         (1..=self.shards).map(GroupId)
     }
 
-    /// The groups that the nodes are made members of when the cluster is made. What slots they begin with is
-    /// said by the shard manager's state.
+    /// Returns the cluster's initial Raft groups, with their replicas and the slots that the shard manager's
+    /// first state gives them.
     pub(super) fn specs(&self) -> Vec<GroupSpec> {
         let plan = self.plan();
         let state = State::initial(&plan).expect("a sound plan");
@@ -51,8 +49,8 @@ impl Options {
         manager.into_iter().chain(shards).collect()
     }
 
-    /// One replica on each node of the beginning, for the group with this place among all. (Labs with more
-    /// nodes than a group has replicas bring groups of their own.)
+    /// Returns the initial replicas of the `place`th group, each with its node. (The 6.824 lab tests with
+    /// more nodes than a group has replicas define their own groups.)
     fn replicas_at(&self, place: u64) -> BTreeMap<ReplicaId, NodeId> {
         let nodes = self.nodes as u64;
         let replica = |node: u64| (ReplicaId(place * nodes + node), NodeId(node));
@@ -61,12 +59,12 @@ impl Options {
                 .map(|at| replica(at % nodes + 1))
                 .collect();
         }
-        // With zones, all groups begin with their majority in the first.
+        // With zones, each group starts on three nodes, two of which are in the first zone.
         let most = self.zone_of(0).map_or(REPLICAS_MAX as u64, |_| 3);
         (1..=nodes.min(most)).map(replica).collect()
     }
 
-    /// The cluster as it begins.
+    /// Returns the cluster's initial nodes, shards and settings.
     pub(crate) fn plan(&self) -> Plan {
         let nodes = (0..self.nodes).map(|machine| {
             let node = PlannedNode {
@@ -93,7 +91,7 @@ impl Options {
         };
         let managers = match self.seats() {
             true => self.replicas_at(self.shards),
-            // Kept beside the nodes it has no replicas, and is never asked to do anything about them.
+            // The simulator plays the shard manager itself, so this replica is only a placeholder.
             false => BTreeMap::from([(ReplicaId(100), node_id(0))]),
         };
         let manager = PlannedGroup {

@@ -1,7 +1,7 @@
-//! Replicas catch up and moves end while the writers never stop.
+//! Checks that replicas catch up and slot moves finish while the writers never stop.
 //!
-//! Other seeds look for agreement after their clients have ended, when any method of catching up succeeds.
-//! Here the log grows by more than the whole data while one snapshot is on its way, and the memory holds only
+//! Other runs check convergence after their clients have stopped, when any method of catching up succeeds.
+//! Here the log grows by more than the whole data set while one snapshot is being sent, and memory holds only
 //! the entries of a few hundredths of a second.
 
 use std::cell::Cell;
@@ -22,13 +22,13 @@ const WRITERS: usize = 4;
 const KEYS: u64 = 160;
 const VALUE_BYTES: usize = 500;
 
-/// Holds the data one and a half times, so a replica must drop its state for a snapshot.
+/// A memory limit of 1.5 times the data, so a replica must drop its state to receive a snapshot.
 pub(super) const MEMORY_BYTES_MAX: u64 = 3 * KEYS * (VALUE_BYTES as u64 + 60) / 2;
 
-/// Longer than a node may be silent, so the others keep no log for it.
+/// How long a node stays down: so long that the leaders stop keeping log entries for it.
 const OUTAGE_MS: u64 = 6_000;
 
-/// A replica has caught up if it is at most this far behind, at so many looks in a row.
+/// A replica has caught up if it lags by at most this many milliseconds in `POLLS` checks in a row.
 const LAG_MS_MAX: u64 = 250;
 const POLLS: u64 = 8;
 const POLLS_MAX: u64 = 240;
@@ -76,7 +76,7 @@ async fn write(client: Client, written: Rc<Cell<u64>>) {
     }
 }
 
-/// One node is away for long. In some seeds the others fail while its snapshots are on their way.
+/// Stops one node for seconds. In half of the runs, then kills the others while they send it snapshots.
 async fn leave_one_behind(cluster: &Rc<Cluster>) {
     let (hosts, world) = (cluster.hosts(), &cluster.world);
     let absent = world.below(cluster.options.nodes as u64) as usize;
@@ -95,7 +95,7 @@ async fn leave_one_behind(cluster: &Rc<Cluster>) {
     }
 }
 
-/// Whether all voters come to stay close behind their primaries, while writes succeed.
+/// Waits until all voters keep up with their leaders while writes succeed. Returns false on a timeout.
 async fn all_keep_up(cluster: &Rc<Cluster>, manager: &Manager, written: &Cell<u64>) -> bool {
     let hosts = cluster.hosts();
     let applied = |group: GroupId, voter: usize| {

@@ -1,13 +1,12 @@
-//! One simulated machine: a disk that outlives its processes, and at most one process, which is a
-//! real [`Node`] with a fake shell around it.
+//! One simulated machine: a disk that outlives its processes, and at most one process, which is a real
+//! [`Node`] with simulated I/O around it. Each start of the process begins a new *life*.
 //!
-//! What the shell leaves to chance is drawn here. Events wait in an inbox and a turn takes what is
-//! there; a sync comes back at a random later moment and gets a random place among the other events;
-//! a pause lets the inbox fill, and when it ends the frames of peers come first and all missed ticks
-//! are one.
+//! The timing of I/O is random. Events wait in an inbox, and a *turn* (an event-loop iteration) takes all of
+//! them. An fsync completes at a random later time and at a random position among the other events. During a
+//! pause the inbox fills; afterwards the peers' messages come first, and all missed ticks become one.
 //!
-//! The disk's misfortunes end the process as the real shell does: after the first failed sync nothing
-//! is reported any more.
+//! Disk faults end the process as they do in the real server: after the first failed fsync, nothing is
+//! reported any more.
 
 mod cpu;
 mod damage;
@@ -46,13 +45,13 @@ pub use damage::Directory;
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum End {
-    /// Killed: the page cache stays, and whoever was connected is told by the system.
+    /// The process is killed: the page cache survives, and its connections are reset.
     Killed,
-    /// The power failed: what was not synced may be gone, and nobody is told.
+    /// The power fails: unsynced data may be lost, and peers and clients are not notified.
     PowerCut,
 }
 
-/// One thing that waits for the next turn.
+/// An event that waits for the node's next event-loop iteration.
 pub(super) enum Incoming {
     Socket(Arrival),
     Peer { from: NodeId, frame: Bytes },
@@ -71,7 +70,7 @@ pub(super) enum Incoming {
     Control(Control),
 }
 
-/// A frame of the log that a sync has confirmed.
+/// The position of one log write that an fsync has made durable.
 struct SyncedFrame {
     segment: SegmentId,
     offset: usize,
@@ -80,7 +79,7 @@ struct SyncedFrame {
 
 struct Process {
     node: Node,
-    /// The highest level that its program knows.
+    /// The highest feature version that the process's binary supports.
     binary_level: u16,
     life: u64,
     inbox: VecDeque<Incoming>,
@@ -88,12 +87,12 @@ struct Process {
     is_paused: bool,
     sockets: Sockets,
     usage: Usage,
-    /// Already in the coverage.
+    /// The values of the node's counters that were already added to the coverage statistics.
     counted: Counters,
     counted_at_front: kvorum_front::Counters,
-    /// The newest state of the shard manager that is to be remembered.
+    /// The version of the shard manager's state that was last queued for writing to disk.
     written: Epoch,
-    /// Snapshot files that lack their last pieces.
+    /// The snapshot files that are still being received, by group and file number.
     arriving: BTreeMap<(GroupId, u64), storage::Arriving>,
 }
 
@@ -102,43 +101,43 @@ struct State {
     prng: Prng,
     process: Option<Process>,
     lives: u64,
-    /// The log was begun: an empty one would be damage.
+    /// True once the log was first synced. From then on, an empty log at startup means corruption.
     is_begun: bool,
     synced: VecDeque<SyncedFrame>,
-    /// A bit of the synced log was flipped: the next start must notice.
+    /// True if a bit of the synced log was flipped, which the next startup must detect.
     is_flipped: bool,
     is_lost: bool,
-    /// Its directory was emptied: what starts there is another node.
+    /// True if the data directory was erased, so that the old node can never start here again.
     is_wiped: bool,
-    /// Syncs come back no earlier.
+    /// The time before which no fsync completes.
     hangs_until: Time,
     wall_offset_ms: i64,
     cpu: Option<Cpu>,
-    /// The time that the monotonic clock has missed.
+    /// The time that the monotonic clock has missed while the machine was suspended.
     suspended_us: u64,
-    /// A firewall refuses new connections to the port for cluster clients and links.
+    /// True if a firewall refuses new connections to the port that cluster clients, nodes and routers use.
     is_port_blocked: bool,
-    /// What its directory says of the cluster: the newest state of the shard manager that was written down.
+    /// The newest state of the shard manager that the node has written to its data directory.
     remembered: Option<Arc<kvorum_cluster::State>>,
-    /// What its directory says of all nodes' disks.
+    /// The node's stored record of how far each node has synced, which reveals a disk that was rolled back.
     evidence: Evidence,
-    /// Whether synced data was taken from this machine.
+    /// True if a test has rolled this machine's disk back, so that synced data is gone.
     is_put_back: bool,
-    /// Its process has said that it takes part in nothing.
+    /// True if the node has stopped taking part in Raft, because it suspects that its disk lost data.
     is_suspended: bool,
-    /// What happens around the next sync.
+    /// How the process is to be ended during or just after its next fsync, if at all.
     ambush: Option<End>,
-    /// The highest level of its data, as its directory says: an older program must not start there.
+    /// The highest feature version in the data directory. A binary that lacks it must not start here.
     level: u32,
 }
 
-/// One machine.
+/// One simulated machine: a disk, and at most one node process.
 pub struct Host {
     index: usize,
     cluster: Weak<Cluster>,
     state: RefCell<State>,
-    /// A snapshot that was flipped and is still there: a state that was installed in its place is lost
-    /// again by a restart before it is durable.
+    /// A snapshot file with a flipped bit that is still on disk. The replica counts as damaged until it is
+    /// gone, since a restart loses a replacement from the leader that is not durable yet.
     awaits_repair: RefCell<Option<FileName>>,
 }
 
@@ -189,7 +188,7 @@ impl Host {
         }
     }
 
-    /// Which machine this is, from 0.
+    /// Returns the machine's index, from 0.
     #[must_use]
     pub fn index(&self) -> usize {
         self.index
@@ -199,13 +198,12 @@ impl Host {
         self.cluster.upgrade().expect("hosts live in their cluster")
     }
 
-    /// Whether a process runs, be it paused.
+    /// Returns whether the machine has a process, running or paused.
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.state.borrow().process.is_some()
     }
 
-    /// Whether the process stands still.
     #[must_use]
     pub fn is_paused(&self) -> bool {
         let state = self.state.borrow();
@@ -215,57 +213,57 @@ impl Host {
             .is_some_and(|process| process.is_paused)
     }
 
-    /// Whether its log was found damaged or is gone: it has no part in anything any more.
+    /// Returns whether the node's log is corrupt or erased, which excludes the node from Raft for good.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.state.borrow().is_lost
     }
 
-    /// Whether it is of no use to a quorum that needs a state.
+    /// Returns whether the node has lost its log, or has a corrupt snapshot that is not repaired yet.
     #[must_use]
     pub fn is_impaired(&self) -> bool {
         self.is_lost() || self.awaits_repair.borrow().is_some()
     }
 
-    /// Runs `look` on the node if there is one.
+    /// Calls `look` on the node; `None` if no process is running.
     pub fn with_node<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
         let state = self.state.borrow();
         state.process.as_ref().map(|process| look(&process.node))
     }
 
-    /// The groups that have a replica here.
+    /// Returns the groups that have a replica on this machine.
     #[must_use]
     pub fn hosted(&self) -> Vec<GroupId> {
         let hosted = self.with_node(|node| node.hosted().collect());
         hosted.unwrap_or_default()
     }
 
-    /// What the disk does wrong, and the size of what it holds.
+    /// Calls `change` on the machine's disk, to inject faults or to inspect its files.
     pub fn with_disk<T>(&self, change: impl FnOnce(&mut Disk) -> T) -> T {
         change(&mut self.state.borrow_mut().disk)
     }
 
-    /// Syncs that are under way or begin before this moment do not come back before it.
+    /// Blocks all current and future fsyncs until the time `until`.
     pub fn hang_disk(&self, until: Time) {
         self.state.borrow_mut().hangs_until = until;
     }
 
-    /// Ends the process like this around its next sync, when there is most to lose; it rises later.
+    /// Ends the process during or just after its next fsync, when most can be lost. It restarts later.
     pub fn lie_in_wait(&self, end: End) {
         self.state.borrow_mut().ambush = Some(end);
     }
 
-    /// Nothing happens around the next sync.
+    /// Cancels a kill or power cut that was scheduled for the next fsync.
     pub fn forget_ambush(&self) {
         self.state.borrow_mut().ambush = None;
     }
 
-    /// From now on the machine's work takes time on this processor, also after restarts.
+    /// Makes the node's work take simulated time on `cpu` from now on, also after restarts.
     pub fn set_cpu(&self, cpu: Cpu) {
         self.state.borrow_mut().cpu = Some(cpu);
     }
 
-    /// Moves the wall clock to this distance from the true time.
+    /// Sets the machine's wall clock `offset_ms` ahead of the true time.
     pub fn set_wall_offset(&self, offset_ms: i64) {
         self.state.borrow_mut().wall_offset_ms = offset_ms;
         self.cluster()
@@ -274,12 +272,12 @@ impl Host {
             .note_wall_offset(offset_ms);
     }
 
-    /// Starts a process from what the disk holds. Nothing happens if one runs.
+    /// Starts a process from the disk's contents, unless one is running.
     pub fn start(self: &Rc<Self>) {
         self.start_binary(None);
     }
 
-    /// The same with a program that knows this level, or with the one that happens to be there.
+    /// Starts a process whose binary supports the feature version `binary_level`, or else a random binary.
     fn start_binary(self: &Rc<Self>, binary_level: Option<u16>) {
         let cluster = self.cluster();
         let mut state = self.state.borrow_mut();
@@ -325,7 +323,7 @@ impl Host {
         self.keep_time(life);
     }
 
-    /// A node from the bytes of its directory, as the real shell does it.
+    /// Recovers a node from its data directory, as the real server does.
     fn load(
         self: &Rc<Self>,
         state: &mut State,
@@ -382,7 +380,7 @@ impl Host {
         if recovered.cut.is_some() {
             cluster.hit(Mark::TornTails);
         }
-        // The last frames may be superseded by this life's first ones: a flip there would be no damage.
+        // The new process may supersede the last two log writes, so flipping their bits may be harmless.
         let kept = state.synced.len().saturating_sub(2);
         state.synced.truncate(kept);
         self.load_later(state, &config, &mut recovered);
@@ -391,7 +389,6 @@ impl Host {
         Node::start(config, Some(recovered), snapshots, seed, effects)
     }
 
-    /// Ends the process, if one runs.
     pub fn end(self: &Rc<Self>, end: End) {
         let cluster = self.cluster();
         let process = {
@@ -412,20 +409,19 @@ impl Host {
         }
     }
 
-    /// Whether its process is of an older program.
     pub(super) fn runs_older_binary(&self) -> bool {
         let state = self.state.borrow();
         let process = state.process.as_ref();
         process.is_some_and(|process| process.binary_level < LEVEL_MAX)
     }
 
-    /// Ends the process and starts one of the newer program in its place.
+    /// Kills the process, and restarts it with the newest binary.
     pub(super) fn replace_binary(self: &Rc<Self>) {
         self.end(End::Killed);
         self.start_binary(Some(LEVEL_MAX));
     }
 
-    /// Ends the process for good and empties its directory.
+    /// Ends the process for good, and erases its data directory.
     pub(super) fn wipe(self: &Rc<Self>) {
         self.end(End::PowerCut);
         let state = &mut *self.state.borrow_mut();
@@ -442,14 +438,13 @@ impl Host {
         (state.is_wiped, state.is_lost) = (true, true);
     }
 
-    /// Stops the process where it stands.
     pub fn pause(&self) {
         if let Some(process) = &mut self.state.borrow_mut().process {
             process.is_paused = true;
         }
     }
 
-    /// Suspends the machine for so long. Both of its clocks miss that time.
+    /// Suspends the machine for this long. Its wall clock and its monotonic clock both miss that time.
     pub async fn suspend(self: &Rc<Self>, milliseconds: u64) {
         self.pause();
         self.cluster().world.sleep(ms(milliseconds)).await;
@@ -458,7 +453,7 @@ impl Host {
         self.resume();
     }
 
-    /// Lets a paused process go on: what peers sent comes first, and the missed ticks are one.
+    /// Resumes a paused process. Peers' messages are delivered first, and all missed ticks become one.
     pub fn resume(self: &Rc<Self>) {
         let mut state = self.state.borrow_mut();
         let Some(process) = state.process.as_mut().filter(|process| process.is_paused) else {
@@ -478,19 +473,19 @@ impl Host {
         self.schedule_turn(&mut state);
     }
 
-    /// Leaves the disk no free byte, or plenty, and tells the node as its shell would.
+    /// Makes the disk full or unlimited, and reports the free space to the node as the real server would.
     pub fn set_disk_full(self: &Rc<Self>, is_full: bool) {
         let bytes = if is_full { 0 } else { u64::MAX };
         self.with_disk(|disk| disk.conduct_mut().capacity = bytes);
         self.deliver_now(Incoming::DiskSpace(bytes));
     }
 
-    /// Blocks or opens the port for cluster clients and links. Open connections go on.
+    /// Blocks or allows new connections to the port that cluster clients, nodes and routers use.
     pub fn block_port(&self, is_blocked: bool) {
         self.state.borrow_mut().is_port_blocked = is_blocked;
     }
 
-    /// Opens a connection for a client, or for a router that listens to it; `None` if nobody is here.
+    /// Opens a connection to this node; `None` if it is down or the port is blocked.
     pub(crate) fn connect(
         self: &Rc<Self>,
         mode: PortMode,
@@ -507,7 +502,7 @@ impl Host {
         Some(connection)
     }
 
-    /// The connections that its process has accepted.
+    /// Returns the open connections that the node has accepted.
     pub(super) fn connections(&self) -> Vec<Rc<Connection>> {
         let state = self.state.borrow();
         state
@@ -517,7 +512,7 @@ impl Host {
             .collect()
     }
 
-    /// Breaks some connection under its client.
+    /// Breaks one random client connection. Returns false if there is none.
     pub(super) fn disconnect_one(self: &Rc<Self>) -> bool {
         let connection = {
             let mut state = self.state.borrow_mut();
@@ -537,7 +532,7 @@ impl Host {
         true
     }
 
-    /// Hands an event to the process, whichever life it is in.
+    /// Queues an event for the current process, if there is one.
     pub(super) fn deliver_now(self: &Rc<Self>, incoming: Incoming) {
         let life = self
             .state
@@ -550,7 +545,7 @@ impl Host {
         }
     }
 
-    /// Hands an event to the process if it is still in this life.
+    /// Queues an event for the process, unless it has ended since its start number `life`.
     pub(super) fn deliver(self: &Rc<Self>, life: u64, incoming: Incoming) {
         let mut state = self.state.borrow_mut();
         let State { process, prng, .. } = &mut *state;
@@ -558,7 +553,7 @@ impl Host {
             return;
         };
         let place = match incoming {
-            // What a disk reports comes at any place among the rest.
+            // A completed fsync may overtake other queued events.
             Incoming::Synced(_) => prng.index(process.inbox.len() + 1),
             _ => process.inbox.len(),
         };

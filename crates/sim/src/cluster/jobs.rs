@@ -1,11 +1,11 @@
-//! What jobs over the keyspace ask for: views that outlive a primary, and writers that are replaced.
+//! The requests of batch jobs over the keyspace: snapshots that survive a failover, and fenced writers.
 //!
-//! - A *view* is taken of all slots, by as many commands as it takes to cover each of them once. What was
-//!   written before is in it, what is written after is not, and every node that shows it shows the same:
-//!   whoever leads, restarts, or has the slots by then.
-//! - A *writer* is replaced by another in the middle of its work. Once the fence is raised on all slots its
-//!   writes must not be applied any more, those not either that were on their way before; and nothing must
-//!   keep out the other one.
+//! - A *view* is a named snapshot of all slots, taken by as many commands as it takes to cover each slot
+//!   once. It contains all earlier writes and no later ones. Every node that serves it returns the same data,
+//!   despite elections, restarts and slot moves.
+//! - A *writer* is replaced by another in the middle of its work. Once the fencing token is raised on all
+//!   slots, none of the old writer's writes may be applied, even those already in flight, and none of the new
+//!   writer's may be fenced off.
 
 use std::rc::Rc;
 
@@ -21,13 +21,13 @@ use super::workload::{Worker, request};
 use crate::checkers::time::WALL_START_MS;
 use crate::world::ms;
 
-/// How often somebody who goes over all slots asks before giving up.
+/// The most requests that a client sends to run one command on all slots.
 const ASKS_MAX: u64 = 60;
 
-/// Some slots, and the number of the request that covered them.
+/// The sets of slots that a command has covered, each with the number of the request that covered it.
 type Parts = Vec<(u64, SlotSet)>;
 
-/// The slots that a reply says are covered, and its result; `None` if it says nothing of the kind.
+/// Parses a shard's reply into the slots that it covers and its result; `None` for any other reply.
 pub(super) fn covered(reply: &Reply) -> Option<(SlotSet, &Reply)> {
     let Reply::Array(parts) = reply else {
         return None;
@@ -48,15 +48,15 @@ pub(super) fn covered(reply: &Reply) -> Option<(SlotSet, &Reply)> {
 }
 
 impl Worker {
-    /// Goes to any node, since these commands are none of a router's.
+    /// Connects to a random node, since routers do not support `KVORUM.VIEW` and `KVORUM.FENCE`.
     fn go_to_any_node(&self, mode: PortMode) {
         let nodes = self.client.cluster.options.nodes as u64;
         let node = self.client.below(nodes) as usize;
         self.client.go_to(node, mode);
     }
 
-    /// Sends a command for all slots, until each is covered by one reply. `args` are those of the request
-    /// of this number. `None` if it does not come to that.
+    /// Repeats a command for the remaining slots, until shards have answered for all of them. `args` builds
+    /// the arguments of the nth request. Returns `None` if that fails.
     async fn cover(&mut self, args: impl Fn(u64) -> Vec<String>) -> Option<Parts> {
         let cluster = Rc::clone(&self.client.cluster);
         let (mut left, mut parts) = (SlotSet::all(), Parts::new());
@@ -75,7 +75,7 @@ impl Worker {
             });
             match answer {
                 Answer::Done(reply) => {
-                    // There may be too many views already.
+                    // The reply may be an error, if the shard already keeps too many snapshots.
                     let (slots, _) = covered(&reply)?;
                     left.remove_all(&slots);
                     parts.push((number, slots));
@@ -96,7 +96,7 @@ impl Worker {
         matches!(answer, Answer::Done(Reply::Simple(_) | Reply::Int(_)))
     }
 
-    /// A view of all slots, read at any nodes for a while.
+    /// Takes a named snapshot of all slots (`KVORUM.VIEW`), and checks that random nodes serve it alike.
     pub(super) async fn pinned_view(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         let tag = self.unique();
@@ -144,7 +144,7 @@ impl Worker {
                 let text = format!("view {name} shows {page:?} and not {before} alone");
                 return cluster.fail("views", text);
             }
-            // Whatever else is in it is the same for ever.
+            // The other keys in the snapshot must never change either.
             if let Some(page) = self.page(&name, Slot(0), "*").await {
                 let known = first.get_or_insert_with(|| page.clone());
                 if *known != page {
@@ -159,7 +159,7 @@ impl Worker {
         }
     }
 
-    /// What a node shows of a view: of this slot, or from it on. `None` if it shows nothing.
+    /// Reads a page of a named snapshot: of `slot`, or from it on for the pattern `*`. `None` on failure.
     async fn page(&self, view: &str, slot: Slot, pattern: &str) -> Option<Reply> {
         let cluster = &self.client.cluster;
         let first = slot.to_string();
@@ -185,7 +185,7 @@ impl Worker {
                 cluster.hit(Mark::ViewsElsewhere);
                 None
             }
-            // The connection had ended, and the next one led to a router.
+            // The client has reconnected to a router, which does not support `KVORUM.VIEW`.
             Answer::Done(Reply::Error(text)) if text.starts_with("ERR views are an affair") => None,
             Answer::Done(reply) => {
                 cluster.hit(Mark::ViewsRead);
@@ -195,11 +195,11 @@ impl Worker {
         }
     }
 
-    /// A writer is replaced by another, and goes on all the same.
+    /// Raises a fencing token, and checks that writes with the old token are refused from then on.
     pub(super) async fn replaced_writer(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         let name = self.unique();
-        // Far behind whatever a clock that jumps may say.
+        // The fence expires in three days, so that most clock jumps do not reach its expiry time.
         let end = (WALL_START_MS + 3 * 24 * 3_600_000).to_string();
         let raise = |number: &'static str| {
             let args = ["KVORUM.FENCE", "RAISE", &name, &end, number].map(str::to_owned);
@@ -213,7 +213,7 @@ impl Worker {
             return;
         }
         for key in &keys {
-            // Of some nobody knows what becomes, and when.
+            // Some of these writes time out, and may still arrive after the fencing token is raised.
             self.client.ask(&[set(key, "1")]).await;
         }
         if self.cover(raise("2")).await.is_none() {
@@ -234,7 +234,7 @@ impl Worker {
                         continue;
                     }
                     (_, Answer::Refused | Answer::Unknown) => continue,
-                    // Its end has come at once.
+                    // A clock jump has made the fence expire early.
                     (_, Answer::Done(Reply::Error(text)))
                         if text.starts_with("NOFENCE ")
                             && cluster.options.has(Danger::ClockJump) =>

@@ -1,4 +1,4 @@
-//! What is checked while the simulation runs: every replica, after every turn.
+//! Runs the checkers during the simulation: on every replica, after every event-loop iteration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -30,30 +30,29 @@ use crate::checkers::time::ClockLead;
 use crate::checkers::versions::Versions;
 use crate::world::Time;
 
-/// A property that does not hold.
+/// A violation that a checker has found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
-    /// Which checker says so.
+    /// The name of the checker.
     pub checker: &'static str,
-    /// What it saw.
+    /// A description of the violation.
     pub text: String,
 }
 
-/// What a look at a node showed.
+/// The results of checking one node.
 #[derive(Default)]
 pub struct Seen {
-    /// What came to pass.
+    /// The coverage events that happened.
     pub marks: Vec<Mark>,
-    /// What must not be.
     pub failure: Option<Failure>,
-    /// What the shard manager's group has decided.
+    /// The requests that the shard manager has newly committed.
     pub decided: Vec<Decided>,
 }
 
-/// A checker's name, and what it saw.
+/// A checker's name, and a description of the violation that it found.
 type Wrong = (&'static str, String);
 
-/// All that is known of the replicas of one group.
+/// The checkers and observations for the replicas of one Raft group.
 #[derive(Default)]
 struct Group {
     elections: ElectionSafety,
@@ -63,36 +62,35 @@ struct Group {
     machine: StateMachine,
     replicas: Replicas,
     members: Members,
-    /// By machine: the replica that was last seen there.
+    /// The replica that was last observed on each machine.
     at: BTreeMap<usize, ReplicaId>,
-    /// By machine: the members, as far as the replica there last knew.
+    /// The newest membership that the replica on each machine knows.
     memberships: BTreeMap<usize, Arc<Membership>>,
-    /// By id: the members that were committed.
+    /// The committed memberships, by log index.
     committed: BTreeMap<Index, Arc<Membership>>,
-    /// How moves ended in its log.
+    /// The outcome of each slot move, as this group's log has decided it.
     ended: BTreeMap<MoveId, Ended>,
     repeated: u64,
 }
 
-/// All that is known of the replicas.
+/// Checks the invariants of all replicas while the simulation runs.
 pub struct Judge {
     groups: BTreeMap<GroupId, Group>,
     clock: LoggedClock,
     owners: Owners,
     loans: Loans,
-    /// The shard manager's group, if the nodes hold it.
+    /// The checker of the shard manager, if that runs as a Raft group on the nodes.
     managers: Option<Managers>,
     lead: ClockLead,
     turns: u64,
     now: Time,
-    /// What must be there at the end.
+    /// The outcomes of the writes to write-once keys, for the durability check at the end.
     pub ledger: Ledger,
-    /// The versions that clients have seen.
+    /// The key versions that clients have read.
     pub versions: Versions,
 }
 
 impl Judge {
-    /// A judge that has seen nothing.
     #[must_use]
     pub fn new(options: &Options) -> Self {
         Self {
@@ -109,35 +107,35 @@ impl Judge {
         }
     }
 
-    /// A node's wall clock was set to this distance from the true time.
+    /// Records that a node's wall clock was set `offset_ms` ahead of the true time.
     pub fn note_wall_offset(&mut self, offset_ms: i64) {
         self.lead.note_wall_offset(offset_ms);
     }
 
-    /// The bounds of the logged clock so far.
+    /// Returns the bounds recorded so far on the clocks by which the shards expire keys.
     #[must_use]
     pub fn clock(&self) -> Rc<LoggedClock> {
         Rc::new(self.clock.clone())
     }
 
-    /// Who serves which slots.
+    /// Returns the record of which shard serves each slot.
     pub(super) fn owners(&self) -> &Owners {
         &self.owners
     }
 
-    /// A learner is ordered to become a voter.
+    /// Records that the shard manager has requested a learner's promotion to voter.
     pub(super) fn promoted(&mut self, group: GroupId, replica: ReplicaId) {
         let group = self.groups.entry(group).or_default();
         group.members.promoted(replica, group.machine.last());
     }
 
-    /// It is proven that a learner does not become a voter.
+    /// Records that the group has refused to promote a learner to voter.
     pub(super) fn not_promoted(&mut self, group: GroupId, replica: ReplicaId) {
         let group = self.groups.entry(group).or_default();
         group.members.not_promoted(replica);
     }
 
-    /// A replica is ordered to be deleted, since its group went on without it.
+    /// Records that the group has removed a replica, and that its deletion was requested.
     pub(super) fn let_go(&mut self, group: GroupId, replica: ReplicaId) {
         self.groups
             .entry(group)
@@ -146,14 +144,14 @@ impl Judge {
             .let_go(replica);
     }
 
-    /// It is proven that a replica is deleted.
+    /// Records that a replica's deletion was confirmed.
     pub(super) fn deleted(&mut self, group: GroupId, replica: ReplicaId) {
         let group = self.groups.entry(group).or_default();
         group.members.deleted(replica);
         group.at.retain(|_, there| *there != replica);
     }
 
-    /// All sets of voters of which some replica may still need a majority, and on which machine it is.
+    /// Returns each set of voters of which a replica may still need a majority, with its machine.
     pub(super) fn sets_of_voters(&self) -> Vec<(usize, BTreeSet<NodeId>)> {
         let groups = self.groups.values();
         let known = groups.flat_map(|group| {
@@ -167,7 +165,7 @@ impl Judge {
         sets.filter(|(_, set)| !set.is_empty()).collect()
     }
 
-    /// The node begins another life.
+    /// Tells all checkers that a node has restarted.
     pub(super) fn restarted(&mut self, node: usize) {
         for group in self.groups.values_mut() {
             let Some(replica) = group.at.get(&node).copied() else {
@@ -185,10 +183,10 @@ impl Judge {
         }
     }
 
-    /// An issuer is told what became of an order: this, or that it is never carried out.
+    /// Checks the reply that a client got for an admin request. `None` means that it will never be executed.
     ///
     /// # Errors
-    /// If that is not so.
+    /// If the shard manager's log contradicts the reply.
     pub(super) fn told(&mut self, order: OrderName, reply: Option<&Reply>) -> Result<(), String> {
         let Some(managers) = &mut self.managers else {
             return Ok(());
@@ -199,7 +197,7 @@ impl Judge {
         }
     }
 
-    /// A node's frame leaves.
+    /// Records the terms, votes and acknowledgements in the messages that a node sends.
     pub(super) fn said(&mut self, messages: &[PeerMessage]) {
         for message in messages {
             if let PeerMessage::Raft {
@@ -215,7 +213,7 @@ impl Judge {
         }
     }
 
-    /// Looks at a node after a turn.
+    /// Runs all checkers on a node's replicas, after one of its event-loop iterations.
     pub(super) fn observe(&mut self, index: usize, node: &Node, has_read: bool, now: Time) -> Seen {
         let mut seen = Seen::default();
         self.now = now;
@@ -317,7 +315,8 @@ impl Judge {
         let Some(state) = replica.summary else {
             return Ok(());
         };
-        // No command changes the moves, and a busy state may never be seen between two entries.
+        // Record finished slot moves even partway through an entry: commands do not change them, and a busy
+        // replica may never be observed between two entries.
         if let Some(moves) = replica.moves.filter(|_| self.managers.is_some())
             && let ended = &mut self.groups.entry(id).or_default().ended
             && moves.ended.len() > ended.len()
@@ -325,11 +324,11 @@ impl Judge {
             ended.extend(moves.ended.iter().map(|(id, how)| (*id, *how)));
         }
         let Some((applied, keyspace)) = replica.state.filter(|_| replica.is_whole) else {
-            // It is like no other replica's, and clients see it all the same.
+            // A half-applied entry cannot be compared between replicas, but clients may see its effects.
             if id != MANAGER {
                 self.clock.applied(id, state.clock(), self.now);
                 self.loans.observe_unfinished(id, state);
-                // No command changes whose a slot is, and a state may be away between whole entries.
+                // Slot ownership can be checked partway through an entry, since no command changes it.
                 self.owners
                     .observe(id, state)
                     .map_err(|text| ("one-owner", text))?;
@@ -345,7 +344,7 @@ impl Judge {
         if !is_new {
             return Ok(());
         }
-        // The shard manager's group has no keys, and its clock says nothing of those of others.
+        // The shard manager's group has no keys, so its clock does not affect any key's expiry.
         if id != MANAGER {
             self.clock.applied(id, state.clock(), self.now);
 
@@ -357,7 +356,7 @@ impl Judge {
         (self.lead.check(node_id(index), state.clock(), self.now)).map_err(named("time"))
     }
 
-    /// What the shard manager's group has decided, and what the replica here makes of it.
+    /// Checks the shard manager's newly committed requests, and the state of its replica on this node.
     fn check_manager(&mut self, node: &Node, seen: &mut Seen) -> Result<(), Wrong> {
         let Some(managers) = &mut self.managers else {
             return Ok(());
@@ -384,7 +383,7 @@ impl Judge {
     }
 }
 
-/// Whether the logs of the groups have decided what closes a move or an order.
+/// Checks that the shard manager ends a slot move or membership change only as the shard's log decided.
 fn check_evidence(groups: &BTreeMap<GroupId, Group>, decided: &Decided) -> Result<(), String> {
     if decided.reply != Reply::Done {
         return Ok(());
@@ -426,7 +425,7 @@ fn check_evidence(groups: &BTreeMap<GroupId, Group>, decided: &Decided) -> Resul
     }
 }
 
-/// Where the voters of a membership live, and those that a joint phase leads away from.
+/// Returns the nodes of a membership's voters, and those of its old voters during joint consensus.
 fn places_of(membership: &Membership) -> [BTreeSet<NodeId>; 2] {
     let places = |voters: &BTreeSet<ReplicaId>| {
         let nodes = voters
@@ -437,5 +436,5 @@ fn places_of(membership: &Membership) -> [BTreeSet<NodeId>; 2] {
     [places(&membership.voters), places(&membership.outgoing)]
 }
 
-/// How many turns pass between two looks at all invariants of a node; they cost as much as a turn.
+/// The number of event-loop iterations per full check of a node's invariants, which costs as much as one.
 const CHECK_EVERY: u64 = 8;

@@ -1,5 +1,5 @@
-//! Clients of a database with `local-reads`. They raise counters in every way that leaves a stamp, and read
-//! them again at once. [`crate::checkers::staleness`] has the rules.
+//! Clients of a database with `local-reads` (bounded staleness). They increment counters in every way that a
+//! later local read must notice, and read them immediately. [`crate::checkers::staleness`] has the rules.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -25,16 +25,16 @@ pub(super) fn staleness(options: &Options) -> Staleness {
     bounds.parse().expect("a bound")
 }
 
-/// A client that stays with one front end: a machine, or behind those a router.
+/// A client that always uses the node or router `front`. Routers are numbered after the nodes.
 struct Reader {
     client: Client,
     front: usize,
     counters: Rc<RefCell<Counters>>,
-    /// With whether it tracks keys.
+    /// The connection, and whether it has `CLIENT TRACKING` on.
     connection: Option<(Rc<Connection>, bool)>,
 }
 
-/// Starts two clients and a subscriber at each front end, if the seed has local reads.
+/// Starts two clients and a subscriber at each node and router, if the run tests bounded-staleness reads.
 pub(super) fn start(cluster: &Rc<Cluster>) -> Vec<Joining<()>> {
     let (counters, mut clients) = (Rc::default(), Vec::new());
     let fronts = cluster.hosts().len() + cluster.routers().len();
@@ -51,7 +51,7 @@ pub(super) fn start(cluster: &Rc<Cluster>) -> Vec<Joining<()>> {
     clients
 }
 
-/// The manager moves the slots of small numbers.
+/// Returns a counter's key. Its hash tag is a small number, whose slot the simulator moves often.
 fn name_of(counter: usize) -> String {
     format!("{{{counter}}}counter")
 }
@@ -74,7 +74,7 @@ impl Reader {
         }
     }
 
-    /// Gives the reply to the last request. The client is impatient, so it also asks a node that is stopped.
+    /// Sends requests and returns the last reply. The timeout is short, so requests also reach paused nodes.
     async fn ask(&mut self, requests: &[Request]) -> Option<Reply> {
         let mut sent = Vec::new();
         if self.connection.is_none() {
@@ -148,7 +148,7 @@ impl Reader {
         Some(())
     }
 
-    /// Behind PTTL, the primary answers the GET.
+    /// Reads a counter and checks its staleness. With `is_at_primary`, a PTTL sends the GET to the primary.
     async fn read(&mut self, counter: usize, is_at_primary: bool) -> Option<()> {
         let (cluster, name) = (Rc::clone(&self.client.cluster), name_of(counter));
         let (front, now) = (self.front, cluster.world.now());
@@ -172,7 +172,7 @@ impl Reader {
         Some(())
     }
 
-    /// Reads each counter that a message names.
+    /// Subscribes to announcements of increments, and immediately reads each announced counter.
     async fn listen(mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         while !cluster.is_closing.get() && cluster.failure().is_none() {

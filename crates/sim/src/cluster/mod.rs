@@ -1,53 +1,54 @@
-//! A whole cluster in one thread: real nodes on fake machines, clients, misfortunes, and a judge that
-//! looks at every replica after every turn.
+//! A whole cluster in one thread: real nodes on simulated machines, clients, faults, and a *judge* that
+//! checks every replica after every event-loop iteration. A *seed* determines one whole run.
 //!
-//! - [`options`]: what a seed is about;
-//! - [`founding`]: what the cluster is made with;
+//! - [`options`]: the parameters of a run;
+//! - [`founding`]: the cluster's initial layout;
 //! - [`host`]: a machine and the process on it;
 //! - [`client`], [`reply`]: a client's end of a connection;
-//! - `operator`: an operator's;
+//! - `operator`: admin requests to a node;
 //! - [`router`]: a router and the machine under it;
-//! - [`workload`]: what clients ask for; `transactions` and `jobs` are parts of it;
+//! - [`workload`]: the clients' requests; `transactions` and `jobs` are parts of it;
 //! - [`spans`]: clients whose requests span shards;
 //! - `caches`: clients that track keys, and eviction;
-//! - [`schedule`]: what goes wrong, and when;
+//! - [`schedule`]: which faults are injected, and when;
 //! - [`drills`]: one fault at a time, which no client may notice;
 //! - `healing`: replicas catch up and moves end while the writers never stop;
 //! - [`distance`]: how many round trips requests take;
-//! - [`scale`]: what 24 nodes send to each other;
+//! - [`scale`]: the messages between 24 nodes;
 //! - `subscriptions`: a confirmed subscriber misses no message;
-//! - `upgrades`: two programs in one cluster;
-//! - [`judge`]: what is checked meanwhile;
+//! - `upgrades`: two versions of kvorum in one cluster;
+//! - [`judge`]: the checks during a run;
 //! - [`manager`]: slots move, replicas, shards and nodes come and go;
 //! - [`scenario`]: one seed from its beginning to the verdict;
-//! - [`coverage`]: what came to pass.
+//! - [`coverage`]: which events happened.
 //!
 //! # What a seed does
 //!
-//! - Each seed draws its own schedule of faults. A sync returns at any later moment. An event that
+//! - Each seed draws its own schedule of faults. An fsync completes at any later time. An event that
 //!   [`coverage`] counts and that never happens is a failure.
 //! - Half of the seeds have routers, which are killed, paused and stopped too. Clients also use the nodes'
-//!   one-Redis ports. A whole scan must show every key, even while slots move.
-//! - Half of the seeds begin with nodes that know only level 1, and upgrade them among the faults.
-//!   `crates/kvorum/tests/it/releases/upgrade.rs` does that with the released program.
+//!   ports that serve the cluster as a single Redis. A full SCAN must return every key, even while slots
+//!   move.
+//! - Half of the seeds begin with nodes of an older feature version, and upgrade them among the faults.
+//!   `crates/kvorum/tests/it/releases/upgrade.rs` does that with the released binary.
 //! - Clients of [`spans`] append numbers, transfer money, rename and watch. A checker looks for one order of
-//!   their transactions that respects real time, and another checks the locks and loans of every state. With
-//!   `--loans` a seed does little else. In a third of the seeds with a group 0, a few requests are enough to
-//!   bring their slots together.
-//! - With `--caches` clients keep copies, which must not stay stale. In a quarter of those seeds a database
-//!   is flooded, and evicts.
+//!   their transactions that respects real time, and another checks the keys that shards lock and lend to
+//!   each other. With `--loans` a seed does little else. In a third of the seeds with a group 0, a few
+//!   requests are enough for the shard manager to move their slots into one shard.
+//! - With `--caches` clients cache values, which must not stay stale. In a quarter of those seeds a database
+//!   is flooded with writes, and evicts keys.
 //! - Slots move all the time. Each slot has at most one owner, and its clock never steps back. In half of
 //!   the seeds replicas, shards and nodes come and go too.
-//! - In half of the seeds with a shard manager, the manager is group 0 of the nodes, and operators give and
-//!   repeat orders through any node. The judge applies its log to a state of its own, which every replica
-//!   and every watching node must hold. An order must happen once, its issuer must learn the outcome, and
-//!   the evidence that closes a move or an order must be in its group's log. In the other half the state is
-//!   kept beside the nodes, and chance gives orders that are stranger than any plan.
+//! - In half of the seeds with a shard manager, the manager is group 0 of the nodes, and operators send and
+//!   retry admin requests through any node. The judge applies its log to a reference state, which every
+//!   replica and every watching node must match. A request must run once, its client must learn the outcome,
+//!   and the reported outcome of a move or task must be in its group's log. In the other half the simulator
+//!   holds the manager's state, and applies random commands that no real manager would plan.
 //!
 //! # What is checked
 //!
-//! - After every turn, on every replica: election safety, log matching, leader completeness, state-machine
-//!   safety, equal states, promises kept over restarts, and no logged clock ahead of time.
+//! - After every event-loop iteration, on every replica: election safety, log matching, leader completeness,
+//!   state-machine safety, equal states, no Raft state lost in a restart, and no shard clock ahead of time.
 //! - In the clients' histories: linearizability by key with unknown outcomes left open, exactly once through
 //!   sessions, no acknowledged write lost, the order of a pipeline, expiry, and versions.
 //! - At the end: everything works again once the faults stop, and no message misses a confirmed subscriber.
@@ -106,10 +107,10 @@ use operator::Asked;
 use options::{Options, node_id};
 use router::RouterHost;
 
-/// Weather that would repeat this many frames of a thousand repeats all, where shards lend keys.
+/// From this rate of duplicated messages per thousand on, runs with cross-shard clients duplicate all.
 const ECHO_FROM: u64 = 150;
 
-/// A peer frame on its way.
+/// A batch of messages in transit between two nodes.
 struct Frame {
     from: NodeId,
     bytes: Bytes,
@@ -127,59 +128,57 @@ impl Payload for () {
     }
 }
 
-/// The cluster and all that belongs to its simulation.
+/// A simulated cluster with its network, routers, client histories and checkers.
 pub struct Cluster {
-    /// Its clock, queue and tasks.
+    /// The simulation's virtual clock, timers and tasks.
     pub world: World,
-    /// What the seed is about.
     pub options: Options,
-    /// What clients asked and were told, of the keys that all clients share.
+    /// The clients' requests and replies on shared keys, for the linearizability check.
     pub history: RefCell<History<KeyInput, Output>>,
-    /// What is checked.
     pub judge: RefCell<Judge>,
     neighbours: RefCell<Neighbours>,
     spans: RefCell<spans::Records>,
     net: Net<Frame, ()>,
-    /// By sender and receiver.
+    /// The one-way network links, indexed by sending and then by receiving machine.
     ends: Vec<Vec<EndId>>,
     hosts: RefCell<Vec<Rc<Host>>>,
     routers: RefCell<Vec<Rc<RouterHost>>>,
-    /// Who is told what the shard manager's group decides.
+    /// The driver of slot moves and membership changes, which is notified of the shard manager's commits.
     manager: RefCell<Weak<Manager>>,
     prng: RefCell<Prng>,
     coverage: RefCell<Coverage>,
     failure: RefCell<Option<Failure>>,
-    /// Frames of a thousand that arrive twice.
+    /// The number of messages per thousand that the network delivers twice.
     duplicates: Cell<u64>,
     operations: Cell<u64>,
     is_traced: bool,
-    /// Misfortunes are over: processes that end come back at once.
+    /// True once fault injection has ended. Processes that stop then restart immediately.
     is_calm: Cell<bool>,
-    /// Clients begin nothing new.
+    /// True once clients must send no new requests.
     is_closing: Cell<bool>,
-    /// Some wall clock is wrong, or was lately.
+    /// True while some node's wall clock is wrong, and for a few seconds afterwards.
     is_clock_wrong: Cell<bool>,
-    /// The next election ends with a power cut of all.
+    /// True if all machines are to lose power right after the next election.
     is_cut_at_election: Cell<bool>,
-    /// The sets of voters that the shard manager has ordered.
+    /// For each group, the nodes that will be its voters once the pending membership change finishes.
     voters_to_be: RefCell<Vec<BTreeSet<NodeId>>>,
-    /// A leader that is cut off from the other nodes: clients look what it says.
+    /// The machine of a leader that is cut off from the other nodes. Clients send it extra reads.
     lonely: Cell<Option<usize>>,
-    /// What operators wait for.
+    /// The admin requests that wait for a reply.
     asked: Asked,
-    /// Changes what the options tell a machine at its start.
+    /// A function that adjusts each node's configuration when it starts.
     configure: RefCell<Option<Configure>>,
     frame_observer: RefCell<Option<FrameObserver>>,
 }
 
-/// Is shown each frame that a machine sends to a node, with its length prefix.
+/// A callback that gets the sender, receiver and bytes (with length prefix) of each frame between nodes.
 type FrameObserver = Box<dyn Fn(usize, NodeId, &Bytes)>;
 
-/// A change of what a machine is told at its start.
+/// A function that adjusts a node's configuration when it starts.
 pub(crate) type Configure = Rc<dyn Fn(Config) -> Config>;
 
 impl Cluster {
-    /// A cluster of which nothing runs yet.
+    /// Creates a cluster in which no process runs yet.
     #[must_use]
     pub fn new(options: Options, is_traced: bool) -> Rc<Self> {
         let world = World::new(options.seed);
@@ -235,12 +234,12 @@ impl Cluster {
         cluster
     }
 
-    /// From now on machines are told something else at their start.
+    /// Applies `configure` to the configuration of every node that starts from now on.
     pub(crate) fn configure(&self, configure: Configure) {
         *self.configure.borrow_mut() = Some(configure);
     }
 
-    /// What a machine is told at its start, in its life number `life`.
+    /// Returns the configuration for a machine's node. `life` counts the starts of its process.
     fn config(&self, machine: usize, life: u64) -> Config {
         let config = self.options.config(machine, life);
         match &*self.configure.borrow() {
@@ -249,26 +248,24 @@ impl Cluster {
         }
     }
 
-    /// The machines.
     #[must_use]
     pub fn hosts(&self) -> Vec<Rc<Host>> {
         self.hosts.borrow().clone()
     }
 
-    /// The routers.
     #[must_use]
     pub fn routers(&self) -> Vec<Rc<RouterHost>> {
         self.routers.borrow().clone()
     }
 
-    /// Prints a line if somebody reads.
+    /// Prints a line with the simulated time, if tracing is on.
     pub fn trace(&self, line: impl FnOnce() -> String) {
         if self.is_traced {
             println!("{} {}", self.world.now(), line());
         }
     }
 
-    /// Prints how every node does, if somebody reads.
+    /// Prints the status of every node, if tracing is on.
     pub fn trace_status(&self) {
         for host in self.hosts() {
             let status = host.with_node(|node| format!("{:?}", node.status()));
@@ -276,7 +273,7 @@ impl Cluster {
         }
     }
 
-    /// A property does not hold. The first one counts.
+    /// Records a violation that `checker` has found. Only the first one of a run is kept.
     pub fn fail(&self, checker: &'static str, text: String) {
         self.trace(|| format!("FAILED {checker}: {text}"));
         self.failure
@@ -284,18 +281,18 @@ impl Cluster {
             .get_or_insert(Failure { checker, text });
     }
 
-    /// The first property that did not hold.
+    /// Returns the first violation that a checker has found, if any.
     #[must_use]
     pub fn failure(&self) -> Option<Failure> {
         self.failure.borrow().clone()
     }
 
-    /// It came to pass.
+    /// Counts one occurrence of a coverage event.
     pub fn hit(&self, mark: Mark) {
         self.coverage.borrow_mut().hit(mark);
     }
 
-    /// What came to pass so far.
+    /// Returns the coverage statistics of the run so far.
     #[must_use]
     pub fn coverage(&self) -> Coverage {
         let mut coverage = self.coverage.borrow().clone();
@@ -305,7 +302,7 @@ impl Cluster {
         coverage
     }
 
-    /// Requests were sent, and ended like this.
+    /// Adds the outcomes of clients' requests to the statistics.
     fn asked(&self, answers: &[Answer]) {
         self.operations
             .set(self.operations.get() + answers.len() as u64);
@@ -319,7 +316,7 @@ impl Cluster {
         }
     }
 
-    /// How many requests clients have sent.
+    /// Returns the number of requests that clients have sent.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.operations.get()
@@ -328,7 +325,7 @@ impl Cluster {
     fn saw(self: &Rc<Self>, seen: Seen) {
         let is_elected = seen.marks.contains(&Mark::Elections);
         if is_elected && self.is_cut_at_election.take() {
-            // While the votes are there, and the leader's first entry is not everywhere.
+            // Cut the power after the votes, but before the leader's first entry reaches all replicas.
             let moment = Duration::from_micros(self.prng.borrow_mut().below(4_000));
             let cluster = Rc::clone(self);
             self.world.after(moment, move || cluster.cut_power());
@@ -350,7 +347,7 @@ impl Cluster {
         self.manager.borrow().upgrade()
     }
 
-    /// Adds what a node's counters have grown by.
+    /// Adds the growth of a node's counters to the coverage statistics.
     fn count(&self, before: &Counters, after: &Counters) {
         type Count = fn(&Counters) -> u64;
         const COUNTS: &[(Mark, Count)] = &[
@@ -394,8 +391,8 @@ impl Cluster {
         }
     }
 
-    /// Whether a machine may be of no use for good: every group must keep a majority, of the members that it
-    /// has and of those that it is about to have, and enough machines must be left.
+    /// Returns whether a machine's data may be destroyed. Every group must keep a majority of both its
+    /// current and its upcoming voters, and enough undamaged machines must remain.
     #[must_use]
     pub fn may_lose(&self, index: usize) -> bool {
         let hosts = self.hosts();
@@ -405,7 +402,7 @@ impl Cluster {
             return false;
         }
         let victim = node_id(index);
-        // A manager of its own may take members away that it does not know to be the last good ones.
+        // A real shard manager may shrink a group to three voters, unaware of which ones are damaged.
         let counted_max = if self.options.seats() { 3 } else { usize::MAX };
         let survives = |voters: &BTreeSet<NodeId>| {
             let lost = voters
@@ -421,7 +418,7 @@ impl Cluster {
         sets.chain(to_be.iter()).all(survives)
     }
 
-    /// Frames to this machine reach its process from now on.
+    /// Connects a machine's newly started process to the network, so that it receives peers' messages.
     fn serve(&self, host: &Rc<Host>, life: u64) {
         let host = Rc::clone(host);
         let id = ServerId(host.index());
@@ -436,13 +433,13 @@ impl Cluster {
         self.net.delete_server(ServerId(index));
     }
 
-    /// Sends a frame, length prefix included, to a peer.
+    /// Sends a batch of messages (a frame, with its length prefix) to another node, sometimes twice.
     fn send(self: &Rc<Self>, from: usize, to: NodeId, frame: &Bytes) {
         if let Some(observe) = &*self.frame_observer.borrow() {
             observe(from, to, frame);
         }
         let end = self.ends[from][to.get() as usize - 1];
-        // In the worst weather the network repeats whole conversations, such as all steps of a loan.
+        // At the highest duplication rates, replay whole exchanges, such as a cross-shard transaction.
         let is_echo = self.duplicates.get() >= ECHO_FROM && self.options.spanners() > 0;
         let is_twice = is_echo || self.prng.borrow_mut().chance(self.duplicates.get(), 1000);
         let copies = if is_twice { 2 } else { 1 };
@@ -455,10 +452,10 @@ impl Cluster {
                 from: node_id(from),
                 bytes: frame.slice(kvorum_node::format::peer::PREFIX_BYTES..),
             };
-            // A copy may come long after.
+            // The duplicate may arrive up to 400 ms after the original.
             let late = copy
                 * match is_echo {
-                    // At twice the speed, so that the copy of an answer comes before the answer to a copy.
+                    // Replay at double speed, so that a duplicated reply beats the reply to a duplicate.
                     true => 400_000 - self.world.now().0 % 400_000 / 2,
                     false => self.prng.borrow_mut().below(300_000),
                 };
@@ -468,7 +465,7 @@ impl Cluster {
         }
     }
 
-    /// The peers' systems notice that a process is gone.
+    /// Resets the other nodes' connections to a killed process, as their operating systems would.
     fn notify_peers_of_reset(self: &Rc<Self>, index: usize) {
         for host in self
             .hosts()
@@ -481,7 +478,7 @@ impl Cluster {
         }
     }
 
-    /// All machines lose their power at once, and get it back one by one.
+    /// Cuts the power of all machines at once, and restarts each after a random delay.
     pub fn cut_power(self: &Rc<Self>) {
         if self.is_calm.get() {
             return;
@@ -494,7 +491,7 @@ impl Cluster {
         }
     }
 
-    /// Starts a machine's process again after a while.
+    /// Restarts a machine's process after up to three seconds, or after 10 ms once the faults have stopped.
     fn rise_later(self: &Rc<Self>, host: &Rc<Host>) {
         let delay = match self.is_calm.get() {
             true => 10,
@@ -504,12 +501,12 @@ impl Cluster {
         self.world.after(ms(delay), move || host.start());
     }
 
-    /// Switches the way from one machine to another on or off.
+    /// Enables or cuts the network link from one machine to another, in that direction only.
     pub fn enable(&self, from: usize, to: usize, is_enabled: bool) {
         self.net.enable(self.ends[from][to], is_enabled);
     }
 
-    /// The network is whole and quick again.
+    /// Ends all network partitions, message loss, delays and duplication.
     pub fn heal(&self) {
         for from in 0..self.options.machines() {
             for to in 0..self.options.machines() {
@@ -520,7 +517,7 @@ impl Cluster {
         self.net.set_weather(Weather::default());
     }
 
-    /// Changes what the network does to frames.
+    /// Sets how the network drops, delays and duplicates messages between nodes.
     pub fn set_weather(&self, weather: Weather, duplicates_per_mille: u64) {
         self.net.set_weather(weather);
         self.duplicates.set(duplicates_per_mille);

@@ -1,11 +1,11 @@
-//! Which keys have a slot to themselves.
+//! Tracks which keys are the only used key of their hash slot.
 //!
-//! A key that is watched and not there counts as changed when any key of its slot is removed: versions are
-//! those of the slot. So where clients have named another key of that slot, a transaction may be given up
-//! though nobody touched what it watches. That is rare, and no defect; elsewhere it is one.
+//! Missing keys share their slot's version, so a watched key that does not exist counts as changed when any
+//! key of its slot is removed. If clients have used another key of that slot, EXEC may therefore abort
+//! although nobody touched the watched key. That is rare, and no bug; in any other case it is one.
 //!
-//! The keys of an ordered database lie in the slot of their range, whatever their names are. The checker of
-//! owners knows those slots.
+//! The keys of a range-partitioned database lie in the slot of their range, whatever their hash. The checker
+//! `owners` knows those slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,17 +16,16 @@ use kvorum_resp::ArgsBuf;
 
 use super::client::Request;
 
-/// The keys that clients have named.
+/// Tracks the hash slots in which clients have used more than one key.
 #[derive(Default, Debug)]
 pub(super) struct Neighbours {
-    /// The first of each slot.
+    /// The first key that was used in each slot.
     first: BTreeMap<Slot, Vec<u8>>,
-    /// Slots of which there were others.
+    /// The slots in which more than one key was used.
     shared: BTreeSet<Slot>,
 }
 
 impl Neighbours {
-    /// Notes the keys of requests.
     pub(super) fn note(&mut self, requests: &[Request]) {
         requests.iter().for_each(|request| self.note_one(request));
     }
@@ -46,7 +45,7 @@ impl Neighbours {
         }
     }
 
-    /// Whether no other key of its slot was named.
+    /// Returns whether clients have used at most one key in this key's hash slot.
     pub(super) fn is_alone(&self, key: &[u8]) -> bool {
         !self.shared.contains(&slot_of(key))
     }

@@ -1,4 +1,4 @@
-//! What an operator asks of a machine, which a real node hears over its HTTP interface.
+//! An operator's admin requests, which a real node receives over its HTTP interface.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -21,13 +21,13 @@ pub(super) struct Asked {
 }
 
 impl Cluster {
-    /// Has the process on this machine, if there is one, do what an operator can ask of it.
+    /// Delivers an admin command, such as a shutdown or a snapshot, to the machine's process if it runs.
     pub(crate) fn control(&self, machine: usize, control: Control) {
         self.hosts()[machine].deliver_now(Incoming::Control(control));
     }
 
-    /// Gives a machine a request for the shard manager. The answer is there when the node has it; a process
-    /// that ends before never has.
+    /// Sends a request for the shard manager to a machine's node, and returns a future for the answer. No
+    /// answer comes if the process ends first.
     pub(crate) fn manage(&self, machine: usize, request: Request) -> Joining<Answer> {
         let token = self.asked.made.get() + 1;
         self.asked.made.set(token);
@@ -40,7 +40,7 @@ impl Cluster {
         joining
     }
 
-    /// The same, but nobody waits for longer than this.
+    /// Like [`Self::manage`], but the future yields `None` after `timeout`.
     pub(crate) fn manage_within(
         self: &Rc<Self>,
         machine: usize,
@@ -55,7 +55,7 @@ impl Cluster {
         answer
     }
 
-    /// A node says what became of a request.
+    /// Passes a node's answer to the task that waits for the admin request `token`.
     pub(super) fn managed(&self, token: u64, answer: Answer) {
         if let Some(promise) = self.asked.waiting.borrow_mut().remove(&token) {
             promise.keep(answer);

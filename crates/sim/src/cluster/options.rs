@@ -1,8 +1,8 @@
-//! What one seed is about: the size of the cluster, its limits, and which dangers it meets.
+//! The parameters of one run: the size of the cluster, its limits, and which faults are injected.
 //!
-//! Every seed leaves most dangers out. A run in which everything fails all the time never gets deep
-//! into any one of them: nodes that are always being killed never fill a log, and a full disk hides
-//! what a failed sync would have shown.
+//! Every seed leaves most kinds of fault out. A run in which everything fails all the time never explores any
+//! of them deeply: nodes that are always being killed never fill a log, and a full disk hides the effects of
+//! a failed fsync.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,13 @@ use crate::world::ms;
 /// The first group of the simulated cluster; often the only one.
 pub const GROUP: GroupId = GroupId(1);
 
-/// The port of node 0; a redirect names the node by it.
+/// A node's client port is this number plus its id, so the port in a `MOVED` reply identifies the node.
 pub const PORT_BASE: u16 = 7000;
 
-/// How long a node may be silent before its replicas are put elsewhere: not so long that it never happens.
+/// How long a node may be silent before its replicas are replaced. Short, so that it happens in runs.
 const NODE_DEAD_MS: u64 = 3_000;
 
-/// So low that ranges split, join and move by themselves, and a walk takes many entries.
+/// Thresholds so low that key ranges split, merge and move by themselves, two keys per log entry.
 const RANGE_LIMITS: RangeLimits = RangeLimits {
     bytes_max: 48 << 10,
     busy_per_second: 32,
@@ -37,18 +37,18 @@ const RANGE_LIMITS: RangeLimits = RangeLimits {
     walk_keys: 2,
 };
 
-/// A kind of misfortune.
+/// A kind of fault that the simulator can inject.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Danger {
-    /// Links between nodes are cut: one node off, a split, one direction, a bridge.
+    /// A network partition: around one node, in two halves, one-way, or with one node in both halves.
     Partition,
     /// The leader is cut off from the other nodes, and not from clients.
     LonelyLeader,
-    /// Frames are lost, delayed, mixed up and repeated.
+    /// Messages between nodes are lost, delayed, reordered and duplicated.
     Weather,
-    /// A process stands still, and goes on.
+    /// A process is paused, and later resumed.
     Pause,
-    /// A process is killed; what it wrote stays readable.
+    /// A process is killed. Its unsynced writes survive in the page cache.
     Kill,
     /// One node loses its power.
     PowerCut,
@@ -62,30 +62,25 @@ pub enum Danger {
     FlipLog,
     /// A bit of a snapshot flips.
     FlipSnapshot,
-    /// Syncs take long.
     SlowDisk,
-    /// A sync does not come back for seconds.
+    /// An fsync blocks for seconds.
     HangingDisk,
-    /// There is no room.
     FullDisk,
-    /// A sync fails.
     FailedSync,
-    /// A wall clock jumps.
     ClockJump,
-    /// An operator hands leadership over.
+    /// An operator transfers a group's leadership.
     Transfer,
     /// An operator asks for a snapshot.
     Snapshot,
-    /// An operator restarts a node in good order.
+    /// An operator restarts a node gracefully.
     Shutdown,
-    /// A node's directory is emptied.
+    /// A node's data directory is erased.
     Wipe,
     /// Clients' connections break.
     Disconnect,
 }
 
 impl Danger {
-    /// All of them.
     pub const ALL: &[Self] = &[
         Self::Partition,
         Self::LonelyLeader,
@@ -110,7 +105,7 @@ impl Danger {
         Self::Disconnect,
     ];
 
-    /// Whether a cluster of one node can meet it and come back.
+    /// Returns whether this fault applies to a single-node cluster, and such a cluster can recover from it.
     pub(crate) fn suits_one_node(self) -> bool {
         !matches!(
             self,
@@ -125,110 +120,106 @@ impl Danger {
     }
 }
 
-/// What one simulation is about.
+/// The parameters of one simulation run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The seed; everything else follows from it.
+    /// The random seed, which determines the whole run.
     pub seed: u64,
     /// How many nodes the cluster begins with.
     pub nodes: usize,
-    /// How many more there are, which hold nothing at first.
+    /// The number of spare machines, which can join as nodes later.
     pub spares: usize,
-    /// Whether replicas, shards and nodes come and go.
+    /// True if replicas, shards and nodes are added and removed during the run.
     pub changes: bool,
-    /// How many shards it begins with; each has a replica on every node of the beginning.
+    /// The number of initial shards. Each has a replica on every initial node.
     pub shards: u64,
-    /// Whether a shard manager, if there is anything for it to do, is a group of the nodes. See
-    /// [`Options::seats`].
+    /// True if the shard manager, when one is needed, runs as a Raft group on the nodes rather than inside
+    /// the simulator. See [`Options::seats`].
     pub is_seated: bool,
-    /// Whether groups begin with only three replicas, each group one node further than the last.
+    /// True if shard n starts with only three replicas, on the nodes n, n + 1 and n + 2.
     pub is_ring: bool,
     /// Whether the shard manager balances by load.
     pub balances: bool,
     /// Whether the cluster is made with `--shards auto`.
     pub adds_shards: bool,
-    /// Whether the cluster is made by an older program and upgraded meanwhile.
+    /// True if the cluster starts with an older binary, and is upgraded during the run.
     pub upgrades: bool,
-    /// Whether a few requests are enough for slots to be brought together.
+    /// True if a few requests that use several slots suffice to get those slots moved into one shard.
     pub is_eager: bool,
-    /// Whether the clients whose requests span shards use ordered databases, whose boundaries walk.
+    /// True if the cross-shard clients use range-partitioned databases, whose ranges split and merge.
     pub is_ordered: bool,
-    /// Whether one-Redis clients ask only for the order of each key.
+    /// True if clients send `KVORUM.ORDER KEY`, so that their pipelines are ordered only per key.
     pub orders_by_key: bool,
     /// Whether there are clients that track keys and cache them.
     pub has_caches: bool,
-    /// The bound of a database with local reads; 0 for none.
+    /// The staleness bound in milliseconds of a database that allows local reads; 0 for no such database.
     pub staleness_ms: u64,
-    /// Whether memory is short, and the database of those clients evicts.
+    /// True if memory is short, and the caching clients' database evicts keys.
     pub evicts: bool,
-    /// Whether even single commands are worth a parallel step, which takes up to two milliseconds.
+    /// True if replicas apply even single commands on another thread, which takes up to two milliseconds.
     pub has_threads: bool,
-    /// Whether even tiny values stay at their lenders, as remote keys.
+    /// True if cross-shard requests send commands to a key's shard instead of fetching even tiny values.
     pub has_remote_keys: bool,
-    /// How many routers there are.
     pub routers: usize,
-    /// The dangers that it meets.
+    /// The kinds of fault that are injected in this run.
     pub dangers: Vec<Danger>,
-    /// If there are any, it meets these in place of a storm.
+    /// Scripted faults to inject one at a time. If there are any, they replace the random faults.
     pub drills: &'static [Drill],
-    /// How long the storm lasts at least.
+    /// The minimum duration of the phase in which random faults are injected.
     pub storm: Duration,
-    /// How many operations clients ask for at least.
+    /// The minimum number of requests that clients send before the faults stop.
     pub operations_min: u64,
-    /// How many clients there are.
     pub clients: usize,
-    /// What the clients whose requests span shards do, phase after phase. Without a theme there are none.
+    /// The workloads that the cross-shard clients cycle through. If empty, the run has no such clients.
     pub themes: &'static [Theme],
-    /// How many things each of them does in a phase.
+    /// The number of actions that each cross-shard client performs before it switches to the next workload.
     pub phase_activities: u64,
     /// The longest pause of a client between two requests.
     pub think_max: Duration,
-    /// The longest time between two misfortunes.
+    /// The longest time between two injected faults.
     pub calm_max: Duration,
-    /// How long a frame between two nodes takes in good weather.
+    /// The network delay between two nodes when no fault is active.
     pub latency: Duration,
-    /// Whether the bytes on a link between nodes take exactly as long, and those of clients no time.
+    /// True if network delays are fixed: exactly `latency` between servers, and zero to clients.
     pub is_exact: bool,
-    /// The longest time from an event to the turn that takes it in.
+    /// The longest time from an event's arrival at a process to the event-loop iteration that handles it.
     pub turn_delay_max: Duration,
-    /// Length of a tick.
     pub tick_ms: u64,
-    /// Size of a log segment in bytes.
     pub segment_bytes: u32,
-    /// Above this many bytes of segments a node makes room in its log.
+    /// The total size of log segments above which a node frees old ones.
     pub log_bytes_target: u64,
     /// After how many bytes of log a snapshot is taken.
     pub snapshot_after: u64,
-    /// Whether small states are stored as large ones are: in turns, and as patches.
+    /// True if small states are snapshotted like large ones: one after another, and incrementally.
     pub plays_large: bool,
-    /// Whether a long step now and then keeps its shard busy for over a second.
+    /// True if a command applied on another thread sometimes blocks its shard for over a second.
     pub has_slow_steps: bool,
-    /// Bytes of entries in one message.
+    /// The most bytes of entries in one AppendEntries.
     pub append_bytes: usize,
-    /// Bytes of a snapshot in one message.
+    /// The size of a snapshot chunk.
     pub chunk_bytes: usize,
-    /// The longest time that a disk takes for a piece of a snapshot from a primary.
+    /// The longest time that a disk takes to write one chunk of a received snapshot.
     pub chunk_write_max: Duration,
     /// The longest time that a disk takes to read old entries.
     pub log_read_max: Duration,
-    /// Whether the seed is about replicas that catch up beside writers that never stop.
+    /// True if the run tests that replicas catch up while writes never stop.
     pub is_healing: bool,
-    /// Whether the seed is about workers that wait for queues of all shards.
+    /// True if the run tests clients that block on job queues in all shards.
     pub has_workers: bool,
-    /// Whether the first node hears nothing from the shard manager until the calm.
+    /// True if the first node gets no updates from the shard manager until the faults stop.
     pub has_deaf_node: bool,
-    /// Bytes of entries kept in memory.
+    /// The most bytes of log entries that a node keeps in memory.
     pub log_cache_bytes: u64,
-    /// How long a request waits before it is refused or unknown.
+    /// The time after which a node fails a request, as refused or with an unknown outcome.
     pub deadline_ms: u64,
-    /// The longest big value in bytes.
+    /// The maximum size in bytes of the workload's large values.
     pub big_value_max: u64,
-    /// The bug of every node, in a build for that.
+    /// The bug that is injected into every node to test the checkers, in builds that support it.
     pub planted: Planted,
 }
 
 impl Options {
-    /// What this seed is about.
+    /// Derives random options from `seed`.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
         let mut prng = Prng::new(seed ^ 0x5377_6172_6d00_0001);
@@ -301,19 +292,19 @@ impl Options {
         }
     }
 
-    /// How many machines there are.
+    /// Returns the number of machines, including the spare ones.
     #[must_use]
     pub fn machines(&self) -> usize {
         self.nodes + self.spares
     }
 
-    /// Whether a shard manager has anything to do.
+    /// Returns whether the run needs a shard manager, to move slots or replicas.
     #[must_use]
     pub fn is_managed(&self) -> bool {
         self.balances || self.shards > 1 || self.changes
     }
 
-    /// How many more clients there are, whose requests span shards.
+    /// Returns the number of additional clients that send cross-shard requests.
     #[must_use]
     pub fn spanners(&self) -> usize {
         if self.is_managed() && !self.themes.is_empty() {
@@ -323,21 +314,21 @@ impl Options {
         }
     }
 
-    /// Whether the nodes hold the shard manager's group. If not, its state is kept beside them.
+    /// Returns whether the shard manager runs as a Raft group on the nodes, rather than inside the simulator.
     #[must_use]
     pub fn seats(&self) -> bool {
         self.is_seated && self.is_managed()
     }
 
-    /// Replicas, shards and nodes come and go, if there are nodes for it.
+    /// Enables adding and removing replicas, shards and nodes, unless the cluster has only one node.
     pub fn make_changes(&mut self) {
         if self.nodes > 1 {
             (self.changes, self.spares) = (true, 3);
         }
     }
 
-    /// The same seed with a short storm in which nearly all requests span shards, so that every misfortune
-    /// meets some loan.
+    /// Adapts the options for a short run in which nearly all requests span shards, so that every fault
+    /// interrupts a cross-shard request.
     #[must_use]
     pub fn about_loans(self) -> Self {
         Self {
@@ -353,14 +344,14 @@ impl Options {
         }
     }
 
-    /// The same seed with a short storm in which crowds of clients share flights of reads, and epochs.
-    /// Scripts and transactions meet them in every second phase, and older programs take part as they were
-    /// drawn.
+    /// Adapts the options for a short run in which many clients pipeline at the same moment, so that their
+    /// reads and writes are batched together. Scripts and transactions join in every second phase, and
+    /// upgrades stay as the seed chose them.
     #[must_use]
     pub fn about_crowds(self) -> Self {
         Self {
             themes: &[Theme::Crowds, Theme::Appends],
-            // Distant nodes have no epochs.
+            // Nodes batch their clients' writes with each other's only if they are close together.
             latency: self.latency / 4,
             upgrades: self.upgrades,
             phase_activities: 10,
@@ -368,7 +359,7 @@ impl Options {
         }
     }
 
-    /// The same seed with a short storm in which one client takes marks while the others transfer money.
+    /// Adapts the options for a short run in which one client snapshots all shards during bank transfers.
     #[must_use]
     pub fn about_marks(self) -> Self {
         Self {
@@ -377,7 +368,7 @@ impl Options {
         }
     }
 
-    /// The same seed with a short storm in which clients use documents and Bloom filters.
+    /// Adapts the options for a short run in which clients use JSON documents and Bloom filters.
     #[must_use]
     pub fn about_documents(self) -> Self {
         Self {
@@ -386,19 +377,19 @@ impl Options {
         }
     }
 
-    /// The same seed with a short storm in which clients search.
+    /// Adapts the options for a short run in which clients use search indexes.
     #[must_use]
     pub fn about_search(self) -> Self {
         let mut options = Self {
             themes: &[Theme::Search],
             ..self.about_loans()
         };
-        // The other clients count on their keys with deadlines.
+        // Run no ordinary client if keys with a TTL are evicted: it expects them to last until they expire.
         options.clients = usize::from(!options.evicts_documents());
         options
     }
 
-    /// The same seed with a short storm in which most scripts and transactions only read, and primaries fail.
+    /// Adapts the options for a short run of mostly read-only scripts and transactions, with failovers.
     #[must_use]
     pub fn about_readers(mut self) -> Self {
         for danger in [Danger::LonelyLeader, Danger::Kill] {
@@ -408,7 +399,7 @@ impl Options {
         }
         Self {
             nodes: self.nodes.max(3),
-            // The races disturb the readers, so half of the seeds have none.
+            // The staged races pause nodes and so disturb the readers. Half of the runs leave them out.
             themes: match self.seed % 4 {
                 0 | 1 => &[Theme::Readers],
                 _ => &[Theme::Readers, Theme::Readers, Theme::Races],
@@ -418,12 +409,12 @@ impl Options {
         }
     }
 
-    /// Whether memory is short, and indexed documents with a deadline are evicted.
+    /// Returns whether memory is short in this run, so that indexed documents with a TTL are evicted.
     pub(super) fn evicts_documents(&self) -> bool {
         self.themes == [Theme::Search] && self.seed % 4 == 3
     }
 
-    /// The same seed with a short storm in which clients use ordered databases.
+    /// Adapts the options for a short run in which clients use range-partitioned databases.
     #[must_use]
     pub fn about_ranges(self) -> Self {
         Self {
@@ -434,24 +425,24 @@ impl Options {
         }
     }
 
-    /// The same seed with a short storm in which clients cache what they read.
+    /// Adapts the options for a short run in which clients cache values with `CLIENT TRACKING`.
     #[must_use]
     pub fn about_caches(self) -> Self {
         Self {
             has_caches: true,
             evicts: self.seed.is_multiple_of(4),
-            // One shard has no moves, which empty the caches.
+            // Slot moves flush the clients' caches, so some runs have only one shard.
             shards: 1 + self.seed % 3,
             routers: self.routers.max(1),
             is_eager: false,
             themes: &[],
-            // The keys that cannot be evicted must fit into memory.
+            // Keep values small, since the databases without eviction must fit into the memory limit.
             big_value_max: 1_300,
             ..self.about_loans()
         }
     }
 
-    /// The same seed with a short storm in which one database has local reads.
+    /// Adapts the options for a short run in which one database allows reads with bounded staleness.
     #[must_use]
     pub fn about_local_reads(self) -> Self {
         Self {
@@ -462,8 +453,8 @@ impl Options {
         }
     }
 
-    /// The same seed with these drills, for clients of a router. Six nodes stand in three zones if one is
-    /// lost.
+    /// Adapts the options for a run with only these scripted faults, and clients of a router. If one fault
+    /// takes down a zone, the cluster has six nodes in three zones.
     #[must_use]
     pub fn about_drills(self, drills: &'static [Drill]) -> Self {
         let has_zones = drills.contains(&Drill::LoseZone);
@@ -482,13 +473,13 @@ impl Options {
             clients: 6,
             themes: &[],
             deadline_ms: 5_000,
-            // A follower that takes a snapshot for every few entries has no receipts.
+            // Avoid snapshots: a follower that installs one lacks the stored replies that retries need.
             log_cache_bytes: 1 << 20,
             ..self
         }
     }
 
-    /// The same seed with blocked workers, whom moves and drills must not disturb.
+    /// Adapts the options for a run with clients that block on queues, through slot moves and failovers.
     #[must_use]
     pub fn about_workers(self) -> Self {
         Self {
@@ -497,11 +488,11 @@ impl Options {
         }
     }
 
-    /// The same seed with small limits, slow snapshots, and writers that never stop.
+    /// Adapts the options for a run with small limits, slow snapshots, and writers that never stop.
     #[must_use]
     pub fn about_healing(self) -> Self {
         let changes = self.seed % 4 == 3;
-        // Each replica is to come back with its own data.
+        // Leave out faults that destroy a log, since each replica must catch up from its own data.
         let is_harmless = |danger: &Danger| !matches!(danger, Danger::FlipLog | Danger::Wipe);
         Self {
             is_healing: true,
@@ -516,8 +507,8 @@ impl Options {
             themes: &[],
             chunk_bytes: 600,
             chunk_write_max: ms(40),
-            // A read takes a part of a segment. In some seeds the reads are only about as fast as the
-            // writers.
+            // Each read covers part of a log segment, so scale its time. In a quarter of the runs, reading
+            // old entries barely keeps up with new writes.
             log_read_max: ms(
                 u64::from(self.segment_bytes >> 15) * if self.seed % 4 == 1 { 20 } else { 4 }
             ),
@@ -527,7 +518,7 @@ impl Options {
         }
     }
 
-    /// The limit on the data of each node.
+    /// Returns the memory limit of each node, if the run has one.
     fn memory_bytes_max(&self) -> Option<u64> {
         let is_tight = self.is_healing && self.seed.is_multiple_of(4);
         let for_healing = is_tight.then_some(super::healing::MEMORY_BYTES_MAX);
@@ -539,23 +530,23 @@ impl Options {
                 .then_some(super::spans::search::MEMORY_BYTES_MAX))
     }
 
-    /// The zone of a machine.
     pub(super) fn zone_of(&self, machine: usize) -> Option<&'static str> {
         self.drills
             .contains(&Drill::LoseZone)
             .then(|| ["a", "b", "c"][machine / 2])
     }
 
-    /// Whether this danger is met.
+    /// Returns whether this kind of fault is injected in the run.
     #[must_use]
     pub fn has(&self, danger: Danger) -> bool {
         self.dangers.contains(&danger)
     }
 
-    /// Each replica hands over at another point. That delays elections, which a drill has no time for.
+    /// Returns the work after which `node` moves a running command to another thread. Some runs vary it by
+    /// node, but not those with scripted failovers, since that delays elections.
     fn timeout_units(&self, node: usize) -> u64 {
         if self.themes.contains(&Theme::Races) {
-            // One race needs a short run, and the other a long one.
+            // One staged race needs a script that stays below this limit, the other one above it.
             return 200_000;
         }
         match self.seed.is_multiple_of(3) && self.drills.is_empty()
@@ -567,7 +558,7 @@ impl Options {
         }
     }
 
-    /// One replica hands all commands to other threads, one some, and one none.
+    /// Returns the least work that `node` applies on another thread: any, only larger batches, or none.
     fn parallel_units_min(&self, node: usize) -> Option<u64> {
         [Some(0), Some(1_000), None][(node + self.seed as usize / 5) % 3]
             .filter(|_| self.has_threads)
@@ -582,10 +573,10 @@ impl Options {
         }
     }
 
-    /// What node `node` (from 0) is told in its life number `life`.
+    /// Returns the configuration of the machine `node` (from 0). `life` counts the starts of its process.
     #[must_use]
     pub fn config(&self, node: usize, life: u64) -> Config {
-        // Of nodes that come later one learns later.
+        // A node starts out knowing the initial nodes and itself. It learns of the others at run time.
         let ids = (1..=self.nodes as u64).map(NodeId).chain([node_id(node)]);
         let (meeting_ticks, meetings_min) = match self.is_eager {
             true => (PHASE_MS / self.tick_ms, 1),
@@ -631,7 +622,7 @@ impl Options {
             parallel_command_units_min: 0,
             retirement_delay_ticks: 0,
             turn_units: match node {
-                // One is slow: it applies an entry over many turns.
+                // Make the second node slow: it needs many event-loop iterations to apply one entry.
                 1 => 2_000,
                 _ => kvorum_node::limits::TURN_UNITS,
             },
@@ -656,34 +647,34 @@ impl Options {
     }
 }
 
-/// Half of the seeds are about one shard: there misfortunes get deepest.
+/// Picks the number of shards. Half of the runs have one, so that all faults hit the same Raft group.
 fn draw_shards(seed: u64) -> u64 {
     let mut prng = Prng::new(seed ^ 0x5368_6172_6473_0001);
     *prng.pick(&[1, 1, 1, 2, 2, 3]).expect("a choice")
 }
 
-/// In half of the seeds replicas come and go; in the others misfortunes get deepest.
+/// Picks whether membership changes. Half of the runs have none, to explore the faults more deeply.
 fn draw_changes(seed: u64) -> bool {
     Prng::new(seed ^ 0x4368_616e_6765_0001).chance(1, 2)
 }
 
-/// In half of the seeds with a shard manager it is a group like others, with all that this brings; in the
-/// others orders are stranger than any plan, since chance gives them.
+/// Picks whether the shard manager runs as a real Raft group. In the other half of the runs the simulator
+/// plays it, and issues random commands that no real manager would plan.
 fn draw_seated(seed: u64) -> bool {
     Prng::new(seed ^ 0x5365_6174_6564_0001).chance(1, 2)
 }
 
-/// In half of the seeds two programs share the cluster for a while.
+/// Picks whether the cluster is upgraded from an older binary, as in half of the runs.
 fn draw_upgrades(seed: u64) -> bool {
     Prng::new(seed ^ 0x5570_6772_6164_0001).chance(1, 2)
 }
 
-/// In a third of the seeds slots come together; in the others their loans go on.
+/// Picks whether slots that requests use together quickly move into one shard, as in a third of the runs.
 fn draw_eager(seed: u64) -> bool {
     Prng::new(seed ^ 0x4561_6765_7200_0001).chance(1, 3)
 }
 
-/// What nodes prove to each other.
+/// The secret with which nodes and routers authenticate their connections to nodes.
 pub(super) const LINK_KEYS: LinkKeys = LinkKeys {
     key: Some([1; 32]),
     other: None,
@@ -691,19 +682,19 @@ pub(super) const LINK_KEYS: LinkKeys = LinkKeys {
     need_secret: false,
 };
 
-/// In half of the seeds there are routers. There most clients use them or the nodes' one-Redis ports.
+/// Picks the number of routers (stateless proxies), which is zero in half of the runs.
 fn draw_routers(seed: u64) -> usize {
     let mut prng = Prng::new(seed ^ 0x526F_7574_6572_0001);
     *prng.pick(&[0, 0, 1, 2]).expect("a choice")
 }
 
-/// The id of node `node`, counted from 0.
+/// Returns the node id for a machine's index, which counts from 0.
 #[must_use]
 pub fn node_id(node: usize) -> NodeId {
     NodeId(node as u64 + 1)
 }
 
-/// The node whose port this is, from 0, and which of its ports it is.
+/// Returns the machine index and the kind of port that a `host:port` address refers to.
 pub(super) fn port_at(address: &str) -> (usize, PortMode) {
     let port = address
         .rsplit(':')
@@ -716,7 +707,6 @@ pub(super) fn port_at(address: &str) -> (usize, PortMode) {
     }
 }
 
-/// Where a node is reached.
 #[must_use]
 pub fn addresses_of(node: NodeId) -> Addresses {
     let port = PORT_BASE + node.get() as u16;

@@ -1,35 +1,29 @@
-//! Replies as a client reads them. Written apart from the store's own codec: it must not share
-//! a mistake with it.
+//! A client's RESP parser. It is separate from the server's codec, so that the two cannot share a bug.
 
 use std::rc::Rc;
 
-/// One reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// `+text`.
     Simple(String),
-    /// `-text`.
     Error(String),
-    /// `:number`.
     Int(i64),
-    /// `$length`, or null.
+    /// A bulk string; `None` for null.
     Bulk(Option<Rc<[u8]>>),
-    /// `*length`.
     Array(Vec<Reply>),
 }
 
 impl Reply {
-    /// Reads one RESP2 reply off the front of `bytes`; `None` while it is not whole. Returns how many
-    /// bytes it took.
+    /// Parses one RESP2 reply from the start of `bytes`, and returns it with its length. Returns `None` if
+    /// the reply is incomplete.
     ///
     /// # Panics
-    /// If the bytes are no reply at all.
+    /// If the bytes are not valid RESP.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<(Self, usize)> {
         Self::parse_version(bytes, 2)
     }
 
-    /// Its texts and numbers, separated by spaces. A null is `nil`.
+    /// Returns the reply's strings and numbers, separated by spaces. A null becomes `nil`.
     #[must_use]
     pub fn args(&self) -> String {
         match self {

@@ -1,7 +1,7 @@
-//! A router and the machine under it: the real brain with a fake shell around it.
+//! A simulated router (a stateless proxy): the real router logic with simulated I/O around it.
 //!
-//! Its clients are clients like those of nodes, and its links to nodes are connections like theirs. It has
-//! no disk: a killed one comes back knowing nothing, and what it had taken is answered by nobody.
+//! It has the same clients as the nodes, and connects to the nodes as they do. It has no disk: a killed
+//! router restarts without any state, and its pending requests are never answered.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ use super::sockets::{Arrival, Server, Sockets};
 use crate::checkers::time::true_time;
 use crate::world::ms;
 
-/// One thing that waits for the next turn.
+/// An event that waits for the router's next event-loop iteration.
 enum Incoming {
     Socket(Arrival),
     Tick,
@@ -42,14 +42,14 @@ struct State {
 }
 
 impl State {
-    /// The process, if it is still in this life.
+    /// Returns the process, unless it has ended since its start number `life`.
     fn in_life(&mut self, life: u64) -> Option<&mut Process> {
         let process = self.process.as_mut();
         process.filter(|process| process.life == life)
     }
 }
 
-/// One router's machine.
+/// The simulated machine of one router (a stateless proxy).
 pub struct RouterHost {
     index: usize,
     cluster: Weak<Cluster>,
@@ -69,7 +69,7 @@ impl Server for RouterHost {
 
 impl RouterHost {
     pub(super) fn new(index: usize, cluster: &Rc<Cluster>) -> Self {
-        // Chances of its own: without routers a seed is what it is without this file.
+        // Use a separate random generator, so that creating routers does not shift the run's other draws.
         let seed = cluster.options.seed ^ 0x526F_7574_6572_0002;
         Self {
             index,
@@ -89,7 +89,7 @@ impl RouterHost {
             .expect("routers live in their cluster")
     }
 
-    /// Whether it runs and sends bursts.
+    /// Returns whether the router is up, and keeps the order of a pipeline across shards.
     pub(super) fn has_bursts(&self) -> bool {
         let process = &mut self.state.borrow_mut().process;
         process
@@ -97,7 +97,7 @@ impl RouterHost {
             .is_some_and(|process| process.router.front().has_bursts())
     }
 
-    /// Moves the wall clock to this distance from the true time.
+    /// Sets the router's wall clock `offset_ms` ahead of the true time.
     pub fn set_wall_offset(&self, offset_ms: i64) {
         self.wall_offset_ms.set(offset_ms);
     }
@@ -119,7 +119,7 @@ impl RouterHost {
         };
         let router = RouterCore::new(Config {
             seeds: seeds.collect(),
-            // Without the secret its links are answered in order, like those of the first release.
+            // Nodes answer a router without the cluster secret in order, as in kvorum's first release.
             links: if has_secret {
                 LINK_KEYS
             } else {
@@ -167,7 +167,7 @@ impl RouterHost {
             .is_some_and(|process| process.life == life)
     }
 
-    /// Kills it, stops it for a while, or ends it in good order, now and then, as long as the storm lasts.
+    /// Kills, pauses or gracefully restarts the router at random times, until fault injection ends.
     pub fn meet_misfortunes(self: &Rc<Self>) {
         let cluster = self.cluster();
         if cluster.options.dangers.is_empty() {
@@ -199,7 +199,7 @@ impl RouterHost {
         }));
     }
 
-    /// The process is gone: clients are told by the system, and so are the nodes.
+    /// Ends the router's process, and closes its connections to clients and nodes.
     fn end(&self) {
         let Some(process) = self.state.borrow_mut().process.take() else {
             return;
@@ -227,7 +227,7 @@ impl RouterHost {
         }
     }
 
-    /// Lets a paused process go on; missed ticks are one.
+    /// Resumes a paused process. All missed ticks become one.
     pub fn resume(self: &Rc<Self>) {
         let mut state = self.state.borrow_mut();
         let Some(process) = state.process.as_mut().filter(|process| process.is_paused) else {
@@ -241,7 +241,7 @@ impl RouterHost {
         self.schedule_turn(&mut state);
     }
 
-    /// Opens a connection for a client; `None` if nobody listens.
+    /// Opens a client connection to the router; `None` if it is down.
     pub(super) fn connect(self: &Rc<Self>, listener: Option<Listener>) -> Option<Rc<Connection>> {
         let mut state = self.state.borrow_mut();
         let process = state.process.as_mut()?;
@@ -277,7 +277,7 @@ impl RouterHost {
         cluster.world.after(delay, move || host.turn(life));
     }
 
-    /// Takes in what waits, and carries out what the router asks for.
+    /// Runs one event-loop iteration: passes the queued events to the router, and executes its effects.
     fn turn(self: &Rc<Self>, life: u64) {
         let cluster = self.cluster();
         let mut state = self.state.borrow_mut();

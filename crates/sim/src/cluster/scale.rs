@@ -1,4 +1,4 @@
-//! A cluster without faults of its own, in which tests check exact answers and count messages between nodes.
+//! A cluster without random faults, in which tests check exact replies and count messages between nodes.
 //!
 //! The nodes form a ring. Shard *n* is led by node *n*, and has replicas on the next two. The shard manager
 //! lives on the first three nodes.
@@ -30,16 +30,14 @@ const TIMEOUT_MS: u64 = 3_000;
 /// One message from a node to another.
 #[derive(Clone, Debug)]
 pub struct Sent {
-    /// When it left.
     pub at: Time,
     pub from: NodeId,
     pub to: NodeId,
     pub message: PeerMessage,
 }
 
-/// The running cluster.
+/// A running cluster for scripted tests, in which shard n has replicas on node n and the next two.
 pub struct Ring {
-    /// Its machines, network and clock.
     pub cluster: Rc<Cluster>,
     sent: Rc<RefCell<Vec<Sent>>>,
 }
@@ -52,11 +50,10 @@ pub enum Port {
     Router(usize),
 }
 
-/// A client's connection.
 pub struct Session(Rc<Connection>);
 
 impl Options {
-    /// The same seed as a [`Ring`] with one router. With `upgrades`, its nodes begin with an older program.
+    /// Adapts the options for a [`Ring`] of 24 nodes and one router.
     #[must_use]
     pub fn about_scale(self) -> Self {
         Self {
@@ -73,7 +70,7 @@ impl Options {
         }
     }
 
-    /// The same seed as a [`Ring`] of three nodes, with two routers. Only the first router has the secret.
+    /// Adapts the options for a [`Ring`] of three nodes and two routers, one without the cluster secret.
     #[must_use]
     pub fn about_ports(self) -> Self {
         Self {
@@ -87,7 +84,7 @@ impl Options {
 }
 
 impl Ring {
-    /// Starts a cluster, lets it come to rest, and runs a test in it.
+    /// Starts a cluster, waits six simulated seconds for it to settle, and runs `test` on it.
     ///
     /// # Panics
     /// If a checker fails.
@@ -122,30 +119,29 @@ impl Ring {
         })
     }
 
-    /// The machine of a node.
     #[must_use]
     pub fn host(&self, node: u64) -> Rc<Host> {
         Rc::clone(&self.cluster.hosts()[node as usize - 1])
     }
 
-    /// Restarts a node with the newest program.
+    /// Restarts a node with the newest binary.
     pub fn upgrade(&self, node: u64) {
         self.host(node).replace_binary();
     }
 
-    /// Delays what is sent to a node on its present connections, which include the links of other front ends.
+    /// Delays the requests on a node's open connections, including those from other nodes and routers.
     pub fn stall_requests(&self, node: u64, milliseconds: u64) {
         (self.host(node).connections().iter()).for_each(|link| link.stall(ms(milliseconds)));
     }
 
-    /// Delays what a node answers on its present connections.
+    /// Delays the replies on a node's open connections.
     pub fn stall_answers(&self, node: u64, milliseconds: u64) {
         for link in self.host(node).connections() {
             link.stall_answers(ms(milliseconds));
         }
     }
 
-    /// Loses all that a node answers on its present connections.
+    /// Drops all further replies on a node's open connections.
     pub fn lose_answers(&self, node: u64) {
         (self.host(node).connections().iter()).for_each(|link| link.is_deaf.set(true));
     }
@@ -158,12 +154,12 @@ impl Ring {
         }
     }
 
-    /// Switches the frames from one node to another on or off.
+    /// Enables or cuts the network link from one node to another, in that direction only.
     pub fn enable(&self, from: u64, to: u64, is_enabled: bool) {
         (self.cluster).enable(from as usize - 1, to as usize - 1, is_enabled);
     }
 
-    /// Forgets what the checkers have found, after a recovery has dropped acknowledged writes on purpose.
+    /// Clears the checkers' failure, after a forced recovery has dropped acknowledged writes on purpose.
     pub fn accept_losses(&self) {
         self.cluster.failure.take();
     }
@@ -174,22 +170,20 @@ impl Ring {
         self.sent.take()
     }
 
-    /// Connects to a node's one-Redis port.
+    /// Connects to a node's port that serves the whole cluster as a single Redis.
     #[must_use]
     pub fn connect(&self, node: u64) -> Session {
         self.connect_at(Port::Redis(node))
     }
 
-    /// Connects to the first router.
     #[must_use]
     pub fn connect_router(&self) -> Session {
         self.connect_at(Port::Router(0))
     }
 
-    /// Connects to any port.
     ///
     /// # Panics
-    /// If its process is down.
+    /// If the port's node or router is down.
     #[must_use]
     pub fn connect_at(&self, port: Port) -> Session {
         let connection = match port {
@@ -200,7 +194,7 @@ impl Ring {
         Session(connection.expect("a process that runs"))
     }
 
-    /// The one-Redis ports of all routers, and then of all nodes.
+    /// Returns the ports that serve the cluster as a single Redis: those of all routers, then of all nodes.
     #[must_use]
     pub fn ports(&self) -> Vec<Port> {
         let options = &self.cluster.options;
@@ -221,7 +215,7 @@ impl Ring {
 }
 
 impl Session {
-    /// Sends a pipeline of commands, whose words are separated by spaces, and waits for as many replies.
+    /// Sends a pipeline of commands, whose arguments are separated by spaces, and waits for their replies.
     pub async fn ask(&self, lines: &[&str]) -> Vec<Reply> {
         let requests = lines
             .iter()
@@ -231,24 +225,23 @@ impl Session {
             .await
     }
 
-    /// Runs one command whose words may have spaces.
+    /// Runs one command whose arguments may contain spaces.
     pub async fn query_with_args(&self, args: &[&str]) -> Reply {
         let mut replies = self.0.exchange(&[request(args)], ms(TIMEOUT_MS)).await;
         replies.pop().expect("a reply")
     }
 
-    /// Runs one command, and returns the [words](Reply::args) of all that has arrived by then.
+    /// Runs one command, and returns its reply and any earlier unread ones as [text](Reply::args).
     pub async fn say(&self, line: &str) -> String {
         Reply::Array(self.ask(&[line]).await).args()
     }
 
-    /// Switches to RESP3.
     pub async fn use_resp3(&self) {
         self.0.version.set(3);
         assert!(self.say("HELLO 3").await.contains("proto 3"));
     }
 
-    /// Sends a pipeline of commands, and waits for nothing.
+    /// Sends a pipeline of commands without waiting for replies.
     pub fn tell(&self, lines: &[&str]) {
         let mut bytes = Vec::new();
         for line in lines {
@@ -257,12 +250,12 @@ impl Session {
         self.send(&bytes);
     }
 
-    /// Sends bytes, and waits for nothing.
+    /// Sends raw bytes without waiting for replies.
     pub fn send(&self, bytes: &[u8]) {
         self.0.send(bytes);
     }
 
-    /// The replies and messages that have come since the last request or call.
+    /// Returns the replies and pushed messages that have arrived and were not returned yet.
     pub async fn received(&self) -> Vec<Reply> {
         self.0.exchange(&[], ms(0)).await
     }

@@ -1,9 +1,9 @@
-//! One seed from its beginning to the verdict.
+//! Runs one seed from its start to the verdict.
 //!
-//! Two acts. In the storm anything may go wrong and safety is watched: after every turn of every
-//! node, and with every answer. Then everything is made good, and within a bounded time all live nodes
-//! must come to the same state and a write must succeed. At last everything that was ever written is
-//! read, and the whole history is judged.
+//! A run has two phases. In the *storm*, random faults are injected, and safety is checked after every
+//! event-loop iteration and every reply. Then all faults are repaired, and within a bounded time all live
+//! nodes must converge and a write must succeed. Finally every key that was ever written is read, and the
+//! whole history is checked.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -24,22 +24,20 @@ use crate::checkers::expiry::LoggedStrings;
 use crate::checkers::liveness::{has_converged, position};
 use crate::world::{Joining, ms};
 
-/// How long the clients' last requests, the nodes' agreement, and one write may each take when all
-/// is well.
+/// The limit on each wait after the faults stop: for the clients' last requests, for the replicas to
+/// converge, and for one write.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often the map may change after the storm. Moving every slot of the widest plan takes a third of it.
+/// The most changes of the cluster map after the faults stop. The largest rebalancing needs a third of it.
 const CHANGES_MAX: u32 = 1000;
 
-/// How many steps the search for an order of one key's operations may take.
+/// The most steps of the linearizability search for one key.
 const SEARCH_BUDGET: u64 = 20_000_000;
 
-/// What a seed came to.
+/// The result of one run.
 #[derive(Debug)]
 pub struct Report {
-    /// What does not hold, if anything.
     pub failure: Option<Failure>,
-    /// What came to pass.
     pub coverage: Coverage,
 }
 
@@ -62,7 +60,7 @@ pub fn run(options: Options, is_traced: bool) -> Report {
         failure: cluster.failure(),
         coverage: cluster.coverage(),
     };
-    // Tasks and timers hold the cluster that holds them.
+    // Drop the remaining tasks and timers, which form reference cycles with the cluster.
     let ended = catch_unwind(AssertUnwindSafe(|| {
         world.run_to_end(std::future::ready(()));
     }));
@@ -124,7 +122,7 @@ async fn play(cluster: Rc<Cluster>) {
     }
 }
 
-/// Lets the storm pass, until clients have done enough.
+/// Waits while faults are injected, until enough time has passed and clients have sent enough requests.
 async fn storm(cluster: &Rc<Cluster>) {
     let options = &cluster.options;
     let end = options.storm.as_micros() as u64;
@@ -132,7 +130,7 @@ async fn storm(cluster: &Rc<Cluster>) {
         cluster.world.sleep(ms(500)).await;
         let now = cluster.world.now().0;
         let is_enough = now >= end && cluster.operations() >= options.operations_min;
-        // A storm that lets nothing through is not interesting for longer than this.
+        // Stop at four times the planned duration, even if the faults let too few requests through.
         if cluster.failure().is_some() || is_enough || now >= 4 * end {
             return;
         }
@@ -146,8 +144,8 @@ async fn clients_end(cluster: &Rc<Cluster>, clients: Vec<Joining<()>>) -> bool {
     .await
 }
 
-/// How many slots are still to be moved is chance, so what has a bound is the time to the next change of
-/// the map, and their number.
+/// Waits until all slot moves have finished, and returns false on failure. Their number is random, so this
+/// limits the time between changes of the cluster map, and the number of changes.
 pub(super) async fn moves_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
     for _ in 0..CHANGES_MAX {
         let epoch = manager.epoch();
@@ -166,8 +164,8 @@ pub(super) async fn moves_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool 
     false
 }
 
-/// The level that every group must reach. A lost node that nothing has replaced may hold an upgrade up: the
-/// others cannot know that it will not return with the older program.
+/// Returns the feature version that every group must reach. A lost node that was not replaced may block an
+/// upgrade, since the others cannot know that it will not return with the older binary.
 fn level_due(cluster: &Cluster, manager: &Manager) -> u32 {
     let mut voters = manager.groups().into_iter().flat_map(|(_, voters)| voters);
     match voters.any(|voter| cluster.hosts()[voter].is_lost()) {
@@ -222,7 +220,7 @@ async fn write_succeeds(cluster: &Rc<Cluster>) -> bool {
     wait(cluster, "a write", || writing.is_over()).await
 }
 
-/// Waits until it is so; false if that takes too long, or if something else failed.
+/// Waits until `is_so` returns true. Returns false on a timeout, or if a checker has failed.
 pub(super) async fn wait(cluster: &Rc<Cluster>, what: &str, is_so: impl Fn() -> bool) -> bool {
     let end = cluster.world.now() + TIMEOUT;
     while cluster.failure().is_none() {

@@ -1,8 +1,7 @@
-//! What goes wrong, and when.
+//! Injects random faults. The phase in which it does so is called the *storm*.
 //!
-//! Misfortunes overlap: each is a task that strikes, waits, and makes good again. What cannot be made
-//! good (a damaged log) strikes at most a minority. When the storm is over [`calm`] makes everything
-//! good at once.
+//! Faults overlap: each is a task that causes the fault, waits, and repairs it. A fault that cannot be
+//! repaired (a corrupt log) hits at most a minority. At the end, [`calm`] repairs everything at once.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,10 +19,9 @@ use crate::disk::Conduct;
 use crate::net::Weather;
 use crate::world::{Time, ms};
 
-/// One day, in milliseconds.
 const DAY_MS: u64 = 86_400_000;
 
-/// Begins the storm; it goes on until [`calm`].
+/// Starts injecting random faults, until [`calm`] is called.
 pub fn start(cluster: &Rc<Cluster>) {
     upgrades::start(cluster);
     if cluster.options.dangers.is_empty() {
@@ -36,7 +34,7 @@ pub fn start(cluster: &Rc<Cluster>) {
     drop(cluster.world.spawn(storm.rage()));
 }
 
-/// Ends the storm: everything is whole again, and every node runs that can.
+/// Stops injecting faults, repairs the network, disks and clocks, and starts every process that can run.
 pub fn calm(cluster: &Rc<Cluster>) {
     cluster.is_calm.set(true);
     cluster.is_cut_at_election.set(false);
@@ -83,7 +81,7 @@ impl Storm {
     }
 }
 
-/// One misfortune.
+/// The task that injects one fault, and later repairs it.
 struct Strike {
     cluster: Rc<Cluster>,
     prng: Prng,
@@ -139,7 +137,7 @@ impl Strike {
         self.cluster.world.sleep(pause).await;
     }
 
-    /// The group whose leader suffers.
+    /// Picks the group whose leader a fault targets: the first shard or the shard manager.
     fn group(&mut self) -> GroupId {
         match self.cluster.options.seats() && self.prng.chance(1, 2) {
             true => MANAGER,
@@ -147,7 +145,7 @@ impl Strike {
         }
     }
 
-    /// Any machine; often the one that leads, which matters most.
+    /// Picks a machine for a fault. Prefers a leader's, where a fault matters most.
     fn host(&mut self) -> Rc<Host> {
         let hosts = self.cluster.hosts();
         let group = self.group();
@@ -168,14 +166,14 @@ impl Strike {
         for from in 0..nodes {
             for to in 0..nodes {
                 let is_cut = match shape {
-                    // One node off.
+                    // Isolate one node.
                     0 => from == victim || to == victim,
-                    // A split.
+                    // Split the nodes into two sides.
                     1 => sides[from] != sides[to],
-                    // Deaf, or dumb.
+                    // Let one node only send, or only receive.
                     2 => to == victim,
                     3 => from == victim,
-                    // A bridge: one node still hears both sides.
+                    // Split the nodes into two sides, but let one node reach both.
                     _ => {
                         sides[victim] = !sides[other];
                         from != other && to != other && sides[from] != sides[to]
@@ -194,7 +192,7 @@ impl Strike {
         }
     }
 
-    /// Whoever leads is cut off from the others and goes on, as it thinks, with clients that read there.
+    /// Cuts a leader off from the other nodes, while clients keep reading from it, to provoke stale reads.
     async fn lonely_leader(&mut self) {
         let cluster = Rc::clone(&self.cluster);
         let hosts = cluster.hosts();
@@ -253,7 +251,7 @@ impl Strike {
         host.start();
     }
 
-    /// Now, or at the next election, when votes have been given and nothing came of them yet.
+    /// Cuts the power of all machines, either now or right after the next election.
     fn power_cut_of_all(&mut self) {
         match self.prng.chance(1, 2) {
             true => self.cluster.is_cut_at_election.set(true),
@@ -261,8 +259,8 @@ impl Strike {
         }
     }
 
-    /// One leader after the other falls, soon after it was elected: some entries of each are on some
-    /// disks, and which of them last is decided by the ones after (Raft paper, figure 8).
+    /// Kills several leaders in a row, each soon after its election. Each leaves entries on only some disks,
+    /// and later leaders decide which of them survive (Raft paper, figure 8).
     async fn falling_leaders(&mut self) {
         let cluster = Rc::clone(&self.cluster);
         let group = self.group();
@@ -294,7 +292,7 @@ impl Strike {
         }
     }
 
-    /// What a killed process left in the page cache is read, believed, and then lost with the power.
+    /// Kills and restarts processes, which then trust unsynced data in the page cache, and cuts the power.
     async fn kill_then_power_cut(&mut self) {
         let hosts = match self.prng.chance(1, 2) {
             true => self.cluster.hosts(),
@@ -328,7 +326,7 @@ impl Strike {
         }
     }
 
-    /// Ends a process, flips a bit, and starts it again; if a minority at most suffers.
+    /// Stops a process, flips a bit on its disk, and restarts it, unless that would cost a group its quorum.
     fn flip(&mut self, flip: impl Fn(&Host) -> bool) -> bool {
         let host = self.host();
         if !self.cluster.may_lose(host.index()) {
@@ -348,7 +346,7 @@ impl Strike {
         has_flipped
     }
 
-    /// Somebody empties a directory, and what starts there with the same flags is another node.
+    /// Erases a node's data directory, if every group keeps its quorum. The old node must not come back.
     fn wipe(&mut self) {
         let host = self.host();
         if self.cluster.options.changes && self.cluster.may_lose(host.index()) {
@@ -395,7 +393,7 @@ impl Strike {
         host.with_disk(|disk| disk.conduct_mut().capacity = Conduct::default().capacity);
     }
 
-    /// One clock at a time is wrong: with two of three there is no median to go by.
+    /// Makes one node's wall clock wrong for seconds. Never two at once, which would spoil a median of three.
     async fn clock_jump(&mut self) {
         if self.cluster.is_clock_wrong.replace(true) {
             return;
@@ -411,7 +409,7 @@ impl Strike {
         host.set_wall_offset(if ahead { distance } else { -distance });
         self.sleep(300, 5_000).await;
         host.set_wall_offset(0);
-        // What was heard of it goes stale a while later.
+        // Wait until the other nodes' samples of the wrong clock have expired.
         self.sleep(3_000, 5_000).await;
         self.cluster.is_clock_wrong.set(false);
     }

@@ -1,4 +1,4 @@
-//! The sockets of a front end, in a node's process or a router's: its clients, and its links to nodes.
+//! The simulated sockets of a node or router: connections from clients, and its own (*links*) to nodes.
 
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -11,7 +11,7 @@ use super::Cluster;
 use super::client::{Connection, Listener, Received};
 use super::options::port_at;
 
-/// What has happened at a socket, and waits for the next turn.
+/// A socket event that waits for the process's next event-loop iteration.
 pub(super) enum Arrival {
     Opened(ConnId, PortMode),
     Closed(ConnId),
@@ -22,12 +22,12 @@ pub(super) enum Arrival {
     LinkBytes(LinkId, Vec<u8>),
 }
 
-/// A machine that takes connections.
+/// A simulated machine that accepts connections: a node or a router.
 pub(super) trait Server {
-    /// Hands something to its process, if that is still in this life.
+    /// Queues a socket event for the process, unless it has ended since its start number `life`.
     fn arrived(self: Rc<Self>, life: u64, arrival: Arrival);
 
-    /// Whether its process is still in this life, and not paused.
+    /// Returns whether the process with the start number `life` is still alive and not paused.
     fn is_running(&self, life: u64) -> bool;
 }
 
@@ -35,9 +35,9 @@ pub(super) struct Sockets {
     server: Weak<dyn Server>,
     life: u64,
     pub(super) connections: BTreeMap<ConnId, Rc<Connection>>,
-    /// What came for connections that are not to be read.
+    /// The bytes that have arrived on connections from which the server has paused reading.
     unread: BTreeMap<ConnId, Vec<Vec<u8>>>,
-    /// The numbers of closed connections, under their next generation.
+    /// The ids of closed connections, ready for reuse with an incremented generation.
     free: Vec<ConnId>,
     links: BTreeMap<LinkId, Rc<Connection>>,
 }
@@ -58,7 +58,7 @@ impl Sockets {
         }
     }
 
-    /// A new connection, and what the process is to be told of it.
+    /// Accepts a connection. Returns the client's end, and the event that announces it to the process.
     pub(super) fn accept(
         &mut self,
         cluster: &Cluster,
@@ -78,7 +78,7 @@ impl Sockets {
         (connection, Arrival::Opened(conn, mode))
     }
 
-    /// The event for the front end, if there is one now.
+    /// Converts a socket event into an event for the node or router; `None` if it is buffered or obsolete.
     pub(super) fn event<'a>(&mut self, arrival: &'a Arrival) -> Option<Event<'a>> {
         Some(match *arrival {
             Arrival::Opened(conn, mode) => Event::Opened {
@@ -119,7 +119,7 @@ impl Sockets {
         })
     }
 
-    /// Carries an effect out; gives what the process is to be told next.
+    /// Executes a socket effect of the node or router. Returns the socket events that result from it.
     pub(super) fn carry_out(
         &mut self,
         effect: Effect,
@@ -155,7 +155,7 @@ impl Sockets {
         Vec::new()
     }
 
-    /// Connects to a node, a while later.
+    /// Opens a connection to the node at `address`, after one network delay.
     fn dial(&self, link: LinkId, address: &str, cluster: &Rc<Cluster>) {
         let ((node, mode), server, life) = (port_at(address), self.server.clone(), self.life);
         let tell = move |arrival| {
@@ -178,7 +178,7 @@ impl Sockets {
         });
     }
 
-    /// The process is gone, and the system tells the other ends.
+    /// Closes all connections of a process that has ended, as its operating system would.
     pub(super) fn close_all(&self) {
         self.connections
             .values()

@@ -1,8 +1,9 @@
 //! A message that is published after a confirmed SUBSCRIBE reaches the subscriber, at whichever node.
 //!
-//! A storm loses messages, so this is judged when it is over. A client publishes at the very moment at which
-//! another has its confirmation, which is sooner than a frame travels. Sometimes the subscriber's node cannot
-//! reach the publisher's for a while. That loses reports of subscribers and no message, so the promise holds.
+//! Faults lose messages, so this is checked after they stop. A client publishes at the very moment at which
+//! another gets its confirmation, before any further message can pass between their nodes. Sometimes the
+//! subscriber's node cannot reach the publisher's for some time. That loses the reports of who subscribes,
+//! but no published message, so the guarantee holds.
 
 use std::rc::Rc;
 
@@ -18,19 +19,19 @@ use super::reply::Reply;
 use super::workload::request;
 use crate::world::ms;
 
-/// The name of this checker.
+/// The name under which this checker's failures are reported.
 pub(crate) const CHECKER: &str = "subscriptions";
 
-/// For the way of a request and its reply, and for a tick that has just begun.
+/// The time allowed for a request and its reply to travel, plus one timer tick.
 const TRAVEL_MS_MAX: u64 = 100;
 
-/// After a fault, the nodes have heard each other's reports in this time.
+/// The time after a fault within which all nodes have exchanged their lists of subscriptions.
 const RECOVERY_MS: u64 = CONFIRMATION_MS_MAX;
 
 /// A command that subscribes, and the command that publishes to it.
 struct Kind {
     subscribe: &'static str,
-    /// What follows the channel's name in the subscription.
+    /// The text appended to the channel's name when subscribing: `*` for a pattern.
     suffix: &'static str,
     publish: &'static str,
 }
@@ -59,7 +60,7 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
         return;
     }
     cluster.world.sleep(ms(RECOVERY_MS)).await;
-    // Only the last race meets a fault, so no other has to wait for its end.
+    // Cut the network only in the last attempt, so that no other has to wait for the recovery.
     let cut_ms = prng.range(1, CONFIRMATION_MS_MAX * 3 / 2);
     for (number, cut_ms) in [0, 0, 0, cut_ms].into_iter().enumerate() {
         prng.shuffle(&mut hosts);
@@ -81,7 +82,7 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
         .await
         {
             Ok(()) => cluster.hit(Mark::MessagesBehindSubscriptions),
-            // A node may still be ending, or be removed meanwhile.
+            // Not a failure: one of the nodes has shut down or left the cluster meanwhile.
             Err(_) if cut_ms == 0 && !are_connected(first, second) => return,
             Err(text) => {
                 let (subscriber, publisher) = (node_id(first.index()), node_id(second.index()));
@@ -95,7 +96,7 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
     }
 }
 
-/// Whether two nodes are in service, and hear each other.
+/// Returns whether two nodes are in service, and have recently received messages from each other.
 fn are_connected(one: &Host, other: &Host) -> bool {
     let hears = |host: &Host, peer: &Host| {
         let is_heard = |node: &Node| {
@@ -113,7 +114,7 @@ fn are_connected(one: &Host, other: &Host) -> bool {
     hears(one, other) && hears(other, one)
 }
 
-/// Subscribes at the first node and publishes at the second, which does not hear the first for `cut_ms`.
+/// Subscribes at `first` and publishes at `second`, while messages from `first` to it are lost for `cut_ms`.
 async fn race(
     cluster: &Rc<Cluster>,
     first: &Rc<Host>,

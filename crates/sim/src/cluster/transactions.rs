@@ -1,11 +1,11 @@
-//! Transactions, and what must be true of them.
+//! Clients' MULTI/EXEC transactions, and their checks.
 //!
-//! - An append that is guarded by a WATCH is possible only where the key still holds what was read behind the
-//!   WATCH: so it stands in the key's history, and no update is lost between the two.
-//! - Two keys of one slot are changed against each other. Whoever reads both, in one command or in a
+//! - An append that is guarded by a WATCH may run only if the key still holds the value read after the WATCH.
+//!   The key's history records that condition, so a lost update fails the linearizability check.
+//! - An amount is moved between two keys of one slot. A client that reads both, in one command or in a
 //!   transaction, finds that their sum is zero.
-//! - A key that nobody else knows is watched, and then changed or left alone: EXEC must know which, also
-//!   where the key is as it was before, and where its slot has moved meanwhile.
+//! - A key that no other client uses is watched, and then changed or left alone. EXEC must detect which, even
+//!   if the key has its old value again, or its slot has moved meanwhile.
 
 use std::rc::Rc;
 
@@ -18,13 +18,12 @@ use super::reply::Reply;
 use super::workload::{Worker, request};
 use crate::world::ms;
 
-/// What EXEC did.
 enum Exec {
-    /// The replies of its commands.
+    /// The transaction ran, with these replies.
     Run(Vec<Reply>),
-    /// A watched key had changed.
+    /// EXEC aborted, because a watched key had changed.
     NotRun,
-    /// It certainly was not carried out, for another reason.
+    /// The transaction certainly did not run, for a reason other than WATCH.
     Refused,
     Unknown,
 }
@@ -46,7 +45,7 @@ pub(super) fn integer(reply: &Reply) -> Option<i64> {
 }
 
 impl Worker {
-    /// One of them.
+    /// Runs one random transaction, and checks its result.
     pub(super) async fn transaction(&mut self) {
         match self.client.below(10) {
             0..4 => self.guarded_append().await,
@@ -55,7 +54,7 @@ impl Worker {
         }
     }
 
-    /// Sends a transaction of these commands, and says what became of it.
+    /// Sends the commands between MULTI and EXEC, and returns the outcome.
     async fn exec(&self, commands: &[Request]) -> Exec {
         let cluster = &self.client.cluster;
         let may_watch = self.may_watch.take();
@@ -81,11 +80,11 @@ impl Worker {
                 cluster.hit(Mark::WatchesBroken);
                 Exec::NotRun
             }
-            // One of its commands was refused while it was queued.
+            // One of the transaction's commands was refused while it was queued.
             Some(Answer::Done(Reply::Error(text))) if text.starts_with("EXECABORT ") => {
                 Exec::Refused
             }
-            // What is watched is a key of another slot.
+            // A WATCH left over from an abandoned transaction names a key in another slot.
             Some(Answer::Done(Reply::Error(text)))
                 if may_watch && text.starts_with("CROSSSLOT ") =>
             {
@@ -100,7 +99,7 @@ impl Worker {
         }
     }
 
-    /// Time passes, in which others change what is watched, and slots move.
+    /// Sleeps for a random time, so that other clients can change watched keys and slots can move.
     async fn think(&self, most_ms: u64) {
         let pause = ms(self.client.below(most_ms));
         self.client.cluster.world.sleep(pause).await;

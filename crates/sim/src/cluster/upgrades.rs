@@ -1,9 +1,9 @@
-//! Two programs in one cluster, while it is upgraded.
+//! A rolling upgrade: two versions of kvorum in one cluster.
 //!
-//! In half of the seeds the cluster is made by an older program: nodes that know one to five levels. After
-//! a while operators put the newer one in its place, node by node, and whatever ends in between may come back
-//! with either, as long as its directory allows: an upgrade can be undone until the level is raised. What an
-//! older program would have to refuse must not be asked of it.
+//! In half of the seeds the cluster is created by an older binary, which supports one to five feature
+//! versions (*levels*). Operators later install the newer one, node by node. A node that stops meanwhile may
+//! restart with either, if its data directory allows: an upgrade can be rolled back until the level is
+//! raised. An older binary must never be sent anything that it would have to refuse.
 
 use std::rc::Rc;
 
@@ -16,7 +16,7 @@ use super::host::Host;
 use super::reply::Reply;
 use crate::world::ms;
 
-/// The highest level that a program knows which starts now, on a directory with data of this level.
+/// Picks the binary for a node whose data has feature version `level`, and returns the highest it supports.
 pub(super) fn binary_level(cluster: &Cluster, level: u32, prng: &mut Prng) -> u16 {
     let older = match cluster.options.seed % 7 {
         _ if matches!(cluster.options.seed % 17, 7..=11) => LEVEL_FIRST + 4,
@@ -35,12 +35,12 @@ pub(super) fn binary_level(cluster: &Cluster, level: u32, prng: &mut Prng) -> u1
     }
 }
 
-/// Whether the newer program is there yet.
+/// Returns whether the upgrade has begun, which it does a quarter of the way through the faults.
 fn has_begun(cluster: &Cluster) -> bool {
     u128::from(cluster.world.now().0) >= cluster.options.storm.as_micros() / 4
 }
 
-/// Operators upgrade one node after the other.
+/// Starts a task that upgrades one node after the other, if the run has an upgrade.
 pub(super) fn start(cluster: &Rc<Cluster>) {
     if !cluster.options.upgrades {
         return;
@@ -61,7 +61,7 @@ pub(super) fn start(cluster: &Rc<Cluster>) {
     }));
 }
 
-/// Ends an older program on this machine, if one runs there, and starts the newer one.
+/// Restarts the machine's node with the newest binary, if it runs an older one.
 pub(super) fn upgrade(cluster: &Cluster, host: &Rc<Host>) {
     if host.runs_older_binary() {
         cluster.hit(Mark::Upgrades);
@@ -69,7 +69,7 @@ pub(super) fn upgrade(cluster: &Cluster, host: &Rc<Host>) {
     }
 }
 
-/// Whether a shard refuses a command that it knows only once all nodes are upgraded.
+/// Returns whether the reply refuses a command that is available only once all nodes are upgraded.
 pub(super) fn is_too_new(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with("ERR this command or option"))
 }

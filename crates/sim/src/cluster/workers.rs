@@ -1,7 +1,7 @@
 //! Workers that wait for jobs in queues of all shards, with each kind of blocking command, or poll them.
 //!
-//! At first the nodes' counters show what waiting costs. Then slots move and [drills](super::drills)
-//! strike. Most workers ask once and without a timeout, so no later request makes up for a lost wake.
+//! First the nodes' counters show the cost of waiting. Then slots move and [drills](super::drills) inject
+//! faults. Most workers block once and without a timeout, so no later request hides a lost wake-up.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -23,14 +23,14 @@ use super::schedule::leads;
 use super::workload::request;
 use crate::world::{Joining, ms};
 
-/// Waiting has taken an entry or a lock, or a job has cost more than one try.
+/// The failure name for a blocked client that causes writes or locks, or a job that causes several pops.
 pub(crate) const COST: &str = "waiting-cost";
-/// A job stays in its queue while a worker waits for it.
+/// The failure name for a job that stays in its queue while a client is blocked on that queue.
 pub(crate) const WAKES: &str = "lost-wake";
-/// A worker has passed over a queue with a job.
+/// The failure name for a blocking pop that skips a non-empty queue in favour of a later one.
 pub(crate) const ORDER: &str = "queue-order";
 
-/// A poll has found nothing beside a job, or a job is lost.
+/// The failure name for a non-blocking pop that finds nothing although a job was pushed and not taken.
 pub(crate) const POLLS: &str = "polls";
 
 const POLLING_SCRIPT: &str = "for _, queue in ipairs(KEYS) do \
@@ -39,7 +39,8 @@ const POLLING_SCRIPT: &str = "for _, queue in ipairs(KEYS) do \
 const QUEUES: usize = 8;
 const WORKERS: usize = 6;
 
-/// Longer than any drill, and shorter than the interval at which a front end asks about its waiters.
+/// The time within which a blocked client must get a job. It is longer than any scripted fault, but shorter
+/// than the server's periodic recheck of blocked clients, which would hide a lost wake-up.
 const DELIVERY_MS_MAX: u64 = 12_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,17 +90,17 @@ impl Kind {
     }
 }
 
-/// Fresh queues, their producer and their workers.
+/// One test case: new job queues, a client that pushes jobs, and clients that pop them.
 struct Exercise {
     cluster: Rc<Cluster>,
     prng: Prng,
     kind: Kind,
     queues: Vec<String>,
-    /// The node that a drill may strike. No client connects to it.
+    /// The node into which a fault may be injected. No client connects to it.
     victim: usize,
     producer: Client,
     workers: Vec<Joining<()>>,
-    /// The jobs' names sort by queue, and then by age.
+    /// The names of all pushed jobs, which sort by queue and then by age.
     pushed: BTreeSet<String>,
     taken: Rc<RefCell<BTreeSet<String>>>,
 }
@@ -113,7 +114,7 @@ pub(super) async fn play(cluster: &Rc<Cluster>) {
     }
     Exercise::new(cluster, Kind::Lists).await.hand_over().await;
     cluster.is_calm.set(false);
-    // Without receipts the outcome of a pop is unknown.
+    // Skip the fault that loses the stored replies, after which a pop's outcome is unknown.
     let drills = Drill::FAILOVERS
         .iter()
         .filter(|drill| **drill != Drill::LostReceipts);
@@ -128,7 +129,7 @@ pub(super) async fn play(cluster: &Rc<Cluster>) {
     }
 }
 
-/// Gives the replies to requests. Any error is a failure.
+/// Sends requests and returns their replies. Any error fails the run.
 async fn ask(client: &Client, requests: &[Request]) -> Vec<Reply> {
     let mut replies = Vec::new();
     for answer in client.query_within(requests, ms(120_000)).await {
@@ -165,7 +166,7 @@ impl Exercise {
     async fn new(cluster: &Rc<Cluster>, kind: Kind) -> Self {
         let (mut prng, producer) = (cluster.world.fork_prng(), Client::new(cluster, 0));
         let count = if kind == Kind::Moves { 1 } else { QUEUES };
-        // The manager moves the slots of the clients' numbers.
+        // Use client numbers as hash tags, since the simulator moves their slots often.
         let tags = cluster.options.clients;
         let queues: Vec<String> = (0..count)
             .map(|_| format!("{{{}}}queue-{}", prng.index(tags), prng.below(u64::MAX)))
@@ -192,7 +193,7 @@ impl Exercise {
         }
     }
 
-    /// A client of the router or of a node.
+    /// Returns a new client of the router, or of a random node other than `victim`.
     fn new_client(&mut self, number: usize) -> Client {
         let (client, node) = (Client::new(&self.cluster, 2 * number), self.prng.index(3));
         if node != self.victim {
@@ -201,7 +202,7 @@ impl Exercise {
         client
     }
 
-    /// Has each worker ask once.
+    /// Starts the workers, each of which sends one blocking pop.
     fn start_workers(&mut self, timeout_ms: u64, is_shuffled: bool) {
         for number in 0..WORKERS {
             let client = self.new_client(number);
@@ -246,7 +247,7 @@ impl Exercise {
         }
     }
 
-    /// The writes that the nodes have taken and the loans that they have given, once they are at rest.
+    /// Waits two seconds, and returns the nodes' total counts of writes and of cross-shard key locks.
     async fn costs(&self) -> (u64, u64) {
         self.cluster.world.sleep(ms(2_000)).await;
         let hosts = self.cluster.hosts();
@@ -260,7 +261,7 @@ impl Exercise {
     }
 
     async fn count_costs(&mut self) {
-        // The first request of a consumer creates it.
+        // Warm up first: a stream consumer's first XREADGROUP creates it, which is a write.
         self.start_workers(100, true);
         for worker in self.workers.drain(..) {
             worker.await;
@@ -276,7 +277,7 @@ impl Exercise {
             );
         }
         self.push(1).await;
-        // The try of a reader of streams has one command for each shard.
+        // A woken XREADGROUP costs one write for each shard, and any other pop costs one in all.
         let of_try = if kind == Kind::Groups {
             self.cluster.options.shards
         } else {
@@ -290,7 +291,7 @@ impl Exercise {
         self.serve_all().await;
     }
 
-    /// The workers' own node stops leading. No link breaks, so only its wait queues can send them on.
+    /// Checks that blocked clients still get jobs after their node transfers its leadership away.
     async fn hand_over(&mut self) {
         self.victim = 2;
         let cluster = Rc::clone(&self.cluster);
@@ -328,7 +329,7 @@ impl Exercise {
         })
     }
 
-    /// Some queues, and requests that take a job from one of them if there is any.
+    /// Returns a random range of queues, and requests that pop a job from them without blocking.
     fn draw_poll(&mut self) -> (Range<usize>, Vec<Request>) {
         let first = self.prng.index(QUEUES);
         let places = first..QUEUES.min(first + 1 + self.prng.index(4));
@@ -363,7 +364,7 @@ impl Exercise {
         (places, requests)
     }
 
-    /// One poll at a time races with a push. It must find a job if one was there before.
+    /// Races non-blocking pops against pushes. A pop must find a job if one was in its queues beforehand.
     async fn poll(&mut self, drill: Option<Drill>) {
         let (striking, world) = (self.strike_soon(drill), self.cluster.world.clone());
         for round in 0.. {

@@ -1,13 +1,12 @@
-//! What clients ask for.
+//! The requests of the ordinary clients.
 //!
-//! Every activity is there for a checker: shared keys for linearizability, keys that are written once for
-//! durability, counters through sessions for exactly-once, keys of one client for the order in a pipeline,
-//! keys with a time to live for expiry; transactions are in [`super::transactions`], what jobs over the
-//! keyspace ask for is in [`super::jobs`]. Refused requests are
-//! tried again, as every client does; those with an unknown outcome never are, except through a session.
+//! Every activity serves a checker: shared keys for linearizability, write-once keys for durability, counters
+//! in sessions for exactly-once, one client's keys for the order in a pipeline, and keys with a TTL for
+//! expiry. Transactions are in [`super::transactions`], and the requests of batch jobs in [`super::jobs`].
+//! Refused requests are retried, as every client does; those with an unknown outcome only within a session.
 //!
-//! Shared keys change their names every few seconds, so that no key's history grows until the search
-//! for an order gives up; all are read again at the end.
+//! Shared keys change their names every few seconds, so that no key's history grows too long for the
+//! linearizability search. All are read again at the end.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -28,14 +27,14 @@ use crate::checkers::pipelines::OwnKey;
 use crate::checkers::sessions;
 use crate::world::{Joining, Time, ms};
 
-/// How long some keys may take to be read when all is well: each of them may be asked for in vain for a
-/// whole deadline or two, by a client that has gone to the wrong place.
+/// The time allowed for one batch of final reads. It is long, since a client that tries the wrong node may
+/// wait for one or two request timeouts on each key.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long a shared key keeps its name, in seconds.
+/// How long clients use a shared key before they switch to a new name, in seconds.
 const KEY_LIFE_SECONDS: u64 = 4;
 
-/// One request, and what it means for the keys in it.
+/// One request, and its operation on each key for the linearizability check.
 #[derive(Clone)]
 pub(super) struct Call {
     pub(super) request: Request,
@@ -44,22 +43,22 @@ pub(super) struct Call {
 
 struct Session {
     token: String,
-    /// The last number that was answered.
+    /// The sequence number of the session's last answered request.
     answered: u64,
     key: String,
 }
 
 pub(super) struct Worker {
     pub(super) client: Client,
-    /// Numbers everything that must be unique.
+    /// The number of unique values generated so far.
     made: u64,
     session: Option<Session>,
     own: Option<(String, OwnKey)>,
-    /// A transaction was given up behind its WATCH, which may still stand.
+    /// True if a transaction was abandoned after its WATCH, which may still be active on the connection.
     pub(super) may_watch: Cell<bool>,
 }
 
-/// Starts all clients. Each ends when the cluster closes.
+/// Starts the ordinary clients. They stop once `is_closing` is set.
 pub fn start(cluster: &Rc<Cluster>) -> Vec<Joining<()>> {
     (0..cluster.options.clients)
         .map(|number| {
@@ -69,7 +68,7 @@ pub fn start(cluster: &Rc<Cluster>) -> Vec<Joining<()>> {
         .collect()
 }
 
-/// The key whose version a client follows.
+/// Returns the key whose version number this client checks.
 pub(super) fn versioned_key(client: usize) -> String {
     format!("v{client}")
 }
@@ -144,13 +143,13 @@ impl Worker {
         }
     }
 
-    /// A value that nobody else writes.
+    /// Returns a value that no client has used before.
     pub(super) fn unique(&mut self) -> String {
         self.made += 1;
         format!("c{}-{}", self.client.number, self.made)
     }
 
-    /// The present name of one of `count` shared keys, or an older one now and then.
+    /// Returns one of `count` shared keys. Their names change every few seconds, but old ones recur.
     pub(super) fn key(&self, kind: &str, count: u64) -> String {
         let seconds = self.client.cluster.world.now().as_millis() / 1000;
         let mut age = seconds / KEY_LIFE_SECONDS;
@@ -219,7 +218,7 @@ impl Worker {
         self.with_expiry(&key, 2_500)
     }
 
-    /// A call that gives a key a deadline, takes it away, or looks whether it has passed.
+    /// Returns a random request that sets or removes the key's TTL, or checks whether it has expired.
     pub(super) fn with_expiry(&mut self, key: &str, life_ms_max: u64) -> Call {
         let value = self.unique();
         let life = 10 + self.client.below(life_ms_max);
@@ -245,7 +244,7 @@ impl Worker {
         }
     }
 
-    /// Several keys of one slot in one command.
+    /// Sends an MGET or MSET of three keys in one slot.
     async fn several(&mut self) {
         let tag = self.key("m", 2);
         let keys: Vec<String> = (0..3).map(|part| format!("{{{tag}}}{part}")).collect();
@@ -271,7 +270,7 @@ impl Worker {
         self.try_calls(vec![Call { request, parts }]).await;
     }
 
-    /// A value of many sectors, half of them full of zeros.
+    /// Writes or reads a value that spans many disk sectors. Half of these values are padded with zero bytes.
     async fn big(&mut self) {
         let key = self.key("b", 1);
         let mut value = self.unique().into_bytes();
@@ -300,7 +299,7 @@ impl Worker {
         }
     }
 
-    /// Time passes before the rest is tried again: where nobody listens, an attempt itself takes none.
+    /// Sleeps before a retry unless `is_done`. A refused connection takes no simulated time, and would spin.
     async fn back_off_unless(&self, is_done: bool) {
         if !is_done {
             self.back_off().await;
@@ -312,7 +311,7 @@ impl Worker {
         self.client.cluster.world.sleep(pause).await;
     }
 
-    /// Runs calls in one pipeline, once; returns the refused ones. With a patience it hangs up after it.
+    /// Sends calls in one pipeline, and returns the refused ones. Disconnects if `timeout` passes first.
     pub(super) async fn run_calls(&self, calls: Vec<Call>, timeout: Option<Duration>) -> Vec<Call> {
         let (begun, ids) = (self.client.cluster.world.now(), self.note_calls(&calls));
         let requests: Vec<Request> = calls.iter().map(|call| call.request.clone()).collect();
@@ -333,7 +332,7 @@ impl Worker {
             .collect()
     }
 
-    /// Notes how they ended; returns the refused ones.
+    /// Records the calls' outcomes in the history, and returns the refused calls.
     pub(super) fn note_answers(
         &self,
         calls: Vec<Call>,
@@ -379,7 +378,7 @@ impl Worker {
         refused
     }
 
-    /// A pipeline on a key that nobody else touches.
+    /// Sends a pipeline on a key that only this client uses, and checks that its commands ran in order.
     async fn pipeline(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         let (name, mut model) = match self.own.take() {
@@ -406,7 +405,7 @@ impl Worker {
         let mut steps = Vec::new();
         for (call, answer) in calls.into_iter().zip(&answers) {
             let Answer::Done(reply) = answer else {
-                // From here on the key holds nobody knows what: the next pipeline takes another.
+                // The key's value is unknown from here on, so the next pipeline uses a new key.
                 return;
             };
             let input = call.parts.into_iter().next().expect("one part").input;
@@ -419,7 +418,7 @@ impl Worker {
         }
     }
 
-    /// The next increment of this client's session, repeated until it is answered.
+    /// Increments a counter in the client's exactly-once session, retrying until it is answered.
     async fn once(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         if self.session.is_none() || self.client.chance(30) {
@@ -473,7 +472,7 @@ impl Worker {
         self.session = match answer {
             Answer::Done(Reply::Bulk(Some(token))) => {
                 let token = String::from_utf8_lossy(&token).into_owned();
-                // All in one slot: rows of many sessions are beside each other.
+                // Put all counters in one slot, so that this slot stores the replies of many sessions.
                 let key = format!("{{s}}{token}");
                 Some(Session {
                     token,
@@ -485,7 +484,7 @@ impl Worker {
         };
     }
 
-    /// A key that is written once; or a field of a hash, which gets as large as the seed is long.
+    /// Writes a new key, or a new field of an ever-growing hash, and records it for the durability check.
     async fn ledger(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         let value = self.unique();
@@ -520,7 +519,7 @@ impl Worker {
         judge.ledger.wrote(key.as_bytes(), value.as_bytes(), fate);
     }
 
-    /// Changes a key of this client's own, or asks for its version.
+    /// Changes a key that only this client uses, and checks its version number before and after.
     async fn version(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         let key = versioned_key(self.client.number);
@@ -553,8 +552,8 @@ impl Worker {
         }
     }
 
-    /// Reads again and again at one node, without waiting long for an answer: somebody must be there
-    /// when a leader that was cut off still thinks that it leads.
+    /// Reads repeatedly from one node with short timeouts, to catch stale reads from a cut-off leader that
+    /// still believes that it leads.
     async fn glances(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         let until = cluster.world.now() + ms(2_000);
@@ -563,14 +562,14 @@ impl Worker {
             let timeout = ms(5 + self.client.below(80));
             let calls = vec![call(&["GET", &key], Input::Get)];
             if !self.run_calls(calls, Some(timeout)).await.is_empty() {
-                // Nobody listens, or nobody leads here.
+                // The read was refused, because the node is down or not the leader.
                 self.back_off().await;
             }
         }
     }
 
-    /// Reads at one node, from whatever replica is there, for a while; what it asks for later begins on that
-    /// connection, too.
+    /// Reads from a random node's replicas, followers included, for up to three seconds. The client's next
+    /// requests start on the same connection.
     async fn far_reads(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         let node = self.client.below(cluster.options.nodes as u64) as usize;
@@ -615,12 +614,12 @@ impl Worker {
         }
     }
 
-    /// Scans for the keys that this client has written once: all are there.
+    /// Checks that a SCAN returns every write-once key whose write this client has had acknowledged.
     async fn scan(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         let is_routed = self.client.is_routed();
         if cluster.options.is_managed() && !is_routed {
-            // One node's walk shows what it is primary of, and that changes.
+            // A SCAN on a cluster port covers only the slots that the node leads, and those change.
             return;
         }
         let prefix = format!("l{{{}}}:", self.client.number);
@@ -657,7 +656,7 @@ impl Worker {
                 Answer::Refused | Answer::Unknown => self.back_off().await,
             }
             if self.client.is_routed() != is_routed {
-                // A cursor of a node is none of a router.
+                // The client has switched between a cluster port and a proxy, whose cursors differ.
                 return;
             }
         }
@@ -675,7 +674,7 @@ impl Worker {
     }
 }
 
-/// What a reply says about one part of a call.
+/// Returns the result for the `part`th of a request's keys; `None` if the reply has an unexpected form.
 fn output_of(reply: &Reply, part: usize, parts: usize) -> Option<Output> {
     Some(match reply {
         Reply::Simple(text) if text == "OK" => Output::Ok,
@@ -689,7 +688,7 @@ fn output_of(reply: &Reply, part: usize, parts: usize) -> Option<Output> {
     })
 }
 
-/// Whether to go on asking; a cluster in which all is well answers in time.
+/// Returns whether to retry the final reads. Fails the run once the time `end` has passed.
 pub(super) fn may_go_on(cluster: &Cluster, end: Time) -> bool {
     if cluster.world.now() >= end && cluster.failure().is_none() {
         cluster.trace_status();
@@ -699,7 +698,7 @@ pub(super) fn may_go_on(cluster: &Cluster, end: Time) -> bool {
     cluster.failure().is_none()
 }
 
-/// Reads every key that was ever used, when all is calm: what was lost shows at the latest here.
+/// Reads every key that was ever used, after the faults have stopped, to reveal any lost write.
 pub async fn read_everything(cluster: &Rc<Cluster>) {
     let worker = Worker::new(cluster, cluster.options.clients);
     let operations = cluster.history.borrow().operations().to_vec();

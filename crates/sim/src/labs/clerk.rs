@@ -1,15 +1,14 @@
-//! The labs' client: it holds a way to every server, asks one after the other, and never gives up.
+//! The client (*clerk*) of MIT's 6.824 labs: it tries one server after the other, and never gives up.
 //!
-//! Where keys are in several groups it remembers for each slot who served it last, as clients of a cluster
-//! do; who is asked next when nobody answers does not depend on that.
+//! If keys are in several groups, it remembers which server last served each slot, as Redis Cluster clients
+//! do. That does not affect which server it tries after a failure.
 //!
-//! Put and append go through a session of the clerk's own, so that the one that is asked for again
-//! happens once. A get changes nothing and is simply asked for again. A redirect is followed; who
-//! does not answer, or says that it cannot, is left for the next in turn. The get of a missing key
-//! is the empty string.
+//! Put and append use the clerk's own session, so a retry takes effect only once. A get changes nothing and
+//! is simply retried. The clerk follows redirects, and moves on to the next server if one refuses or does not
+//! answer. The get of a missing key returns the empty string.
 //!
-//! Every operation goes into the cluster's history with its call and its return, and with exactly
-//! what the node replied: an append's length and a get's null are judged too.
+//! Every operation goes into the cluster's history with its call time, its return time and the node's exact
+//! reply, so an append's length and a get's null are checked too.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,35 +25,35 @@ use crate::cluster::reply::Reply;
 use crate::net::EndId;
 use crate::world::ms;
 
-/// The shortest time between two operations of one clerk.
+/// The shortest time between two operations of one client.
 const STEP: Duration = Duration::from_micros(1);
 /// The longest pause before the next server is asked, in milliseconds.
 const PAUSE_MS_MAX: u64 = 20;
-/// After so many redirects in a row it looks around: two servers may each take the other for the owner.
+/// The most redirects in a row before the client tries another server, since two may redirect to each other.
 const REDIRECTS_MAX: u32 = 5;
 
 struct Session {
     token: String,
-    /// The last number that was given to a command.
+    /// The sequence number of the session's last command.
     number: u64,
 }
 
-/// A client.
+/// A key-value client for the 6.824 lab tests, which retries each operation until it succeeds.
 pub struct Clerk {
     kv: KvCluster,
     number: usize,
-    /// By server.
+    /// The client's network link to each server.
     ends: Vec<EndId>,
-    /// The order in which servers are asked, and which of them is asked next.
+    /// The order in which the client tries the servers; `turn` is its position in that order.
     order: Vec<usize>,
     turn: Cell<usize>,
-    /// Who serves a slot, as far as it knows. Where there is one group all slots are one.
+    /// The last known server of each slot. With a single group, all keys count as one slot.
     routes: RefCell<BTreeMap<Slot, usize>>,
     session: RefCell<Option<Session>>,
 }
 
 impl Clerk {
-    /// A clerk that reaches nobody yet.
+    /// Creates a client whose links to all servers are still disabled.
     pub(super) fn new(kv: &KvCluster, number: usize, order: Vec<usize>) -> Self {
         Self {
             kv: kv.clone(),
@@ -67,20 +66,20 @@ impl Clerk {
         }
     }
 
-    /// Which clerk of its cluster, from 0.
+    /// Returns the client's number, from 0.
     #[must_use]
     pub fn number(&self) -> usize {
         self.number
     }
 
-    /// From now on it reaches these servers and no others.
+    /// Enables the client's links to `servers`, and cuts those to all others.
     pub fn reach(&self, servers: &[usize]) {
         for (server, end) in self.ends.iter().enumerate() {
             self.kv.clerks().enable(*end, servers.contains(&server));
         }
     }
 
-    /// Opens the session, if that was not done before.
+    /// Opens the client's session for exactly-once writes, unless it is already open.
     pub async fn open_session(&self) {
         if self.session.borrow().is_some() {
             return;
@@ -94,7 +93,7 @@ impl Clerk {
         *self.session.borrow_mut() = Some(Session { token, number: 0 });
     }
 
-    /// Reads a key.
+    /// Returns a key's value, or the empty string if it is missing.
     pub async fn get(&self, key: &str) -> String {
         let reply = self.run(key, Input::Get, request(&["GET", key])).await;
         match reply {
@@ -103,13 +102,12 @@ impl Clerk {
         }
     }
 
-    /// Sets a key.
     pub async fn put(&self, key: &str, value: &str) {
         let input = Input::set(value.as_bytes());
         self.write(key, input, &["SET", key, value]).await;
     }
 
-    /// Sets a key that does not exist; false if it does.
+    /// Sets a key only if it does not exist. Returns whether it was set.
     pub async fn put_new(&self, key: &str, value: &str) -> bool {
         let input = Input::Set {
             value: value.as_bytes().into(),
@@ -121,7 +119,6 @@ impl Clerk {
         !matches!(reply, Reply::Bulk(None))
     }
 
-    /// Adds to the end of what a key holds.
     pub async fn append(&self, key: &str, value: &str) {
         let input = Input::Append(value.as_bytes().into());
         self.write(key, input, &["APPEND", key, value]).await;
@@ -140,15 +137,15 @@ impl Clerk {
         self.run(key, input, once).await
     }
 
-    /// Runs one operation and notes it in the history.
+    /// Runs one operation, and records it in the history for the linearizability check.
     async fn run(&self, key: &str, input: Input, request: Request) -> Reply {
         let cluster = self.kv.cluster();
         let part = KeyInput {
             key: key.as_bytes().into(),
             input,
         };
-        // At one instant a call comes before a return: without a step of time between them, an
-        // operation could be judged as if this clerk had not waited for the one before.
+        // Let time advance first. Otherwise this call would have the same time as the client's last return,
+        // and the linearizability check would treat the two operations as concurrent.
         self.kv.sleep(STEP).await;
         let begun = cluster.world.now();
         let id = {
@@ -177,7 +174,7 @@ impl Clerk {
         reply
     }
 
-    /// Asks one server after the other until one has done it.
+    /// Sends a request to one server after the other until one executes it.
     async fn ask(&self, slot: Slot, request: &Request) -> Reply {
         let mut redirects = 0;
         loop {

@@ -1,27 +1,26 @@
-//! The tester of the key-value labs: whole nodes, what is done to them, and how large they may grow.
+//! The test harness of the 6.824 key-value labs: whole nodes, their faults, and limits on their logs.
 //!
 //! The servers are those of the simulator ([`crate::cluster`]): real nodes with simulated disks, whose
-//! frames cross the labs' network, and whose replicas are compared entry by entry after every turn.
-//! Clerks call over a second network of the same weather, since [`KvCluster::partition`] cuts servers
-//! from each other and never a clerk from a server. A call is one connection to the node: opened,
-//! one request, one reply, closed.
+//! messages cross the labs' network, and whose replicas are compared entry by entry after every event-loop
+//! iteration. Clients (*clerks*) use a second, equally unreliable network, since [`KvCluster::partition`]
+//! cuts servers from each other and never a clerk from a server. A call is one connection to the node:
+//! opened, one request, one reply, closed.
 //!
 //! What differs from the original, and why:
 //!
-//! - A frame is a call of its own with nothing for a reply, and so is the frame that answers it: an
-//!   answer is delayed, and lost, by itself.
-//! - A server's ways to the others outlive it. What a dead life sent may still arrive, as on any
-//!   network; in the labs it would run its handler as well, and only the reply would be lost.
-//! - [`KvCluster::shutdown`] kills the process or cuts its power, by chance. In the labs a write is
-//!   durable at once; here an acknowledged write must survive that it is not.
+//! - A message between nodes is a call with an empty reply, and so is the message that answers it: an answer
+//!   is delayed or lost independently.
+//! - A server's links to the others outlive it. Messages that a dead process sent may still arrive, as on any
+//!   network; in the labs their handlers would run as well, and only the replies would be lost.
+//! - [`KvCluster::shutdown`] kills the process or cuts its power, at random. In the labs a write is durable
+//!   immediately; here it is not, and an acknowledged write must still survive.
 //! - `maxraftstate` is the node's [`snapshot_after_log_bytes`](kvorum_node::Config), and the log that
 //!   it keeps in memory for followers is as small. `LogSize` is what a restart would find in the log:
 //!   term, vote, and the entries above the snapshot ([`KvCluster::log_size`]). The files are larger:
 //!   segments have a size of their own, at least 8 KiB, and are used over and over.
-//! - A node waits with a snapshot until the log has as many bytes as the last snapshot, so that
-//!   a large state is not written for every little change. So the labs' limit on the log, eight times
-//!   `maxraftstate`, is what it may have beyond the size of the snapshot. Where a scenario's state
-//!   is small the labs' own number holds.
+//! - A node delays a snapshot until the log has as many bytes as the last snapshot, so that a large state is
+//!   not written for every little change. So the log may exceed the size of the snapshot by the labs' limit,
+//!   eight times `maxraftstate`. If a scenario's state is small, the labs' own limit holds.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -43,22 +42,22 @@ use crate::disk::FileName;
 use crate::net::{EndId, Net, Payload, ServerId, Weather};
 use crate::world::{Time, World, ms};
 
-/// No test may take longer, in virtual time.
+/// The longest that a test may take, in virtual time.
 const TEST_MAX: Duration = Duration::from_secs(120);
-/// How often the judge's findings are looked at.
+/// How often a test checks whether a checker has failed.
 const POLL_EVERY: Duration = ms(100);
-/// The shortest sync, and the longest by seed. With slow ones there is more for a power cut to take.
+/// The shortest fsync, and the choices for the longest. Slow ones leave more for a power cut to lose.
 const SYNC_MIN: Duration = Duration::from_micros(80);
 const SYNCS_MAX: [Duration; 3] = [ms(1), ms(3), ms(10)];
-/// The labs' factor between `maxraftstate` and the largest log.
+/// The log may grow to this multiple of the snapshot threshold (`maxraftstate` in the 6.824 labs).
 pub(super) const LOG_SIZE_FACTOR: u64 = 8;
-/// What a record of the log has beside the bytes of its entry, and what the hard state takes.
+/// The bytes counted for each log entry's header, and for the term and vote.
 const RECORD_BYTES: u64 = 32;
-/// The least of its log that a server keeps in memory: with no more than it is about to write, it would have
-/// to refuse what clerks write meanwhile.
+/// The fewest log bytes that a server keeps in memory. With room only for the batch that it is writing, it
+/// would have to refuse clients' writes meanwhile.
 const CACHE_BYTES_MIN: u64 = 1000;
-/// How many steps the search for an order of one key's operations may take. In the labs a search
-/// that is not finished passes; here it fails.
+/// The most steps of the linearizability search for one key. An unfinished search passes in the original
+/// 6.824 labs, but fails here.
 const SEARCH_BUDGET: u64 = 20_000_000;
 
 impl Payload for Request {
@@ -78,20 +77,18 @@ impl Payload for Reply {
     }
 }
 
-/// What a test wants of its cluster.
+/// The parameters of a test's cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
-    /// How many servers.
     pub servers: usize,
-    /// Whether the network is reliable.
     pub reliable: bool,
-    /// The labs' `maxraftstate`: about how long the log may be before a snapshot is taken, in bytes;
-    /// `None` for no snapshots at all.
+    /// The approximate log size in bytes that triggers a snapshot (`maxraftstate` in the 6.824 labs); `None`
+    /// for no snapshots.
     pub log_bytes: Option<u64>,
 }
 
 impl Setup {
-    /// So many servers on a reliable network, without snapshots.
+    /// Returns a setup with a reliable network and without snapshots.
     #[must_use]
     pub fn of(servers: usize) -> Self {
         Self {
@@ -101,8 +98,8 @@ impl Setup {
         }
     }
 
-    /// What the simulator is told. What is not fixed here differs from seed to seed: how long turns
-    /// take, when a request gives up waiting, how large segments are.
+    /// Returns the simulator's options for this setup. Those not fixed here, such as scheduling delays,
+    /// request timeouts and segment sizes, vary with the seed.
     fn options(&self, seed: u64) -> Options {
         let drawn = Options::draw(seed);
         let is_trimmed = self.log_bytes.is_some();
@@ -113,20 +110,20 @@ impl Setup {
         };
         Options {
             nodes: self.servers,
-            // Its servers are all there is.
+            // The lab tests have no spare machines, routers or membership changes.
             spares: 0,
             changes: false,
             shards: 1,
             is_seated: false,
             routers: 0,
             plays_large: false,
-            // A follower that takes so long for each command falls behind, and cannot trim its log.
+            // Applying each command on another thread makes a follower lag, so its log would grow too long.
             has_threads: drawn.has_threads && !is_trimmed,
             dangers: Vec::new(),
             latency: Duration::ZERO,
             tick_ms: if seed.is_multiple_of(2) { 10 } else { 20 },
             segment_bytes,
-            // Where no snapshots are wanted the log grows, and nobody is asked to make room.
+            // Without snapshots, let the log grow without limit.
             log_bytes_target: if is_trimmed {
                 8 * u64::from(segment_bytes)
             } else {
@@ -145,20 +142,20 @@ struct Inner {
     cluster: Rc<Cluster>,
     clerks: Net<Request, Reply>,
     setup: Setup,
-    /// Whether keys are in several groups, so that one server does not do for all.
+    /// True if keys are spread over several groups, so that no server can serve them all.
     is_sharded: bool,
     prng: RefCell<Prng>,
     clerks_made: Cell<usize>,
 }
 
-/// A cluster under test. Clones are the same cluster.
+/// A handle to the cluster of a 6.824 key-value lab test. Clones share the cluster.
 #[derive(Clone)]
 pub struct KvCluster {
     inner: Rc<Inner>,
 }
 
-/// Runs a scenario on a fresh cluster, and judges what every clerk was told. With `KVORUM_TRACE` in
-/// the environment it is told as it goes.
+/// Runs a scenario on a new cluster, and checks that the clients' history is linearizable. Prints a trace if
+/// `KVORUM_TRACE` is set.
 ///
 /// # Panics
 /// If the scenario fails, takes more than two minutes, or any property does not hold.
@@ -166,8 +163,7 @@ pub fn run(setup: Setup, seed: u64, scenario: impl AsyncFnOnce(&KvCluster)) {
     run_configured(setup, seed, None, scenario);
 }
 
-/// Runs a scenario on servers that are told something else at their start: that they have parts in several
-/// groups.
+/// Like [`run`], but `configure`, if given, adjusts each server's configuration to set up several groups.
 pub(super) fn run_configured(
     setup: Setup,
     seed: u64,
@@ -205,7 +201,7 @@ pub(super) fn run_configured(
     kv.check_histories();
 }
 
-/// What a log holds of a group: the hard state, and the entries above the snapshot.
+/// Returns the size of a group's data in the log: its term and vote, and the entries after its snapshot.
 pub(super) fn log_bytes_of(group: &RecoveredGroup) -> u64 {
     let sizes = group.entries.iter();
     let entries = sizes.map(|entry| RECORD_BYTES + entry.data.len() as u64);
@@ -213,13 +209,11 @@ pub(super) fn log_bytes_of(group: &RecoveredGroup) -> u64 {
 }
 
 impl KvCluster {
-    /// The world that it is in.
     #[must_use]
     pub fn world(&self) -> &World {
         &self.inner.cluster.world
     }
 
-    /// The simulator that it is built on.
     #[must_use]
     pub fn cluster(&self) -> &Rc<Cluster> {
         &self.inner.cluster
@@ -229,7 +223,7 @@ impl KvCluster {
         &self.inner.clerks
     }
 
-    /// Makes the networks reliable or not, for what is sent from now on.
+    /// Turns message loss and delay off or on, both between servers and for clients.
     pub fn set_reliable(&self, reliable: bool) {
         let weather = Weather {
             reliable,
@@ -243,30 +237,29 @@ impl KvCluster {
         self.inner.is_sharded
     }
 
-    /// How many servers there are, up or down.
+    /// Returns the number of servers, whether up or down.
     #[must_use]
     pub fn size(&self) -> usize {
         self.inner.setup.servers
     }
 
-    /// All servers.
+    /// Returns the indexes of all servers.
     #[must_use]
     pub fn all(&self) -> Vec<usize> {
         (0..self.size()).collect()
     }
 
-    /// Waits.
     pub async fn sleep(&self, delay: Duration) {
         self.world().sleep(delay).await;
     }
 
-    /// A draw in `0..bound`.
+    /// Returns a random number in `0..bound`.
     #[must_use]
     pub fn below(&self, bound: u64) -> u64 {
         self.inner.prng.borrow_mut().below(bound)
     }
 
-    /// A clerk that reaches these servers, and asks all of them in an order of its own.
+    /// Creates a client that can reach only `servers`, but tries all servers in a random order.
     #[must_use]
     pub fn clerk(&self, servers: &[usize]) -> Clerk {
         let number = self.inner.clerks_made.get();
@@ -276,14 +269,14 @@ impl KvCluster {
         clerk
     }
 
-    /// All servers in some order.
+    /// Returns the indexes of all servers in random order.
     pub(super) fn shuffled(&self) -> Vec<usize> {
         let mut servers = self.all();
         self.inner.prng.borrow_mut().shuffle(&mut servers);
         servers
     }
 
-    /// A clerk's way to a server.
+    /// Creates a network link from a client to `server`.
     pub(super) fn clerk_end(&self, server: usize) -> EndId {
         self.inner.clerks.make_end(ServerId(server))
     }
@@ -292,14 +285,13 @@ impl KvCluster {
         Rc::clone(&self.inner.cluster.hosts()[server])
     }
 
-    /// Starts the server from what its disk holds. It reaches no other before
-    /// [`KvCluster::connect_all`].
+    /// Starts a server from its disk. It is cut off from the others until [`KvCluster::connect_all`].
     pub fn start(&self, server: usize) {
         self.enable_links_of(server, false);
         let host = self.host(server);
         host.start();
         let world = self.world().clone();
-        // Every request is answered by its deadline, or a little later.
+        // A node answers every request by its timeout, or slightly later.
         let timeout = ms(self.inner.cluster.options.deadline_ms) + Duration::from_secs(1);
         let serve = move |request: Request, answering: crate::net::Answering<Request, Reply>| {
             let Some(connection) = host.connect(PortMode::Primary, None) else {
@@ -316,7 +308,7 @@ impl KvCluster {
         self.inner.clerks.add_server(ServerId(server), serve);
     }
 
-    /// Ends the server: its process is killed, or its power fails.
+    /// Stops a server by killing its process or cutting its power, at random.
     pub fn shutdown(&self, server: usize) {
         self.enable_links_of(server, false);
         self.inner.clerks.delete_server(ServerId(server));
@@ -328,7 +320,7 @@ impl KvCluster {
         self.host(server).end(end);
     }
 
-    /// How long the syncs of a server's disk take from now on.
+    /// Sets the range of a server's fsync latency.
     pub fn set_syncs(&self, server: usize, min: Duration, max: Duration) {
         self.host(server).with_disk(|disk| {
             let conduct = disk.conduct_mut();
@@ -336,7 +328,7 @@ impl KvCluster {
         });
     }
 
-    /// Takes all links between servers up.
+    /// Enables all network links between servers.
     pub fn connect_all(&self) {
         for server in 0..self.size() {
             self.enable_links_of(server, true);
@@ -350,7 +342,7 @@ impl KvCluster {
         }
     }
 
-    /// Cuts the servers for which this is true from the others, and joins each side.
+    /// Partitions the servers into two sides by `is_on_one_side`, and connects the servers within each side.
     pub fn partition(&self, is_on_one_side: impl Fn(usize) -> bool) {
         for from in 0..self.size() {
             for to in 0..self.size() {
@@ -360,7 +352,7 @@ impl KvCluster {
         }
     }
 
-    /// The server that leads in the newest term, if one does.
+    /// Returns the server that leads in the newest term, if any.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
         let term = |server: &usize| {
@@ -375,15 +367,14 @@ impl KvCluster {
             .max_by_key(term)
     }
 
-    /// How many snapshots of others this server has installed in its present life.
+    /// Returns the number of leaders' snapshots that a server has installed since it last started.
     #[must_use]
     pub fn snapshots_installed(&self, server: usize) -> u64 {
         let installed = |node: &kvorum_node::Node| node.counters().snapshots_installed;
         self.host(server).with_node(installed).unwrap_or(0)
     }
 
-    /// The most that a restart of any server would find in its log: the hard state, and the entries
-    /// above the snapshot.
+    /// Returns the largest log size of any server: its term and vote, and the entries after its snapshot.
     ///
     /// # Panics
     /// If a log cannot be read.
@@ -397,7 +388,7 @@ impl KvCluster {
         (0..self.size()).map(size).max().unwrap_or(0)
     }
 
-    /// What a restart of a server would find in its log, by group.
+    /// Returns each group's data that a restart of the server would recover from its log.
     pub(super) fn groups_in_log(&self, server: usize) -> BTreeMap<GroupId, RecoveredGroup> {
         let config = self.inner.cluster.options.config(server, 1);
         let mut recovery = Recovery::new(&config.log, false);
@@ -411,14 +402,14 @@ impl KvCluster {
         recovered.groups
     }
 
-    /// The size of the largest of the servers' newest snapshots in bytes; 0 if there is none.
+    /// Returns the size in bytes of the largest of the servers' newest snapshots; 0 if there is none.
     #[must_use]
     pub fn snapshot_size(&self) -> u64 {
         let size = |server| self.snapshot_sizes(server).into_values().max();
         (0..self.size()).filter_map(size).max().unwrap_or(0)
     }
 
-    /// The size of all snapshots on a server.
+    /// Returns the total size of all snapshot files on a server.
     pub(super) fn snapshot_bytes(&self, server: usize) -> u64 {
         self.host(server).with_disk(|disk| {
             let is_snapshot = |name: &&FileName| matches!(name, FileName::Snapshot { .. });
@@ -428,11 +419,11 @@ impl KvCluster {
         })
     }
 
-    /// The size of the newest snapshot of each group on a server.
+    /// Returns the size of the newest snapshot of each group on a server.
     pub(super) fn snapshot_sizes(&self, server: usize) -> BTreeMap<GroupId, u64> {
         self.host(server).with_disk(|disk| {
             let mut sizes = BTreeMap::new();
-            // In the order of their numbers.
+            // Names are sorted by snapshot number, so each group's newest is inserted last.
             for name in disk.names() {
                 if let FileName::Snapshot { group, .. } = name {
                     let bytes = disk.read(name).map_or(0, <[u8]>::len);
@@ -443,11 +434,11 @@ impl KvCluster {
         })
     }
 
-    /// Insists that there are no snapshots where none are wanted, and where they are, that there is
-    /// one and that logs are short.
+    /// Asserts that no snapshot exists if the setup disables them, and otherwise that one exists and all logs
+    /// are short.
     ///
     /// # Panics
-    /// If it is not so.
+    /// If the assertion fails.
     pub fn check_sizes(&self) {
         let (log, snapshot) = (self.log_size(), self.snapshot_size());
         match self.inner.setup.log_bytes {
@@ -463,18 +454,18 @@ impl KvCluster {
         }
     }
 
-    /// Insists on the labs' own limit, whatever the size of the snapshot.
+    /// Asserts that no log exceeds `LOG_SIZE_FACTOR` times the snapshot threshold, however large the state.
     ///
     /// # Panics
-    /// If a log is longer.
+    /// If a log is longer than that limit.
     pub fn check_log_size(&self) {
         let wanted = self.inner.setup.log_bytes.expect("a limit of the log");
         let log = self.log_size();
         assert!(log <= LOG_SIZE_FACTOR * wanted, "a log of {log} bytes");
     }
 
-    /// Looks again and again whether all is well: clerks never give up, so that a test of which
-    /// something has failed might not end by itself.
+    /// Panics as soon as a checker fails or the test takes too long. Clients retry forever, so a failing test
+    /// might otherwise never end.
     async fn look(self) {
         loop {
             self.sleep(POLL_EVERY).await;
@@ -490,7 +481,7 @@ impl KvCluster {
         }
     }
 
-    /// Judges everything that clerks were told.
+    /// Checks that the clients' operations on each key are linearizable.
     fn check_histories(&self) {
         let strings = Strings {
             early: Duration::ZERO,

@@ -1,14 +1,12 @@
-//! The schedule that most scenarios of the key-value labs share: three iterations in which clerks work
-//! while servers are cut from each other and restarted, each ended by a look at what is there.
+//! The schedule that most scenarios of the 6.824 key-value labs share: three iterations in which clients
+//! (*clerks*) work while servers are partitioned and restarted, each followed by a check of the data.
 //!
-//! It is the later years' form, which is the earlier ones' two in one: whatever a clerk does goes into
-//! the history, and clerks work on keys of their own, where each knows what must be there, or all on
-//! the same ones.
+//! It follows the course's later years, which merged two earlier tests: every operation goes into the
+//! history, and clerks work either on keys of their own, whose values they know, or all on the same keys.
 //!
-//! The originals' clerks ask without a pause, and their machine sets the pace. Here an iteration's work
-//! would depend on how quick the simulated disk is drawn, so clerks pause between operations: about
-//! as many operations are done in every scenario, however many clerks do them. Without pauses is
-//! [`run_speed`].
+//! The original clerks send requests without a pause, so the machine sets the pace. Here an iteration's work
+//! would depend on the random speed of the simulated disk, so clerks pause between operations: every scenario
+//! has about as many operations, whatever the number of clerks. [`run_speed`] has no pauses.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -18,30 +16,30 @@ use super::clerk::Clerk;
 use super::kv_cluster::KvCluster;
 use crate::world::{Joining, ms};
 
-/// The labs' "election timeout".
+/// The time that the 6.824 lab tests allow for an election.
 const ELECTION_TIMEOUT: Duration = ms(1000);
 const ITERATIONS: usize = 3;
-/// Once everything is whole again a client's last operation, however long it has waited, ends within
-/// this time. In the labs it only has to end before the test does.
+/// The time within which a client's last operation must finish once all faults are repaired. The original
+/// 6.824 labs only require that it finishes before the test does.
 const LAST_OPERATION_MAX: Duration = Duration::from_secs(10);
-/// The mean pause of one clerk alone, in milliseconds. More clerks pause longer in proportion.
+/// The mean pause between operations with one client, in milliseconds. It is multiplied by their number.
 const PAUSE_MS: u64 = 4;
 
-/// What happens in the iterations.
+/// The clients and faults in each iteration of a key-value lab test.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Schedule {
-    /// How many clerks work.
+    /// The number of concurrent clients.
     pub clerks: usize,
     /// Whether all servers are restarted in each iteration.
     pub crash: bool,
-    /// Whether servers are cut from each other all the time.
+    /// True if the servers are partitioned anew about once a second.
     pub partitions: bool,
-    /// Whether clerks work on any key, and not each on its own.
+    /// True if clients use random keys, instead of one key each.
     pub random_keys: bool,
 }
 
 impl Schedule {
-    /// So many clerks, each with a key of its own, and nothing goes wrong.
+    /// Returns a schedule without faults, in which each client has its own key.
     #[must_use]
     pub fn of(clerks: usize) -> Self {
         Self {
@@ -51,16 +49,16 @@ impl Schedule {
     }
 }
 
-/// What clerk number `client` appends the `number`th time.
+/// Returns the text that `client` appends in its `number`th append.
 #[must_use]
 pub fn token(client: usize, number: usize) -> String {
     format!("x {client} {number} y")
 }
 
-/// Insists that a value holds each of the first `count` tokens of a client once and in order.
+/// Asserts that `value` contains each of a client's first `count` appended texts once, and in order.
 ///
 /// # Panics
-/// If it does not.
+/// If one is missing, duplicated or out of order.
 pub fn check_appends(value: &str, client: usize, count: usize) {
     let mut last = None;
     for number in 0..count {
@@ -73,7 +71,7 @@ pub fn check_appends(value: &str, client: usize, count: usize) {
     }
 }
 
-/// Runs the iterations.
+/// Runs clients under the faults of `plan` three times, and checks the data and log sizes each time.
 pub async fn run_schedule(kv: &KvCluster, plan: Schedule) {
     for _ in 0..ITERATIONS {
         let stop = Rc::new(Cell::new(false));
@@ -118,7 +116,7 @@ pub async fn run_schedule(kv: &KvCluster, plan: Schedule) {
     }
 }
 
-/// Sees that operations do not wait for the next heartbeat: at least three are done between two.
+/// Checks that operations do not wait for the next heartbeat: at least three must finish per interval.
 pub async fn run_speed(kv: &KvCluster) {
     const COUNT: usize = 1000;
     const HEARTBEAT: Duration = ms(100);
@@ -146,7 +144,7 @@ async fn restart_all(kv: &KvCluster) {
     kv.connect_all();
 }
 
-/// Splits the servers by the toss of a coin for each, about once a second.
+/// Partitions the servers into two random sides, anew about once a second.
 async fn keep_cutting(kv: KvCluster, stop: Rc<Cell<bool>>) {
     while !stop.get() {
         let sides: Vec<bool> = (0..kv.size()).map(|_| kv.below(2) == 0).collect();
@@ -155,7 +153,7 @@ async fn keep_cutting(kv: KvCluster, stop: Rc<Cell<bool>>) {
     }
 }
 
-/// One client: returns how many times it appended.
+/// Runs one client's operations until `stop` is set. Returns its number of writes.
 async fn work(
     kv: KvCluster,
     clerk: Clerk,

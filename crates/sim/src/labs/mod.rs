@@ -1,13 +1,13 @@
-//! The scenarios of the 6.824 course: the servers that they run on, and the testers that judge them.
+//! The scenarios of MIT's 6.824 course labs: the servers that they run on, and their test harnesses.
 //!
-//! The scenarios themselves are tests. The consensus labs run the Raft alone:
+//! The scenarios themselves are tests. The consensus labs run only the Raft crate:
 //!
 //! - [`raft_host`]: a replica, its disk, and a list of commands for a state;
 //! - [`raft_cluster`]: such servers on the labs' network, and what they must have agreed on.
 //!
-//! The key-value labs run whole nodes, those of [`crate::cluster`], under its judge:
+//! The key-value labs run whole nodes, those of [`crate::cluster`], under its checkers:
 //!
-//! - [`kv_cluster`]: the nodes, what is done to them, and how large they may grow;
+//! - [`kv_cluster`]: the nodes, their faults, and limits on their logs;
 //! - [`clerk`]: the labs' client;
 //! - [`kv_schedule`]: the schedule that most of these scenarios share.
 //!
@@ -15,7 +15,7 @@
 //!
 //! - [`shard_ground`]: which servers there are, and what the cluster begins with;
 //! - [`operator`]: the labs' client of the controller;
-//! - [`shards`], [`shard_sizes`]: what is ordered and done to the groups, and what they keep;
+//! - [`shards`], [`shard_sizes`]: the groups' joins, leaves and faults, and the data that they keep;
 //! - [`shard_work`]: keys whose values are known, and clients that write to them all the time;
 //! - [`shard_controllers`]: controllers that are superseded, and clerks that race for the versions of a key.
 

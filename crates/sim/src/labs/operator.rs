@@ -1,9 +1,9 @@
-//! The labs' client of the controller: an operator of the shard manager, who never gives up.
+//! The 6.824 labs' client of the shard controller: an admin client of the shard manager that never gives up.
 //!
-//! It asks any server, which hands the order on to the primary of the manager's group. Its orders are
-//! numbered by an issuer, so that one that is asked for again, because its answer was lost, happens once.
-//! In the labs a configuration is written only if nobody wrote a newer one; here an order says what it
-//! wants changed, and is put after those of others by the manager's log.
+//! It sends each request (*order*) to any server, which forwards it to the leader of the manager's group.
+//! Requests are numbered within a session (*issuer*), so one that is retried after a lost reply runs once. In
+//! the labs a configuration is written only if nobody wrote a newer one; here a request describes a change,
+//! and the manager's log orders it among the others.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -16,8 +16,8 @@ use super::kv_cluster::KvCluster;
 use crate::net::{EndId, Net, Payload, ServerId};
 use crate::world::{ms, promise};
 
-/// How long one server is waited for. A server hands an order on once; if that is lost it waits for its
-/// deadline before it says so.
+/// How long the client waits for one server. A server forwards a request to the shard manager only once, and
+/// reports a lost one only after its own, longer timeout.
 const TIMEOUT: Duration = ms(500);
 /// The longest pause before the next server is asked, in milliseconds.
 const PAUSE_MS_MAX: u64 = 20;
@@ -34,27 +34,27 @@ impl Payload for Answer {
     }
 }
 
-/// The operators' network.
+/// The simulated network between admin clients and servers.
 pub(super) type Operators = Net<Request, Answer>;
 
-/// An operator.
+/// An admin client of the shard manager (the labs' shard controller), which retries until it gets a reply.
 pub struct Operator {
     kv: KvCluster,
     net: Operators,
-    /// By server.
+    /// The client's network link to each server.
     ends: Vec<EndId>,
-    /// The order in which servers are asked, and which of them is asked next.
+    /// The order in which the client tries the servers; `turn` is its position in that order.
     order: Vec<usize>,
     turn: Cell<usize>,
     issuer: Cell<Option<IssuerId>>,
-    /// The last number that was given to an order.
+    /// The sequence number of the last request.
     number: Cell<u64>,
-    /// The last order, as it was sent.
+    /// The last request, kept so that `repeat` can send it again.
     last: RefCell<Option<Request>>,
 }
 
 impl Operator {
-    /// An operator that reaches all servers.
+    /// Creates an admin client that can reach all servers.
     pub(super) fn new(kv: &KvCluster, net: &Operators, order: Vec<usize>) -> Self {
         let ends = (0..kv.size()).map(|server| net.make_end(ServerId(server)));
         let operator = Self {
@@ -71,17 +71,17 @@ impl Operator {
         operator
     }
 
-    /// Whether it reaches the servers from now on.
+    /// Enables or cuts the client's links to all servers.
     pub fn set_connected(&self, is_connected: bool) {
         for end in &self.ends {
             self.net.enable(*end, is_connected);
         }
     }
 
-    /// Has something done once; says what the manager said.
+    /// Has the shard manager execute `command` exactly once, and returns its reply.
     ///
     /// # Panics
-    /// If the manager does not know the issuer any more.
+    /// If the shard manager does not open a session for this client.
     pub async fn order(&self, command: Command) -> Reply {
         let issuer = self.issuer().await;
         self.number.set(self.number.get() + 1);
@@ -93,16 +93,16 @@ impl Operator {
         self.ask(request).await
     }
 
-    /// Sends the last order once more, as somebody who was away when it was answered.
+    /// Sends the last request again with the same sequence number, as if its reply had been lost.
     ///
     /// # Panics
-    /// If it never gave one.
+    /// If the client has not sent a request yet.
     pub async fn repeat(&self) -> Reply {
         let last = self.last.borrow().clone();
         self.ask(last.expect("an order was given")).await
     }
 
-    /// Its issuer, opened when it is first needed. Opened twice, one is never used.
+    /// Returns the client's session id, opening a session on first use. A retry may open a spare, unused one.
     async fn issuer(&self) -> IssuerId {
         if let Some(issuer) = self.issuer.get() {
             return issuer;
@@ -115,7 +115,7 @@ impl Operator {
         issuer
     }
 
-    /// Asks one server after the other until one has an answer of the manager.
+    /// Sends a request to one server after the other, until one returns the shard manager's reply.
     async fn ask(&self, request: Request) -> Reply {
         loop {
             let server = self.order[self.turn.get()];
@@ -130,7 +130,7 @@ impl Operator {
             self.kv.sleep(ms(pause)).await;
         }
     }
-    /// Asks one server, and waits for it only so long.
+    /// Sends a request to one server. Returns `None` if no answer comes within `TIMEOUT`.
     async fn query_server(&self, server: usize, request: Request) -> Option<Answer> {
         let (promise, joining) = promise();
         let waiting = Rc::new(Cell::new(Some(promise)));

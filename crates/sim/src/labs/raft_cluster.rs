@@ -1,9 +1,9 @@
-//! The tester of the consensus labs: servers on the labs' network, what is done to them, and what
-//! they must have agreed on.
+//! The test harness of the 6.824 Raft labs: servers on the labs' network, their faults, and checks that they
+//! agree.
 //!
-//! Stricter than the original in three ways: every applied command and every installed snapshot is
-//! compared with one log of the whole cluster; a command must follow the last one that the same life
-//! of the server applied; and the replicas' own invariants are checked after every step.
+//! It is stricter than the original in three ways: every applied command and every installed snapshot is
+//! compared with one log of the whole cluster; a command must follow the last one that the server has applied
+//! since its start; and the replicas' own invariants are checked after every step.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,35 +18,34 @@ use super::raft_host::{Applied, Host, Letter, Outgoing, Persisted};
 use crate::net::{EndId, Net, ServerId, Weather};
 use crate::world::{Time, World, ms};
 
-/// The labs' "election timeout": a time in which a leader should have been found.
+/// The time that the 6.824 lab tests allow for an election.
 pub const ELECTION_TIMEOUT: Duration = ms(1000);
-/// No test may take longer, in virtual time.
+/// The longest that a test may take, in virtual time.
 const TEST_MAX: Duration = Duration::from_secs(120);
-/// Persisted state of a server beyond its snapshot, in bytes, in the snapshot labs.
+/// The limit in bytes on a server's persisted log, without its snapshot, in the tests with snapshots.
 const LOG_SIZE_MAX: usize = 2000;
 const TICK: Duration = ms(10);
 
-/// A command.
 pub type Command = Bytes;
 
-/// A command from a number.
+/// Returns a command whose bytes are `number` in decimal.
 #[must_use]
 pub fn command(number: u64) -> Command {
     Bytes::from(number.to_string())
 }
 
-/// What a test wants of its cluster.
+/// The parameters of a test's cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
     pub servers: usize,
     /// Whether the network is reliable at first.
     pub reliable: bool,
-    /// A snapshot is made whenever so many commands were applied; never if 0.
+    /// The number of applied commands between two snapshots; 0 for no snapshots.
     pub snapshot_interval: u64,
 }
 
 impl Setup {
-    /// So many servers on a reliable network, without snapshots.
+    /// Returns a setup with a reliable network and without snapshots.
     #[must_use]
     pub fn of(servers: usize) -> Self {
         Self {
@@ -59,14 +58,14 @@ impl Setup {
 
 struct Server {
     host: Option<Rc<RefCell<Option<Host>>>>,
-    /// While the server is down: its disk.
+    /// The contents of the server's disk while it is down; `None` while it runs.
     persisted: Option<Persisted>,
     connected: bool,
-    /// Its ways to the others in its present life.
+    /// The server's network links to the others, created anew at each restart.
     ends: Vec<EndId>,
-    /// What it applied, by number.
+    /// The commands that the server has applied, by command number.
     record: BTreeMap<u64, Command>,
-    /// The last number that it applied in its present life.
+    /// The number of the last command that the server has applied; a restart resets it to the snapshot's.
     last_applied: u64,
 }
 
@@ -78,18 +77,18 @@ struct Inner {
     /// The commands that the cluster agreed on, from number 1 on.
     agreed: RefCell<Vec<Command>>,
     prng: RefCell<Prng>,
-    /// How long a write takes at most; zero for one that is done at once.
+    /// The longest time until a disk write is durable; zero if that happens immediately.
     sync_max: Duration,
     next_to_ask: Cell<usize>,
 }
 
-/// A cluster under test. Clones are the same cluster.
+/// A handle to the cluster of a 6.824 Raft lab test. Clones share the cluster.
 #[derive(Clone)]
 pub struct Cluster {
     inner: Rc<Inner>,
 }
 
-/// Runs a scenario on a fresh cluster and insists that it ends in time.
+/// Runs a scenario on a new cluster, and asserts that it ends in time.
 ///
 /// # Panics
 /// If the scenario fails, or takes more than two minutes.
@@ -146,7 +145,6 @@ impl Cluster {
         }
     }
 
-    /// The world that it is in.
     #[must_use]
     pub fn world(&self) -> &World {
         &self.inner.world
@@ -157,13 +155,13 @@ impl Cluster {
         &self.inner.net
     }
 
-    /// How many servers there are, up or down.
+    /// Returns the number of servers, whether up or down.
     #[must_use]
     pub fn size(&self) -> usize {
         self.inner.setup.servers
     }
 
-    /// The server so many places after this one, in a circle.
+    /// Returns the index `places` after `server`, wrapping around.
     #[must_use]
     pub fn after(&self, server: usize, places: usize) -> usize {
         (server + places) % self.size()
@@ -173,7 +171,7 @@ impl Cluster {
         self.inner.world.sleep(delay).await;
     }
 
-    /// A draw in `0..bound`.
+    /// Returns a random number in `0..bound`.
     #[must_use]
     pub fn below(&self, bound: u64) -> u64 {
         self.inner.prng.borrow_mut().below(bound)
@@ -184,7 +182,7 @@ impl Cluster {
         command(self.below(1 << 31))
     }
 
-    /// Switches loss and delay on or off.
+    /// Turns message loss and delay off or on.
     pub fn set_reliable(&self, reliable: bool) {
         let net = &self.inner.net;
         net.set_weather(Weather {
@@ -193,7 +191,7 @@ impl Cluster {
         });
     }
 
-    /// Switches the holding back of replies on.
+    /// Makes the network delay most replies by up to about two seconds, which reorders them.
     pub fn set_long_reordering(&self) {
         let net = &self.inner.net;
         net.set_weather(Weather {
@@ -202,19 +200,16 @@ impl Cluster {
         });
     }
 
-    /// Whether its links are up.
     #[must_use]
     pub fn is_connected(&self, server: usize) -> bool {
         self.inner.servers.borrow()[server].connected
     }
 
-    /// Whether its process is up.
     #[must_use]
     pub fn is_up(&self, server: usize) -> bool {
         self.inner.servers.borrow()[server].host.is_some()
     }
 
-    /// How many processes are up.
     #[must_use]
     pub fn up_count(&self) -> usize {
         (0..self.size())
@@ -222,7 +217,6 @@ impl Cluster {
             .count()
     }
 
-    /// How many servers have their links up.
     #[must_use]
     pub fn connected_count(&self) -> usize {
         (0..self.size())
@@ -230,19 +224,18 @@ impl Cluster {
             .count()
     }
 
-    /// Takes the server's links down. Its process runs on.
+    /// Cuts the server's network links. Its process keeps running.
     pub fn disconnect(&self, server: usize) {
         self.inner.servers.borrow_mut()[server].connected = false;
         self.enable_links(server);
     }
 
-    /// Takes the server's links to all connected servers up.
+    /// Enables the server's links to all connected servers.
     pub fn connect(&self, server: usize) {
         self.inner.servers.borrow_mut()[server].connected = true;
         self.enable_links(server);
     }
 
-    /// Takes all links up.
     pub fn connect_all(&self) {
         (0..self.size()).for_each(|server| self.connect(server));
     }
@@ -259,7 +252,7 @@ impl Cluster {
         }
     }
 
-    /// Kills the process. Of the writes on their way to its disk the first few arrive.
+    /// Kills a server. A random prefix of its unsynced writes reaches the disk.
     pub fn crash(&self, server: usize) {
         self.disconnect(server);
         self.inner.net.delete_server(ServerId(server));
@@ -274,7 +267,7 @@ impl Cluster {
         }
     }
 
-    /// Starts the process anew, without links.
+    /// Restarts a server from its disk, and leaves it disconnected.
     pub fn start(&self, server: usize) {
         self.crash(server);
         let inner = &self.inner;
@@ -307,7 +300,7 @@ impl Cluster {
     }
 
     fn serve(&self, server: usize, place: &Rc<RefCell<Option<Host>>>) {
-        // Weak: the network is part of the cluster.
+        // A weak reference avoids a cycle, since the cluster owns the network that owns this handler.
         let (weak, place) = (Rc::downgrade(&self.inner), Rc::clone(place));
         self.inner
             .net
@@ -334,7 +327,7 @@ impl Cluster {
         });
     }
 
-    /// Does something to a server if that life of it is not over, and carries out what it then wants.
+    /// Calls `act` on a server's process, unless that has crashed, and executes the resulting effects.
     fn with_host<T>(
         &self,
         server: usize,
@@ -372,7 +365,7 @@ impl Cluster {
         self.inner
             .world
             .after(Duration::from_micros(delay), move || {
-                // A later sync may have been quicker and covered this one.
+                // A later fsync may have finished first and covered these writes; `synced` then does nothing.
                 cluster.with_host(server, &place, |host| host.synced(upto));
             });
     }
@@ -387,7 +380,7 @@ impl Cluster {
         });
     }
 
-    /// The judge of what is applied.
+    /// Checks that a server applies commands in order, and the same ones as all other servers.
     fn observe(&self, server: usize, applied: Applied) {
         let mut servers = self.inner.servers.borrow_mut();
         let Server {
@@ -429,14 +422,14 @@ impl Cluster {
         );
     }
 
-    /// Proposes a command to one server.
+    /// Proposes a command to one server. Returns the command's number and the term, if that server leads.
     #[must_use]
     pub fn propose(&self, server: usize, command: Command) -> Option<(u64, Term)> {
         let place = self.inner.servers.borrow()[server].host.clone()?;
         self.with_host(server, &place, |host| host.propose(command))?
     }
 
-    /// Term and leadership of one server; `None` if it is down.
+    /// Returns a server's term and whether it leads; `None` if it is down.
     #[must_use]
     pub fn state(&self, server: usize) -> Option<(Term, bool)> {
         let place = self.inner.servers.borrow()[server].host.clone()?;
@@ -469,10 +462,10 @@ impl Cluster {
         panic!("at {}: no leader", self.inner.world.now());
     }
 
-    /// The term of all connected servers.
+    /// Returns the term that all connected servers share.
     ///
     /// # Panics
-    /// If they have different ones.
+    /// If their terms differ.
     #[must_use]
     pub fn check_terms(&self) -> Term {
         let connected = (0..self.size()).filter(|server| self.is_connected(*server));
@@ -487,10 +480,10 @@ impl Cluster {
         first
     }
 
-    /// Insists that no connected server leads.
+    /// Asserts that no connected server leads.
     ///
     /// # Panics
-    /// If one does.
+    /// If a connected server leads.
     pub fn check_no_leader(&self) {
         for server in (0..self.size()).filter(|server| self.is_connected(*server)) {
             let leads = self.state(server).is_some_and(|(_, leads)| leads);
@@ -498,7 +491,7 @@ impl Cluster {
         }
     }
 
-    /// How many servers applied a command with this number, and which. Disconnected ones count.
+    /// Returns how many servers, connected or not, have applied command `number`, and that command.
     #[must_use]
     pub fn committed(&self, number: u64) -> (usize, Option<Command>) {
         let servers = self.inner.servers.borrow();
@@ -509,8 +502,8 @@ impl Cluster {
         (usize::from(command.is_some()) + found.count(), command)
     }
 
-    /// Waits until so many servers applied the command with this number. `None` if meanwhile a term
-    /// after `term` has begun.
+    /// Waits until `count` servers have applied command `number`, and returns it. Returns `None` if a server
+    /// reaches a term after `term` first.
     ///
     /// # Panics
     /// If it takes longer than about 30 seconds.
@@ -538,8 +531,8 @@ impl Cluster {
         command
     }
 
-    /// Has a command agreed on by at least `count` servers and returns its number. If `retry`, it may
-    /// be proposed again, and so stand in the log more than once.
+    /// Proposes a command, waits until `count` servers have applied it, and returns its number. With `retry`,
+    /// it may be proposed again, and so appear in the log more than once.
     ///
     /// # Panics
     /// If it takes more than ten seconds, or the first proposal is lost without `retry`.
@@ -582,16 +575,15 @@ impl Cluster {
         None
     }
 
-    /// Starts the server anew and connects it.
     pub fn restart(&self, server: usize) {
         self.start(server);
         self.connect(server);
     }
 
-    /// Insists that no server's log is larger than the snapshot labs allow.
+    /// Asserts that every server's log is smaller than `LOG_SIZE_MAX`.
     ///
     /// # Panics
-    /// If one is.
+    /// If a log is too large.
     pub fn check_log_size(&self) {
         for (server, state) in self.inner.servers.borrow().iter().enumerate() {
             let up = state.host.as_ref().map(|place| {

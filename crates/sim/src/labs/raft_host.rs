@@ -1,11 +1,11 @@
-//! One server of the consensus labs: a replica, its disk, and a state that is the list of commands.
+//! One server of the 6.824 Raft labs: a replica, its disk, and a state machine that is a list of commands.
 //!
-//! The labs count commands; a leader also appends empty entries, which the labs' index space must not
-//! show. So the host numbers commands only, and keeps that number in its snapshots.
+//! The labs count commands, but a leader also appends no-op entries, which the labs' indexes must not show.
+//! So the host numbers only commands, and keeps that number in its snapshots.
 //!
-//! In the labs a message is a call and the response to it that call's reply. Consensus here sends
-//! plain messages, each request of which has at most one reply; the host pairs them again, so that
-//! the labs' network can lose a request and its reply separately.
+//! In the labs a message is an RPC, and its response is that call's reply. This Raft sends plain messages,
+//! and each request has at most one reply. The host pairs them again, so that the labs' network can lose a
+//! request and its reply separately.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -39,15 +39,15 @@ impl net::Payload for Letter {
     }
 }
 
-/// What an entry weighs on the disk and on the wire.
+/// Returns the size in bytes that an entry is counted with, on disk and on the network.
 fn stored_size(entry: &Entry) -> usize {
     24 + entry.data.len()
 }
 
-/// A snapshot of the service: its commands from the first one on.
+/// The state machine, or a snapshot of it: all applied commands, in order.
 pub type Commands = Vec<Bytes>;
 
-/// What a crash leaves. The names are those of [`Restored`].
+/// The durable state that survives a server's crash. The fields are named as in [`Restored`].
 #[derive(Clone)]
 pub struct Persisted {
     hard_state: HardState,
@@ -57,12 +57,12 @@ pub struct Persisted {
     entries: Vec<Entry>,
     /// The state as of `base_index`.
     snapshot: Commands,
-    /// A received snapshot, durable beside the present state until the log says that it counts.
+    /// A received snapshot, stored beside the current one until a [`Persist::Reset`] makes it current.
     received: Option<Commands>,
 }
 
 impl Persisted {
-    /// A server that never ran.
+    /// Returns the disk contents of a server that has never run.
     #[must_use]
     pub fn fresh(membership: Membership) -> Self {
         Self {
@@ -76,7 +76,7 @@ impl Persisted {
         }
     }
 
-    /// The size of term, vote and log, in bytes.
+    /// Returns the size of the term, vote and log, in bytes.
     #[must_use]
     pub fn log_size(&self) -> usize {
         32 + self.entries.iter().map(stored_size).sum::<usize>()
@@ -114,25 +114,25 @@ impl Persisted {
     }
 }
 
-/// What a server did with the commands, for whoever watches.
+/// A change of a server's state machine, reported to the test harness.
 pub enum Applied {
-    /// The command with this number, counted from 1.
+    /// The server has applied this command, whose number counts from 1.
     Command(u64, Bytes),
-    /// The whole state was replaced; these are its commands.
+    /// The server has replaced its state by a snapshot with these commands.
     Snapshot(Commands),
 }
 
-/// What a server asks of the harness.
+/// An action that a server needs the test harness to perform.
 pub enum Outgoing {
-    /// Call that server.
+    /// Send this request to that replica.
     Call(ReplicaId, Letter),
-    /// Watchers should know.
+    /// Check this change of the state machine.
     Applied(Applied),
-    /// Something waits for the disk.
+    /// Schedule an fsync, since a disk write is pending.
     Unsynced,
 }
 
-/// A call that was not answered yet.
+/// A received RPC that this server has not answered yet.
 struct Waiting {
     from: ReplicaId,
     request: Body,
@@ -140,17 +140,17 @@ struct Waiting {
     answering: Answering<Letter, Letter>,
 }
 
-/// How long a call may wait for an answer that will not come: not every request gets one.
+/// How long a received RPC is kept open for a reply. Raft does not answer every request.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
-/// A view that is being sent to a follower.
+/// A snapshot that is being sent to a follower.
 struct View {
     to: ReplicaId,
     id: SnapshotId,
     commands: Commands,
 }
 
-/// A server while it lives.
+/// A running server: a Raft replica with its disk and state machine.
 pub struct Host {
     id: ReplicaId,
     raft: Raft,
@@ -159,7 +159,7 @@ pub struct Host {
     synced_upto: PersistSeq,
     /// All commands up to the applied index.
     commands: Commands,
-    /// A snapshot is made whenever so many commands were applied; never if 0.
+    /// The number of applied commands between two snapshots; 0 for no snapshots.
     snapshot_interval: u64,
     snapshots_due: VecDeque<(Index, Term, Commands)>,
     waiting: VecDeque<Waiting>,
@@ -175,14 +175,14 @@ fn encode(_: Term, _: Index, _: &Payload) -> Bytes {
     Bytes::from_static(b"own")
 }
 
-/// Commands in one piece of a snapshot.
+/// The number of commands in one snapshot chunk.
 const CHUNK_COMMANDS: usize = 64;
 
-/// Logs longer than this are checked whole only now and then.
+/// The log length up to which Raft's invariants are checked after every step, rather than every 16th.
 const CHECKED_ALWAYS: u64 = 300;
 
 impl Host {
-    /// A server that finds this on its disk.
+    /// Starts a server from the disk contents `persisted`.
     #[must_use]
     pub fn start(
         id: ReplicaId,
@@ -198,7 +198,7 @@ impl Host {
             entries: persisted.entries.clone(),
             commit: persisted.base_index,
         };
-        // Numbers of snapshots must not come again in another life.
+        // Start snapshot ids at a random number, so that they do not repeat after a restart.
         let snapshots = prng.next_u64() >> 16;
         Self {
             id,
@@ -219,7 +219,7 @@ impl Host {
         }
     }
 
-    /// What a crash now leaves; of the writes on their way the first `arrive` get there.
+    /// Crashes the server, and returns its disk. Only the first `arrive` unsynced writes survive.
     #[must_use]
     pub fn crash(mut self, arrive: usize) -> Persisted {
         for (_, what) in self.unsynced.drain(..).take(arrive) {
@@ -229,25 +229,24 @@ impl Host {
         self.persisted
     }
 
-    /// How many writes are on their way to the disk.
+    /// Returns the number of disk writes that are not durable yet.
     #[must_use]
     pub fn unsynced(&self) -> usize {
         self.unsynced.len()
     }
 
-    /// The disk as it is.
     #[must_use]
     pub fn persisted(&self) -> &Persisted {
         &self.persisted
     }
 
-    /// The term, and whether this server leads in it.
+    /// Returns the server's term, and whether it leads.
     #[must_use]
     pub fn state(&self) -> (Term, bool) {
         (self.raft.term(), self.raft.is_leader())
     }
 
-    /// The commands of the snapshot that this server started from.
+    /// Returns all applied commands. Right after a start, these are the snapshot's.
     #[must_use]
     pub fn commands(&self) -> &Commands {
         &self.commands
@@ -262,7 +261,7 @@ impl Host {
         Some((number, term))
     }
 
-    /// The number of the command at this place of the log.
+    /// Returns the number of the command at the log index `index`. No-op entries do not count.
     fn number_of(&self, index: Index) -> u64 {
         let pending = self.raft.entries(self.raft.applied().next()..=index);
         let pending = pending.filter(|entry| matches!(entry.payload, Payload::Command));
@@ -281,7 +280,7 @@ impl Host {
         self.settle();
     }
 
-    /// A call arrived.
+    /// Handles an incoming RPC, and keeps it open for Raft's reply.
     pub fn called(&mut self, letter: Letter, answering: Answering<Letter, Letter>, now: Time) {
         let Letter { from, message } = letter;
         let request = without_content(&message.body);
@@ -295,13 +294,13 @@ impl Host {
         self.settle();
     }
 
-    /// The reply to a call arrived.
+    /// Handles the reply to one of this server's RPCs.
     pub fn answered(&mut self, letter: Letter) {
         self.raft.step(letter.from, letter.message);
         self.settle();
     }
 
-    /// Everything that was given to the disk up to this number is durable.
+    /// Makes all disk writes up to the sequence number `upto` durable, and reports that to Raft.
     pub fn synced(&mut self, upto: PersistSeq) {
         if upto <= self.synced_upto {
             return;
@@ -314,18 +313,18 @@ impl Host {
         self.settle();
     }
 
-    /// The newest number that was given to the disk.
+    /// Returns the sequence number of the newest disk write that is not durable yet.
     #[must_use]
     pub fn newest_unsynced(&self) -> Option<PersistSeq> {
         self.unsynced.back().map(|(seq, _)| *seq)
     }
 
-    /// What this server wants done, in order.
+    /// Removes and returns the actions that the test harness must perform, in order.
     pub fn take_outgoing(&mut self) -> Vec<Outgoing> {
         std::mem::take(&mut self.outgoing)
     }
 
-    /// Carries out effects and applies what is committed, until nothing is left to do.
+    /// Executes Raft's effects and applies committed entries, until nothing is left to do.
     fn settle(&mut self) {
         loop {
             let mut effects = std::mem::take(&mut self.effects);
@@ -392,7 +391,7 @@ impl Host {
             };
             self.waiting.iter().position(is_it)
         };
-        // A reply that answers nothing has no way back in this network, and is lost.
+        // This network carries replies only on open RPCs, so a reply without one is dropped.
         let found = position(is_reply_to).or_else(|| position(|_, _| true));
         if let Some(waiting) = found.and_then(|at| self.waiting.remove(at)) {
             waiting.answering.answer(letter);
@@ -420,8 +419,8 @@ impl Host {
         self.raft.applied_to(upto);
     }
 
-    /// Takes the newest snapshot that is due. A majority may have committed what the own disk does not
-    /// hold yet; a snapshot of that would be ahead of the own log.
+    /// Stores the newest due snapshot whose entries are durable locally. A majority may have committed
+    /// entries that this disk still lacks, and a snapshot must not get ahead of the local log.
     fn take_due_snapshot(&mut self) {
         let durable = self.raft.persisted_index();
         let mut due = None;
@@ -436,10 +435,10 @@ impl Host {
         }
     }
 
-    /// Makes a snapshot durable and lets the log go that it covers.
+    /// Makes a snapshot durable, and discards the log entries that it covers.
     fn compact(&mut self, index: Index, term: Term, commands: Commands) {
-        // What is not on the disk yet is covered now, and skipped when it gets there. But a reset
-        // on its way would put an older state over this one.
+        // Unsynced entries that this snapshot covers are skipped when they reach the disk. But an unsynced
+        // `Persist::Reset` would replace this snapshot by an older one, so store none in that case.
         let resets = |(_, what): &(_, Persist)| matches!(what, Persist::Reset { .. });
         if self.unsynced.iter().any(resets) || index <= self.persisted.base_index {
             return;
@@ -563,8 +562,8 @@ fn is_request(body: &Body) -> bool {
     }
 }
 
-/// Whether this is the reply that the request waits for. Several appends may be answered by one
-/// reply; it goes back on the call that it names.
+/// Returns whether `reply` answers `request`. One reply may acknowledge several AppendEntries; it belongs to
+/// the one whose `prev_index` it names.
 fn is_reply_to(request: &Body, reply: &Body) -> bool {
     match (request, reply) {
         (
@@ -582,7 +581,7 @@ fn is_reply_to(request: &Body, reply: &Body) -> bool {
     }
 }
 
-/// What is kept of a request to know its reply.
+/// Returns a copy of a request without its entries, which suffices to match it with its reply.
 fn without_content(body: &Body) -> Body {
     match body {
         Body::Append {

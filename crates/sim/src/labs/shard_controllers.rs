@@ -1,15 +1,15 @@
-//! What the later sharding labs (2025) have beside the earlier ones: controllers that are clients, may be cut
-//! off and are superseded, and clerks that race for the versions of a key.
+//! The additions of the 2025 sharding labs: controllers that are clients, which may be cut off and
+//! superseded, and clients (*clerks*) that race for the versions of a key.
 //!
-//! In those labs a controller moves the data itself, from a configuration that it keeps in a store that
-//! writes only over the version that was read. One that fails leaves a change half done, which the next one
-//! finishes; one that comes back must do nothing. Here the shard manager moves the data, and goes on when
-//! whoever ordered it is gone. What is left of the scenarios is what they are about: an interrupted change
-//! comes to its end, and an order of somebody who was away changes nothing that was ordered since.
+//! In those labs a controller moves the data itself, following a configuration that it updates by
+//! compare-and-swap. One that fails leaves a change half done, which the next one finishes; one that comes
+//! back must do nothing. Here the shard manager moves the data, and continues when the requester is gone. The
+//! scenarios keep their point: an interrupted change completes, and a late request from a controller that was
+//! cut off undoes no later change.
 //!
-//! A versioned put is a put of a key that must not exist yet: each version is a key of its own, all of
-//! them in one shard, as the store's own MapReduce writes its records. The labs' "maybe" does not occur: a
-//! put that is sent again goes through a session, and gets the answer of the first time.
+//! A versioned put is a put of a key that must not exist yet: each version is a key of its own, all of them
+//! in one shard, as kvorum's MapReduce writes its records. The labs' "maybe" result does not occur: a retried
+//! put goes through a session, and gets the reply of the first attempt.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -22,10 +22,10 @@ use super::shard_work::Table;
 use super::shards::{ShardCluster, leaving};
 use crate::world::{Joining, ms};
 
-/// The longest pause of a racing clerk between two puts.
+/// The longest pause between two puts of a client that competes for a key's next version.
 const PAUSE_MAX: Duration = ms(20);
 
-/// A change that was ordered.
+/// A join or leave of a group, with the shard manager's reply to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Change {
     group: usize,
@@ -33,12 +33,12 @@ struct Change {
     reply: Reply,
 }
 
-/// A controller that has groups join and leave, one after the other, and waits each time until the data
-/// has followed.
+/// An admin client that makes groups join and leave the cluster one at a time, and waits each time until the
+/// data has moved.
 pub struct Controller {
     shards: ShardCluster,
     operator: Operator,
-    /// The last change of which it knows that the manager has it, and whether it has asked for another since.
+    /// The last change that the shard manager has confirmed. `asks` is true while a newer one is pending.
     last: RefCell<Option<Change>>,
     asks: Cell<bool>,
     is_stopped: Cell<bool>,
@@ -46,7 +46,6 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// A controller that has done nothing yet.
     #[must_use]
     pub fn new(shards: &ShardCluster) -> Rc<Self> {
         Rc::new(Self {
@@ -59,13 +58,13 @@ impl Controller {
         })
     }
 
-    /// How many changes came to their end while it waited.
+    /// Returns the number of joins and leaves that this controller has seen through to the end.
     #[must_use]
     pub fn finished(&self) -> usize {
         self.finished.get()
     }
 
-    /// It begins nothing more.
+    /// Stops the controller from starting further changes.
     pub fn stop(&self) {
         self.is_stopped.set(true);
     }
@@ -83,7 +82,7 @@ impl Controller {
         }
     }
 
-    /// Has a group join or leave, and waits until the data has followed.
+    /// Makes a group join or leave the cluster, and waits until the data has moved.
     ///
     /// # Panics
     /// If the manager refuses.
@@ -114,29 +113,28 @@ impl Controller {
         self.wait_until(|| shards.is_settled()).await;
     }
 
-    /// Waits, however long, unless it is stopped.
+    /// Waits without a timeout until `has_come` returns true, or the controller is stopped.
     async fn wait_until(&self, has_come: impl Fn() -> bool) {
         while !has_come() && !self.is_stopped.get() {
             self.shards.sleep(ms(20)).await;
         }
     }
 
-    /// Whether its last change is in the manager's hands and has not come to its end.
+    /// Returns whether the shard manager has accepted the last change, but the data has not moved yet.
     fn is_stuck(&self) -> bool {
         !self.asks.get() && self.last.borrow().is_some() && !self.shards.is_settled()
     }
 
-    /// Loses the network; whatever it was about to do it does no more.
+    /// Stops the controller, and cuts it off from all servers.
     pub fn cut_off(&self) {
         self.stop();
         self.operator.set_connected(false);
     }
 
-    /// Is back, and sends its last order again as if it had never been answered: the answer is what it
-    /// was, and nothing changes.
+    /// Reconnects the controller, and resends its last request as if that had never been answered.
     ///
     /// # Panics
-    /// If it is not so.
+    /// If the reply differs from the first one, or the request changes anything.
     pub async fn come_back(&self) {
         let before = self.shards.config_number();
         self.operator.set_connected(true);
@@ -160,11 +158,11 @@ impl Controller {
     }
 }
 
-/// A controller takes over: what it says is put after everything that was ordered before, and then it waits
-/// until the data has followed.
+/// Acts as a new controller: sends a rebalance, which the shard manager's log orders after all earlier
+/// requests, and waits until the data has moved.
 ///
 /// # Panics
-/// If it changes something by that, or waits too long.
+/// If the rebalance changes the configuration, or the data takes too long to move.
 pub async fn take_over(shards: &ShardCluster) {
     let interrupted = shards.config_number();
     let reply = shards.operator().order(Command::Rebalance).await;
@@ -172,14 +170,14 @@ pub async fn take_over(shards: &ShardCluster) {
     shards.settle().await;
 }
 
-/// One iteration of the labs' failover: a controller is cut off in the middle of a change that cannot end,
-/// since a group is down; that comes back, and another controller takes over.
+/// Runs one controller failover. A controller is cut off during a join or leave that is stuck because a group
+/// is down. Then the group restarts, and another controller takes over.
 ///
-/// The labs' first controller works for 1 to 1.4 seconds. Here for longer, or it would be in the middle of
-/// its first change always.
+/// In the original lab the first controller works for 1 to 1.4 seconds. Here it works longer, or it would
+/// always be in the middle of its first change.
 ///
 /// # Panics
-/// If the change does not come to its end, or the first controller disturbs it when it is back.
+/// If the change does not complete, or the first controller disturbs it after reconnecting.
 pub async fn fail_over(shards: &ShardCluster, table: &Table, comes_back: bool) {
     let before = shards.config_number();
     let first = Controller::new(shards);
@@ -205,12 +203,12 @@ pub async fn fail_over(shards: &ShardCluster, table: &Table, comes_back: bool) {
     }
     table.check_all(&shards.clerk(&shards.all())).await;
     if joins {
-        // The next iteration begins as this one, with one group.
+        // Remove the group again, so that the next iteration also starts with one group.
         Controller::new(shards).change(group, false).await;
     }
 }
 
-/// Clerks that race for the next version of one key.
+/// Clients that compete to write the next version of one key.
 pub struct Race {
     shards: ShardCluster,
     key: String,
@@ -219,7 +217,7 @@ pub struct Race {
 }
 
 impl Race {
-    /// Begins.
+    /// Starts `clerks` clients that each try to create version 0, 1, 2, ... of a key with `SET NX`.
     #[must_use]
     pub fn begin(shards: &ShardCluster, clerks: usize) -> Self {
         let key = shards.ground().key(0, "race");
@@ -250,10 +248,10 @@ impl Race {
         }
     }
 
-    /// Stops it: there are as many versions as puts that succeeded, and no more.
+    /// Stops the clients, and returns the number of puts that succeeded.
     ///
     /// # Panics
-    /// If not.
+    /// If that differs from the number of versions that exist.
     pub async fn end(self) -> usize {
         self.stop.set(true);
         let mut won = 0;

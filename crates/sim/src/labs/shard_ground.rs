@@ -1,9 +1,8 @@
-//! The ground of the sharding labs: which servers there are, what the cluster begins with, and which key is
-//! in which shard.
+//! The layout of the 6.824 sharding labs: the servers, the initial cluster, and which key is in which shard.
 //!
 //! The labs' controller is the shard manager's own group, on three servers that hold nothing else. Each of
-//! the labs' groups has three servers of its own. Servers that are not of the beginning run from the start
-//! and hold nothing until their group joins.
+//! the labs' groups has three servers of its own. All servers run from the start, and hold nothing until
+//! their group joins.
 //!
 //! The labs have ten shards, later twelve. Here that is how many slots the cluster has. A key's slot is a
 //! hash of its tag, so keys of shard *n* have a tag that falls into slot *n*. A cluster with data is never
@@ -22,26 +21,26 @@ use kvorum_node::{Config, GroupSpec};
 
 use crate::cluster::options::{addresses_of, node_id};
 
-/// How many servers each group has, the controller's among them.
+/// The number of servers in each Raft group, including the shard controller's.
 pub const SERVERS: usize = 3;
 
-/// The servers and what they begin with.
+/// The layout of a sharding lab test: its servers, groups and shards. A lab's shard is one hash slot.
 #[derive(Clone, Debug)]
 pub struct Ground {
-    /// The labs' groups, counted from 0.
+    /// The number of replica groups, not counting the shard controller's.
     groups: usize,
     shards: u16,
     plan: Arc<Plan>,
     specs: Vec<GroupSpec>,
-    /// By shard.
+    /// For each shard (hash slot), a hash tag that maps to it.
     tags: Vec<String>,
 }
 
 impl Ground {
-    /// So many groups and shards; the first `founders` groups have the shards between them at first.
+    /// Creates a layout in which the first `founders` groups initially divide all shards among them.
     ///
     /// # Panics
-    /// If that is no cluster.
+    /// If these numbers give no valid cluster.
     #[must_use]
     pub fn new(groups: usize, shards: u16, founders: usize) -> Self {
         let plan = plan_of(groups, shards, founders);
@@ -68,49 +67,46 @@ impl Ground {
         }
     }
 
-    /// What the cluster begins with.
+    /// Returns the cluster's initial nodes, groups and settings.
     #[must_use]
     pub fn plan(&self) -> &Plan {
         &self.plan
     }
 
-    /// How many servers there are.
+    /// Returns the number of servers, including the shard controller's.
     #[must_use]
     pub fn servers(&self) -> usize {
         SERVERS * (1 + self.groups)
     }
 
-    /// The labs' groups.
     #[must_use]
     pub fn groups(&self) -> Range<usize> {
         0..self.groups
     }
 
-    /// How many shards there are.
     #[must_use]
     pub fn shards(&self) -> u16 {
         self.shards
     }
 
-    /// The servers of the controller.
+    /// Returns the indexes of the shard controller's servers.
     #[must_use]
     pub fn controllers(&self) -> Range<usize> {
         0..SERVERS
     }
 
-    /// The servers of a group.
     #[must_use]
     pub fn servers_of(&self, group: usize) -> Range<usize> {
         servers_of(group)
     }
 
-    /// The key that is called this, in this shard.
+    /// Returns `name` prefixed with a hash tag that puts the key into `shard`.
     #[must_use]
     pub fn key(&self, shard: u16, name: &str) -> String {
         format!("{{{}}}{name}", self.tags[usize::from(shard)])
     }
 
-    /// The order that has groups join.
+    /// Returns the shard manager command that adds these groups to the cluster.
     #[must_use]
     pub fn joining(&self, groups: &[usize]) -> Command {
         let shard = |group: &usize| NewShard {
@@ -123,7 +119,7 @@ impl Ground {
         }
     }
 
-    /// What a server is told at its start.
+    /// Adds the initial groups and the cluster's layout to a server's configuration.
     pub(super) fn configure(&self, config: Config) -> Config {
         Config {
             groups: self.specs.clone(),
@@ -133,7 +129,7 @@ impl Ground {
     }
 }
 
-/// What the shard of a group is called.
+/// Returns the name under which the shard manager knows a group.
 #[must_use]
 pub fn name_of(group: usize) -> String {
     format!("group {group}")
@@ -144,7 +140,7 @@ fn servers_of(group: usize) -> Range<usize> {
     first..first + SERVERS
 }
 
-/// The cluster as it begins.
+/// Returns the cluster's initial nodes, groups and settings.
 fn plan_of(groups: usize, shards: u16, founders: usize) -> Plan {
     let mut replicas_made = 0;
     let mut group_on = |name: String, servers: Range<usize>| {
@@ -188,7 +184,7 @@ fn plan_of(groups: usize, shards: u16, founders: usize) -> Plan {
     }
 }
 
-/// A tag for each of the first slots.
+/// Returns a hash tag for each of the slots `0..shards`.
 fn tags(shards: u16) -> Vec<String> {
     let mut tags: Vec<Option<String>> = vec![None; usize::from(shards)];
     let mut missing = shards;

@@ -1,4 +1,4 @@
-//! What servers of the sharding labs keep: logs, snapshots, and what is in memory.
+//! Measures the data that the servers of the sharding labs keep: logs, snapshots, and keys in memory.
 
 use kvorum_base::{GroupId, Slot};
 use kvorum_node::Control;
@@ -8,16 +8,16 @@ use super::shards::ShardCluster;
 use crate::world::ms;
 
 impl ShardCluster {
-    /// The servers of the labs' groups.
+    /// Returns the indexes of all servers but the shard controller's.
     fn group_servers(&self) -> impl Iterator<Item = usize> + '_ {
         let groups = self.ground().groups();
         groups.flat_map(|group| self.ground().servers_of(group))
     }
 
-    /// Insists that logs are short; or, where no snapshots are wanted, that there are none.
+    /// Asserts that all logs are short or, if the setup disables snapshots, that no snapshot exists.
     ///
     /// # Panics
-    /// If it is not so.
+    /// If the assertion fails.
     pub fn check_logs(&self) {
         for server in self.group_servers() {
             let snapshots = self.snapshot_sizes(server);
@@ -36,7 +36,7 @@ impl ShardCluster {
         }
     }
 
-    /// How many bytes all servers of groups keep: logs above snapshots, and all snapshots that are there.
+    /// Returns the total bytes of snapshots and uncompacted log entries on all servers but the controller's.
     #[must_use]
     pub fn kept_bytes(&self) -> u64 {
         let kept = self.group_servers().map(|server| {
@@ -47,7 +47,7 @@ impl ShardCluster {
         kept.sum()
     }
 
-    /// The size of the largest snapshot of a group's servers.
+    /// Returns the size of the largest snapshot on a group's servers.
     #[must_use]
     pub fn snapshot_size_of(&self, group: usize) -> u64 {
         let servers = self.ground().servers_of(group);
@@ -55,7 +55,7 @@ impl ShardCluster {
         sizes.max().unwrap_or(0)
     }
 
-    /// How many replicas hold anything of a shard in memory.
+    /// Returns the number of replicas that hold keys of `shard` in memory.
     #[must_use]
     pub fn copies_of(&self, shard: u16) -> usize {
         let holds = |server: usize, group: GroupId| {
@@ -71,7 +71,7 @@ impl ShardCluster {
         hosted.sum()
     }
 
-    /// Has every server write a snapshot of each of its groups, and waits until it has had the time.
+    /// Has every server but the controller's snapshot all its groups, and waits half a second for that.
     pub async fn take_snapshots(&self) {
         for server in self.group_servers() {
             for group in self.host(server).hosted() {

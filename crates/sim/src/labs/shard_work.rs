@@ -1,5 +1,5 @@
-//! What clients of the sharding labs do: keys whose values are known, read and added to by one clerk or by
-//! one for each key, and reads of which only those can end whose group is there.
+//! The workloads of the sharding labs: keys with known values, which one client (*clerk*) or one for each key
+//! reads and appends to, and reads that can finish only if their group is up.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -10,9 +10,9 @@ use super::clerk::Clerk;
 use super::shards::ShardCluster;
 use crate::world::{Joining, Time, ms};
 
-/// The labs' rule: after so long without a read that ends, the others are taken to wait.
+/// If no read finishes for this long, the remaining reads count as blocked, as in the 6.824 labs.
 const SILENCE: Duration = Duration::from_secs(2);
-/// Once everything is well a client's last operation ends within this time.
+/// The time within which a client's last operation must finish once all faults are repaired.
 const LAST_OPERATION_MAX: Duration = Duration::from_secs(10);
 
 struct Key {
@@ -21,7 +21,7 @@ struct Key {
     value: RefCell<String>,
 }
 
-/// Keys and what they must hold.
+/// A set of test keys with their expected values.
 #[derive(Clone)]
 pub struct Table {
     shards: ShardCluster,
@@ -29,7 +29,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// Keys that are called and placed so, and hold nothing yet.
+    /// Creates a table of empty keys from pairs of shard and name.
     #[must_use]
     pub fn new(shards: &ShardCluster, keys: impl IntoIterator<Item = (u16, String)>) -> Self {
         let key = |(shard, name): (u16, String)| Key {
@@ -43,7 +43,7 @@ impl Table {
         }
     }
 
-    /// The keys "0", "1" and so on of the labs, each in the shard that its first byte names.
+    /// Creates the keys "0", "1", ..., each in the shard given by its first byte, as in the older labs.
     #[must_use]
     pub fn numbered(shards: &ShardCluster, count: usize) -> Self {
         let named = (0..count).map(|number| {
@@ -54,7 +54,7 @@ impl Table {
         Self::new(shards, named)
     }
 
-    /// The keys "k0", "k1" and so on of the later labs, each in the shard that its hash (FNV-1a) names.
+    /// Creates the keys "k0", "k1", ..., each in the shard given by its FNV-1a hash, as in the newer labs.
     #[must_use]
     pub fn hashed(shards: &ShardCluster, count: usize) -> Self {
         let named = (0..count).map(|number| {
@@ -68,25 +68,23 @@ impl Table {
         Self::new(shards, named)
     }
 
-    /// How many there are.
     #[must_use]
     pub fn len(&self) -> usize {
         self.keys.len()
     }
 
-    /// Whether there are none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// The key as the store has it.
+    /// Returns the full name of the key at `index`, including its hash tag.
     #[must_use]
     pub fn key(&self, index: usize) -> &str {
         &self.keys[index].key
     }
 
-    /// Those of these shards.
+    /// Returns the indexes of the keys that lie in `shards`.
     #[must_use]
     pub fn of_shards(&self, shards: &BTreeSet<u16>) -> Vec<usize> {
         let all = 0..self.len();
@@ -94,14 +92,14 @@ impl Table {
             .collect()
     }
 
-    /// Sets a key.
+    /// Sets the key at `index`, and records its expected value.
     pub async fn put(&self, clerk: &Clerk, index: usize, value: &str) {
         let key = &self.keys[index];
         clerk.put(&key.key, value).await;
         value.clone_into(&mut key.value.borrow_mut());
     }
 
-    /// Sets every key to some text of this length.
+    /// Sets every key to `len` random letters.
     pub async fn put_all(&self, clerk: &Clerk, len: usize) {
         for index in 0..self.len() {
             let text = self.text(len);
@@ -109,31 +107,31 @@ impl Table {
         }
     }
 
-    /// Insists that a key holds what it must.
+    /// Reads the key at `index`, and compares it with its expected value.
     ///
     /// # Panics
-    /// If it does not.
+    /// If the values differ.
     pub async fn check(&self, clerk: &Clerk, index: usize) {
         let key = &self.keys[index];
         let value = clerk.get(&key.key).await;
         assert_eq!(value, *key.value.borrow(), "key {}", key.key);
     }
 
-    /// Insists that every key holds what it must.
+    /// Asserts that every key has its expected value.
     pub async fn check_all(&self, clerk: &Clerk) {
         for index in 0..self.len() {
             self.check(clerk, index).await;
         }
     }
 
-    /// Adds some text of this length to a key.
+    /// Appends `len` random letters to the key at `index`.
     pub async fn append(&self, clerk: &Clerk, index: usize, len: usize) {
         let (key, text) = (&self.keys[index], self.text(len));
         clerk.append(&key.key, &text).await;
         key.value.borrow_mut().push_str(&text);
     }
 
-    /// Looks at each key, and adds some text of this length to it.
+    /// Checks each key's value, and appends `len` random letters to it.
     pub async fn check_and_append_all(&self, clerk: &Clerk, len: usize) {
         for index in 0..self.len() {
             self.check(clerk, index).await;
@@ -141,18 +139,18 @@ impl Table {
         }
     }
 
-    /// Some letters.
+    /// Returns `len` random lowercase letters.
     #[must_use]
     pub fn text(&self, len: usize) -> String {
         let letter = |_| char::from(b'a' + self.shards.below(26) as u8);
         (0..len).map(letter).collect()
     }
 
-    /// One fresh clerk for each key reads it, all at once; says which of them end before there was silence
-    /// for long. The others go on.
+    /// Reads all keys concurrently, until no read has finished for `SILENCE`. Returns the indexes of the keys
+    /// that were read, and the time that took. The other reads keep running.
     ///
     /// # Panics
-    /// If one reads what is not there.
+    /// If a read returns an unexpected value.
     pub async fn read_at_once(&self, clerk: impl Fn() -> Clerk) -> (BTreeSet<usize>, Duration) {
         let world = self.shards.world().clone();
         let ended: Rc<RefCell<BTreeSet<usize>>> = Rc::default();
@@ -174,8 +172,7 @@ impl Table {
         (ended, last.get() - begun)
     }
 
-    /// Begins to add text of this length to every key, each by a clerk of its own, with a pause of up to
-    /// this long between two.
+    /// Starts one client per key that keeps appending `len` letters, with pauses of up to `pause_max`.
     #[must_use]
     pub fn keep_appending(&self, len: usize, pause_max: Duration) -> Working {
         self.keep(self.len(), pause_max, async move |table, clerk, index| {
@@ -183,8 +180,8 @@ impl Table {
         })
     }
 
-    /// Begins to work on all keys at once with so many clerks: half of what they do adds to a key, one in
-    /// twenty sets one, and the rest reads. What must be there is for the judge of the history to say.
+    /// Starts `clerks` clients that use random keys: 50% appends, 5% puts and 45% gets. Only the
+    /// linearizability check verifies their results.
     #[must_use]
     pub fn keep_mixing(&self, clerks: usize, pause_max: Duration) -> Working {
         self.keep(clerks, pause_max, async |table, clerk, _| {
@@ -198,7 +195,7 @@ impl Table {
         })
     }
 
-    /// Has so many clerks do this again and again, with a pause of up to this long between two times.
+    /// Starts `clerks` clients that repeat `act`, with random pauses of up to `pause_max`.
     fn keep(
         &self,
         clerks: usize,
@@ -228,14 +225,14 @@ impl Table {
 }
 
 impl ShardCluster {
-    /// Waits for up to this long.
+    /// Sleeps for a random time of up to `most`.
     pub async fn pause(&self, most: Duration) {
         let micros = self.below(most.as_micros() as u64 + 1);
         self.sleep(Duration::from_micros(micros)).await;
     }
 }
 
-/// Clients at work.
+/// A handle to clients that run in the background.
 pub struct Working {
     shards: ShardCluster,
     stop: Rc<Cell<bool>>,
@@ -243,15 +240,15 @@ pub struct Working {
 }
 
 impl Working {
-    /// Asks the clients to begin nothing new.
+    /// Tells the clients to stop after their current operation.
     pub fn stop(&self) {
         self.stop.set(true);
     }
 
-    /// Stops the clients, whose last operations must end before long; says how many there were of all.
+    /// Stops the clients, waits for them, and returns their total number of operations.
     ///
     /// # Panics
-    /// If one does not end.
+    /// If a client's last operation takes longer than `LAST_OPERATION_MAX`.
     pub async fn end(self) -> usize {
         self.stop();
         let begun: Time = self.shards.world().now();

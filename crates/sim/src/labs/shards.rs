@@ -1,15 +1,15 @@
-//! The tester of the sharding labs: groups of real nodes, the real shard manager, and orders to it.
+//! The test harness of the 6.824 sharding labs: groups of real nodes, and the real shard manager.
 //!
-//! A lab's group is a shard of the cluster, on servers of its own ([`super::shard_ground`]); its Join,
-//! Leave and Move are orders of an operator ([`super::operator`]). An order returns when the manager has
-//! it, and data follows later, as in the labs.
+//! A lab's group is a shard of the cluster, on servers of its own ([`super::shard_ground`]), and a lab's
+//! shard is a hash slot. Join, Leave and Move are requests of an admin client ([`super::operator`]). A
+//! request returns when the manager has committed it, and the data moves later, as in the labs.
 //!
-//! What a group's leaving is mapped on is one of two ([`Leaving`]), since the labs' group that leaves and
-//! comes back is the same replicas with the same logs, while a shard that leaves is retired: what comes
-//! back under its name is another group. Scenarios run on both.
+//! Leave is modelled in two ways ([`Leaving`]), and scenarios run on both. In the labs, a group that leaves
+//! and rejoins has the same replicas and logs. In kvorum, a shard that leaves is retired, and one that joins
+//! under its name is a new Raft group.
 //!
-//! Where a scenario of the labs sleeps so that data can follow, [`ShardCluster::settle`] waits until the
-//! manager knows that it has: a sleep would be too short or too long, depending on how slow the seed's
+//! Where a scenario of the labs sleeps so that data can move, [`ShardCluster::settle`] waits until the
+//! manager knows that it has moved: a sleep would be too short or too long, depending on how slow the seed's
 //! disks are.
 
 use std::cell::{OnceCell, RefCell};
@@ -30,41 +30,39 @@ use crate::cluster::options::node_id;
 use crate::net::{Net, ServerId, Weather};
 use crate::world::ms;
 
-/// The longest that data may take to follow an order when all groups have a majority.
+/// The longest time that data may take to move after a join or leave, when all groups have a majority.
 const SETTLING_MAX: Duration = Duration::from_secs(20);
-/// How often the tester looks whether something has come to pass.
+/// How often the test harness checks a condition that it waits for.
 const POLL_EVERY: Duration = ms(20);
 
-/// Longer than any test.
+/// A timeout that is longer than any test, and so never expires.
 const NEVER_MS: u64 = 10_000_000;
 
-/// What a group's leaving means.
+/// How the 6.824 labs' Leave operation on a replica group is modelled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Leaving {
-    /// Its shard leaves for good, and is retired when it has given everything away. What joins in its place
-    /// is another group on the same servers, which are free by then.
+    /// The Raft group is deleted once it has given away all its data. A later Join creates a new Raft group
+    /// on the same servers.
     Retires,
-    /// Its shard stays and has nothing, until it gets something again: the tester says which slots it wants
-    /// where, as evenly and with as few moved as the manager does it.
+    /// The Raft group stays, without data, until it joins again. The test harness assigns the slots itself,
+    /// as evenly and with as few moves as the shard manager would.
     Stays,
 }
 
-/// What a scenario wants of its cluster.
+/// The parameters of a sharding test's cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct ShardSetup {
-    /// How many groups there may be.
+    /// The number of replica groups that can join, each on its own servers.
     pub groups: usize,
-    /// How many shards.
+    /// The number of shards in the labs' sense, which are hash slots here.
     pub shards: u16,
-    /// How many of the groups have them at the beginning.
+    /// The number of groups that initially hold the shards.
     pub founders: usize,
-    /// Whether the network is reliable.
     pub reliable: bool,
-    /// The labs' `maxraftstate`; `None` for no snapshots at all.
+    /// The log size that triggers a snapshot (the labs' `maxraftstate`); `None` for no snapshots.
     pub log_bytes: Option<u64>,
-    /// What a group's leaving means.
     pub leaving: Leaving,
-    /// After how many milliseconds a silent node is dead; in the labs none is, however long it is down.
+    /// The milliseconds after which a silent node is declared dead; `None` for never, as in the 6.824 labs.
     pub node_dead_ms: Option<u64>,
 }
 
@@ -73,19 +71,19 @@ struct Inner {
     setup: ShardSetup,
     ground: Ground,
     operators: Operators,
-    /// The tester's own.
+    /// The admin client that the test harness itself uses for joins and leaves.
     operator: OnceCell<Operator>,
-    /// The groups that have joined, for all that the tester did itself.
+    /// The groups that are members, counting only the joins and leaves of the test harness itself.
     members: RefCell<BTreeSet<usize>>,
-    /// By shard: where it wants it, while groups stay.
+    /// The group to which the test harness has assigned each shard, with [`Leaving::Stays`].
     map: RefCell<Vec<usize>>,
     remembered: Remembered,
 }
 
-/// What nodes that were shut down knew of the cluster, in their files: half of them have none.
+/// The shard manager's state that each stopped node finds on disk at its restart. Half of them find none.
 type Remembered = Rc<RefCell<BTreeMap<NodeId, Arc<State>>>>;
 
-/// A cluster under test. Clones are the same cluster.
+/// A handle to the cluster of a 6.824 sharding lab test. Clones share the cluster.
 #[derive(Clone)]
 pub struct ShardCluster {
     inner: Rc<Inner>,
@@ -98,12 +96,12 @@ impl Deref for ShardCluster {
     }
 }
 
-/// Runs a scenario on a fresh cluster, and judges what every clerk was told.
+/// Runs a scenario on a new cluster, and checks that the clients' history is linearizable.
 ///
 /// # Panics
 /// If the scenario fails, takes more than two minutes, or any property does not hold.
 pub fn run_sharded(setup: ShardSetup, seed: u64, scenario: impl AsyncFnOnce(&ShardCluster)) {
-    // A group that stays is there from the beginning.
+    // If Leave only empties a group, all Raft groups must exist from the start.
     let founded = match setup.leaving {
         Leaving::Retires => setup.founders,
         Leaving::Stays => setup.groups,
@@ -155,14 +153,14 @@ impl ShardCluster {
         shards
     }
 
-    /// Sees that the founders have everything.
+    /// Assigns all shards to the initial groups, and waits until they hold them.
     async fn begin(&self) {
         if self.inner.setup.leaving == Leaving::Stays {
             let nowhere = vec![usize::MAX; usize::from(self.inner.setup.shards)];
             *self.inner.map.borrow_mut() = nowhere;
             self.assign_anew().await;
         }
-        // Not before each server has had a turn.
+        // Let each server run its event loop once before reading the shard manager's state.
         self.sleep(POLL_EVERY).await;
         self.settle().await;
     }
@@ -171,13 +169,13 @@ impl ShardCluster {
         &self.inner.setup
     }
 
-    /// The servers and keys.
+    /// Returns the layout of servers, groups and keys.
     #[must_use]
     pub fn ground(&self) -> &Ground {
         &self.inner.ground
     }
 
-    /// An operator beside the tester's own.
+    /// Creates an additional admin client of the shard manager.
     #[must_use]
     pub fn operator(&self) -> Operator {
         Operator::new(self, &self.inner.operators, self.shuffled())
@@ -187,7 +185,7 @@ impl ShardCluster {
         self.inner.operator.get().expect("it was made first")
     }
 
-    /// Makes all networks reliable or not.
+    /// Turns message loss and delay off or on, for servers, clients and admin clients.
     pub fn make_reliable(&self, reliable: bool) {
         self.set_reliable(reliable);
         self.inner.operators.set_weather(Weather {
@@ -209,7 +207,7 @@ impl ShardCluster {
         self.inner.operators.add_server(ServerId(server), serve);
     }
 
-    /// Ends a server; see [`KvCluster::shutdown`].
+    /// Stops a server; see [`KvCluster::shutdown`].
     pub fn shut_down(&self, server: usize) {
         let look = |node: &kvorum_node::Node| node.cluster().cloned();
         let known = self.host(server).with_node(look).flatten();
@@ -224,7 +222,7 @@ impl ShardCluster {
         self.shutdown(server);
     }
 
-    /// Starts servers that are down, and has them reach the others.
+    /// Starts stopped servers, and enables all links between servers.
     pub fn start_servers(&self, servers: impl IntoIterator<Item = usize>) {
         for server in servers {
             self.start(server);
@@ -233,19 +231,17 @@ impl ShardCluster {
         self.connect_all();
     }
 
-    /// Ends all servers of a group.
     pub fn shut_down_group(&self, group: usize) {
         for server in self.ground().servers_of(group) {
             self.shut_down(server);
         }
     }
 
-    /// Starts all servers of a group.
     pub fn start_group(&self, group: usize) {
         self.start_servers(self.ground().servers_of(group));
     }
 
-    /// Ends all servers of all groups, and starts them.
+    /// Restarts all servers except the shard controller's.
     pub async fn restart_groups(&self) {
         let groups = self.ground().groups();
         groups.clone().for_each(|group| self.shut_down_group(group));
@@ -253,7 +249,7 @@ impl ShardCluster {
         groups.for_each(|group| self.start_group(group));
     }
 
-    /// Tells servers a state of the shard manager.
+    /// Delivers `state` to the servers as if the shard manager had sent it.
     pub fn tell(&self, servers: &[usize], state: &Arc<State>) {
         for server in servers {
             let told = Control::Cluster(Arc::clone(state));
@@ -261,10 +257,10 @@ impl ShardCluster {
         }
     }
 
-    /// The newest state of the shard manager that one of its replicas has applied.
+    /// Returns the newest state that a replica of the shard manager has applied.
     ///
     /// # Panics
-    /// If none runs.
+    /// If no replica of the shard manager is running.
     #[must_use]
     pub fn state(&self) -> Arc<State> {
         let known = self.ground().controllers().filter_map(|server| {
@@ -275,19 +271,19 @@ impl ShardCluster {
         newest.expect("a replica of the manager runs")
     }
 
-    /// The number of the newest config.
+    /// Returns the number of the shard manager's newest assignment of shards to groups.
     #[must_use]
     pub fn config_number(&self) -> ConfigNumber {
         self.state().newest().number
     }
 
-    /// Whether a group is one of the newest config.
+    /// Returns whether a group is part of the shard manager's newest configuration.
     #[must_use]
     pub fn is_member(&self, group: usize) -> bool {
         id_of(&self.state(), group).is_some()
     }
 
-    /// The shards that a group should have by the newest config.
+    /// Returns the shards that the newest configuration assigns to a group.
     #[must_use]
     pub fn wanted_of(&self, group: usize) -> BTreeSet<u16> {
         let state = self.state();
@@ -299,7 +295,7 @@ impl ShardCluster {
         runs.slots().map(Slot::get).collect()
     }
 
-    /// The shards that a group has, for all that the manager knows.
+    /// Returns the shards that a group currently holds, according to the shard manager.
     #[must_use]
     pub fn owned_by(&self, group: usize) -> BTreeSet<u16> {
         let state = self.state();
@@ -310,7 +306,7 @@ impl ShardCluster {
         owned.map(Slot::get).collect()
     }
 
-    /// Has groups join, by one order where they are founded by it.
+    /// Adds groups to the cluster, like the labs' Join. New Raft groups are created by a single request.
     ///
     /// # Panics
     /// If the manager refuses.
@@ -319,7 +315,7 @@ impl ShardCluster {
         if self.inner.setup.leaving == Leaving::Stays {
             return self.assign_anew().await;
         }
-        // Two of its groups on one server would be one too many, and one would be put elsewhere.
+        // Wait until the earlier Raft group on these servers is retired, or the manager would move one.
         self.wait_until("the servers to be free", || {
             groups.iter().all(|group| self.has_left(*group))
         })
@@ -331,7 +327,7 @@ impl ShardCluster {
         );
     }
 
-    /// Has groups leave, by one order.
+    /// Removes groups from the cluster, like the labs' Leave.
     ///
     /// # Panics
     /// If the manager refuses.
@@ -350,13 +346,13 @@ impl ShardCluster {
         );
     }
 
-    /// The order that has groups join.
+    /// Returns the shard manager command that adds these groups to the cluster.
     #[must_use]
     pub fn joining(&self, groups: &[usize]) -> Command {
         self.ground().joining(groups)
     }
 
-    /// Says which shards are wanted where, now that other groups are members.
+    /// Rebalances the shards over the current member groups, and sends the changes to the shard manager.
     async fn assign_anew(&self) {
         let before = self.inner.map.borrow().clone();
         let after = rebalanced(&before, &self.inner.members.borrow());
@@ -377,7 +373,7 @@ impl ShardCluster {
         }
     }
 
-    /// Whether nothing is left of a group that has left, but perhaps on servers that are down.
+    /// Returns whether a group is gone or retired. Servers that are down may still hold its replicas.
     #[must_use]
     pub fn has_left(&self, group: usize) -> bool {
         let (state, name) = (self.state(), name_of(group));
@@ -385,7 +381,7 @@ impl ShardCluster {
         !shards.any(|shard| shard.founding.name == name && shard.stage != Stage::Retired)
     }
 
-    /// Whether all shards are where the newest config wants them.
+    /// Returns whether every shard has arrived at the group that the newest configuration assigns it to.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let state = self.state();
@@ -394,18 +390,18 @@ impl ShardCluster {
         state.moves().is_empty() && pairs.all(|(owned, wanted)| owned.owner == *wanted)
     }
 
-    /// Waits until all shards are where the newest config wants them.
+    /// Waits until every shard has arrived at the group that the newest configuration assigns it to.
     ///
     /// # Panics
-    /// If that takes too long.
+    /// If that takes longer than `SETTLING_MAX`.
     pub async fn settle(&self) {
         self.settle_within(SETTLING_MAX).await;
     }
 
-    /// Waits until all shards are where the newest config wants them.
+    /// Like [`Self::settle`], but with the shorter time limit `most`.
     ///
     /// # Panics
-    /// If that takes longer than this.
+    /// If the shards take longer than `most` to arrive.
     pub async fn settle_within(&self, most: Duration) {
         let begun = self.world().now();
         self.wait_until("the data to follow", || self.is_settled())
@@ -414,10 +410,10 @@ impl ShardCluster {
         assert!(took <= most, "the data follows after {took:?}");
     }
 
-    /// Waits until something has come to pass.
+    /// Waits until `has_come` returns true. `what` describes the condition in the panic message.
     ///
     /// # Panics
-    /// If that takes too long.
+    /// If that takes longer than `SETTLING_MAX`.
     pub async fn wait_until(&self, what: &str, has_come: impl Fn() -> bool) {
         let begun = self.world().now();
         while !has_come() {
@@ -428,7 +424,7 @@ impl ShardCluster {
     }
 }
 
-/// The order that has groups leave.
+/// Returns the shard manager command that removes these groups from the cluster.
 #[must_use]
 pub fn leaving(groups: &[usize]) -> Command {
     let shards = groups.iter().map(|group| ShardRef::Name(name_of(*group)));
@@ -437,7 +433,7 @@ pub fn leaving(groups: &[usize]) -> Command {
     }
 }
 
-/// The shard of a group in the newest config.
+/// Returns the Raft group id that a lab's group has in the newest configuration.
 fn id_of(state: &State, group: usize) -> Option<GroupId> {
     let name = name_of(group);
     let mut shards = state.newest().shards.iter();
@@ -446,7 +442,7 @@ fn id_of(state: &State, group: usize) -> Option<GroupId> {
         .map(|(id, _)| *id)
 }
 
-/// All shards that there are or were of a group, and that are not forgotten.
+/// Returns the ids of all known Raft groups, current or retired, that have stood for a lab's group.
 fn ids_of(state: &State, group: usize) -> Vec<GroupId> {
     let name = name_of(group);
     let shards = state.shards().iter().filter(|(id, _)| **id != MANAGER);
@@ -454,7 +450,7 @@ fn ids_of(state: &State, group: usize) -> Vec<GroupId> {
     same.map(|(id, _)| *id).collect()
 }
 
-/// The map with these members: as even as can be, with as few shards moved as can be.
+/// Spreads the shards of `map` (shard to group) evenly over `members`, moving as few as possible.
 fn rebalanced(map: &[usize], members: &BTreeSet<usize>) -> Vec<usize> {
     let mut map = map.to_vec();
     let count = |map: &[usize], group: usize| map.iter().filter(|owner| **owner == group).count();

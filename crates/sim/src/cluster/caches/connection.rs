@@ -21,7 +21,7 @@ pub(super) struct Caching {
 pub(super) struct State {
     pub(super) cache: Cache,
     pub(super) mode: Mode,
-    /// It is broken, or tracking was refused.
+    /// True if the connection is broken, or the server refused `CLIENT TRACKING`.
     pub(super) is_over: bool,
     pub(super) unanswered: VecDeque<Step>,
     name: String,
@@ -29,7 +29,7 @@ pub(super) struct State {
 }
 
 impl Caching {
-    /// Connects to a random router or node. `None` if nobody listens there.
+    /// Connects to a random router or node. Returns `None` if its process is down.
     pub(super) fn open(client: &Client) -> Option<Self> {
         let (cluster, mode) = (&client.cluster, Mode::draw(client));
         let (hosts, routers) = (cluster.hosts(), cluster.routers());

@@ -1,7 +1,8 @@
-//! A client floods the one database that evicts. Nobody may get `OOM`, and nodes must keep their limit.
+//! A client floods the one database with an eviction policy. No client may get `OOM`, and nodes must stay
+//! within their memory limit.
 //!
-//! Other checkers do the rest: replicas stay equal, database 0 loses nothing, and copies of evicted keys are
-//! invalidated.
+//! Other checkers do the rest: replicas stay equal, database 0 loses nothing, and evicted keys are
+//! invalidated in clients' caches.
 
 use std::rc::Rc;
 
@@ -14,7 +15,7 @@ use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 use crate::world::ms;
 
-/// The limit of each node. The flood fills it in about two seconds.
+/// The memory limit of each node. The writes of `flood` reach it in about two seconds.
 pub(in crate::cluster) const MEMORY_BYTES_MAX: u64 = 256 << 10;
 
 pub(in crate::cluster) fn policies(options: &Options) -> Policies {
@@ -39,7 +40,7 @@ pub(super) async fn flood(caches: Rc<Caches>) {
     }
 }
 
-/// Seeds with full disks are left out: a logged write that is stopped for lack of disk space gets `OOM` too.
+/// Fails the run on an `OOM` reply despite eviction, unless a full disk may have caused that reply.
 pub(in crate::cluster) fn check_reply(cluster: &Cluster, reply: &Reply) {
     if let Reply::Error(text) = reply
         && cluster.options.evicts
@@ -50,7 +51,7 @@ pub(in crate::cluster) fn check_reply(cluster: &Cluster, reply: &Reply) {
     }
 }
 
-/// Checks the nodes of a cluster that has come to rest.
+/// Checks that every node is within its memory limit, after the clients have stopped.
 pub(super) fn check_memory(cluster: &Cluster) {
     for host in cluster.hosts().iter().filter(|_| cluster.options.evicts) {
         let bytes = host.with_node(|node| {

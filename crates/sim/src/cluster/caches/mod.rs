@@ -1,7 +1,7 @@
-//! Clients that cache what they read, and an auditor that compares their copies with the store.
+//! Clients that cache the values they read, and an auditor that compares their caches with the store.
 //!
-//! They run twice. In the storm, faults and moves often make clients drop everything, which hides lost
-//! invalidations. So they run again in the healed cluster, where copies must last.
+//! The clients run twice. Faults and slot moves often make them flush their caches, which hides lost
+//! invalidations. So they run again after the faults stop, when cached values must stay cached.
 //! [`crate::checkers::tracking`] has the rules.
 
 mod connection;
@@ -24,19 +24,19 @@ use crate::checkers::tracking::{Cache, STALE_TICKS_MAX};
 use crate::world::{Joining, Time, ms};
 use connection::Caching;
 
-/// The database that evicts, in seeds with eviction. There the tracking clients use it too.
+/// The database with an eviction policy, in runs that test eviction. The caching clients then use it too.
 const DATABASE: u8 = 1;
 const CLIENTS: usize = 5;
 
 pub(super) struct Caches {
     cluster: Rc<Cluster>,
-    /// By client. A connection stays open when its client stops.
+    /// The connection of each client, by client number. It stays open when its client stops.
     connections: RefCell<BTreeMap<usize, Caching>>,
     is_stopping: Cell<bool>,
 }
 
 impl Caches {
-    /// Starts the auditor, if the seed has caches.
+    /// Starts the task that compares clients' caches with the store, if the run has caching clients.
     pub(super) fn start(cluster: &Rc<Cluster>) -> Option<Rc<Self>> {
         if !cluster.options.has_caches {
             return None;
@@ -51,7 +51,7 @@ impl Caches {
         Some(caches)
     }
 
-    /// Has the clients send requests until [`Self::stop`].
+    /// Starts the caching clients, which send requests until [`Self::stop`].
     pub(super) fn run_clients(self: &Rc<Self>) -> Vec<Joining<()>> {
         let Cluster { world, options, .. } = &*self.cluster;
         self.is_stopping.set(false);
@@ -68,7 +68,7 @@ impl Caches {
         self.is_stopping.set(true);
     }
 
-    /// The second run, in the healed cluster.
+    /// Runs the caching clients again after the faults have stopped, and then checks their caches.
     pub(super) async fn judge(self: &Rc<Self>) {
         let (cluster, clients) = (&self.cluster, self.run_clients());
         let grace = ms((STALE_TICKS_MAX + 2) * cluster.options.tick_ms);
@@ -91,7 +91,7 @@ impl Caches {
         eviction::check_memory(cluster);
     }
 
-    /// A client that does not track, in the database of those that do.
+    /// Returns a client without `CLIENT TRACKING`, in the same database as the caching clients.
     fn client(&self) -> Client {
         let client = Client::new(&self.cluster, 0);
         client.select(if self.cluster.options.evicts {
@@ -153,7 +153,7 @@ impl Caches {
         }
     }
 
-    /// Reads the keys whose audit is due by this time. Says how many copies were right.
+    /// Reads the cached keys that are due for a check by the time `by`. Returns how many values matched.
     async fn audit(&self, client: &Client, by: Time) -> u64 {
         let mut keys = BTreeSet::new();
         for caching in self.connections.borrow().values() {
@@ -180,7 +180,7 @@ impl Caches {
     }
 }
 
-/// Asks at a router or a one-Redis port, and goes to another node if that fails.
+/// Sends requests, and switches the client to a random node if any of them fails.
 async fn query_anywhere(client: &Client, requests: &[Request]) -> Vec<Answer> {
     let answers = client.query_within(requests, ms(1_000)).await;
     if !answers

@@ -1,15 +1,15 @@
-//! The modes and requests of tracking clients.
+//! The `CLIENT TRACKING` modes and the requests of clients that cache values.
 
 use super::DATABASE;
 use crate::cluster::client::{Client, Request};
 use crate::cluster::options::Options;
 use crate::cluster::workload::request;
 
-/// A key is used only for so long, since a later write would hide a lost invalidation.
+/// How long clients use one key. It is short, since a later write would hide a lost invalidation.
 const KEY_LIFE_MS: u64 = 120;
-/// Broadcast clients leave the last one out.
+/// The prefixes of all keys. Clients in `BCAST` mode subscribe to all but the last.
 const PREFIXES: [&str; 3] = ["page:", "user:", "cart:"];
-/// Writes one key that its request names, and one that it does not.
+/// A script that writes one key that is declared in `KEYS`, and one that is not.
 const SCRIPT: &str =
     "redis.call('SET', KEYS[1], ARGV[2]) return redis.call('SET', ARGV[1], ARGV[2])";
 
@@ -25,7 +25,7 @@ pub(super) struct Mode {
 #[derive(Default)]
 pub(super) struct Step {
     pub(super) request: Request,
-    /// The keys whose values the reply begins with.
+    /// The keys whose values are the first elements of the reply, and are to be cached.
     pub(super) reads: Vec<String>,
     pub(super) writes: Vec<String>,
     pub(super) unnamed_write: Option<String>,
@@ -101,7 +101,7 @@ impl Mode {
         steps
     }
 
-    /// One command or transaction.
+    /// Returns the requests of one random command or transaction.
     pub(super) fn draw_steps(self, client: &Client) -> Vec<Step> {
         let (a, b) = (&*draw_key(client), &*draw_key(client));
         let value = &*client.below(1 << 40).to_string();

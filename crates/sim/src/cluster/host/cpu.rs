@@ -1,4 +1,4 @@
-//! The processor of a simulated machine. The node's own model of its work stands for processor time.
+//! The CPU of a simulated machine. The node's own estimate of its work, in units, stands for CPU time.
 //!
 //! Without a [`Cpu`], work takes no virtual time, and the node reports a nanosecond for each unit.
 
@@ -8,19 +8,19 @@ use crate::world::Time;
 
 const SECOND_US: u64 = 1_000_000;
 
-/// A slow processor, which few requests keep busy. A turn delays the next one by its work.
+/// A slow CPU, which a few requests keep busy. Each event-loop iteration delays the next one by its work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cpu {
-    /// The microseconds of each second that the node gets.
+    /// The microseconds of CPU time that the node gets per second.
     pub capacity_us: u64,
-    /// The nanoseconds that a unit of work takes.
+    /// The nanoseconds of CPU time for each unit in the node's estimate of its own work.
     pub unit_ns: u64,
 }
 
-/// What one process has used.
+/// The CPU usage of one process.
 pub(super) struct Usage {
     units: u64,
-    /// The processor time since `since`.
+    /// The CPU time used since `since`.
     used_ns: u64,
     since: Time,
     busy_until: Time,
@@ -36,12 +36,12 @@ impl Usage {
         }
     }
 
-    /// For how long the last turn still occupies the processor.
+    /// Returns how much longer the last event-loop iteration occupies the CPU.
     pub(super) fn busy_us(&self, now: Time) -> u64 {
         self.busy_until.0.saturating_sub(now.0)
     }
 
-    /// Counts a turn, after which the node has done `units` in all. Returns a measurement once a second.
+    /// Charges an event-loop iteration, given the node's total work `units`. Returns the usage once a second.
     pub(super) fn count(&mut self, units: u64, cpu: Option<Cpu>, now: Time) -> Option<CpuTime> {
         let (capacity_us, unit_ns) = cpu.map_or((SECOND_US, 1), |it| (it.capacity_us, it.unit_ns));
         let turn_ns = (units - std::mem::replace(&mut self.units, units)) * unit_ns;

@@ -1,5 +1,5 @@
-//! What happens to a directory while no process runs, and must be noticed: bits flip, the log is cut, or an
-//! old copy is put back.
+//! Damage to a stopped node's data directory, which the node must detect: bits flip, the log is truncated, or
+//! an old copy is restored.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use super::{Host, State};
 use crate::cluster::options::node_id;
 use crate::disk::{Disk, FileName, SECTOR};
 
-/// The bytes of a sector's stamp and of a batch's header in the log, to aim at what counts.
+/// The sizes of the log's sector header and batch header, needed to flip only checksummed bytes.
 const STAMP_BYTES: usize = 8;
 const BATCH_HEADER_BYTES: usize = 40;
-/// Where in a batch's content the length of its records stands.
+/// The offset, within a log batch's header, of the field that gives the length of its records.
 const RECORDS_LEN_AT: usize = 32;
 
 /// A copy of a node's directory.
@@ -70,13 +70,13 @@ impl Host {
         state.is_put_back = true;
     }
 
-    /// Whether its process takes part in nothing, although its log is sound.
+    /// Returns whether the node has stopped taking part in Raft, although its log is not corrupt.
     #[must_use]
     pub fn is_suspended(&self) -> bool {
         self.with_node(|node| node.suspension().is_some()) == Some(true)
     }
 
-    /// No node is suspended while all disks keep what was synced.
+    /// Fails the run if the node has suspended itself, although no disk was rolled back.
     pub(super) fn check_suspension(&self, state: &mut State) {
         let reason = state
             .process
@@ -105,7 +105,7 @@ impl Host {
         let State {
             disk, prng, synced, ..
         } = &mut *state;
-        // The newest frames matter most: they hold what was promised last.
+        // Prefer the newest log writes, which hold the latest votes and acknowledged entries.
         let newest = prng.below(4).min(synced.len() as u64) as usize;
         let at = match prng.chance(1, 2) {
             true => synced.len().checked_sub(1 + newest),

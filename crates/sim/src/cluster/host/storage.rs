@@ -1,5 +1,5 @@
-//! What a process asks of its disk, done as the real shell does it: a write, and a sync that comes back
-//! later; segments made ahead; snapshots written in pieces, renamed and read back.
+//! A node's disk operations, done as the real server does them: log writes whose fsync completes later,
+//! preallocated segments, and snapshots that are written in chunks, renamed and read back.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,21 +19,21 @@ use crate::cluster::options::{Danger, node_id};
 use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
 
-/// The longest time that a state takes to load after the start.
+/// The longest time that a replica's state takes to load in the background after the node starts.
 const LATE_LOAD_MS_MAX: u64 = 1_500;
 
-/// One read of old entries in so many meets a bad sector, in seeds whose bits flip.
+/// One in this many reads of old log entries hits a bad sector, in runs that inject bit flips.
 const BAD_READ_ODDS: u64 = 50;
 
-/// A snapshot file that arrives from a primary.
+/// A snapshot file that is being received from a leader.
 pub(super) struct Arriving {
     bytes: Vec<u8>,
-    /// When the disk has written the pieces so far.
+    /// The time at which the disk will have written all chunks received so far.
     written_at: Time,
 }
 
 impl Host {
-    /// Writes a frame of the log, as far as the page cache; its sync comes back later.
+    /// Writes a batch of log records to the page cache, and schedules its fsync.
     pub(super) fn append(
         self: &Rc<Self>,
         state: &mut State,
@@ -57,8 +57,8 @@ impl Host {
         let now = cluster.world.now();
         let due = (now + state.disk.sync_time()).max(state.hangs_until);
         let (host, life) = (Rc::clone(self), state.lives);
-        // Every second batch that meets a hanging disk waits for room instead. The disk holds the same in
-        // both cases, any part of the batch; but the node is told, and refuses writes.
+        // While the disk hangs, report every second batch as waiting for disk space. The disk may hold any
+        // part of the batch either way, but after this report the node refuses clients' writes.
         if state.hangs_until > now && upto.0.is_multiple_of(2) {
             let host = Rc::clone(self);
             let tell = move || host.deliver(life, Incoming::NoRoom(upto));
@@ -88,7 +88,7 @@ impl Host {
         });
     }
 
-    /// The sync that began earlier comes back, well or not.
+    /// Completes an fsync that began earlier. If it fails, the process ends.
     fn sync(self: &Rc<Self>, life: u64, upto: BatchSeq, frame: SyncedFrame) {
         let cluster = self.cluster();
         let now = cluster.world.now();
@@ -147,8 +147,8 @@ impl Host {
         });
     }
 
-    /// Writes a snapshot file as the bulk thread does: pieces, sync, rename, sync of the directory,
-    /// and a look whether it can be read.
+    /// Writes a snapshot file as the real server's background thread does: write the chunks, fsync, rename,
+    /// fsync the directory, and check that the file can be read.
     pub(super) fn store_snapshot(
         self: &Rc<Self>,
         state: &mut State,
@@ -182,7 +182,7 @@ impl Host {
         }));
     }
 
-    /// Writes a piece behind the earlier ones of its file.
+    /// Appends a received chunk to a snapshot file, and finishes the file after the last chunk.
     pub(super) fn store_chunk(
         self: &Rc<Self>,
         state: &mut State,
@@ -260,7 +260,7 @@ impl Host {
         self.deliver(life, Incoming::SnapshotStored(group, number, stored));
     }
 
-    /// Reads old entries from the disk as it is a moment later. An intact log must have them.
+    /// Reads old log entries from disk after a random delay. Fails the run if an intact log lacks them.
     pub(super) fn read_log(self: &Rc<Self>, state: &mut State, mut read: Box<LogRead>) {
         let cluster = self.cluster();
         let delay = Duration::from_micros(
@@ -339,7 +339,7 @@ impl Host {
         }
     }
 
-    /// Loads the states that a start can do without, from the disk as it is some time after the start.
+    /// Schedules background loading for the replicas whose state the node does not need in order to start.
     pub(super) fn load_later(
         self: &Rc<Self>,
         state: &mut State,
@@ -382,7 +382,7 @@ impl Host {
         });
     }
 
-    /// The states of a directory, with the entries applied that the first reading has shed.
+    /// Loads the snapshots on `disk`, and rereads the log to apply the entries that recovery did not keep.
     pub(super) fn replay(&self, disk: &Disk, config: &Config, recovered: Recovered) -> Replay {
         let read = |(group, number)| (group, self.read_snapshot(disk, config, group, number));
         let snapshots = needed_snapshots(&recovered).into_iter().map(read).collect();
@@ -414,7 +414,7 @@ impl Host {
         reader.feed(bytes).map_err(|error| error.to_string())?;
         if let Some(base) = reader.wanted_base() {
             let fed = reader.feed_base(snapshot_file(disk, group, base).unwrap_or_default());
-            // Only the newest file has bits flipped, and a base never goes before its patch.
+            // Only the newest file is ever corrupted, and an incremental snapshot's base must exist.
             if let Err(error) = fed {
                 self.cluster().fail(
                     "intact-log",

@@ -1,4 +1,4 @@
-//! A turn of a process: what waits is taken in, and what the node asks for is carried out.
+//! One event-loop iteration (*turn*) of a node: it handles the queued events, and its effects are executed.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Host {
             .after(Duration::from_micros(delay), move || host.turn(life));
     }
 
-    /// Takes in what waits, and carries out what the node asks for.
+    /// Runs one event-loop iteration: passes the queued events to the node, and executes its effects.
     fn turn(self: &Rc<Self>, life: u64) {
         let cluster = self.cluster();
         let mut state = self.state.borrow_mut();
@@ -59,7 +59,7 @@ impl Host {
         let counters = *process.node.counters();
         cluster.count(&process.counted, &counters);
         if counters.snapshots_unreadable + counters.moves_broken > 0 {
-            // Frames arrive late, twice or not at all, but never changed.
+            // The network never corrupts messages, so the chunks of two transfers must have been mixed.
             let text = format!("node {} was sent a mixture", node_id(self.index));
             cluster.fail("snapshot-transfer", text);
         }
@@ -96,7 +96,7 @@ impl Host {
             cluster.hit(Mark::Repairs);
         }
         if has_installed && cluster.options.has(Danger::Kill) && state.prng.chance(1, 3) {
-            // Between the old log and the new one.
+            // Kill the process while it replaces its log by the snapshot that it has just installed.
             state.ambush = Some(End::Killed);
         }
         self.check_suspension(&mut state);
@@ -108,7 +108,7 @@ impl Host {
         }
     }
 
-    /// Writes down what the node knows of its cluster, if that has changed; it is there a while later.
+    /// Writes the node's copy of the shard manager's state to disk after a delay, if it has changed.
     fn remember(self: &Rc<Self>, process: &mut Process, cluster: &Cluster) {
         let known = process.node.cluster().filter(|_| cluster.options.seats());
         let Some(known) = known.filter(|known| known.epoch() > process.written) else {
@@ -128,7 +128,7 @@ impl Host {
         UnixMillis(true_time(now).saturating_add_signed(state.wall_offset_ms))
     }
 
-    /// Ticks for one life.
+    /// Sends the process regular ticks until it ends.
     pub(super) fn keep_time(self: &Rc<Self>, life: u64) {
         let cluster = self.cluster();
         let tick = ms(cluster.options.tick_ms);
@@ -153,7 +153,7 @@ impl Host {
             .is_some_and(|process| process.life == life)
     }
 
-    /// Carries out effects in order; true if the process ends by its own will.
+    /// Executes the node's effects in order. Returns true if the node asks to stop.
     pub(super) fn carry_out(
         self: &Rc<Self>,
         state: &mut State,
@@ -206,7 +206,7 @@ impl Host {
                     let group = group.get();
                     state.disk.remove(&FileName::Snapshot { group, number });
                 }
-                // Every machine can be reached by its number. Graphs stay unlinked, so searches stay exact.
+                // Nodes need no addresses here, and without vector index graphs all searches stay exact.
                 Effect::Peers(_) | Effect::GraphFiles(_) => {}
                 Effect::RaiseLevel(level) => self.raise_level(state, level, cluster),
                 Effect::Again | Effect::Continue => self.schedule_turn(state),
@@ -235,8 +235,9 @@ impl Host {
         state.level = state.level.max(level);
     }
 
-    /// Most long steps take a moment, and some longer than an election. None does while the cost of waking a
-    /// worker is counted: its offer would lapse, and more workers would rightly be woken.
+    /// Runs commands that the node has moved to another thread. Most finish within 2 ms, but some outlast an
+    /// election. None is slow while a test counts wake-ups of blocked clients, since the delay would rightly
+    /// cause more wake-ups.
     fn run_later(self: &Rc<Self>, state: &mut State, mut step: Box<kvorum_node::LongStep>) {
         let counts_costs = self.cluster().options.has_workers && self.cluster().is_calm.get();
         let may_be_slow = self.cluster().options.has_slow_steps && !counts_costs;
@@ -266,7 +267,7 @@ impl Host {
         if let kvorum_front::Effect::Output(conn) = effect
             && state.prng.chance(1, 20)
         {
-            // As if the socket had not taken all at once.
+            // Simulate a socket that accepted only part of the output, and is now writable again.
             process
                 .inbox
                 .push_back(Incoming::Socket(Arrival::Drained(conn)));
@@ -311,7 +312,7 @@ impl Host {
         cluster.send(self.index, to, &frame);
     }
 
-    /// A node that lost its promises may say so and pass on its clients' messages, and nothing else.
+    /// Fails the run if a node that lost its log sends anything but notices of that loss, or pub/sub.
     fn check_silence(&self, messages: &[PeerMessage]) {
         let is_harmless = |message: &PeerMessage| {
             matches!(
@@ -351,7 +352,7 @@ impl Process {
         self.node.step(Event::Clocks(now_us, wall), effects);
     }
 
-    /// Takes in all that waits, ends the turn, and counts its work.
+    /// Passes all queued events to the node, ends its event-loop iteration, and charges the CPU time.
     fn work(&mut self, cpu: Option<super::Cpu>, now: Time, effects: &mut Vec<Effect>) {
         for incoming in std::mem::take(&mut self.inbox) {
             self.take_in(incoming, effects);

@@ -1,16 +1,15 @@
-//! The shard manager, in one of two ways.
+//! Drives the shard manager (the cluster's controller), in one of two ways.
 //!
-//! In half of the seeds it has no group: the real state, commands that chance makes, and evidence that is
-//! read from the nodes. Nodes are told the state late, twice or not at all; sometimes they are told an old
-//! one, as by somebody who was away for long. What closes an order or a move is what logs say, and that may
-//! be told late, too.
+//! In half of the runs it has no Raft group. The simulator holds its real state, applies random commands, and
+//! reads the outcomes of moves and tasks (*orders*) from the nodes' logs, sometimes late. Nodes receive the
+//! state late, twice or not at all, and sometimes an old one, as from a long-delayed sender.
 //!
-//! In the others it is group 0 of the nodes, as everywhere but here: then chance only makes what operators
-//! ask for, and all the rest is done by the nodes.
+//! In the other runs it is Raft group 0 on the nodes, as in production. The simulator then only sends random
+//! admin requests, and the nodes do all the rest.
 //!
-//! - [`moves`]: slots go to and fro;
-//! - [`replicas`]: replicas, shards and nodes come and go;
-//! - [`seated`]: operators of group 0, and what it has decided.
+//! - [`moves`]: random slot moves;
+//! - [`replicas`]: random changes of replicas, shards and nodes;
+//! - [`seated`]: admin clients of group 0, and the handling of its decisions.
 
 mod moves;
 mod replicas;
@@ -34,28 +33,28 @@ use super::host::Incoming;
 use crate::world::{Time, ms};
 use seated::Seat;
 
-/// How many old states are kept, to be told once more.
+/// The number of old shard manager states that are kept, to be sent to nodes again as stale messages.
 const PAST: usize = 24;
 
-/// The manager, and how it does.
+/// Drives random slot moves and membership changes through the shard manager (the cluster's controller).
 pub struct Manager {
     cluster: Rc<Cluster>,
     prng: RefCell<Prng>,
     state: RefCell<Arc<State>>,
     past: RefCell<VecDeque<Arc<State>>>,
-    /// Evidence that is told later, or once more.
+    /// The outcomes of the shard manager's tasks that are to be reported to it late, or a second time.
     late: RefCell<Vec<(OrderNumber, Outcome)>>,
-    /// By machine: until when it hears nothing, but perhaps what was long ago.
+    /// For each machine, the time until which it receives only outdated shard manager states, or none.
     deaf: RefCell<BTreeMap<usize, Time>>,
-    /// Orders above it were not looked at.
+    /// The number of the shard manager's newest task that was reported to the checkers.
     seen: Cell<OrderNumber>,
-    /// Who asks group 0, if there is one.
+    /// The simulated admin clients, used if the shard manager runs as a Raft group on the nodes.
     seat: Seat,
     is_idle: Cell<bool>,
 }
 
 impl Manager {
-    /// Begins its work, if there is any; goes on until the storm is over and nothing is open.
+    /// Starts making random changes to the cluster, if the run has any. They stop when the faults stop.
     #[must_use]
     pub fn start(cluster: &Rc<Cluster>) -> Rc<Self> {
         let options = &cluster.options;
@@ -78,19 +77,19 @@ impl Manager {
         manager
     }
 
-    /// Whether nothing is open, and nothing will be.
+    /// Returns whether all slot moves and membership changes have finished, and no more will start.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.is_idle.get()
     }
 
-    /// The version of its map.
+    /// Returns the version of the shard manager's cluster map.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.state.borrow().epoch()
     }
 
-    /// The groups that work, and the machines of their voters.
+    /// Returns the groups that are in service, each with the machines of its voters.
     #[must_use]
     pub fn groups(&self) -> Vec<(GroupId, Vec<usize>)> {
         let state = self.state.borrow();
@@ -104,7 +103,7 @@ impl Manager {
         places.collect()
     }
 
-    /// The groups that there are; group 0 only if the nodes hold it.
+    /// Returns all Raft groups, including the shard manager's only if it really runs on the nodes.
     fn groups_of<'a>(&self, state: &'a State) -> impl Iterator<Item = (&'a GroupId, &'a Shard)> {
         let has_seat = self.cluster.options.seats();
         let groups = state.shards().iter();
@@ -142,7 +141,7 @@ impl Manager {
         }
     }
 
-    /// Has a command carried out: as the next entry, or by asking group 0.
+    /// Sends a command to the shard manager's Raft group, or applies it directly if there is no such group.
     fn order(self: &Rc<Self>, command: Command) {
         match self.cluster.options.seats() {
             true => self.ask_for(command),
@@ -152,7 +151,7 @@ impl Manager {
         }
     }
 
-    /// Applies a command as its next entry.
+    /// Applies a command directly to the simulator's copy of the shard manager's state.
     fn apply(&self, command: &Command) -> Reply {
         let reply = {
             let mut state = self.state.borrow_mut();
@@ -167,7 +166,7 @@ impl Manager {
         reply
     }
 
-    /// Whether anything is open that can still come to an end.
+    /// Returns whether a slot move or a task of the shard manager is unfinished and can still finish.
     fn has_open(&self) -> bool {
         let state = self.state.borrow();
         let can_end = |task: &Task| match task {
@@ -191,7 +190,7 @@ impl Manager {
         self.cluster.hosts()[machine(node)].is_lost()
     }
 
-    /// Tells the judge what new orders mean, and what voters there may be soon.
+    /// Reports new promotions and deletions of replicas to the checkers, and records the upcoming voters.
     fn note_orders(&self) {
         let state = self.state.borrow();
         let mut judge = self.cluster.judge.borrow_mut();
@@ -222,7 +221,7 @@ impl Manager {
         *self.cluster.voters_to_be.borrow_mut() = to_be.filter(|set| !set.is_empty()).collect();
     }
 
-    /// Closes orders by what the nodes can prove; some of it later.
+    /// Collects the outcomes of the shard manager's tasks from the nodes, and applies them, some late.
     fn close_orders(&self) {
         let mut told = std::mem::take(&mut *self.late.borrow_mut());
         for host in self.cluster.hosts() {
@@ -264,7 +263,7 @@ impl Manager {
         self.order_closed(&before, &now, order, outcome);
     }
 
-    /// An order was closed between these two states: tells the judge what that means.
+    /// Reports a finished task of the shard manager to the checkers, given the states before and after.
     fn order_closed(&self, before: &State, now: &State, order: &Order, outcome: &Outcome) {
         match (&order.task, outcome) {
             (Task::Promote { removing, .. }, Outcome::Members(_)) => {
@@ -293,7 +292,7 @@ impl Manager {
         }
     }
 
-    /// Whether a machine hears nothing new for now; for seconds, since it may be elected meanwhile.
+    /// Returns whether a machine is denied new shard manager states. That lasts long enough for an election.
     fn is_deaf(&self, machine: usize, prng: &mut Prng) -> bool {
         let now = self.cluster.world.now();
         let mut deaf = self.deaf.borrow_mut();
@@ -306,7 +305,7 @@ impl Manager {
         deaf.get(&machine).is_some_and(|until| now < *until)
     }
 
-    /// Tells every node; some hear it late, some not this time, and some hear what was long ago.
+    /// Sends the shard manager's state to every node. Some get it late, not at all, or in an old version.
     fn tell(&self) {
         let now = Arc::clone(&self.state.borrow());
         let mut past = self.past.borrow_mut();
@@ -343,7 +342,7 @@ impl Manager {
     }
 }
 
-/// The machine of a node, from 0.
+/// Returns the index, from 0, of a node's machine.
 fn machine(node: NodeId) -> usize {
     node.get() as usize - 1
 }

@@ -1,4 +1,4 @@
-//! Slots go to and fro.
+//! Moves random hash slots between shards.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -13,11 +13,11 @@ use crate::cluster::coverage::Mark;
 use crate::cluster::spans;
 use crate::cluster::workload::versioned_key;
 
-/// As many as one move takes along.
+/// The most slots in one move.
 const SLOTS_MAX: usize = 64;
 
 impl Manager {
-    /// What the logs of a group say of the end of a move, and up to which entry that was looked at.
+    /// Returns how a slot move ended according to a replica of `group`, and that replica's applied index.
     fn ended(&self, group: GroupId, id: MoveId) -> Option<(Ended, kvorum_base::Index)> {
         let hosts = self.cluster.hosts();
         hosts.iter().find_map(|host| {
@@ -60,7 +60,7 @@ impl Manager {
         });
     }
 
-    /// Opens a move or asks to cancel one, or neither.
+    /// Randomly starts a slot move, requests that one be cancelled, or does nothing.
     pub(super) fn move_slots(self: &Rc<Self>) {
         let groups: Vec<GroupId> = {
             let state = self.state.borrow();
@@ -89,7 +89,7 @@ impl Manager {
         }
     }
 
-    /// Orders a slot to another group, unless it is in a move. Returns whether it did.
+    /// Starts moving a slot to the shard `to`, unless it is there or already moving. Returns whether it did.
     pub(crate) fn move_slot(self: &Rc<Self>, slot: Slot, to: GroupId) -> bool {
         let from = (self.state.borrow().slots().get(slot))
             .filter(|owned| owned.open == MoveId::default())
@@ -105,15 +105,15 @@ impl Manager {
             shard,
         };
         self.order(assign);
-        // Group 0 opens it by itself.
+        // A shard manager that runs on the nodes starts the move by itself.
         if !self.cluster.options.seats() {
             let from = Some(from);
             self.apply(&Command::OpenMove { from, to, slots });
         }
     }
 
-    /// Where slots come together: frees those that were placed, and now and then takes the bundles apart or
-    /// switches it off for a moment.
+    /// In runs that move slots used together into one shard: randomly rebalances, forgets which slots belong
+    /// together, or switches that feature off and on.
     pub(super) fn meddle_with_bundles(self: &Rc<Self>) {
         let mode = self.state.borrow().together().mode;
         if mode == Mode::NotBegun || !self.cluster.options.is_eager {
@@ -129,7 +129,7 @@ impl Manager {
         });
     }
 
-    /// The slots in which some replica of a group has ranges.
+    /// Returns the slots in which some replica of `group` holds key ranges of a range-partitioned database.
     fn slots_of_ranges(&self, group: GroupId) -> BTreeSet<Slot> {
         let look = |node: &kvorum_node::Node| {
             let ranges = node.inspect(group)?.summary?.ranges();
@@ -143,7 +143,7 @@ impl Manager {
             .collect()
     }
 
-    /// Some slots of a group that are in no move: those that hold something, and others.
+    /// Picks random slots of the shard `from` that are not moving: some that clients use, and some others.
     fn choose(&self, from: GroupId, prng: &mut Prng) -> SlotRuns {
         let state = self.state.borrow();
         let is_free = |slot: &Slot| {
@@ -175,7 +175,7 @@ impl Manager {
         }
         let mut lent = BTreeSet::new();
         if self.cluster.options.spanners() > 0 {
-            // A small shard gives up its last slots now and then, while it may be the home of a loan.
+            // Sometimes move all slots of a small shard, which may be running a cross-shard request.
             let all = state.slots_of(from);
             if all.len() as usize <= SLOTS_MAX && prng.chance(1, 2) {
                 return SlotRuns::of_slots(all.slots().filter(is_free));

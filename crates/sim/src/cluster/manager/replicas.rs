@@ -1,4 +1,4 @@
-//! Replicas, shards and nodes come and go: by chance, and as the real plan wants it.
+//! Adds and removes replicas, shards and nodes, both randomly and as the real shard manager would.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -13,22 +13,22 @@ use super::{Manager, machine};
 use crate::cluster::founding::{CLUSTER, directory_of};
 use crate::cluster::options::{GROUP, addresses_of, node_id};
 
-/// Fewer voters than this have no median clock while one is away.
+/// The fewest voters in a group. With fewer, no median of their clocks exists while one is down.
 const VOTERS_MIN: usize = 3;
 const VOTERS_MAX: usize = 5;
 const SHARDS_MAX: usize = 4;
 
 impl Manager {
-    /// One step of many, drawn anew each time.
+    /// Makes at most one random change to the cluster's nodes, shards or replicas.
     pub(super) fn change_something(self: &Rc<Self>) {
-        // Group 0 plans by itself, and looks after its nodes.
+        // A shard manager that runs on the nodes plans changes and detects damaged nodes by itself.
         let has_seat = self.cluster.options.seats();
         let command = {
             let prng = &mut *self.prng.borrow_mut();
             match prng.below(100) {
                 0..5 => self.register(),
                 5..32 if has_seat => None,
-                // It spreads all slots anew each time, which takes many moves.
+                // Add and remove shards less often here, since each time the manager rebalances all slots.
                 59..67 if has_seat && prng.chance(2, 3) => None,
                 5..12 => self.damaged(),
                 12..32 => self.planned(prng),
@@ -47,7 +47,7 @@ impl Manager {
         }
     }
 
-    /// When the storm is over: what is lost is replaced, what cannot end is given up, nothing new begins.
+    /// After the faults stop: replaces the replicas of lost nodes, and abandons changes that cannot finish.
     pub(super) fn clear_up(&self) {
         let mut commands: Vec<Command> = self.damaged().into_iter().collect();
         let hopeless = {
@@ -90,7 +90,7 @@ impl Manager {
         node.is_some_and(|replica| self.is_lost(replica.node))
     }
 
-    /// The next machine asks to be a node.
+    /// Returns the command that adds the next spare machine as a node, if one is left.
     fn register(&self) -> Option<Command> {
         let known = self.state.borrow().nodes().len();
         let machines = self.cluster.options.machines();
@@ -102,7 +102,7 @@ impl Manager {
         })
     }
 
-    /// A node that lost what it had promised, or everything.
+    /// Returns the command that reports a node with a corrupt or erased log, if one is not reported yet.
     fn damaged(&self) -> Option<Command> {
         let state = self.state.borrow();
         let mut nodes = state.nodes().iter();
@@ -113,7 +113,7 @@ impl Manager {
         Some(Command::ReportDamaged { node, directory })
     }
 
-    /// What the real plan would propose next.
+    /// Returns a random one of the commands that the real shard manager would propose next.
     fn planned(&self, prng: &mut Prng) -> Option<Command> {
         let state = self.state.borrow();
         let planned = next_commands(&state, &ReportedState::default()).into_iter();
@@ -123,7 +123,7 @@ impl Manager {
         prng.pick(&allowed).cloned()
     }
 
-    /// Whether a command leaves every group with enough members of any use.
+    /// Returns whether a command leaves its shard at least three replicas, most of them undamaged.
     fn may(&self, state: &State, command: &Command) -> bool {
         let (group, add, remove) = match command {
             Command::ChangeReplicas {
@@ -144,7 +144,7 @@ impl Manager {
         nodes.len() >= VOTERS_MIN && impaired * 2 < nodes.len()
     }
 
-    /// Some shard that works.
+    /// Returns a random shard that is in service.
     fn serving(&self, prng: &mut Prng) -> Option<(GroupId, Shard)> {
         let state = self.state.borrow();
         let serving = state
@@ -189,7 +189,7 @@ impl Manager {
         Some(Command::Transfer { group, to })
     }
 
-    /// Another number of replicas is wanted.
+    /// Returns a command that sets a random shard's replication factor to a random number.
     fn wish(&self, prng: &mut Prng) -> Option<Command> {
         let (group, _) = self.serving(prng)?;
         let wanted = prng.range(VOTERS_MIN as u64, VOTERS_MAX as u64) as u8;
@@ -220,7 +220,7 @@ impl Manager {
         Some(Command::Join { shards })
     }
 
-    /// A shard has to go; never the first, of which misfortunes know.
+    /// Returns a command that removes a random shard, but never the first, which the fault injection targets.
     fn leave(&self, prng: &mut Prng) -> Option<Command> {
         let (group, _) = self.serving(prng)?;
         let shards = vec![ShardRef::Group(group)];

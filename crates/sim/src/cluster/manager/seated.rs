@@ -1,8 +1,7 @@
-//! Group 0 of the nodes: operators ask it, by way of any node, and what it decides is heard.
+//! Admin clients (*operators*) of a shard manager that runs as Raft group 0, and tracking of its log.
 //!
-//! An operator gives one order at a time, and asks again where nobody knows what became of it, through
-//! another node and under the same number; now and then one loses patience. Whatever it is told is
-//! compared with what the log says.
+//! An operator sends one request at a time. If the outcome is unknown, it retries through another node with
+//! the same sequence number, and sometimes gives up. Every reply is compared with the log.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,24 +21,24 @@ use crate::cluster::host::Host;
 use crate::cluster::options::node_id;
 use crate::world::ms;
 
-/// How many give orders at the same time.
+/// The number of concurrent admin clients.
 const OPERATORS: u32 = 3;
 
-/// Somebody who gives orders.
+/// A simulated admin client of the shard manager.
 #[derive(Default)]
 struct Operator {
-    /// As whom group 0 knows it.
+    /// The id of the client's session at the shard manager, once opened.
     issuer: Option<IssuerId>,
-    /// The number of its last order.
+    /// The sequence number of the client's last request.
     sequence: u64,
 }
 
-/// What is asked of group 0, and what is known of how it answers.
+/// The idle admin clients of the shard manager, and the terms needed to count its leader changes.
 pub(super) struct Seat {
     free: RefCell<Vec<Operator>>,
-    /// By open move: the term in which it was opened.
+    /// The shard manager's term in which each unfinished slot move began.
     opened: RefCell<BTreeMap<MoveId, Term>>,
-    /// The term of the first plan.
+    /// The term in which the shard manager's leader first proposed a command on its own initiative.
     planned: Cell<Option<Term>>,
 }
 
@@ -53,9 +52,9 @@ impl Default for Seat {
     }
 }
 
-/// What operators do.
+/// Sending admin requests to the shard manager.
 impl Manager {
-    /// Has an operator give this order, if one is free.
+    /// Sends `command` to the shard manager through an idle admin client. Drops it if all are busy.
     pub(super) fn ask_for(self: &Rc<Self>, command: Command) {
         let Some(operator) = self.seat.free.borrow_mut().pop() else {
             return;
@@ -67,17 +66,17 @@ impl Manager {
         }));
     }
 
-    /// Whether anything is asked, or is still to be done by what is wanted.
+    /// Returns whether an admin request is pending, or the shard manager has further commands planned.
     pub(super) fn is_asking(&self) -> bool {
         let is_free = self.seat.free.borrow().len() == OPERATORS as usize;
         let plan = || next_commands(&self.state.borrow(), &ReportedState::default());
         self.cluster.options.seats() && !(is_free && plan().is_empty())
     }
 
-    /// Gives an order, until it is answered or nobody cares any more.
+    /// Sends an admin request, and retries until it is answered or the client randomly gives up.
     async fn give(&self, mut operator: Operator, command: Command) -> Operator {
         if matches!(command, Command::RegisterNode { .. }) {
-            // A directory is its own name, and asks without another.
+            // Registering a node needs no session: the id of its data directory makes it idempotent.
             self.ask(command.into()).await;
             return operator;
         }
@@ -136,10 +135,10 @@ impl Manager {
         self.prng.borrow_mut().chance(times, of)
     }
 
-    /// Asks some node, and waits for its answer for a while. None comes if the node ends.
+    /// Sends a request to a random node. Returns `None` if that node stops or does not answer in time.
     async fn ask(&self, request: Request) -> Option<Answer> {
         let (host, timeout) = {
-            // Sooner or later it is known which nodes never answer, or belong to no cluster.
+            // After the faults stop, avoid the nodes that have lost their log or never joined the cluster.
             let is_calm = self.cluster.is_calm.get();
             let state = self.state.borrow();
             let is_of_use = |host: &Rc<Host>| {
@@ -164,9 +163,9 @@ impl Manager {
     }
 }
 
-/// What is heard.
+/// Following the shard manager's committed requests.
 impl Manager {
-    /// Group 0 has decided this, for all that anybody saw for the first time now.
+    /// Updates the coverage and the simulator's copy of the shard manager's state with new commits.
     pub(in crate::cluster) fn heard(&self, decided: Vec<Decided>) {
         for entry in decided {
             if !matches!(entry.reply, Reply::Refused(_)) {
@@ -229,7 +228,7 @@ impl Manager {
     }
 }
 
-/// Whether the primary proposed it by itself: not an operator's order, nor evidence, nor a node that comes.
+/// Returns whether the shard manager's leader proposed the request on its own initiative.
 fn is_planned(request: &Request) -> bool {
     let is_told = matches!(
         request.command,

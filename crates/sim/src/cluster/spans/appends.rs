@@ -1,5 +1,5 @@
-//! Numbers are appended to lists and strings in several shards, and read, in every way that a client has.
-//! [`crate::checkers::serializable`] judges all of it together.
+//! Clients append numbers to lists and strings in several shards, and read them, by every kind of request.
+//! [`crate::checkers::serializable`] checks the combined history.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +16,11 @@ use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 use crate::world::Time;
 
-/// Every number has this many digits, so a string is a list too.
+/// The fixed width of each appended number, so that a string can be parsed as a list of numbers.
 const DIGITS: usize = 6;
 
-/// Some strings begin with so many blanks. In most seeds that is a large value, which requests go to.
+/// The number of spaces that pad some strings. In most runs that makes them so large that a cross-shard
+/// request sends its commands to their shard, instead of fetching them.
 const BALLAST_BYTES: usize = 9_000;
 
 const BALLAST: &str = "return redis.call('SETNX',KEYS[1],string.rep(' ',ARGV[1]+0))";
@@ -53,7 +54,7 @@ fn numbers(reply: &Reply) -> Option<Vec<u64>> {
     }
 }
 
-/// What a command did with its key; `None` for a read without a reply, and for a reply that makes no sense.
+/// Returns a command's read or append of its key; `None` for an unanswered read or a malformed reply.
 fn access(command: &Request, reply: Option<&Reply>) -> Option<(String, Access)> {
     let key = String::from_utf8_lossy(&command[1]).into_owned();
     let unit = if is_list(&key) { 1 } else { DIGITS };
@@ -76,7 +77,7 @@ pub(super) fn alone(command: Request) -> Step {
 }
 
 impl Spanner {
-    /// One activity of this theme.
+    /// Performs one random action that appends numbers to keys in several shards, or reads them.
     pub(super) async fn appends(&mut self) {
         let kind = if self.phase.is_multiple_of(3) {
             "list"
@@ -100,7 +101,7 @@ impl Spanner {
         }
     }
 
-    /// Makes one string of this phase large, unless somebody has begun it.
+    /// Pads one of the current string keys with spaces to make it large, unless it already exists.
     pub(super) async fn add_ballast(&self) {
         let key = self.keys("text", 4).remove(self.direct.number / 2 % 4);
         self.reply_to(&["EVAL", BALLAST, "1", &key, &BALLAST_BYTES.to_string()])
@@ -114,7 +115,7 @@ impl Spanner {
         request(&[name, key, &format!("{number:0DIGITS$}")])
     }
 
-    /// Appends to a key as a cluster client.
+    /// Appends a number to a key directly at its shard's primary, as a Redis Cluster client does.
     pub(super) async fn append_at_primary(&self, key: &str) {
         let client = self.direct(key, PortMode::Primary);
         self.pipeline(client, &[alone(self.append(key))]).await;
@@ -131,7 +132,7 @@ impl Spanner {
         self.step(keys.iter().map(|key| self.any(key)).collect())
     }
 
-    /// The reply comes before the lenders have their keys back, so a read at once finds them locked.
+    /// Sends a cross-shard request, and immediately reads one of its keys, which is probably still locked.
     async fn write_then_read(&self, keys: &[String]) {
         self.pipeline(self.routed(), &[self.any_over(keys)]).await;
         let client = match self.below(3) {
@@ -151,7 +152,7 @@ impl Spanner {
         self.pipeline(self.routed(), &steps).await;
     }
 
-    /// Commands of one key each, which only their connection puts in order.
+    /// Sends a pipeline of single-key commands, which only their order on the connection relates.
     async fn plain_pipeline(&self, keys: &[String]) {
         let only_reads = self.below(3) == 0;
         let step = |_| {
@@ -162,7 +163,7 @@ impl Spanner {
         self.pipeline(self.routed(), &steps).await;
     }
 
-    /// A cluster client uses a key that others borrow, and another of its slot that nobody borrows.
+    /// Pipelines requests on `key`, which cross-shard requests lock, and on an unlocked key of its slot.
     async fn direct_pipeline(&self, key: &str) {
         let twin = format!("{key}.twin");
         let step = |_| match self.below(10) {
@@ -178,7 +179,8 @@ impl Spanner {
             .await;
     }
 
-    /// Reads some keys behind a WATCH, and uses the first in EXEC. If that runs, the reads are a part of it.
+    /// Watches and reads all keys but the first, then runs `command` on the first in MULTI/EXEC. If EXEC
+    /// succeeds, the reads count as part of the transaction.
     pub(super) async fn watch_loop(&self, keys: &[String], command: impl Fn(&str) -> Request) {
         for _ in 0..3 {
             let client = self.routed();
@@ -216,7 +218,7 @@ impl Spanner {
         }
     }
 
-    /// A script in a session is sent until it is answered, and now and then once more.
+    /// Retries a script in an exactly-once session until it is answered, and sometimes once more after that.
     async fn once(&mut self, keys: &[String]) {
         let Some((token, number)) = self.next_of_session().await else {
             return;
@@ -269,7 +271,7 @@ impl Spanner {
             .push(transaction);
     }
 
-    /// Before [`Rule::WholeSteps`] a session stores the `OOM` of a script as its reply, so retries never end.
+    /// Returns whether a session may replay a stored `OOM` reply forever, as before [`Rule::WholeSteps`].
     fn may_keep_refusal(&self) -> bool {
         let judge = self.cluster.judge.borrow();
         self.cluster.options.has(Danger::FullDisk) && !judge.owners().all_follow(Rule::WholeSteps)
@@ -286,7 +288,7 @@ impl Spanner {
         self.session.clone()
     }
 
-    /// Sends steps together, and records what became of them.
+    /// Sends requests in one pipeline, and records their outcomes for the serializability check.
     pub(super) async fn pipeline(&self, client: &Client, steps: &[Step]) -> Vec<Transaction> {
         let (called, (target, mode)) = (self.cluster.world.now(), client.place());
         let was_ordered = client.is_ordered_at(target, mode);
@@ -332,7 +334,7 @@ impl Spanner {
         }
     }
 
-    /// Reads all lists, and looks for an order of the transactions.
+    /// Reads the final value of every key, and checks that the transactions are serializable.
     pub(super) async fn judge_appends(&self, transactions: &[Transaction]) {
         let accesses = transactions
             .iter()

@@ -1,6 +1,6 @@
-//! Several clients of one front end send pipelines and `MGET`s at the same moment. So their reads share
-//! flights, and their writes meet those of other front ends in epochs. They are judged with the
-//! [appends](super::appends).
+//! Several clients of one node or router send pipelines and `MGET`s at the same moment. So their reads are
+//! batched together, and their writes are ordered with those of other nodes in shared batches (*epochs*).
+//! They are checked with the [appends](super::appends).
 
 use kvorum_front::PortMode;
 
@@ -8,19 +8,19 @@ use super::appends::{alone, read};
 use super::{Form, Spanner, Step};
 
 const CLIENTS: usize = 3;
-/// The pipelines that each of them sends, one after the other.
+/// The number of pipelines that each client sends, one after the other.
 const ROUNDS: usize = 3;
-/// For how long the clients use the same keys.
+/// How long the clients use one set of keys before they switch to new names.
 const KEYS_MS: u64 = 200;
 
 impl Spanner {
-    /// One activity of this theme.
+    /// Starts several clients that send pipelines to one node or router at once, and waits for them.
     pub(super) async fn crowd(&self) {
         let (cluster, options) = (&self.cluster, &self.cluster.options);
         let kind = format!("text.crowd{}", cluster.world.now().as_millis() / KEYS_MS);
         let keys = self.keys(&kind, 5);
         let place = self.below((options.machines() + options.routers) as u64) as usize;
-        // A crowd that only reads, or only writes, shares most.
+        // Often let all clients only read or only write, since such requests are batched the most.
         let reading_per_three = self.below(4);
         let join = |_| {
             let other = Self::new(cluster, options.spanners() + 2);
@@ -29,7 +29,7 @@ impl Spanner {
             let pipelines: Vec<Vec<Step>> = (0..ROUNDS).map(pipeline).collect();
             cluster.world.spawn(async move {
                 for steps in pipelines {
-                    // After a failure a client may have gone to a cluster port.
+                    // After a failure, the client may have switched to a port for Redis Cluster clients.
                     if !other.direct.is_routed() {
                         other.direct.go_to(place, PortMode::Redis);
                     }

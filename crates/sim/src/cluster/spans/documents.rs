@@ -1,5 +1,6 @@
-//! One step counts in a document, appends an item to another, and adds it to a Bloom filter. The three keys
-//! lie in different slots and outlive the phases, so they must agree after every move, loan and crash.
+//! One transaction increments a counter in a JSON document, appends an item to another document, and adds it
+//! to a Bloom filter. The three keys lie in different slots and last for the whole run, so they must agree
+//! after every slot move, cross-shard request and crash.
 
 use kvorum_kv::Rule;
 
@@ -8,17 +9,17 @@ use crate::cluster::coverage::Mark;
 use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 
-/// What a client knows of its keys.
+/// The expected contents of one client's JSON documents and Bloom filter.
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// The acknowledged items, with their indexes.
+    /// The items whose append was acknowledged, each with its index in the JSON array.
     items: Vec<(i64, String)>,
-    /// The steps that may have happened.
+    /// The number of transactions that may have run.
     attempts: i64,
 }
 
 impl Spanner {
-    /// One activity of this theme.
+    /// Updates two JSON documents and a Bloom filter in one transaction, and checks that they agree.
     pub(super) async fn documents(&mut self) {
         if !self
             .cluster
@@ -32,7 +33,7 @@ impl Spanner {
         let own = self.direct.number as u64;
         let keys = [0, 1, 2].map(|index| tagged(own + index, &format!("document-{own}")));
         let [counter, list, filter] = &keys;
-        // The list soon outgrows one block, and the filter its first layer.
+        // Use large items, so that the JSON array soon outgrows one storage block.
         let item = format!("\"{:.<300}\"", self.worker.unique());
         let earlier = self
             .direct

@@ -1,5 +1,6 @@
-//! Scripts write one random number to keys of several shards, and some pass a limit halfway. The keys must
-//! stay equal. Replicas hand these steps over at different points, and must draw the same numbers.
+//! Scripts write one random number to keys of several shards, and some exceed a limit halfway. The keys must
+//! stay equal. Replicas move these scripts to another thread at different points, and must still generate the
+//! same numbers.
 
 use kvorum_kv::Rule;
 
@@ -9,7 +10,8 @@ use crate::cluster::coverage::Mark;
 use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 
-/// Its arguments: iterations of work, and the length of a string that it makes between two writes.
+/// A script that sets all keys to one random number. After each, it loops `ARGV[1]` times and allocates
+/// `ARGV[2]` bytes.
 const SCRIPT: &str = "local drawn = math.random(1e9) \
     for _, key in ipairs(KEYS) do \
       redis.call('SET', key, drawn) for i = 1, ARGV[1] do end pcall(string.rep, 'x', ARGV[2]) \

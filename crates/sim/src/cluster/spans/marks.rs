@@ -1,8 +1,8 @@
-//! Marks for backups. The views of one that counts have whole transfers, and the write that was answered
-//! before it began.
+//! Takes *marks*: consistent snapshots of all shards, for backups. A valid mark contains only whole bank
+//! transfers, and the write that was acknowledged before it began.
 //!
-//! This client is a careless one: it asks shard after shard, may leave out CALM, and often asks the shards to
-//! wait for too short a time. None of that may fake a mark.
+//! This client is careless: it queries one shard after another, may skip `KVORUM.MARK CALM`, and often asks
+//! the shards to pause too briefly. None of that may make an inconsistent mark pass as valid.
 
 use kvorum_base::SlotSet;
 use kvorum_base::slot::slot_of;
@@ -17,14 +17,14 @@ use crate::cluster::reply::Reply;
 use crate::cluster::transactions::integer;
 use crate::cluster::workload::request;
 
-/// How many shards are asked at most.
+/// The most shards that one snapshot of the cluster may involve.
 const VIEWS_MAX: usize = 12;
 
-/// The name of a view, and its slots.
+/// The name of one shard's snapshot, and the slots that it covers.
 type View = (String, SlotSet);
 
 impl Spanner {
-    /// One activity of this theme.
+    /// Tries to take a consistent snapshot of all shards, and checks the account balances in it.
     pub(super) async fn mark(&mut self) {
         let tag = self.worker.unique();
         let before = format!("before-{tag}");
@@ -56,7 +56,7 @@ impl Spanner {
         self.direct_to(first, PortMode::Primary);
     }
 
-    /// What the owner of the first of these slots covers, and its result.
+    /// Sends `KVORUM.MARK` to the shard of the first of `slots`. Returns the slots covered, and the result.
     async fn query_shard(
         &self,
         mut args: Vec<String>,
@@ -80,7 +80,7 @@ impl Spanner {
         covered(&reply).map(|(slots, result)| (slots, result.clone()))
     }
 
-    /// Whether all slots were covered. Each part is noted under the second word of its request.
+    /// Sends `KVORUM.MARK` to each shard, adding its slots to `parts`. Returns true if all have answered.
     async fn query_all(&self, args: impl Fn(usize) -> Vec<String>, parts: &mut Vec<View>) -> bool {
         let mut left = SlotSet::all();
         while !left.is_empty() && parts.len() < VIEWS_MAX {
@@ -138,7 +138,7 @@ impl Spanner {
         }
     }
 
-    /// The number that a key has in the views, 0 if it is not there; `None` if the node cannot show that.
+    /// Returns a key's number in the shards' snapshots, 0 if it is missing; `None` if the read fails.
     async fn value_in(&self, views: &[View], key: &str) -> Option<i64> {
         let slot = slot_of(key.as_bytes());
         let (name, _) = views.iter().find(|(_, slots)| slots.contains(slot))?;

@@ -1,5 +1,5 @@
-//! A client pipelines writes to several shards and then a message. A listener at any node reads the keys as
-//! soon as it hears the message, and must find every write that was acknowledged.
+//! A client pipelines writes to several shards and then a PUBLISH. A subscriber at any node reads the keys as
+//! soon as it receives the message, and must find every write that was acknowledged.
 
 use std::rc::Rc;
 
@@ -63,8 +63,8 @@ impl Spanner {
         }
     }
 
-    /// Requests that publish on a channel. One with a key comes behind other keys' writes only where all
-    /// commands keep their order.
+    /// Returns requests that publish on a channel: a plain PUBLISH or, if the connection keeps its order
+    /// across keys, perhaps a transaction or script that also names `key`.
     fn publishing(&self, channel: &str, key: &str) -> Vec<Request> {
         let (client, publish) = (self.routed(), request(&["PUBLISH", channel, ""]));
         match self.below(3) {
@@ -91,7 +91,7 @@ impl Spanner {
     }
 }
 
-/// The replies to these reads; none if no message comes.
+/// Waits for a pub/sub message, then sends `reads` and returns their replies; none if no message comes.
 async fn read_when_told(
     listener: Rc<Connection>,
     reader: Rc<Connection>,

@@ -1,20 +1,20 @@
 //! Clients whose requests span shards.
 //!
-//! They take the cluster for one Redis. All of them work at the same moments, on the same few keys, and rest
-//! in between: loans go wrong where they meet, and a seed can afford only some hundreds of them. Each such
-//! *phase* has one theme and keys of its own. The keys lie in a few slots, which the shard manager likes to
-//! move.
+//! They use the cluster as a single Redis. All of them work at the same moments, on the same few keys, and
+//! rest in between: cross-shard requests go wrong where they conflict, and a run can afford only some
+//! hundreds of them. Each such *phase* has one workload (*theme*) and keys of its own. The keys lie in a few
+//! slots, which the shard manager moves often.
 //!
 //! - [`appends`]: lists of numbers, from which the order of all transactions follows;
-//! - [`readers`]: scripts and transactions that only read, among such appends; [`races`]: their rare moments;
-//! - [`crowds`]: pipelines that share flights and epochs, among such appends;
+//! - [`readers`]: read-only scripts and transactions among such appends; [`races`]: their rare interleavings;
+//! - [`crowds`]: simultaneous pipelines that are batched together, among such appends;
 //! - [`stocks`]: money, elements and values go from key to key, and none is made or lost;
-//! - [`marks`]: views of all shards are taken while money is transferred, and have all of it;
+//! - [`marks`]: snapshots of all shards are taken while money is transferred, and must contain all of it;
 //! - [`messages`]: a listener reads the writes that came before a message;
 //! - [`documents`]: JSON documents and Bloom filters change together;
 //! - [`search`]: every search is compared with a scan, and with what its client wrote;
-//! - [`strings`]: deadlines, versions and scans;
-//! - [`ranges`]: in some seeds the keys are in an ordered database, whose boundaries walk all the time.
+//! - [`strings`]: TTLs, versions and scans;
+//! - [`ranges`]: in some seeds the keys are in a range-partitioned database, whose ranges split and merge.
 
 mod appends;
 mod crowds;
@@ -44,62 +44,62 @@ use super::workload::{READ_TIMEOUT, Worker, may_go_on, request};
 use crate::checkers::serializable::Transaction;
 use crate::world::{Joining, Time, ms};
 
-/// How many slots the keys lie in.
+/// The number of hash tags, and so of slots, that the cross-shard clients' keys use.
 const TAGS: u64 = 11;
 
-/// From the beginning of one phase to that of the next.
+/// The interval at which the cross-shard clients switch to the next workload and to new keys.
 pub(super) const PHASE_MS: u64 = 1_500;
 
-/// The number of the first of these clients; the others have lower ones.
+/// The client number of the first cross-shard client. Ordinary clients have lower numbers.
 const NUMBER_FIRST: usize = 100;
 
-/// Runs the commands in its arguments, each behind the count of its words, and returns their replies.
+/// A script that runs the commands in `ARGV`, each preceded by its argument count, and returns the replies.
 const SCRIPT: &str = "local r,i={},1 while ARGV[i] do local n=i+ARGV[i] \
                       r[#r+1]=redis.call(unpack(ARGV,i+1,n)) i=n+1 end return r";
 
-/// Makes a script too long for the event loop, in seeds with [`Theme::Races`].
+/// A Lua loop that makes a script slow enough to be moved to another thread, in runs with [`Theme::Races`].
 const DELAY: &str = "for i=1,30000 do end ";
 
-/// Gets the keys in its arguments, but only those that KEYS lists.
+/// A script that GETs the keys in `ARGV`, but only those that a KEYS command in the script finds.
 const LISTING: &str = "local r,s={},{} for _,k in ipairs(redis.call('KEYS','*'..ARGV[1]:match('}.*'))) \
                        do s[k]=1 end for i,k in ipairs(ARGV) do r[i]=s[k] and redis.call('GET',k) or '' \
                        end return r";
 
-/// What the clients do in a phase.
+/// A workload of the clients that send cross-shard requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Theme {
-    /// They append numbers and read them.
+    /// Clients append unique numbers to keys, and read them.
     Appends,
-    /// The same, and most of them only read.
+    /// Like `Appends`, but most requests only read.
     Readers,
-    /// One pauses nodes in the middle of such reads, and the others rest.
+    /// One client pauses nodes in the middle of read-only scripts, while the other clients are idle.
     Races,
-    /// Each has several further clients at one front end append and read in pipelines.
+    /// Each client starts several more, which send pipelines to one node or router at the same time.
     Crowds,
-    /// They transfer money between accounts.
+    /// Clients transfer money between accounts.
     Transfers,
-    /// They rename values and move elements.
+    /// Clients rename large values, and move elements between lists.
     Chains,
-    /// They use keys with deadlines, and the keys of the other clients.
+    /// Clients use keys with a TTL, and the keys of the ordinary clients.
     Expiries,
-    /// Each writes keys of its own, and looks at their versions or scans for them.
+    /// Each client writes keys of its own, and then watches them or scans for them.
     OwnKeys,
-    /// They publish behind their writes.
+    /// Clients pipeline a PUBLISH after their writes.
     Messages,
-    /// Their scripts draw chance, and some pass a limit.
+    /// Clients run scripts that use random numbers, some of which exceed a memory limit.
     Limits,
-    /// One takes marks while the others transfer money.
+    /// One client takes consistent snapshots of all shards, while the others transfer money.
     Marks,
-    /// Each has an ordered database of its own, and compares it with a sorted set.
+    /// Each client has its own range-partitioned database, and compares it with the expected keys.
     Ranges,
-    /// Each changes documents and a Bloom filter of its own.
+    /// Each client changes JSON documents and a Bloom filter of its own.
     Documents,
-    /// Each writes hashes of its own, and searches for them.
+    /// Each client writes hashes of its own, and searches for them.
     Search,
 }
 
 impl Theme {
-    /// All of them. Appends show the most, so they come most often.
+    /// The default sequence of workloads. `Appends` finds the most bugs, so it comes most often.
     pub const MIXED: &[Self] = &[
         Self::Appends,
         Self::Transfers,
@@ -113,7 +113,7 @@ impl Theme {
         Self::Limits,
     ];
 
-    /// Those for ordered databases. The histories of keys with deadlines are of database 0.
+    /// The workloads for range-partitioned databases. `Expiries` is missing, since it needs database 0.
     pub const ORDERED: &[Self] = &[
         Self::Appends,
         Self::Ranges,
@@ -129,38 +129,38 @@ impl Theme {
     ];
 }
 
-/// What is judged when the storm is over.
+/// The records of the cross-shard clients, which are checked after the faults stop.
 #[derive(Default)]
 pub(super) struct Records {
     transactions: Vec<Transaction>,
-    /// The last number that was handed out to be appended.
+    /// The last of the unique numbers that clients append to keys.
     number: u64,
-    /// The phases that had transfers.
+    /// The phases (periods with their own keys) in which clients transferred money between accounts.
     banks: BTreeSet<u64>,
-    /// The phases whose chains are known to be filled.
+    /// The phases (periods with their own keys) whose lists and large values are known to be initialized.
     chains: BTreeSet<u64>,
-    /// The databases that are known to be ordered.
+    /// The databases that are known to be range-partitioned.
     ordered: BTreeSet<u8>,
 }
 
-/// How several commands become one step.
+/// The kind of request that runs several commands atomically.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Form {
-    /// There is only one.
+    /// A single command, sent unchanged.
     Plain,
-    /// All are GETs, and become one MGET.
+    /// One MGET, for commands that are all GETs.
     Mget,
     Multi,
     Script,
-    /// A script that another thread must run.
+    /// A script so slow that the server moves it to another thread.
     Long,
-    /// A script whose request names none of its keys, only another key in the slot of the first.
+    /// A script that declares none of the keys it uses, only a dummy key in the slot of the first.
     Undeclared,
-    /// All are GETs of keys with one ending, and a script first lists those keys.
+    /// A script that first finds the keys with KEYS, for commands that are all GETs of keys with one suffix.
     Listing,
 }
 
-/// Commands that happen at one moment. The second word of each is a key.
+/// Commands that must run atomically. In each, the key follows the command name.
 #[derive(Clone)]
 struct Step {
     form: Form,
@@ -205,7 +205,7 @@ impl Step {
         } else {
             "EVAL"
         };
-        // Front ends remember which texts write.
+        // Servers remember which scripts write, so the Lua comment gives read-only ones a different text.
         let delay = if self.form == Form::Long { DELAY } else { "" };
         let script = format!("{delay}{SCRIPT} --{only_reads}");
         let mut args = request(&[name, &script, &named.len().to_string()]);
@@ -218,34 +218,34 @@ impl Step {
     }
 }
 
-/// What became of a step.
+/// The outcome of an atomic group of commands.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Fate {
-    /// The reply of each command.
+    /// The commands ran, with these replies.
     Run(Vec<Reply>),
-    /// A watched key had changed.
+    /// EXEC aborted, because a watched key had changed.
     NotRun,
     Refused,
     Unknown,
 }
 
-/// One of these clients.
+/// A client that sends requests whose keys lie in several shards.
 struct Spanner {
     cluster: Rc<Cluster>,
-    /// Its connection goes to a router, or to a node's one-Redis port.
+    /// The main connection, to a router or to a node's port that serves the cluster as a single Redis.
     worker: Worker,
-    /// Its other connection, as a cluster client.
+    /// A second connection, which goes directly to a key's shard as a Redis Cluster client does.
     direct: Client,
     phase: u64,
-    /// The token of its session, and the last number that it used there.
+    /// The token of the client's exactly-once session, and the last sequence number used.
     session: Option<(String, u64)>,
-    /// What its own ordered database holds.
+    /// The expected keys of the client's own range-partitioned database.
     own: ranges::Own,
     ledger: documents::Ledger,
     written: search::Written,
 }
 
-/// Starts the clients, if the seed has any. Each ends when the cluster closes.
+/// Starts the cross-shard clients, if the run has any. They stop once `is_closing` is set.
 pub(super) fn start(cluster: &Rc<Cluster>) -> Vec<Joining<()>> {
     let spanners = (0..cluster.options.spanners()).map(|index| Spanner::new(cluster, index));
     let mut clients: Vec<_> = spanners
@@ -258,7 +258,7 @@ pub(super) fn start(cluster: &Rc<Cluster>) -> Vec<Joining<()>> {
     clients
 }
 
-/// Reads what the clients have left, when all is calm, and judges it.
+/// Reads and checks the cross-shard clients' data, after the faults have stopped.
 pub(super) async fn judge(cluster: &Rc<Cluster>) {
     let mut spanner = Spanner::new(cluster, cluster.options.spanners());
     let records = cluster.spans.take();
@@ -267,7 +267,7 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
     spanner.judge_ranges(&records).await;
 }
 
-/// The slots of their keys.
+/// Returns the hash slots of the cross-shard clients' keys.
 pub(super) fn slots() -> impl Iterator<Item = Slot> {
     (0..TAGS).map(|tag| slot_of(tagged(tag, "").as_bytes()))
 }
@@ -345,7 +345,7 @@ impl Spanner {
         self.cluster.world.sleep(ms(self.below(most_ms))).await;
     }
 
-    /// This phase's keys of one kind.
+    /// Returns `count` keys in different slots, named after `kind` and the current phase of the workload.
     fn keys(&self, kind: &str, count: u64) -> Vec<String> {
         let name = format!("{kind}.{}", self.phase);
         (0..count)
@@ -353,20 +353,20 @@ impl Spanner {
             .collect()
     }
 
-    /// The same in an order of chance, so that any of their shards may be the home.
+    /// Like [`Self::keys`], but in random order, so that any of their shards may coordinate the request.
     fn shuffled(&self, kind: &str, count: u64) -> Vec<String> {
         let mut keys = self.keys(kind, count);
         self.direct.prng.borrow_mut().shuffle(&mut keys);
         keys
     }
 
-    /// Whether requests over shards are promised to work. Before that they are refused, split, or fail
-    /// halfway.
+    /// Returns whether all shards support cross-shard requests. Before an upgrade gets that far, such
+    /// requests are refused, split, or fail halfway.
     fn is_promised(&self) -> bool {
         self.cluster.judge.borrow().owners().have_loans()
     }
 
-    /// These commands as one step, in any form that suits them.
+    /// Wraps commands into one atomic request of a random kind: MGET, MULTI or a script.
     fn step(&self, commands: Vec<Request>) -> Step {
         let are_gets = commands.iter().all(|args| args[0] == b"GET");
         let form = match self.below(8) {
@@ -378,7 +378,7 @@ impl Spanner {
         Step { form, commands }
     }
 
-    /// The client that takes the cluster for one Redis.
+    /// Returns the main client, pointed at a port that serves the whole cluster as a single Redis.
     fn routed(&self) -> &Client {
         let (client, options) = (&self.worker.client, &self.cluster.options);
         if !client.is_routed() {
@@ -388,8 +388,8 @@ impl Spanner {
         client
     }
 
-    /// The cluster client, at a node that has this key: at its primary or at another replica, as the mode
-    /// says. An ordered database has no cluster clients.
+    /// Returns the Redis Cluster client, pointed at the key's primary or at a follower, as `mode` says. For a
+    /// range-partitioned database, which cluster clients cannot use, it points at a random node.
     fn direct(&self, key: &str, mode: PortMode) -> &Client {
         if self.cluster.options.is_ordered {
             self.direct.go_to(
@@ -401,7 +401,7 @@ impl Spanner {
         self.direct_to(slot_of(key.as_bytes()), mode)
     }
 
-    /// The same for a slot.
+    /// Returns the Redis Cluster client, pointed at the slot's primary or at a follower, as `mode` says.
     fn direct_to(&self, slot: Slot, mode: PortMode) -> &Client {
         let group = self.cluster.judge.borrow().owners().of_slot(slot);
         let suits = |node: &kvorum_node::Node| {
@@ -415,7 +415,7 @@ impl Spanner {
         &self.direct
     }
 
-    /// Counts a mark if these keys are in several shards.
+    /// Counts the coverage event `mark` if `keys` lie in more than one shard.
     fn hit_over(&self, mark: Mark, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) {
         let judge = self.cluster.judge.borrow();
         let owners = keys
@@ -426,7 +426,7 @@ impl Spanner {
         }
     }
 
-    /// The reply to one command, if it is known to have run.
+    /// Sends one command and returns its reply; `None` if it was refused or its outcome is unknown.
     async fn reply_to(&self, args: &[&str]) -> Option<Reply> {
         match self.query_one(&Step::plain(args)).await {
             Fate::Run(mut replies) => replies.pop(),
@@ -440,7 +440,7 @@ impl Spanner {
             .remove(0)
     }
 
-    /// Sends steps in one pipeline, once.
+    /// Sends atomic groups of commands in one pipeline, without retries, and returns each group's outcome.
     async fn ask(&self, client: &Client, steps: &[Step]) -> Vec<Fate> {
         let (begun, is_promised) = (
             self.cluster.world.now(),
@@ -468,7 +468,7 @@ impl Spanner {
         steps.iter().zip(&requests).map(fate).collect()
     }
 
-    /// What an answer says of a step; `None` if the step must not get it.
+    /// Converts the answer to an atomic group of commands into its outcome; `None` if the answer is illegal.
     fn fate(&self, step: &Step, answer: Answer, is_promised: bool) -> Option<Fate> {
         let reply = match answer {
             Answer::Done(reply) => reply,
@@ -496,7 +496,7 @@ impl Spanner {
         }
     }
 
-    /// The replies to these reads, when all is calm; `None` if the seed has failed.
+    /// Retries the final reads until all succeed, and returns their replies; `None` if the run has failed.
     async fn read_at_last(&self, reads: Vec<Request>) -> Option<Vec<Reply>> {
         let end = self.cluster.world.now() + READ_TIMEOUT;
         while may_go_on(&self.cluster, end) {

@@ -1,5 +1,5 @@
-//! Two races of reads without an entry that chance hardly ever brings about. One client stages them, by
-//! pausing nodes at the right moments. They are judged with the [appends](super::appends).
+//! Two races of read-only scripts that run without a log entry, which random faults hardly ever cause. One
+//! client stages them by pausing nodes. They are checked with the [appends](super::appends).
 
 use std::rc::Rc;
 
@@ -13,11 +13,11 @@ use crate::cluster::host::Host;
 use crate::cluster::schedule::leads;
 use crate::world::{Joining, ms};
 
-/// How long a node stays paused for a move that does not end.
+/// The longest time that a node stays paused while the test waits for a slot move to finish.
 const MOVE_MS_MAX: u64 = 3_000;
 
 impl Spanner {
-    /// One activity of this theme. It needs two keys with different primaries, and a third node.
+    /// Stages a race of a read-only script. Needs two keys with different primaries, and a third node.
     pub(super) async fn race(&self) {
         let kind = format!("text.race{}", self.cluster.world.now().0);
         let keys = self.shuffled(&kind, TAGS);
@@ -39,9 +39,9 @@ impl Spanner {
         }
     }
 
-    /// 1. The reader's node stands still, while `key` moves to the shard of `target` and is written there.
-    /// 2. The node runs a script before it applies anything, and so reads the copy in the old shard.
-    /// 3. The round shows that this shard has given the key away.
+    /// 1. The node `reader` is paused, while `key` moves to the shard of `target` and is written there.
+    /// 2. The node runs a script before it applies any entry, and so reads the old shard's stale value.
+    /// 3. The node's check with the old shard's primary must reveal that the key has moved.
     async fn read_behind_move(&self, [key, target]: [&String; 2], reader: &Rc<Host>) {
         let (world, from) = (&self.cluster.world, self.owner_of(key));
         let (Some(manager), Some(to)) = (self.cluster.manager(), self.owner_of(target)) else {
@@ -62,19 +62,19 @@ impl Spanner {
         reading.await;
     }
 
-    /// 1. A long script is to read both keys. The primary of the second is `late`, so the reader's node gets
-    ///    only its view of the first key's shard. Then that node stands still.
+    /// 1. A slow script is to read both keys. The second key's primary, `late`, is paused, so the node
+    ///    `reader` snapshots only the first key's shard. Then `reader` is paused.
     /// 2. The first key is written, and after that the second.
-    /// 3. The node applies those writes, and takes its view of the second key's shard.
+    /// 3. `reader` applies both writes, and only then snapshots the second key's shard.
     async fn write_between_views(&self, keys: [&String; 2], late: &Rc<Host>, reader: &Rc<Host>) {
         let world = &self.cluster.world;
         late.pause();
         let reading = self.begin_read(reader, Form::Long, &keys);
-        // More than a round trip, and less than the node waits for an answer.
+        // Wait for more than a network round trip, but less than the node's timeout for a reply.
         world.sleep(2 * self.cluster.options.latency + ms(20)).await;
         reader.pause();
         late.resume();
-        // Each entry tells the followers that the last one is committed.
+        // Write the second key twice: followers learn of a commit from the next entry.
         for key in [keys[0], keys[1], keys[1]] {
             self.append_at_primary(key).await;
         }
@@ -82,7 +82,7 @@ impl Spanner {
         reading.await;
     }
 
-    /// Has a further client read some keys at a node's one-Redis port.
+    /// Starts another client that reads `keys` atomically through `host`.
     fn begin_read(&self, host: &Host, form: Form, keys: &[&String]) -> Joining<()> {
         let other = Self::new(&self.cluster, self.cluster.options.spanners() + 2);
         other.direct.go_to(host.index(), PortMode::Redis);

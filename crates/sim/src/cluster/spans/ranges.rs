@@ -1,9 +1,9 @@
-//! Ordered databases, while boundaries walk and ranges move.
+//! Tests range-partitioned (*ordered*) databases while their ranges split, merge and move.
 //!
-//! The other themes use one shared database, in which an operator splits and joins all the time. Here each
-//! client has a database to itself, so it knows the keys: every way to read them must show each once, and
-//! KVORUM.RANGE in order. A key is written once. One whose write or removal has no known outcome may be there
-//! or not, for ever.
+//! The other workloads use one shared database, whose ranges an operator splits and merges all the time. Here
+//! each client has its own database, so it knows the keys: every way to read them must return each once, and
+//! KVORUM.RANGE in order. A key is written once. If its write or removal has an unknown outcome, it may exist
+//! or not from then on.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 use crate::world::ms;
 
-/// The database of the other themes.
+/// The range-partitioned database that all clients share for the other workloads.
 pub(super) const SHARED: u8 = 1;
 
-/// A client has so many keys at most.
+/// The number of keys at which a client stops adding keys to its own database.
 const KEYS_MAX: usize = 40;
 
-/// What a client knows of its own database.
+/// The keys that a client expects in its own range-partitioned database.
 pub(super) struct Own {
-    /// Beyond the last database if it has used up all of its own.
+    /// The database number; above 15 once the client has used up all databases reserved for it.
     database: u8,
     is_ordered: bool,
     there: BTreeSet<String>,
@@ -44,7 +44,7 @@ impl Own {
         }
     }
 
-    /// Whether a read may show these keys, of those that it is about.
+    /// Returns whether `shown` is a valid result for a read of all keys that satisfy `is_meant`.
     fn allows(&self, shown: &[String], is_meant: impl Fn(&String) -> bool) -> bool {
         let once: BTreeSet<&String> = shown.iter().collect();
         let is_known = |key: &String| self.there.contains(key) || self.perhaps.contains(key);
@@ -58,7 +58,7 @@ impl Own {
 }
 
 impl Spanner {
-    /// Whether a database is ordered now.
+    /// Tries to switch a database to range partitioning. Returns whether it is range-partitioned now.
     async fn order(&self, database: u8) -> bool {
         let reply = self
             .reply_to(&["KVORUM.RANGES", "ORDER", &database.to_string()])
@@ -70,7 +70,7 @@ impl Spanner {
         is_ordered
     }
 
-    /// Waits until the shared database is ordered; false if the clients are to end first.
+    /// Retries until the shared database is range-partitioned. Returns false if the run ends first.
     pub(super) async fn await_order(&self) -> bool {
         while !self.cluster.is_closing.get() {
             if self.is_promised() && self.order(SHARED).await {
@@ -81,7 +81,7 @@ impl Spanner {
         false
     }
 
-    /// Splits at a key, or joins if a range begins there.
+    /// Splits the key range at `key`, or merges two ranges if their boundary is at `key`.
     async fn change_boundary(&self, database: u8, key: &str) {
         let database = database.to_string();
         for (verb, mark) in [("JOIN", Mark::RangesJoined), ("SPLIT", Mark::RangesSplit)] {
@@ -96,7 +96,7 @@ impl Spanner {
         }
     }
 
-    /// The operator's life.
+    /// Splits and merges random key ranges until the run ends.
     pub(super) async fn move_boundaries(self) {
         self.await_order().await;
         while !self.cluster.is_closing.get() {
@@ -124,7 +124,7 @@ impl Spanner {
         key
     }
 
-    /// One activity of this theme.
+    /// Performs one random action on the client's own range-partitioned database.
     pub(super) async fn own_ranges(&mut self) {
         if self.own.database > 15 {
             return;
@@ -161,7 +161,7 @@ impl Spanner {
         }
     }
 
-    /// A database with a key does not become ordered: the key would stay where nobody looks.
+    /// Switches the client's database to range partitioning, after checking that this loses no key.
     async fn order_own(&mut self) -> Option<()> {
         let key = self.new_key();
         self.reply_to(&["SET", &key, "1"]).await?;
@@ -208,7 +208,7 @@ impl Spanner {
         self.own.there.remove(&key);
     }
 
-    /// A flush that is not answered may come at any time, so the client takes another database.
+    /// Runs FLUSHDB. If that gets no reply, it may still run later, so the client switches databases.
     async fn flush_own(&mut self) {
         match self.reply_to(&["FLUSHDB"]).await {
             Some(Reply::Simple(_)) => self.own.there.clear(),
@@ -252,7 +252,7 @@ impl Spanner {
         Some(())
     }
 
-    /// Boundaries walk between the pages.
+    /// Checks a full SCAN of the client's database, with a range split or merge between its pages.
     async fn scan_own(&self) -> Option<()> {
         let prefix = if self.below(3) == 0 {
             self.letter()
@@ -301,7 +301,7 @@ impl Spanner {
         Some(())
     }
 
-    /// A key that is written and removed under a WATCH has changed, wherever it has walked since.
+    /// Checks that WATCH notices a key's SET and DEL, even if a range split then moves it to another slot.
     async fn watch_absent(&mut self) -> Option<()> {
         let key = self.new_key();
         let (client, database) = (self.routed(), self.own.database.to_string());
@@ -332,7 +332,7 @@ impl Spanner {
         Some(())
     }
 
-    /// A request in a session is repeated after its key has walked.
+    /// Checks that a retried exactly-once request runs only once, even if a split or merge has moved its key.
     async fn repeat_over_walk(&mut self) -> Option<()> {
         let ((token, number), key) = (self.next_of_session().await?, self.new_key());
         let once = ["KVORUM.ONCE", &token, &number.to_string(), "INCR", &key];
@@ -347,12 +347,12 @@ impl Spanner {
             );
         }
         self.reply_to(&["DEL", &key]).await?;
-        // Both tries were answered, so none is on its way.
+        // Both attempts were answered, so no delayed INCR can create the key again.
         self.own.perhaps.remove(&key);
         Some(())
     }
 
-    /// A client writes one key faster than the shard commits, while the key walks.
+    /// Checks that pipelined appends to a key keep their order while a range split moves it to another slot.
     async fn append_over_walk(&mut self) {
         let (key, database) = (self.new_key(), self.own.database.to_string());
         let mut steps = vec![Step::plain(&[
@@ -379,7 +379,7 @@ impl Spanner {
         }
     }
 
-    /// When all is calm, every key of every ordered database has a range.
+    /// Checks after the run that a range read of each range-partitioned database finds all DBSIZE keys.
     pub(super) async fn judge_ranges(&self, records: &Records) {
         for database in &records.ordered {
             self.worker.client.select(*database);

@@ -1,5 +1,5 @@
-//! Scripts and transactions that only read, and so take no entry, meet writes of the same few keys. They are
-//! judged with the [appends](super::appends). The keys change all the time, so that many are missing.
+//! Read-only scripts and transactions, which need no log entry, race with writes to the same few keys. They
+//! are checked with the [appends](super::appends). The key names change often, so many keys are missing.
 
 use kvorum_front::PortMode;
 
@@ -8,16 +8,16 @@ use super::{Form, Spanner, Step, tagged};
 use crate::cluster::coverage::Mark;
 use crate::cluster::reply::Reply;
 
-/// For how long the clients use the same keys.
+/// How long the clients use one set of keys before they switch to new names.
 const KEYS_MS: u64 = 60;
 
-/// Gives two keys one deadline.
+/// A script that sets two keys with the same expiry time.
 const TWINS: &str = "redis.call('SET',KEYS[1],1,'PX',ARGV[1]) \
                      redis.call('SET',KEYS[2],1,'PXAT',redis.call('PEXPIRETIME',KEYS[1]))";
 const COUNT_TWINS: &str = "return redis.call('EXISTS',KEYS[1])+redis.call('EXISTS',KEYS[2])";
 
 impl Spanner {
-    /// One activity of this theme.
+    /// Performs one random action, most often a read-only script or transaction over several shards.
     pub(super) async fn readers(&self) {
         let kind = format!("text{}", self.cluster.world.now().as_millis() / KEYS_MS);
         let keys = self.shuffled(&kind, 3);
@@ -28,7 +28,7 @@ impl Spanner {
         let any_form = || [Form::Multi, Form::Script, Form::Undeclared][self.below(3) as usize];
         let (client, steps) = match self.below(24) {
             _ if !self.is_promised() => (self.routed(), vec![alone(self.append(&keys[0]))]),
-            // Any lock keeps a listing from being confirmed, so some phases have few.
+            // Any locked key stops a script with KEYS from running outside the log, so sometimes lock none.
             0..4 if !self.phase.is_multiple_of(3) => {
                 let appends = keys.iter().map(|key| self.append(key)).collect();
                 self.pipeline(self.routed(), &[self.step(appends)]).await;
@@ -62,7 +62,7 @@ impl Spanner {
         self.pipeline(client, &steps).await;
     }
 
-    /// Reads two keys with one deadline until they are gone. Their shards remove them at different moments.
+    /// Checks that a script sees two keys with one expiry time vanish together, even in different shards.
     async fn outlive_twins(&self) {
         let name = format!("twin.{}.{}", self.direct.number, self.cluster.world.now().0);
         let [one, other] = [0, 1].map(|index| tagged(self.phase + index, &name));

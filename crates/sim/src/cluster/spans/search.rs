@@ -1,7 +1,7 @@
 //! Clients write hashes in several shards, and search for them with KVORUM.VERIFY.
 //!
-//! That command has each shard compare its index with a scan. The client checks what no shard can: that
-//! the whole result has each of its acknowledged writes, and no key twice.
+//! That command has each shard compare its index with a scan. The client checks the merged result: it must
+//! reflect each of the client's acknowledged writes, and contain no key twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,38 +10,38 @@ use crate::cluster::coverage::Mark;
 use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 
-/// The name under which its failures are reported.
+/// The name under which this checker's failures are reported.
 pub(crate) const CHECKER: &str = "search";
 
-/// The limit of each node in seeds with eviction.
+/// The memory limit of each node in runs with eviction.
 pub(in crate::cluster) const MEMORY_BYTES_MAX: u64 = 1 << 20;
 
 const KEYS: u64 = 6;
 const CREATE: &str = "FT.CREATE found PREFIX 1 {z SCHEMA owner TAG n NUMERIC words TEXT";
 
-/// The field `n` expires behind more fields of another hash than one entry removes, so it stays for a while.
+/// A script that lets field `n` expire just after 3,500 other fields, which delay its actual removal.
 const EXPIRE_LAST: &str = "local all={} for i=1,7000 do all[i]=i end redis.call('HSET',KEYS[2],'stays',1) \
                            redis.call('HSETEX',KEYS[2],'PX',30,'FIELDS',3500,unpack(all)) \
                            return redis.call('HSETEX',KEYS[1],'PX',31,'FIELDS',1,'n',-1)";
 
-/// Makes a document of 20 kB that may be evicted.
+/// A script that writes a hash of 20 kB with a TTL, so that it can be evicted.
 const FLOOD: &str = "for i=1,20 do redis.call('HSET',KEYS[1],'owner',ARGV[1],i,('x'):rep(1000)) end \
                      return redis.call('EXPIRE',KEYS[1],99999999)";
 
-/// What a client knows of its hashes. A value is the field `n`, or `None` for no key.
+/// The expected state of a client's hashes: each one's field `n`, or `None` if it is deleted.
 #[derive(Default)]
 pub(super) struct Written {
     has_index: bool,
     steps: u64,
     acknowledged: BTreeMap<String, Option<u64>>,
-    /// These may take effect at any later time.
+    /// The writes with an unknown outcome, which may take effect at any later time.
     unknown: BTreeSet<(String, Option<u64>)>,
-    /// The documents that only eviction removes.
+    /// The number of large hashes written to fill the memory. Only eviction removes them.
     flooded: i64,
 }
 
 impl Spanner {
-    /// One activity of this theme.
+    /// Creates the search index, or else writes some hashes and checks searches for them.
     pub(super) async fn search(&mut self) {
         let owner = self.direct.number.to_string();
         if !self.written.has_index {
@@ -132,7 +132,7 @@ impl Spanner {
         }
     }
 
-    /// Gives a document or its field a deadline, and searches until it is gone.
+    /// Sets a TTL on an indexed hash or on one of its fields, and searches until it has expired.
     async fn let_expire(&self, owner: &str, is_whole: bool) {
         let key = tagged(self.below(KEYS), &format!("brief-{owner}"));
         self.reply_to(&["HSET", &key, "n", "-1", "words", "w0"])
@@ -172,7 +172,7 @@ impl Spanner {
         }
     }
 
-    /// The reply to a search, unless a fault has kept it from one.
+    /// Runs a search that each shard verifies against a full scan. Returns `None` if the request fails.
     async fn verified(&self, query: &str, options: &[&str]) -> Option<Vec<Reply>> {
         match self
             .reply_to(&[&["KVORUM.VERIFY", "found", query, "DIALECT", "2"], options].concat())

@@ -1,9 +1,9 @@
-//! Things go from key to key, and every reader of all keys finds each thing once.
+//! Data moves from key to key, and an atomic read of all keys must find each item exactly once.
 //!
 //! - Money is transferred between accounts, whose sum stays zero.
 //! - Elements are moved between queues.
-//! - Two parcels, a long list and a long string, are renamed from shelf to shelf. In most seeds they are
-//!   larger than one message between two shards.
+//! - Two large values (*parcels*), a list and a string, are renamed between keys (*shelves*). In most seeds
+//!   they are larger than one message between two shards.
 
 use super::{Fate, Form, Records, Spanner, Step};
 use crate::cluster::client::Request;
@@ -14,24 +14,24 @@ use crate::cluster::workload::request;
 
 pub(super) const ACCOUNTS: u64 = 6;
 const QUEUES: u64 = 3;
-/// For each of the two parcels.
+/// The number of keys between which each of the two large values is renamed.
 const SHELVES: u64 = 2;
 const ELEMENTS: i64 = 6;
-/// The list has this many parts, and the string is all of them in a row.
+/// The number of elements in the large list. The large string is their concatenation.
 const PARCEL_PARTS: u64 = 70;
 const PART_BYTES: usize = 128;
 
-/// Fills a queue and two shelves, unless somebody has done so.
+/// A script that creates a queue, a large list and a large string, unless that was done already.
 const FILL: &str = "if redis.call('SETNX',KEYS[1],1)==0 then return 0 end \
                     for i=1,ARGV[1]+0 do redis.call('RPUSH',KEYS[2],i) end \
                     local t={} for i=1,ARGV[2]+0 do t[i]=i..string.rep('x',ARGV[3]+0) end \
                     redis.call('RPUSH',KEYS[3],unpack(t)) redis.call('SET',KEYS[4],table.concat(t)) return 1";
 
-/// Empties two accounts into a third. Its later commands depend on the replies to its earlier ones.
+/// A script that empties two accounts into a third. Its later commands depend on earlier replies.
 const SWEEP: &str = "for i=1,2 do local sum=redis.call('GET',KEYS[i]) or 0 \
                      redis.call('SET',KEYS[i],0) redis.call('INCRBY',KEYS[3],sum) end";
 
-/// Opens the accounts that do not exist. A run that guesses wants to write them all.
+/// A script that creates missing accounts. Run on guessed replies for other shards, it writes them all.
 const OPEN: &str =
     "for i=3,1,-1 do if not redis.call('GET',KEYS[i]) then redis.call('SET',KEYS[i],0) end end";
 
@@ -39,7 +39,7 @@ fn gets(keys: &[String]) -> Vec<Request> {
     keys.iter().map(|key| request(&["GET", key])).collect()
 }
 
-/// The elements of lists and the strings among these replies, in a row.
+/// Flattens the replies into one sequence of list elements and strings, without nulls.
 fn contents(replies: &[Reply]) -> Vec<Reply> {
     let content = |reply: &Reply| match reply {
         Reply::Array(elements) => elements.clone(),
@@ -50,7 +50,7 @@ fn contents(replies: &[Reply]) -> Vec<Reply> {
 }
 
 impl Spanner {
-    /// One activity of this theme.
+    /// Transfers money between random accounts, or checks that all balances sum to zero.
     pub(super) async fn transfers(&self) {
         self.cluster.spans.borrow_mut().banks.insert(self.phase);
         let accounts = self.shuffled("account", ACCOUNTS);
@@ -94,7 +94,7 @@ impl Spanner {
         }
     }
 
-    /// One activity of this theme.
+    /// Moves a list element or renames a large value, or checks that none was lost or duplicated.
     pub(super) async fn chains(&self) {
         if !self.cluster.spans.borrow().chains.contains(&self.phase) {
             return self.fill().await;
@@ -168,7 +168,7 @@ impl Spanner {
         }
     }
 
-    /// KEYS and DBSIZE inside a step see all shards at one moment, and what the step has written.
+    /// Checks that KEYS and DBSIZE in a transaction see all shards at one moment, and its own writes.
     async fn count_parcels(&self) {
         let probes = self.shuffled("probe", QUEUES);
         let commands = vec![
@@ -208,7 +208,7 @@ impl Spanner {
         }
     }
 
-    /// Reads of all queues and shelves.
+    /// Returns the requests that read all queues, and all keys that may hold the two large values.
     fn inventory(&self) -> Vec<Request> {
         let lists = [
             self.shuffled("queue", QUEUES),
@@ -246,7 +246,7 @@ impl Spanner {
         }
     }
 
-    /// Takes stock of all phases.
+    /// Checks at the end of the run that no money, list element or large value was lost or duplicated.
     pub(super) async fn judge_stocks(&mut self, records: &Records) {
         for phase in &records.banks {
             self.phase = *phase;

@@ -1,5 +1,5 @@
-//! A key that was lent is a key like any other: it has its history, its deadline and its version, and a scan
-//! finds it.
+//! A key that a cross-shard request has used behaves like any other: it stays linearizable, keeps its TTL and
+//! its version, and a scan finds it.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::cluster::coverage::Mark;
 use crate::cluster::reply::Reply;
 use crate::cluster::workload::{Call, request};
 
-/// Keys live about as long as a few loans take, so that many deadlines pass during one.
+/// The range of random TTLs. It spans a few cross-shard requests, so that many keys expire during one.
 const LIFE_MS_MAX: u64 = 60;
 
 pub(super) fn names(keys: &[Reply]) -> impl Iterator<Item = String> {
@@ -20,7 +20,7 @@ pub(super) fn names(keys: &[Reply]) -> impl Iterator<Item = String> {
 }
 
 impl Spanner {
-    /// One activity of this theme. Each command stands in the history of its key.
+    /// Runs a cross-shard transaction on keys with TTLs, and records each command in its key's history.
     pub(super) async fn expiries(&mut self) {
         let keys = self.shuffled("brief", 3);
         let mut brief = |key: &String| self.worker.with_expiry(key, LIFE_MS_MAX);
@@ -47,7 +47,7 @@ impl Spanner {
         self.worker.run_calls(vec![after], None).await;
     }
 
-    /// One activity of this theme.
+    /// Writes three new keys in one request, and then checks either WATCH or a scan on them.
     pub(super) async fn own_keys(&mut self) {
         let (name, first) = (format!("own-{}", self.worker.unique()), self.below(TAGS));
         let keys = [0, 1, 2].map(|index| tagged(first + index, &name));
@@ -57,7 +57,7 @@ impl Spanner {
         }
         if self.below(2) == 0 {
             if self.watch_a_loan(&keys).await.is_none() {
-                // The WATCH may still stand.
+                // Reconnect, since the WATCH may still be active.
                 self.worker.client.disconnect();
             }
         } else if let Some(found) = self.scan(&format!("*{name}")).await {
@@ -69,7 +69,7 @@ impl Spanner {
         }
     }
 
-    /// The keys that match, by KEYS or by SCAN.
+    /// Returns the keys that match `pattern`, using KEYS or SCAN at random.
     async fn scan(&self, pattern: &str) -> Option<BTreeSet<String>> {
         if self.below(3) > 0 {
             return match self.reply_to(&["KEYS", pattern]).await? {
@@ -97,8 +97,8 @@ impl Spanner {
         None
     }
 
-    /// A watched key is lent, and written or only read. EXEC must know which, also if the value is the old
-    /// one.
+    /// Checks that EXEC aborts if a cross-shard command has written a watched key, even with its old value,
+    /// and not if the command has only read it.
     async fn watch_a_loan(&self, [home, watched, other]: &[String; 3]) -> Option<()> {
         let client = self.routed();
         self.reply_to(&["WATCH", watched])
