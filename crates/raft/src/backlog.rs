@@ -27,7 +27,7 @@ pub(crate) struct Backlog {
     entries: VecDeque<Entry>,
     /// The index after which entries were requested from the caller, while that request is pending.
     requested_after: Option<Index>,
-    /// The conflict term from the follower's refusal of an append. The next request for entries consumes it.
+    /// The term from the follower's last refusal of an AppendEntries. The next disk read request takes it.
     follower_term: Option<Term>,
 }
 
@@ -59,8 +59,8 @@ impl Backlog {
         (self.base, self.entries, self.follower_term) = (None, VecDeque::new(), None);
     }
 
-    /// Clears the backlog and records the follower's conflict term. With that term, the caller can find in
-    /// one step where the two logs may agree.
+    /// Clears the backlog and records the term at which the follower's log conflicts with the leader's. The
+    /// next disk read can then skip all entries of newer terms.
     pub(crate) fn refused_with(&mut self, term: Term) {
         self.clear();
         self.follower_term = Some(term);
@@ -113,8 +113,8 @@ impl Raft {
         self.send_appends(to);
     }
 
-    /// Reports that the entries requested by [`Effect::EntriesWanted`] are gone, or cost more than a
-    /// snapshot.
+    /// Reports that the entries requested by [`Effect::EntriesWanted`] are gone from disk, or that sending a
+    /// snapshot would be cheaper.
     pub fn entries_refused(&mut self, to: ReplicaId) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -136,7 +136,8 @@ mod tests {
     use super::*;
     use crate::progress::Progress;
 
-    /// A new replica refuses with term 0 and gets a snapshot. No entry after that snapshot has so old a term.
+    /// A new replica refuses AppendEntries with conflict term 0 and gets a snapshot. The leader must then
+    /// forget that term, since no entry after the snapshot is that old.
     #[test]
     fn the_term_of_a_refusal_does_not_outlast_a_snapshot() {
         let (to, after) = (ReplicaId(2), Index(500));

@@ -9,13 +9,10 @@ use crate::types::Payload;
 /// A replica's Raft role in its current term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RoleName {
-    /// Follows a leader, or waits for one.
     Follower,
     /// Runs a pre-vote, to learn whether it would win an election.
     PreCandidate,
-    /// Stands for election.
     Candidate,
-    /// Leads the group.
     Leader,
 }
 
@@ -47,7 +44,7 @@ pub struct Status {
     pub persisted: Index,
     /// The index of the last entry that was compacted out of memory.
     pub base_index: Index,
-    /// The id of the membership in force.
+    /// The log index of the entry that introduced the current membership.
     pub membership: Index,
     /// The total size of the uncommitted entries.
     pub uncommitted_bytes: usize,

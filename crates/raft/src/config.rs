@@ -33,8 +33,8 @@ pub struct Config {
     /// The most uncommitted bytes that a leader holds before it refuses proposals. If nothing is uncommitted,
     /// a proposal of any size is accepted.
     pub uncommitted_bytes_max: usize,
-    /// Whether the caller answers [`crate::Effect::EntriesWanted`]. Otherwise a follower that needs
-    /// compacted entries gets a snapshot.
+    /// True if the caller can read compacted entries from disk ([`crate::Effect::EntriesWanted`]). Otherwise
+    /// a follower that needs such entries gets a snapshot.
     pub has_stored_entries: bool,
     /// Encodes the entries that Raft itself creates: no-op entries and membership changes.
     pub encode: fn(Term, Index, &Payload) -> Bytes,
@@ -94,9 +94,9 @@ pub struct Restored {
     pub base_index: Index,
     /// The term of the entry at `base_index`; 0 for an empty state.
     pub base_term: Term,
-    /// The membership as of `base_index`. A replica that joins later passes the group's first membership,
-    /// which excludes it, or one without voters if the first is no longer known. Such a replica learns the
-    /// current membership from the log or a snapshot, and can make no snapshot before then.
+    /// The membership as of `base_index`. A replica that joins an existing group passes the group's initial
+    /// membership (which excludes it), or an empty one if that is no longer known. It learns the current
+    /// membership from the log or a snapshot, and cannot take a snapshot before then.
     pub base_membership: Arc<Membership>,
     /// The entries from `base_index + 1` on, without gaps. The caller must have made them durable.
     pub entries: Vec<Entry>,

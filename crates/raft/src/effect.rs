@@ -23,15 +23,14 @@ pub enum Effect {
     },
     /// Send this message now.
     Send {
-        /// The receiving replica.
         to: ReplicaId,
         message: Message,
     },
-    /// Reads registered under this number or a lower one may run once `index` is applied.
+    /// Reads that wait for this ReadIndex round or an earlier one may run once `index` is applied.
     ReadConfirmed {
         /// The number of the confirmed ReadIndex round.
         number: u64,
-        /// The commit index when the round began, or later.
+        /// The read index: the commit index when the ReadIndex round began, or a later one.
         index: Index,
     },
     /// All unconfirmed reads have failed, because this replica is no longer the leader. They changed nothing.
@@ -54,44 +53,39 @@ pub enum Effect {
     /// A follower needs compacted entries: read some from disk and call `Raft::entries_ready`, or else
     /// `Raft::entries_refused`. At most one such request is pending for each follower.
     EntriesWanted {
-        /// The follower.
         to: ReplicaId,
         /// Read the entries after this index, or after the last earlier one whose term is at most `term_max`.
         after: Index,
         /// The term of the follower's own entry at `after`, if the follower has reported it.
         term_max: Option<Term>,
     },
-    /// A follower needs entries that are gone: make a view of the state and call
+    /// A follower needs entries that are gone: take a snapshot of the state machine and call
     /// `Raft::snapshot_ready`.
     SnapshotWanted {
-        /// The follower.
         to: ReplicaId,
     },
     /// Supply a chunk of the snapshot by calling `Raft::chunk_ready`.
     ChunkWanted {
-        /// The follower.
         to: ReplicaId,
         snapshot: SnapshotId,
         /// The chunk number, from 0: the next new chunk, or an earlier one again. A new request replaces the
         /// pending one. No chunk past the last is ever requested.
         seq: u64,
     },
-    /// The snapshot view that was made for this follower can be released.
+    /// The caller can release the snapshot that it took for this follower.
     SnapshotDone {
-        /// The follower.
         to: ReplicaId,
         snapshot: SnapshotId,
     },
-    /// Stage this received snapshot chunk, leaving the current state intact. Chunk 0 drops all earlier staged
-    /// chunks. After the last chunk, verify the snapshot, make it durable, and call `Raft::install`. If any
-    /// chunk cannot be stored, call `Raft::install_failed`.
+    /// Store this received snapshot chunk aside, leaving the current state intact. Chunk 0 discards all
+    /// earlier chunks. After the last chunk, verify the snapshot, make it durable, and call `Raft::install`.
+    /// If any chunk cannot be stored, call `Raft::install_failed`.
     StageChunk(Chunk),
 }
 
 /// A record that the caller must write to disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Persist {
-    /// Term and vote.
     HardState(HardState),
     /// Log entries. An append at index i also truncates all old entries from i on.
     Append(Vec<Entry>),

@@ -17,7 +17,7 @@ use crate::raft::{Candidacy, Leader, Raft, Role};
 use crate::read_index::Reads;
 use crate::types::Payload;
 
-/// Timers and transitions.
+/// Election timers and role changes.
 impl Raft {
     /// Starts an election with a pre-vote now, instead of at the timeout. Meant for a new group, and for a
     /// replica that is the only voter. Does nothing if this replica leads or may not campaign.
@@ -71,7 +71,7 @@ impl Raft {
         self.election_timeout = self.prng.range(low.into(), high.into()) as u32;
     }
 
-    /// Lets the leader and the followers stay silent for `ticks` longer before a timeout, for when their
+    /// Extends the election timeout and the leader's quorum timeout by `ticks`, for when the other replicas'
     /// hosts are busy. A reset connection still takes effect immediately.
     pub fn set_grace(&mut self, ticks: u64) {
         self.grace_ticks = ticks;
@@ -222,7 +222,7 @@ impl Raft {
         if let Role::Candidate(candidacy) = &mut self.role
             && candidacy.votes.insert(self.config.id, true).is_none()
         {
-            // The voters must sync their votes too, so this replica's own sync must not use up the timeout.
+            // Restart the timeout, so that our own fsync does not use up the time for the voters' fsyncs.
             self.reset_election_timer();
             self.request_votes();
             self.count_votes();
@@ -285,14 +285,14 @@ impl Raft {
     }
 }
 
-/// Messages.
+/// The handlers of election messages, and of messages from other terms.
 impl Raft {
     /// Replies to a message of an older term, so that its sender learns the current term. A deposed leader
     /// may have no other way to learn it.
     ///
     /// The reply carries nothing but the term. By the time it arrives, the sender may lead that term, even
-    /// after a restart, and must not mistake it for the reply to a newer request. If it echoed the read
-    /// round:
+    /// after a restart, and must not mistake it for the reply to a newer request. If the reply echoed the
+    /// number of the heartbeat's ReadIndex round:
     ///
     /// 1. A's heartbeat of term 1 with round 5 is delayed. A restarts, counts rounds anew, and leads term 2.
     /// 2. B, in term 2, answers the old heartbeat: "term 2, round 5". That reply is delayed too.
@@ -303,7 +303,7 @@ impl Raft {
             Body::Vote { .. } => Body::VoteReply { granted: false },
             Body::Append { prev_index, .. } => Body::AppendReply {
                 prev_index: *prev_index,
-                // If the sender leads the current term by now, this makes it back up by one entry at most.
+                // If the sender leads the current term by now, this lowers its `nextIndex` by one at most.
                 outcome: AppendOutcome::Conflict {
                     index: *prev_index,
                     term: self.hard_state.term,
@@ -319,8 +319,8 @@ impl Raft {
         self.send_in_term(from, answer);
     }
 
-    /// Steps down to a message's newer term. Returns `false` if the message must be ignored instead: a
-    /// RequestVote, other than for a transfer, while the leader is alive.
+    /// Adopts a message's newer term and becomes a follower. Returns `false` if the message must be ignored
+    /// instead: a RequestVote while the leader is alive, unless it is part of a leadership transfer.
     pub(crate) fn move_to_newer_term(&mut self, from: ReplicaId, term: Term, body: &Body) -> bool {
         let leader = match body {
             Body::Vote { transfer, .. } => {
@@ -369,13 +369,13 @@ impl Raft {
             && term > self.hard_state.term
             && !self.has_leader_contact()
             && self.log.is_up_to_date(last_index, last_term);
-        // A grant carries the requested term. A refusal carries this replica's term, which the sender may
-        // have missed.
+        // A granted pre-vote is answered with the requested term. A refusal carries this replica's own term,
+        // which the sender may not know yet.
         let term = if granted { term } else { self.hard_state.term };
         let body = Body::PreVoteReply { granted };
         self.out.send(from, Message { term, body });
-        // The sender may have refused our pre-vote while it still had a leader. It has none now, and its log
-        // is too old to win, so ask it again.
+        // The sender may have refused our pre-vote while it still had a leader. It has no leader now, and its
+        // log is too old to win an election, so request its pre-vote again.
         if !self.log.is_up_to_date(last_index, last_term)
             && let Role::PreCandidate(candidacy) = &mut self.role
             && candidacy.votes.get(&from) == Some(&false)

@@ -18,7 +18,7 @@ impl Raft {
             let is_newer = || Some(term) > log.term_at(commit);
             index <= commit && log.term_at(index).map_or_else(is_newer, |own| own != term)
         };
-        // Compare the data too: a voter that has lost its vote may elect a second leader in one term.
+        // Compare the data too: a voter whose disk lost its vote may elect a second leader in one term.
         let is_other = |entry: &Entry| {
             let own = log.entry(entry.index).filter(|own| !own.data.is_empty());
             differs(entry.index, entry.term) || own.is_some_and(|own| own.data != entry.data)

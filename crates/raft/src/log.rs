@@ -18,7 +18,7 @@ use kvorum_base::{Index, Term};
 use crate::effect::PersistSeq;
 use crate::types::Entry;
 
-/// A disk write in progress. Once it is durable, so are the current entries up to `last`.
+/// A disk write in progress. Once it is synced, the log is durable up to index `last`.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     seq: PersistSeq,
@@ -122,7 +122,7 @@ impl Log {
         self.entries.range(low.min(high)..high)
     }
 
-    /// Returns the term of the entry or the base at `index`; `None` before the base and past the end.
+    /// Returns the term at `index`, if that entry is in memory or is the last compacted one.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base_index {
             Some(self.base_term)
@@ -142,8 +142,8 @@ impl Log {
         (last_term, last_index) >= (self.last_term(), self.last_index())
     }
 
-    /// Returns the last index at or before `index` whose entry is of `term` or older. This log may agree up
-    /// to there with a log that has `term` at `index`. Returns `None` if that index lies before the base.
+    /// Returns the last index at or before `index` whose entry is of `term` or older: the last one at which
+    /// this log can match a log that has `term` at `index`. Returns `None` if that entry is compacted.
     pub(crate) fn last_not_newer(&self, index: Index, term: Term) -> Option<Index> {
         if index < self.base_index || self.base_term > term {
             return None;
@@ -186,8 +186,8 @@ impl Log {
         });
     }
 
-    /// Drops all entries from `first` on. A disk write in progress then counts only for the entries that
-    /// remain: their replacements come with a write of their own.
+    /// Drops all entries from index `first` on. Disk writes in progress then make only the remaining entries
+    /// durable, since the entries that replace the dropped ones get a new write.
     fn truncate(&mut self, first: Index) {
         let keep = first.prev();
         assert!(
@@ -204,7 +204,7 @@ impl Log {
         for pending in &mut self.pending {
             pending.last = pending.last.min(keep);
         }
-        // Only a planted bug truncates committed entries.
+        // Only a bug that a test has injected truncates committed entries.
         if keep < self.commit {
             (self.commit, self.applied) = (keep, self.applied.min(keep));
             self.unapplied_bytes = self.bytes_between(self.applied, self.commit);
@@ -226,7 +226,7 @@ impl Log {
         self.commit = index;
         self.applied = index;
         match seq {
-            // Until that write is durable, the disk holds the old log and nothing of the new one.
+            // Until the write `seq` is durable, the disk holds the old log and nothing of the new one.
             Some(seq) => {
                 self.persisted = Index::ZERO;
                 self.pending.push_back(Pending { seq, last: index });

@@ -16,12 +16,10 @@ use kvorum_base::{Index, NodeId, ReplicaId};
 
 use crate::types::Membership;
 
-/// The members that a change should end with.
+/// The voters and learners that the group should have after a membership change.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Target {
-    /// The voters, each with its node.
     pub voters: BTreeMap<ReplicaId, NodeId>,
-    /// The learners, each with its node.
     pub learners: BTreeMap<ReplicaId, NodeId>,
 }
 
@@ -49,7 +47,7 @@ pub enum MembershipRefused {
     NotLeader,
     /// An earlier change is not finished, or this leader has not committed an entry of its own yet.
     InProgress,
-    /// The change was planned for another membership. Holds the id of the current one.
+    /// The change was planned against an outdated membership. Holds the id of the current one.
     Stale(Index),
     /// The leadership is being handed over.
     Transferring,
@@ -57,19 +55,18 @@ pub enum MembershipRefused {
     NoVoters,
     /// A replica cannot be both voter and learner.
     VoterAndLearner(ReplicaId),
-    /// A replica stays on its node for life.
+    /// The change would put this replica on another node, but a replica never changes its node.
     Moved(ReplicaId),
     /// A new voter must be a learner first, or it would count toward the quorum with an empty log.
     NotLearner(ReplicaId),
     /// A voter cannot become a learner.
     Demoted(ReplicaId),
-    /// The learner has not synced up to the commit index of the previous promotion attempt. Retry later.
+    /// The learner's log has not reached the commit index noted at the last attempt to promote it. Retry.
     NotCaughtUp {
-        /// The learner.
         replica: ReplicaId,
         /// The highest index that the learner is known to have synced.
         matched: Index,
-        /// The index that the learner must have synced by the next attempt.
+        /// The index that the learner must have synced when its promotion to voter is retried.
         needed: Index,
     },
     /// Nothing would change.
@@ -196,7 +193,7 @@ pub(crate) fn is_sound(membership: &Membership) -> bool {
     !membership.voters.is_empty() && learners_apart && membership.nodes.keys().eq(replicas)
 }
 
-/// The memberships by log index: the one at the log's base, and those of the entries after it.
+/// The history of memberships: the one at the last compacted entry, and those in later log entries.
 ///
 /// Invariants: never empty; indexes rise; all but the first belong to entries of the log.
 #[derive(Debug)]
@@ -216,7 +213,7 @@ impl History {
         &self.changes.last().expect("never empty").1
     }
 
-    /// Returns the membership as of `index`, which must be at or after the base.
+    /// Returns the membership as of `index`, which must not precede the last compacted entry.
     pub(crate) fn at(&self, index: Index) -> &Arc<Membership> {
         let after = self.changes.partition_point(|(from, _)| *from <= index);
         &self.changes[after.max(1) - 1].1

@@ -13,10 +13,10 @@ use crate::types::{Entry, Membership, Payload};
 /// increments from overflowing.
 const LIMIT: u64 = 1 << 62;
 
-/// The `next` of a [`Body::ChunkReply`] when the follower wants no more chunks: its log is durable up to the
-/// snapshot's index, and a lost state was replaced or needs a later snapshot. [`AppendOutcome::Matched`]
-/// cannot signal this, since a follower with an intact log may acknowledge that index at any time. This is
-/// the largest number that a message carries.
+/// The `next` of a [`Body::ChunkReply`] that tells the leader to stop sending a snapshot. The follower's log
+/// is then durable up to the snapshot's index, and if it had lost its state machine, that is restored or
+/// needs a later snapshot. [`AppendOutcome::Matched`] cannot signal this, since a follower with an intact log
+/// may acknowledge that index at any time. No message carries a larger number.
 pub const NO_CHUNK: u64 = LIMIT;
 
 /// A Raft message. Sender and receiver travel in the envelope that the caller adds.
@@ -83,7 +83,6 @@ pub enum Body {
     },
     /// The reply to a [`Body::PreVote`]. Its term is the requested one if granted, else the voter's.
     PreVoteReply {
-        /// True if the voter would grant its vote.
         granted: bool,
     },
     /// RequestVote (Raft paper, section 5.2).
@@ -96,7 +95,6 @@ pub enum Body {
     },
     /// The answer to a [`Body::Vote`].
     VoteReply {
-        /// True if the voter granted its vote.
         granted: bool,
     },
     /// AppendEntries (Raft paper, section 5.3). Without entries, it probes whether the logs agree.
@@ -119,13 +117,13 @@ pub enum Body {
     Heartbeat {
         /// The leader's commit index, capped at the receiver's match index.
         commit: Index,
-        /// The newest read round; 0 for none. Never reused within a term. After a restart the leader counts
-        /// anew, in a newer term.
+        /// The number of the newest ReadIndex round; 0 for none. Never reused within a term: a restarted
+        /// leader counts from the start, but in a newer term.
         read: u64,
     },
     /// The answer to a [`Body::Heartbeat`].
     HeartbeatReply {
-        /// The heartbeat's read round, or 0 if the heartbeat was of an older term than this reply.
+        /// The ReadIndex round number of the heartbeat; 0 if the heartbeat was of an older term.
         read: u64,
     },
     /// Makes the receiver campaign immediately, for a leadership transfer (Raft thesis, section 3.10).
@@ -135,7 +133,7 @@ pub enum Body {
     /// The reply to a [`Body::Chunk`]. The last chunk is answered only once the snapshot is installed.
     ChunkReply {
         snapshot: SnapshotId,
-        /// The chunk wanted next: one past the last staged, 0 to start over, or [`NO_CHUNK`] for no more.
+        /// The next chunk that the follower wants: 0 to start over, or [`NO_CHUNK`] to end the transfer.
         next: u64,
     },
 }
@@ -175,7 +173,6 @@ pub struct Chunk {
     pub membership: Arc<Membership>,
     /// The chunk number, from 0.
     pub seq: u64,
-    /// True for the snapshot's last chunk.
     pub last: bool,
     /// The chunk's bytes, which Raft does not interpret.
     pub data: Bytes,

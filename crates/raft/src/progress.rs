@@ -31,12 +31,12 @@ use crate::snapshot::Sending;
 /// The mode in which the leader currently replicates to a follower.
 #[derive(Debug)]
 pub(crate) enum Flow {
-    /// One append at a time, until the follower accepts one.
+    /// The leader sends one AppendEntries at a time, until the follower accepts one.
     Probe {
-        /// The tick at which the current probe was sent; `None` if one is due.
+        /// The tick at which the pending AppendEntries was sent; `None` if one is still to be sent.
         sent_at: Option<u64>,
     },
-    /// Appends are pipelined, within a window.
+    /// The leader pipelines AppendEntries, up to the limits of a flow-control window.
     Replicate(Window),
     /// No entries are sent until the follower has installed a snapshot.
     Snapshot,
@@ -45,11 +45,8 @@ pub(crate) enum Flow {
 /// An append that the follower has not acknowledged yet.
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
-    /// The index of the append's last entry.
     last: Index,
-    /// The total size of the append's entries.
     bytes: usize,
-    /// The tick at which the append was sent.
     sent_at: u64,
 }
 
@@ -130,14 +127,14 @@ impl Window {
 
 /// What the leader knows about one follower.
 ///
-/// Invariants: `matched < next <= last index + 1`; in `Replicate` the newest append in flight ends at
-/// `next - 1`; `read` is at most the newest round; `sending` is set exactly while the flow is `Snapshot` or
-/// the follower's state is lost.
+/// Invariants: `matched < next <= last index + 1`; in `Replicate` the newest append in flight ends at `next -
+/// 1`; `read` is at most the newest ReadIndex round; `sending` is set exactly while the flow is `Snapshot` or
+/// the follower has lost its state machine.
 #[derive(Debug)]
 pub(crate) struct Progress {
     /// The index up to which the follower's log matches the leader's and is synced (Raft's `matchIndex`).
     pub(crate) matched: Index,
-    /// The next entry to send.
+    /// The index of the next entry to send to the follower (Raft's `nextIndex`).
     pub(crate) next: Index,
     /// Whether the leader probes, streams entries, or sends a snapshot.
     pub(crate) flow: Flow,
@@ -152,8 +149,8 @@ pub(crate) struct Progress {
     pub(crate) sending: Option<Sending>,
     /// True if the follower lost its state machine, and needs a snapshot although its log is intact.
     pub(crate) state_lost: bool,
-    /// The index that this learner must reach to become a voter: the commit index at the last refused
-    /// attempt.
+    /// The index that this learner must reach to become a voter: the commit index at the time when its
+    /// promotion was last refused.
     pub(crate) promotion: Option<Index>,
     /// The tick at which a leadership transfer to this follower last failed.
     pub(crate) transfer_failed_at: Option<u64>,
@@ -177,11 +174,11 @@ impl Progress {
         }
     }
 
-    /// Returns to probing. After `Replicate`, `next` goes back to just after `matched`. Otherwise the guess
-    /// in `next` stays, for this reason:
+    /// Switches to sending one AppendEntries at a time, to find where the logs agree. After `Replicate`,
+    /// `next` goes back to just after `matched`. Otherwise `next` stays, for this reason:
     ///
     /// 1. A leader is elected while follower B is down, so B's `matched` is 0.
-    /// 2. B returns, and its link is reset.
+    /// 2. B comes back, and its connection is reset.
     /// 3. Probing from the very first entry would cost a snapshot, however little B has missed.
     pub(crate) fn probe(&mut self) {
         if matches!(self.flow, Flow::Replicate(_)) {
@@ -201,7 +198,7 @@ impl Progress {
         })
     }
 
-    /// Returns the snapshot whose chunks are being sent. The caller keeps a view of the state for it.
+    /// Returns the id of the snapshot whose chunks are being sent to the follower, if any.
     pub(crate) fn running(&self) -> Option<SnapshotId> {
         match &self.sending {
             Some(Sending::Running(running)) => Some(running.id),
@@ -209,8 +206,8 @@ impl Progress {
         }
     }
 
-    /// Ends the snapshot transfer, and returns to probing if appends were paused for it. Returns the snapshot
-    /// whose view the caller can release.
+    /// Ends the snapshot transfer, and resumes AppendEntries if they were paused for it. Returns the id of
+    /// the snapshot that the caller can now release.
     pub(crate) fn end_sending(&mut self) -> Option<SnapshotId> {
         let running = self.running();
         self.sending = None;

@@ -19,7 +19,7 @@ use crate::message::Message;
 /// A message that waits for a disk write to become durable.
 #[derive(Debug)]
 struct WaitingMessage {
-    /// The message is sent once all writes up to this number are durable.
+    /// The sequence number of the disk write that must be durable before the message is sent.
     seq: PersistSeq,
     to: ReplicaId,
     message: Message,
@@ -27,15 +27,15 @@ struct WaitingMessage {
 
 /// The effects that the caller has not fetched yet, and the messages that still wait for a sync.
 ///
-/// Invariants: `persisted <= issued`, `hard_state <= issued`; every held message waits for a number
-/// in `persisted + 1 ..= issued`, and they are in the order of these numbers.
+/// Invariants: `persisted <= issued`, `hard_state <= issued`; every message in `held` waits for a disk write
+/// numbered in `persisted + 1 ..= issued`, and `held` is sorted by these numbers.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     effects: Vec<Effect>,
     held: VecDeque<WaitingMessage>,
     issued: PersistSeq,
     persisted: PersistSeq,
-    /// The write that makes the present term and vote durable.
+    /// The sequence number of the disk write that makes the current term and vote durable.
     hard_state: PersistSeq,
 }
 

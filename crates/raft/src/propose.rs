@@ -39,8 +39,8 @@ impl Raft {
     /// voters passes through joint consensus, which the leader ends by itself.
     ///
     /// # Errors
-    /// If the change is refused. Nothing has changed then, except that a lagging learner's catch-up target is
-    /// now the current commit index.
+    /// If the change is refused. Nothing has changed then, except that a learner that lags too far for
+    /// promotion must reach the current commit index before the next attempt.
     pub fn propose_membership(
         &mut self,
         expected: Index,
@@ -55,7 +55,7 @@ impl Raft {
         if leader.transfer.is_some() {
             return Err(MembershipRefused::Transferring);
         }
-        // Allow one change at a time, and none that could race with an earlier leader's uncommitted change.
+        // Allow one membership change at a time, and none while an earlier leader's may be uncommitted.
         if !own_term || commit < present.id {
             return Err(MembershipRefused::InProgress);
         }

@@ -13,17 +13,15 @@ use crate::types::Membership;
 /// The result of an election so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ballot {
-    /// A quorum said yes.
     Won,
-    /// Too many voters said no for a quorum to say yes.
+    /// Too many voters have refused their vote for the candidate to win.
     Lost,
-    /// Undecided so far.
     Open,
 }
 
 /// Returns the largest value that a quorum has reached, where `by` gives each replica's value. For match
-/// indexes this is the commit index; for read rounds, the newest confirmed one; for ticks of last contact,
-/// the latest by which a quorum had replied.
+/// indexes this is the commit index, and for ReadIndex rounds the newest confirmed round. For the ticks of
+/// each replica's last reply, it is the last tick at which the leader had a quorum.
 pub(crate) fn acknowledged(membership: &Membership, by: impl Fn(ReplicaId) -> u64) -> u64 {
     let first = acknowledged_in(&membership.voters, &by);
     if membership.is_joint() {

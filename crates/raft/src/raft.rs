@@ -73,13 +73,13 @@ pub struct Raft {
     pub(crate) leader_contact_at: Option<u64>,
     pub(crate) election_elapsed: u32,
     pub(crate) election_timeout: u32,
-    /// The newest ReadIndex round since the process started; never decreases. A leader never keeps its term
-    /// across a restart, and a reply names a round only in the term of its heartbeat. So no late reply can
-    /// confirm a newer round.
+    /// The number of the newest ReadIndex round; never decreases while the process runs. It need not be
+    /// durable: a restarted leader has a new term, and a reply echoes a round number only within the term of
+    /// its heartbeat. So no late reply can confirm a newer round.
     pub(crate) read_number: u64,
     pub(crate) incoming: Option<Incoming>,
     pub(crate) state_lost: bool,
-    /// See [`Raft::want_state_from`].
+    /// The index of an entry that the caller cannot apply, and needs a snapshot to get past.
     pub(crate) state_wanted_from: Option<Index>,
     pub(crate) can_campaign: bool,
     pub(crate) can_vote: bool,
@@ -103,11 +103,10 @@ impl std::error::Error for NotLeader {}
 /// The reason why a proposal was refused. It is not in the log and never will be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProposeRefused {
-    /// Only the leader accepts proposals.
     NotLeader,
     /// A leadership transfer is in progress, and new entries would delay it.
     Transferring,
-    /// Too many bytes are uncommitted.
+    /// The leader's uncommitted entries have reached `Config::uncommitted_bytes_max`.
     Busy,
 }
 
@@ -267,17 +266,17 @@ impl Raft {
         self.log.applied_to(index);
     }
 
-    /// Returns whether a local snapshot at `index` may become the one that a restart loads. It may cover only
-    /// entries that are durable in the local log. (This does not restrict a snapshot for a follower, or a
-    /// file that nothing refers to yet.) Otherwise, with entries written as index@term:
+    /// Returns whether a local snapshot at `index` may become the one that a restart loads. Such a snapshot
+    /// may cover only entries that are durable in the local log. (Snapshots for followers, and files that
+    /// nothing refers to yet, may cover more.) Otherwise, with entries written as index@term:
     ///
     /// 1. The disk holds 3@1 and 4@1. A new leader replaces them by 3@2; that write hangs.
     /// 2. The others commit 3@2. This replica applies it, and adopts a snapshot that includes it.
     /// 3. After a power cut the disk has a snapshot up to 3@2, and 4@1 behind it, which belongs to
     ///    another history: this replica votes by a log that nobody ever had.
     ///
-    /// The snapshot may be written earlier. Under steady writes, a leader with a slow disk has always applied
-    /// more than it has synced, so it could otherwise never start one.
+    /// The snapshot's file may be written before this returns true. Under steady writes, a leader with a slow
+    /// disk has always applied more than it has synced, so it could otherwise never start a snapshot.
     #[must_use]
     pub fn may_count_snapshot(&self, index: Index) -> bool {
         index <= self.log.persisted()
@@ -288,7 +287,7 @@ impl Raft {
     /// or gets a snapshot. See [`Raft::snapshot_floor`].
     ///
     /// # Panics
-    /// If they are not applied, or not durable.
+    /// If the entries up to `upto` are not applied, or not durable.
     pub fn compact(&mut self, upto: Index) {
         self.log.compact(upto);
         self.history.compact(self.log.base_index());
@@ -360,7 +359,7 @@ impl Raft {
         self.can_campaign = can;
     }
 
-    /// Permits or forbids votes and pre-votes. A replica whose disk hangs should not make elections wait.
+    /// Permits or forbids voting. A replica whose disk hangs cannot sync a vote, and would delay elections.
     pub fn set_can_vote(&mut self, can: bool) {
         self.can_vote = can;
     }
@@ -396,7 +395,6 @@ impl Raft {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// Returns the commit index.
     #[must_use]
     pub fn commit(&self) -> Index {
         self.log.commit()
@@ -454,7 +452,7 @@ impl Raft {
         self.history.newest()
     }
 
-    /// Returns the membership as of `index`, for a snapshot at that index. `index` must not precede the base.
+    /// Returns the membership as of `index`, which must not precede the last compacted entry.
     #[must_use]
     pub fn membership_at(&self, index: Index) -> &Arc<Membership> {
         if self

@@ -46,11 +46,12 @@ struct Round {
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     rounds: VecDeque<Round>,
-    /// True if a round has begun in the current tick.
+    /// True if a ReadIndex round has begun in the current tick.
     has_begun_in_tick: bool,
-    /// The followers that were first to confirm the last round. Later rounds of a tick go only to them.
+    /// The followers that confirmed the last ReadIndex round first. Further rounds in the same tick send
+    /// heartbeats only to them.
     quick: Vec<ReplicaId>,
-    /// The voters that were sent no heartbeat for the newest round.
+    /// The voters that were sent no heartbeat for the newest ReadIndex round.
     spared: Vec<ReplicaId>,
 }
 
@@ -114,8 +115,8 @@ impl Raft {
         }) || self.config.planted.has(bugs::ASKER_IS_MAJORITY)
     }
 
-    /// Returns the read index for a follower's ReadIndex request of `term`, if the request itself proves the
-    /// leadership. Returns `None` if a heartbeat round is needed.
+    /// Returns the read index for a follower's ReadIndex request of `term`, if the leader and that follower
+    /// alone form a quorum. Returns `None` if a round of heartbeats must confirm the leadership.
     #[must_use]
     pub fn read_index_for(&self, follower: ReplicaId, term: Term) -> Option<Index> {
         (term == self.term() && self.commit_is_of_own_term() && self.is_quorum_with(follower))
@@ -130,7 +131,7 @@ impl Raft {
         }
     }
 
-    /// Sends heartbeats to the voters that the newest round skipped, if a round is still unconfirmed.
+    /// If a ReadIndex round is still unconfirmed, sends heartbeats to the voters that were left out of it.
     pub(crate) fn tick_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -143,7 +144,7 @@ impl Raft {
         }
     }
 
-    /// Sets the read index of the rounds that began before the leader had committed an entry of its own term.
+    /// Sets the read index of the ReadIndex rounds that began before the leader's first commit in its term.
     pub(crate) fn own_term_committed(&mut self) {
         let commit = self.log.commit();
         if let Role::Leader(leader) = &mut self.role {
@@ -154,7 +155,7 @@ impl Raft {
         self.maybe_confirm_reads();
     }
 
-    /// Confirms the rounds that a quorum has answered.
+    /// Confirms the ReadIndex rounds whose heartbeats a quorum has answered.
     pub(crate) fn maybe_confirm_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;

@@ -31,16 +31,16 @@ use kvorum_base::{Index, ReplicaId, Term};
 use crate::raft::{Raft, Role};
 use crate::types::{Entry, Membership, Payload};
 
-/// The number of terms that a forced recovery skips, so that the lost replicas never reach the new term. Even
-/// at one election every ten milliseconds, they would need a year.
+/// The number of terms to skip when an operator forces a group without a quorum to recover, so that the lost
+/// replicas never reach the new term. At one election every 10 ms, they would need a year.
 pub const TERMS_SKIPPED: u64 = 1 << 32;
 
-/// The reason why a replica refuses a forced recovery. Nothing has changed.
+/// The reason why a replica refuses an operator's request to become the only voter. Nothing has changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RecoveryRefused {
     /// This replica leads, or is in contact with a leader.
     HasLeader,
-    /// The replica has lost its state, or is installing a snapshot.
+    /// The replica has lost its state machine, or is installing a snapshot.
     NoState,
     /// The replica is not in the newest membership that it knows.
     NoMember,
@@ -62,7 +62,8 @@ impl fmt::Display for RecoveryRefused {
 impl std::error::Error for RecoveryRefused {}
 
 impl Membership {
-    /// Returns whether a forced recovery expelled `replica`. All its messages are then ignored.
+    /// Returns whether `replica` was expelled when an operator forced the group to recover from the loss of
+    /// its quorum. All messages from such a replica are ignored.
     #[must_use]
     pub fn has_let_go(&self, replica: ReplicaId) -> bool {
         replica < self.floor && !self.nodes.contains_key(&replica)
@@ -71,8 +72,8 @@ impl Membership {
 
 impl Raft {
     /// Makes this replica the only voter, because an operator says that no majority will ever come back.
-    /// `term` is the highest that the operator has seen at any replica, and all ids below `floor` may have
-    /// been assigned. Returns the log index of the new membership.
+    /// `term` is the highest term that the operator has seen at any replica, and `floor` is above every
+    /// replica id assigned so far. Returns the log index of the new membership.
     ///
     /// # Errors
     /// If the recovery is impossible or unnecessary. Nothing has changed then.

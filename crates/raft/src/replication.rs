@@ -54,7 +54,7 @@ impl Raft {
         }
     }
 
-    /// Sends the follower a heartbeat if it has committed entries that it was not yet told are committed.
+    /// Sends the follower a heartbeat if it holds entries that it does not yet know to be committed.
     fn nudge(&mut self, to: ReplicaId) {
         let commit = self.log.commit();
         if let Role::Leader(leader) = &self.role
@@ -217,7 +217,7 @@ impl Raft {
                 peer.next = peer.matched.next();
                 peer.flow = Flow::Replicate(Window::default());
             }
-            // The follower has caught up to the log's base by other means, so appends can resume.
+            // The follower has all compacted entries by now, so it needs no snapshot and appends can resume.
             Flow::Snapshot if peer.matched >= base => {
                 if !peer.state_lost
                     && let Some(snapshot) = peer.end_sending()
@@ -307,7 +307,7 @@ impl Raft {
             .term_at(position)
             .or(peer.backlog.term_at(position));
         if !matches!(peer.flow, Flow::Snapshot) && term.is_none() {
-            // The entry that the probe would name as `prev_index` is no longer in memory.
+            // The entry before the follower's `next` is compacted, so search anew for where the logs agree.
             peer.probe();
         }
         match &mut peer.flow {

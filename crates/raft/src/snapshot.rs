@@ -29,18 +29,17 @@ use crate::progress::{Flow, Progress};
 use crate::raft::{Raft, Role};
 use crate::types::Membership;
 
-/// How long a follower may be silent before the leader abandons its snapshot transfer, in longest election
-/// timeouts. The snapshot's view pins memory, but a transfer should survive a restart of the follower.
+/// How long a follower may be silent before the leader abandons its snapshot transfer, in multiples of
+/// `election_ticks_max`. The snapshot pins memory, but a transfer should survive a follower's restart.
 const TIMEOUT_ELECTIONS: u64 = 10;
 
 /// The state of a leader's snapshot transfer to one follower.
 #[derive(Debug)]
 pub(crate) enum Sending {
-    /// The leader has requested a view of the state from the caller.
+    /// The leader has asked the caller to take a snapshot, and waits for it.
     Wanted,
-    /// The caller could not make a view at the tick `at`. The leader retries later.
+    /// The caller could not take a snapshot at the tick `at`. The leader retries later.
     Refused { at: u64 },
-    /// Chunks are being sent.
     Running(Running),
 }
 
@@ -51,7 +50,7 @@ pub(crate) enum Sending {
 pub(crate) struct Running {
     pub(crate) id: SnapshotId,
     membership: Arc<Membership>,
-    /// The number of chunks that the follower has staged.
+    /// The number of chunks that the follower has acknowledged.
     acked: u64,
     /// The next chunk to send. Goes back to `acked` for a retransmission.
     sent: u64,
@@ -93,11 +92,11 @@ pub(crate) struct Incoming {
     id: SnapshotId,
     /// The number of the next expected chunk.
     next: u64,
-    /// True once the last chunk is staged. The caller then verifies the snapshot and makes it durable.
+    /// True once the last chunk has arrived. The caller then verifies the snapshot and makes it durable.
     complete: bool,
 }
 
-/// The leader's side.
+/// Sending snapshots, as the leader.
 impl Raft {
     /// Reports that the snapshot for a follower is ready to send. `membership` is [`Raft::membership_at`] of
     /// the snapshot's index. If the snapshot is no longer needed, emits [`Effect::SnapshotDone`].
@@ -113,8 +112,8 @@ impl Raft {
             self.log.applied()
         );
         if !membership::is_sound(&membership) {
-            // This replica joined by replaying the log from the start, and has not applied a membership yet.
-            // No follower could use its snapshot.
+            // This replica joined by replaying the log from the start, and has not applied a membership entry
+            // yet. A snapshot without a membership is useless to a follower.
             self.out.emit(Effect::SnapshotDone { to, snapshot });
             self.snapshot_refused(to);
             return;
@@ -198,11 +197,11 @@ impl Raft {
         self.want_chunk(to);
     }
 
-    /// Sends a snapshot, in parallel with entries, to a follower that has its log but lost its state. Call it
-    /// again while the follower still needs one: the snapshot may be too old for the follower's log or be
-    /// refused, and a new leader does not know of the request.
+    /// Sends a snapshot, in parallel with entries, to a follower that has its log but lost its state machine.
+    /// Call it again as long as the follower needs one: the snapshot may be too old for the follower's log,
+    /// the caller may fail to take it, and a new leader does not know of the request.
     pub fn send_snapshot(&mut self, to: ReplicaId) {
-        // Until then the leader may have no state to send, and its first commit may need this follower.
+        // Before its first commit, a leader may have no state to send, and may need this follower's ack.
         if !self.commit_is_of_own_term() {
             return;
         }
@@ -217,9 +216,9 @@ impl Raft {
         }
     }
 
-    /// Returns the highest index that can be compacted without harm to a snapshot transfer. If a caller
-    /// without stored entries compacts further, the follower needs yet another snapshot after each one,
-    /// forever.
+    /// Returns the highest index that can be compacted without harm to a snapshot transfer. If the caller
+    /// compacts further and cannot read old entries from disk, the follower lacks the entries after each
+    /// snapshot and needs another one, forever.
     #[must_use]
     pub fn snapshot_floor(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else {
@@ -252,8 +251,8 @@ impl Raft {
                 running.requested = false;
             }
         } else if next < running.acked && now - running.moved_at >= timeout {
-            // While the transfer progresses, a lower `next` is only a late reply. Once it has stalled, it
-            // means that the follower has lost its staged chunks.
+            // While the transfer progresses, a request for an earlier chunk is only a late reply. Once the
+            // transfer has stalled, it means that the follower has lost the chunks that it had received.
             running.acked = next;
             running.moved_at = now;
             running.repeat(now);
@@ -312,7 +311,7 @@ impl Raft {
         }
     }
 
-    /// Abandons the snapshot transfers and backlogs of followers that were silent for `TIMEOUT_ELECTIONS`.
+    /// Drops the snapshot transfers and cached old entries of followers that have been silent for too long.
     pub(crate) fn give_up_snapshots(&mut self) {
         let timeout = TIMEOUT_ELECTIONS * u64::from(self.config.election_ticks_max);
         let now = self.now;
@@ -338,7 +337,7 @@ impl Raft {
     }
 }
 
-/// The follower's side.
+/// Receiving snapshots, as a follower.
 impl Raft {
     pub(crate) fn on_chunk(&mut self, from: ReplicaId, chunk: Chunk) {
         let id = chunk.snapshot;
@@ -390,13 +389,13 @@ impl Raft {
         id.index <= self.log.commit() || self.log.matches(id.index, id.term)
     }
 
-    /// Installs the staged snapshot, which the caller has verified and made durable. Returns `true` if the
+    /// Installs the received snapshot, which the caller has verified and made durable. Returns `true` if the
     /// caller must now replace its state by it. Returns `false` if the log has caught up meanwhile or another
-    /// snapshot came; the caller can then discard the staged one.
+    /// snapshot came; the caller can then discard this one.
     ///
-    /// Usually [`Persist::Reset`] follows, and makes the snapshot the base of the log on disk. Without it,
-    /// only a lost state was replaced: the log stays, and the snapshot is treated like a local one, see
-    /// [`Raft::may_count_snapshot`].
+    /// Usually a [`Persist::Reset`] follows, which replaces the log on disk by the snapshot. If none follows,
+    /// the snapshot only restores a lost state machine: the log stays, and the snapshot is treated like a
+    /// local one, see [`Raft::may_count_snapshot`].
     #[must_use]
     pub fn install(&mut self, snapshot: SnapshotId, membership: Arc<Membership>) -> bool {
         // A leader has everything that any snapshot can hold, or it would not have been elected.
@@ -419,15 +418,15 @@ impl Raft {
         taken
     }
 
-    /// Reports that the staged snapshot, complete or partial, is invalid or cannot be stored. The follower
-    /// then requests the first chunk again.
+    /// Reports that the snapshot being received is invalid or cannot be stored. The follower then requests
+    /// the first chunk again.
     pub fn install_failed(&mut self, snapshot: SnapshotId) {
         self.incoming.take_if(|incoming| incoming.id == snapshot);
     }
 
     /// Reports that the state machine is lost or corrupt while the log is intact. The replica still votes and
-    /// acknowledges, accepts any snapshot that its log can follow, and does not campaign until it has one.
-    /// The leader's caller must call [`Raft::send_snapshot`]. A leader steps down.
+    /// acknowledges entries, but does not lead or campaign until it has installed a snapshot from which its
+    /// log can be replayed. To send one, call [`Raft::send_snapshot`] on the leader.
     pub fn state_lost(&mut self) {
         self.state_lost = true;
         self.incoming = None;
@@ -447,7 +446,7 @@ impl Raft {
         self.state_lost || self.state_wanted_from.is_some_and(|from| index >= from)
     }
 
-    /// Returns whether a snapshot is fully staged, and waits for the caller's `install` or `install_failed`.
+    /// Returns whether all chunks of a snapshot have arrived, and the caller has yet to install or refuse it.
     #[must_use]
     pub fn is_installing(&self) -> bool {
         self.incoming
@@ -460,8 +459,8 @@ impl Raft {
         self.incoming.take_if(is_this).is_some()
     }
 
-    /// Handles a snapshot that the log already covers. Keeps the log, and returns whether the snapshot
-    /// replaces a lost or stuck state.
+    /// Handles a snapshot whose entries the log already has, and keeps the log. Returns whether the snapshot
+    /// replaces the state machine, because that is lost or cannot apply an entry.
     fn take_state_under_log(&mut self, index: Index) -> bool {
         if self.wants_state_at(index) && index >= self.log.base_index() {
             self.log.state_replaced(index);

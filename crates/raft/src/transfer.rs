@@ -16,7 +16,8 @@ use crate::message::Body;
 use crate::progress::Progress;
 use crate::raft::{Raft, Role};
 
-/// How long a voter that failed to take over is the last choice as successor, in longest election timeouts.
+/// How long a voter is the last choice as next leader after a leadership transfer to it has failed, in
+/// multiples of `election_ticks_max`.
 const PASSED_OVER_ELECTIONS: u64 = 10;
 
 /// A leadership transfer in progress.
@@ -29,7 +30,6 @@ pub(crate) struct Transfer {
 /// The reason why a leadership transfer was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TransferRefused {
-    /// Only the leader can transfer the leadership.
     NotLeader,
     /// The replica is not a voter of the membership in force, or leads already.
     NotVoter(ReplicaId),

@@ -13,7 +13,7 @@ pub enum Payload {
     /// The empty entry that every leader appends first: without an entry of its own term it may not
     /// count older ones as committed (Raft paper, section 5.4.2).
     Empty,
-    /// A command of the caller.
+    /// A command for the state machine.
     Command,
     /// A new set of members, in force as soon as it is in the log.
     Membership(Arc<Membership>),
@@ -71,8 +71,8 @@ pub struct Membership {
     pub learners: BTreeSet<ReplicaId>,
     /// The node that hosts each replica.
     pub nodes: BTreeMap<ReplicaId, NodeId>,
-    /// Non-members with an id below this one were expelled by a forced recovery (`recovery.rs`), and their
-    /// messages are ignored. 0 if there was no recovery. Never decreases.
+    /// Non-members with an id below this one were expelled when an operator forced a recovery from quorum
+    /// loss (`recovery.rs`), and their messages are ignored. 0 if that never happened. Never decreases.
     pub floor: ReplicaId,
 }
 
