@@ -22,9 +22,7 @@ use crate::time::Time;
 
 /// The sequential specification of one object: its state, and the effect of each operation.
 pub trait Model {
-    /// The request of an operation.
     type Input: Debug + PartialEq;
-    /// The reply to an operation.
     type Output: Debug;
     /// The object's state. The search remembers only its hash, which must tell different states apart.
     type State: Clone + Hash + Debug;
@@ -44,8 +42,8 @@ pub trait Model {
     /// Returns whether the operation never changes the state, judging by its request or by its reply.
     fn is_read(&self, operation: &Operation<Self::Input, Self::Output>) -> bool;
 
-    /// Returns whether some of `others`, in some order, can lead from `state` to one that explains `read`.
-    /// True is always safe; false saves the search from trying every order of them.
+    /// Returns whether some of the operations `others`, in some order, can lead from `state` to a state in
+    /// which `read` gets its recorded reply. True is always safe; false lets the search prune this branch.
     fn within_reach<'a>(
         &self,
         _state: &Self::State,
@@ -65,7 +63,7 @@ pub trait Model {
 pub enum Verdict {
     /// Some order of the operations explains all replies.
     Linearizable,
-    /// No order explains all replies. The text shows how far the search came.
+    /// No order of the operations explains all replies. The text shows how far the search came.
     Violated(String),
     /// The search exceeded its budget. This is a failure too, since nothing was proven.
     GaveUp,
@@ -93,7 +91,7 @@ pub fn check<M: Model>(
     }
 }
 
-/// The number of upcoming reads that are checked to prune a hopeless branch.
+/// The number of upcoming reads that the search checks for being impossible, to prune a branch early.
 const LOOKAHEAD: usize = 12;
 
 /// A call or a return event, as a node of a linked list in time order.
@@ -105,7 +103,7 @@ struct Link {
     next: usize,
 }
 
-/// One operation that was placed, and the other states it could have led to.
+/// One operation that the search has appended to its order, with the data needed to backtrack over it.
 struct Frame<S> {
     operation: usize,
     before: S,
@@ -115,13 +113,12 @@ struct Frame<S> {
     others: Vec<S>,
 }
 
-/// A position in the choices at one step, in the order in which they are tried.
+/// How far the search has got in trying the candidates for the next operation of the order.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cursor {
-    /// Nothing was tried yet.
     Start,
-    /// The operations with known outcomes were tried up to this return time. The one that returned first is
-    /// tried first, since the others can wait longer.
+    /// The completed operations were tried up to this return time and index. They are tried in order of
+    /// return, since one that returns later can still be ordered later.
     Known(Time, usize),
     /// This many of the operations with unknown outcomes were tried.
     Unknown(usize),
@@ -135,7 +132,7 @@ type Choice<S> = (usize, Cursor, Vec<S>);
 struct Search<'a, M: Model> {
     model: &'a M,
     operations: Vec<&'a Operation<M::Input, M::Output>>,
-    /// Link 0 is the head and the tail of the ring.
+    /// The call and return events as a circular linked list, whose sentinel is element 0.
     links: Vec<Link>,
     /// For each operation, the indexes of its call and return links; `None` if its outcome is unknown.
     indexes: Vec<Option<(usize, usize)>>,
@@ -146,7 +143,7 @@ struct Search<'a, M: Model> {
     is_placed: Vec<bool>,
     /// For each operation, whether it never changes the state.
     reads: Vec<bool>,
-    /// The fingerprint of the set of placed operations: the sum of their `prints`.
+    /// A hash of the set of operations that are already ordered: the sum of their `prints`.
     placed_print: u128,
     prints: Vec<u128>,
     seen: HashSet<u128, BuildHasherDefault<Identity>>,
@@ -188,7 +185,7 @@ impl<'a, M: Model> Search<'a, M> {
         search
     }
 
-    /// Builds the ring of calls and returns. Intervals are closed: at one instant calls come first.
+    /// Links all call and return events in time order. At equal times calls come first, so they overlap.
     fn link(&mut self) {
         let mut moments: Vec<(Time, bool, usize)> = Vec::new();
         for (at, operation) in self.operations.iter().enumerate() {
@@ -229,8 +226,8 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Returns whether a linearization exists with at most `chain_max` consecutive unknown operations; `None`
-    /// if the budget ran out.
+    /// Returns whether a linearization exists in which at most `chain_max` operations with unknown outcomes
+    /// follow each other; `None` if the budget ran out.
     fn run(&mut self, budget: u64, chain_max: usize) -> Option<bool> {
         let mut state = self.model.initial();
         let mut stack: Vec<Frame<M::State>> = Vec::new();
@@ -295,7 +292,7 @@ impl<'a, M: Model> Search<'a, M> {
         self.indexes[operation].is_none()
     }
 
-    /// Picks the next candidate from `cursor` on. One with an unknown outcome is picked only if `may_chain`.
+    /// Picks the next operation to try, from `cursor` on. Skips unknown outcomes unless `may_chain`.
     fn choose(
         &self,
         state: &M::State,
@@ -317,8 +314,8 @@ impl<'a, M: Model> Search<'a, M> {
         })
     }
 
-    /// Picks a completed read that `state` explains. It can safely go first: any valid order stays valid with
-    /// the read moved here. (Not so a write that changes nothing here: it may be needed where it does.)
+    /// Picks a completed read whose reply fits `state`. It can safely go next: any valid order stays valid
+    /// with the read moved here. That does not hold for a write without effect here, which may matter later.
     fn choose_read(&self, state: &M::State) -> Option<Choice<M::State>> {
         let print = print_of_state(state);
         let mut nexts = Vec::new();
@@ -333,7 +330,7 @@ impl<'a, M: Model> Search<'a, M> {
         None
     }
 
-    /// Picks the completed operation that `state` explains with the earliest return from `returned` on.
+    /// Picks the completed operation that fits `state` and returned earliest, but not before `returned`.
     fn choose_known(
         &self,
         state: &M::State,
@@ -365,7 +362,7 @@ impl<'a, M: Model> Search<'a, M> {
             if self.operations[operation].called > latest {
                 return None;
             }
-            // Of two with the same input, try only the first: both stay open, so they are equivalent.
+            // Unknown operations with equal input are interchangeable, so try only the first unused one.
             let twin_waits = self.twins[operation].is_some_and(|twin| !self.is_placed[twin]);
             if !self.is_placed[operation] && !twin_waits {
                 self.model
@@ -388,7 +385,7 @@ impl<'a, M: Model> Search<'a, M> {
         })
     }
 
-    /// Returns the earliest return time of the unplaced operations. The next one must be called by then.
+    /// Returns the earliest return time among unordered operations. None called after it can come next.
     fn first_return(&self) -> Time {
         let mut at = self.links[HEAD].next;
         while at != HEAD {
@@ -401,7 +398,7 @@ impl<'a, M: Model> Search<'a, M> {
         Time::NEVER
     }
 
-    /// Drops the states that `operation` also leads to without the unknown one placed before it.
+    /// Drops the states that `operation` also reaches if the preceding unknown operation never happened.
     fn drop_pointless(&self, before: &M::State, operation: usize, nexts: &mut Vec<M::State>) {
         let mut without = Vec::new();
         self.model
@@ -410,9 +407,9 @@ impl<'a, M: Model> Search<'a, M> {
         nexts.retain(|next| !without.contains(&print_of_state(next)));
     }
 
-    /// Returns whether only one operation can come next. Placing it rules out nothing new, so the lookahead
-    /// can be skipped. That is the usual case in most histories, and the lookahead costs more than all other
-    /// steps.
+    /// Returns whether only one operation can come next. There is then no branch to prune, so the search
+    /// skips its check of upcoming reads. That is the usual case in most histories, and that check costs more
+    /// than all other steps.
     fn is_alone(&self) -> bool {
         self.unknown.is_empty() && self.candidates().nth(1).is_none()
     }
@@ -428,7 +425,7 @@ impl<'a, M: Model> Search<'a, M> {
         None
     }
 
-    /// Returns whether one of the next reads can no longer be explained from `state`.
+    /// Returns whether the reply of one of the next reads has become impossible in any order from `state`.
     fn is_hopeless(&self, state: &M::State) -> bool {
         let mut at = self.links[HEAD].next;
         let mut examined = 0;
@@ -453,7 +450,7 @@ impl<'a, M: Model> Search<'a, M> {
         false
     }
 
-    /// Returns the operations that are not placed yet and were called by `moment`.
+    /// Returns the operations that were called by `moment` and are not in the search's order yet.
     fn placeable_before(
         &self,
         moment: Time,
@@ -550,7 +547,7 @@ fn describe<I: Debug, O: Debug>(operation: &Operation<I, O>) -> String {
     format!("client {client} [{called}, {returned}] {input:?} -> {outcome:?}")
 }
 
-/// Returns a pseudo-random fingerprint for an operation. That of a set of operations is their sum.
+/// Returns a pseudo-random hash for an operation's number. A set of operations is hashed by their sum.
 fn print_of(number: u64) -> u128 {
     let mut hasher = Fingerprint::default();
     hasher.write_u64(number);
@@ -563,7 +560,7 @@ fn print_of_state(state: &impl Hash) -> u128 {
     hasher.print()
 }
 
-/// Two independent 64-bit hashes by multiplication and rotation. Not against adversaries.
+/// A 128-bit hasher made of two independent 64-bit multiply-and-rotate hashes. Not cryptographic.
 #[derive(Clone)]
 struct Fingerprint {
     words: [u64; 2],

@@ -25,7 +25,6 @@ pub enum Outcome<O> {
 pub struct Operation<I, O> {
     /// The client that sent the request; only for people who read a history.
     pub client: usize,
-    /// The request.
     pub input: I,
     /// The call time, taken just before the request was sent.
     pub called: Time,

@@ -14,21 +14,20 @@ use crate::linearizable::{Model, Verdict, check};
 use crate::operations::{Operation, Outcome};
 use crate::time::Time;
 
-/// A value, shared between the states of a search.
+/// A string value, reference-counted so that the states of the linearizability search can share it.
 pub type Value = Rc<[u8]>;
 
 /// A command on one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Input {
     Get,
-    /// SET, SETNX, GETSET, PSETEX, and the put of the 6.824 labs.
+    /// SET, SETNX, GETSET, PSETEX, and the Put of MIT's 6.824 course labs.
     Set {
         value: Value,
         /// NX is `Some(false)`, XX is `Some(true)`: whether the key must exist.
         exists: Option<bool>,
         /// Whether the old value is returned instead of OK.
         get: bool,
-        /// How the time to live changes.
         ttl: Ttl,
     },
     GetDel,
@@ -38,7 +37,7 @@ pub enum Input {
     Exists,
     StrLen,
     IncrBy(i64),
-    /// APPEND. The append of the 6.824 labs returns OK instead of the length.
+    /// APPEND. The Append of MIT's 6.824 course labs returns OK instead of the length.
     Append(Value),
     /// APPEND after a WATCH and a GET: it runs only if the key still holds the value that GET returned.
     AppendTo(Option<Value>, Value),
@@ -50,11 +49,8 @@ pub enum Input {
 /// What a SET does to the time to live.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ttl {
-    /// The TTL is removed.
     None,
-    /// The TTL is kept.
     Keep,
-    /// The TTL is set to this duration.
     Set(Duration),
 }
 
@@ -91,7 +87,6 @@ pub struct State {
 }
 
 impl State {
-    /// Returns the value, if the key exists.
     #[must_use]
     pub fn value(&self) -> Option<&Value> {
         self.value.as_ref()
@@ -119,13 +114,13 @@ const ABSENT: State = State {
     expiry: None,
 };
 
-/// The model of a key.
+/// The sequential specification of one string key, for the linearizability check.
 #[derive(Clone, Copy, Debug)]
 pub struct Strings {
-    /// How far the logged clock may be ahead of virtual time, and so how much too early a key may expire.
+    /// How far the clock in the Raft log may run ahead of the history's time, making keys expire early.
     pub early: Duration,
-    /// How far the logged clock may be behind, and so how much too late a key may expire. The clock stands
-    /// still while a shard has no primary.
+    /// How far the clock in the Raft log may lag behind the history's time, making keys expire late. That
+    /// clock stands still while a shard has no leader.
     pub late: Duration,
 }
 
@@ -145,7 +140,7 @@ impl Model for Strings {
             Outcome::Unknown => None,
         };
         let (may_live, may_be_gone) = fate(state, operation);
-        // The search pops from the end, so push the preferred choice last.
+        // The search tries the last pushed state first, so push the one where the key has not expired last.
         for (possible, before) in [(may_be_gone, &ABSENT), (may_live, state)] {
             let fits = match &operation.input {
                 Input::AppendTo(read, _) => before.value == *read,
@@ -214,7 +209,7 @@ impl Model for Strings {
                 } => starts.push(&value[..]),
                 Input::Append(piece) | Input::AppendTo(_, piece) => pieces.push(&piece[..]),
                 _ if self.is_read(other) => {}
-                // Too many possible values to follow, so assume that the read is reachable.
+                // Other writes can lead to too many values to track, so assume that the read is possible.
                 _ => return true,
             }
         }
@@ -229,7 +224,7 @@ impl Model for Strings {
     }
 }
 
-/// Returns whether `whole` can be `start` followed by some of `pieces`. True if that is ambiguous.
+/// Returns whether `whole` can be `start` followed by some of `pieces`. Returns true when unsure.
 fn is_made_of(whole: &[u8], start: &[u8], pieces: &[&[u8]]) -> bool {
     let Some(mut rest) = whole.strip_prefix(start) else {
         return false;
@@ -263,7 +258,7 @@ fn fate(state: &State, operation: &Operation<Input, Output>) -> (bool, bool) {
     }
 }
 
-/// Compares replies. The append of the 6.824 labs returns OK, which matches any length.
+/// Returns whether two replies agree. An APPEND that returned OK, as in the 6.824 labs, fits any length.
 fn agrees(input: &Input, expected: &Output, output: &Output) -> bool {
     expected == output || (matches!(input, Input::Append(_)) && *expected == Output::Ok)
 }
@@ -365,8 +360,8 @@ pub struct KeyInput {
     pub input: Input,
 }
 
-/// Checks the histories of all keys, each for itself: operations on different keys commute, and the
-/// search for one key does not pay for the others.
+/// Checks that the history of each key is linearizable. Operations on different keys commute, so each key is
+/// searched separately, which is much cheaper.
 ///
 /// # Errors
 /// With a description of the first key whose history is not linearizable, or not shown to be.

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub struct Time(pub u64);
 
 impl Time {
-    /// Later than everything that happens.
+    /// A time later than every event, such as the return of an operation that never completes.
     pub const NEVER: Self = Self(u64::MAX);
 
     #[must_use]
