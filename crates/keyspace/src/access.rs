@@ -41,7 +41,7 @@ const EXPIRED_VERSION: u64 = 1 << 62;
 /// expire with any log entry, so the rest of that version depends on the clock.
 const FIELDS_EXPIRED_VERSION: u64 = 1 << 61;
 
-/// The keys of a shard as a command sees them. Loans, slot moves and snapshots cannot be driven through it.
+/// The part of a shard's state that ordinary commands may use: its keys, without migration or snapshots.
 #[derive(Debug)]
 pub struct KeyAccess {
     pub(crate) table: Table,
@@ -83,7 +83,7 @@ impl KeyAccess {
         }
     }
 
-    /// Returns true if a test has planted `bug` in this replica.
+    /// Returns true if a test has switched on the deliberate `bug` in this replica.
     #[must_use]
     #[inline]
     pub fn has_planted(&self, bug: Bug) -> bool {
@@ -95,7 +95,7 @@ impl KeyAccess {
         rule.holds_at(self.level)
     }
 
-    /// Returns the feature level that decides how commands are applied.
+    /// Returns the shard's feature level: the replicated version number that decides how commands behave.
     #[must_use]
     pub fn level(&self) -> u32 {
         self.level
@@ -107,7 +107,6 @@ impl KeyAccess {
         self.catalog.is_standby() && self.follows(Rule::Standby)
     }
 
-    /// Returns the keyed hasher that determines the positions of keys and members.
     #[inline]
     pub fn locator(&self) -> &Locator {
         self.table.locator()
@@ -159,7 +158,6 @@ impl KeyAccess {
         (!self.is_expired(entry)).then(|| entry.weight().bytes)
     }
 
-    /// Returns true if the key is stored, even if it has expired.
     #[must_use]
     pub fn is_stored(&self, key: &[u8]) -> bool {
         self.entry(self.locate(key)).is_some()
@@ -171,8 +169,8 @@ impl KeyAccess {
         held.map_or(0, CollectionRef::len)
     }
 
-    /// Returns the version of the key's last change. For an absent key, returns the version of the last
-    /// removal from its slot, or from its part of a range.
+    /// Returns the version of the key's last change. An absent key has the version of the last removal from
+    /// its slot; in a database sharded by key range, from its hash partition of the range.
     #[must_use]
     pub fn version_of(&self, key: &[u8]) -> u64 {
         let at = self.locate(key);
@@ -226,38 +224,40 @@ impl KeyAccess {
         &self.guard
     }
 
-    /// Returns true if the running step may do `units` more work. Always true for an unguarded step.
+    /// Returns true if the running request may do `units` more work, or has no work limit. False aborts it.
     #[must_use]
     pub fn affords(&self, units: u64) -> bool {
         self.guard.affords(units, &self.table)
     }
 
-    /// As [`Self::affords`], for an upper estimate: checks the event loop's time budget, not the work limit.
+    /// As [`Self::affords`], for an upper estimate of the work. It checks only whether the request must move
+    /// from the event loop to another thread, not whether it exceeds its work limit.
     #[must_use]
     pub fn has_time_for(&self, units: u64) -> bool {
         self.guard.has_time_for(units, self.meter())
     }
 
-    /// Returns true if a command may do `units` of work in one go. An unguarded command may only if
-    /// `is_small`. The same holds in bursts and trials, since the second run of a trial has no guard.
+    /// Returns true if a command may do `units` of work in one go. Without a work limit it must be
+    /// `is_small`. So must batched and tentatively run commands, since they are rerun without a limit at
+    /// commit.
     #[must_use]
     pub fn permits(&self, is_small: bool, units: u64) -> bool {
         self.guard.permits(is_small, units, &self.table)
     }
 
-    /// Returns the work that the step can still [afford](Self::affords), or `None` if it is unguarded.
+    /// Returns the units of work that the running request may still do, or `None` if it has no work limit.
     pub fn units_left(&self) -> Option<u64> {
         self.guard.units_left(self.meter())
     }
 
-    /// Returns the scratch memory that one command may use. It is derived from the log entry's memory limit
-    /// and headroom, so all replicas agree. An unguarded command has no limit: it is small, or repeats a
-    /// passed trial.
+    /// Returns the temporary memory that one command may use. It is derived from the memory limit and the
+    /// free memory recorded in the log entry, so all replicas agree. A command that runs without limits may
+    /// use any amount: it is small, or repeats a tentative run that stayed within the limit.
     pub fn scratch_room(&self) -> u64 {
         (self.scratch_below_ceiling()).min(self.guard.scratch_headroom(&self.table))
     }
 
-    /// Returns the memory limit for the variables of a guarded script.
+    /// Returns the memory limit for the Lua variables of a script that runs under the request limits.
     pub fn script_room(&self) -> u64 {
         let limits = self.catalog.limits();
         limits.script_bytes.min(match limits.is_script_set {
@@ -273,12 +273,12 @@ impl KeyAccess {
         }
     }
 
-    /// Returns the [headroom](crate::Headroom) (free memory) that the step has left; unlimited if unguarded.
+    /// Returns the free memory that the running request may still use; unlimited if it runs without limits.
     pub fn room(&self) -> u64 {
         self.guard.room(&self.table)
     }
 
-    /// Returns true if the running command may briefly allocate `bytes` more. If not, stops the step.
+    /// Returns true if the running command may briefly allocate `bytes` more. If not, aborts its request.
     #[must_use]
     pub fn has_room_for(&self, bytes: u64) -> bool {
         if bytes > self.room() {
@@ -323,7 +323,7 @@ impl KeyAccess {
         &self.effects
     }
 
-    /// Records an additional keyspace notification for the running command.
+    /// Records a keyspace notification that is sent after the running command's main notifications.
     pub fn note_besides(&mut self, event: &str, name: &[u8]) {
         self.effects.note_besides(event, name);
     }
@@ -334,7 +334,8 @@ impl KeyAccess {
         (self.polls.borrow_mut()).note(poller, self.reading_clock().get());
     }
 
-    /// Returns when a consumer last polled the stream, in Unix ms. A read in the log sees only logged polls.
+    /// Returns when a consumer last polled the stream, in Unix ms. Empty polls bypass the Raft log, so a read
+    /// that runs from the log ignores them.
     pub fn last_poll_ms(&self, stream: &[u8], group: u64, consumer: &Consumer) -> u64 {
         if self.rng.is_logged() {
             return consumer.seen_ms;

@@ -12,7 +12,7 @@ use std::cell::Cell;
 
 use crate::limits::{ELEMENT_UNITS, LOOKUP_UNITS, STRING_BYTES_PER_UNIT};
 
-/// The work so far, in units of about a nanosecond.
+/// Counts the work that commands have done so far, in units of about a nanosecond.
 #[derive(Default, Debug)]
 pub struct Meter {
     /// The deterministic work, which is the same on every replica.
@@ -22,13 +22,11 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Returns the deterministic work, which is the same on every replica.
     #[inline]
     pub fn certain(&self) -> u64 {
         self.certain.get()
     }
 
-    /// Counts work that is the same on every replica.
     #[inline]
     pub fn add(&self, units: u64) {
         self.certain.set(self.certain.get() + units);
@@ -52,7 +50,7 @@ impl Meter {
         self.add(count * LOOKUP_UNITS);
     }
 
-    /// Counts a copy-on-write of a string that a local view or a pending reply still references.
+    /// Counts the work of copying a string that a snapshot or an unsent reply of this replica still shares.
     pub fn on_own_copy(&self, bytes: usize) {
         let units = bytes as u64 / STRING_BYTES_PER_UNIT;
         self.own.set(self.own.get() + units);

@@ -20,22 +20,22 @@ use kvorum_resp::number::parse_integer;
 use crate::hash;
 use crate::limits::{CATALOG_BYTES_MAX, SESSION_COUNT_BITS};
 
-/// The catalog's values by row name. The first byte of a name is the row's kind.
+/// The cluster-wide settings, users and so on, by row name. The first byte of a name is the row's kind.
 pub type Rows = BTreeMap<Bytes, Bytes>;
 
 pub const LIBRARY_ROW: u8 = b'l';
 pub const FUNCTION_ROW: u8 = b'f';
-/// Name prefix of a setting, or of other data that all front ends must know.
+/// Name prefix of a setting, or of other data that every node that serves clients must know.
 pub const SETTING_ROW: u8 = b's';
 pub const USER_ROW: u8 = b'u';
 /// Name prefix of a search index's definition or alias.
 pub const INDEX_ROW: u8 = b'i';
-/// A dictionary of FT.DICTADD.
+/// Name prefix of a dictionary that FT.DICTADD has created.
 pub const DICTIONARY_ROW: u8 = b'd';
 /// Name prefix of the bookkeeping rows of backups and restores. These rows are never backed up.
 pub const BACKUP_ROW: u8 = b'b';
 
-/// Returns true if the row is of a kind that front ends write: a setting, a user or an index.
+/// Returns true if the row is written for clients' commands: a setting, user, search index or dictionary.
 pub fn is_of_front_ends(name: &[u8]) -> bool {
     matches!(
         name,
@@ -51,7 +51,7 @@ pub fn rows_of(rows: &Rows, kind: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
 
 /// The row with the last good backup and the last failure.
 pub const LAST_BACKUP_ROW: &[u8] = b"bstate";
-/// The row that a restore writes: the first valid session number. Earlier sessions are refused.
+/// The row in which a restore from backup stores the first valid client session number.
 pub const FIRST_SESSION_ROW: &[u8] = b"bfirst-session";
 /// The row that records the origin of the cluster's data.
 pub const HISTORY_ROW: &[u8] = b"bhistory";
@@ -63,10 +63,11 @@ pub const STANDBY_ROW: &[u8] = b"bstandby";
 pub const RESTORING_ROW: &[u8] = b"srestoring";
 /// Connections with this name may use keys during a restore, if they have the cluster secret or `~* +@all`.
 pub const RESTORER: &str = "kvorum-restore";
-/// Like [`RESTORER`], for a standby's writer. After KVORUM.ROUTED, any port serves it as a single Redis.
+/// The name of the connection that copies changes into a standby cluster. It is treated like [`RESTORER`],
+/// and after KVORUM.ROUTED any port serves it all keys, as a single Redis would.
 pub const STANDBY_WRITER: &str = "kvorum-standby";
 
-/// The per-request limits that apply enforces. They are stored in the catalog, so all replicas agree on them.
+/// The operator's limits for one request. They are replicated settings, so all replicas enforce the same.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestLimits {
     /// The limit on the counted work of one request, in milliseconds.
@@ -118,7 +119,8 @@ impl RequestLimits {
     }
 }
 
-/// One version of the catalog. Version 0 is empty, and is left out of snapshots, moves and the state hash.
+/// One version of the cluster-wide metadata: settings, users, functions and index definitions. Version 0 is
+/// empty, and is left out of snapshots, slot moves and the state hash.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub struct Catalog {
     version: u64,
@@ -133,7 +135,6 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Decodes untrusted bytes. Returns `None` if they are not a valid catalog.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let encoded = (bytes.len() <= CATALOG_BYTES_MAX).then(|| Bytes::copy_from_slice(bytes))?;
         let (mut reader, mut rows) = (Reader::new(&encoded), Rows::new());
@@ -169,7 +170,7 @@ impl Catalog {
         encoded
     }
 
-    /// Returns the encoded catalog; empty for version 0.
+    /// Returns the encoded rows with their version; empty for version 0.
     pub fn encoded(&self) -> &[u8] {
         &self.encoded
     }
@@ -203,13 +204,12 @@ impl Catalog {
         self.has_indexes
     }
 
-    /// Whether the catalog has an [`INDEX_ROW`] or a [`DICTIONARY_ROW`].
     #[inline]
     pub fn has_search_rows(&self) -> bool {
         self.has_indexes || self.has_dictionaries
     }
 
-    /// Returns the counter value of the first session since the last restore, or 0 if there was no restore.
+    /// Returns the number of the first client session since the last restore from backup, or 0 if none.
     pub fn first_session(&self) -> u64 {
         let row = self.rows.get(FIRST_SESSION_ROW);
         let number = row.and_then(|row| parse_integer(row));

@@ -63,7 +63,7 @@ pub use word::{Word, WordBytes};
 pub const SMALL_ELEMENTS_MAX: u64 = 128;
 pub(crate) const SMALL_BYTES_MAX: u64 = 16 * 1024;
 
-/// The header of an inline collection, before its leaf: `| hash 8 | count 1 | bytes 2 |`.
+/// The size of the header of a collection stored inline with its key: `| hash 8 | count 1 | bytes 2 |`.
 const INLINE_SUMS_BYTES: usize = 11;
 
 /// The memory overhead of a collection that is not inline: the allocation that holds its trees.
@@ -146,7 +146,7 @@ impl Collection {
         }
     }
 
-    /// Returns the number of inner tree nodes, which is the number of steps needed to free the collection.
+    /// Returns the number of inner tree nodes. Freeing the collection incrementally takes a step for each.
     pub(crate) fn inner_nodes(&self) -> usize {
         let members = self.index.as_ref().map_or(0, Tree::inner_nodes);
         self.elements.inner_nodes() + members
@@ -224,7 +224,7 @@ impl<'a> CollectionRef<'a> {
         self.row().is_empty()
     }
 
-    /// Returns true if a collection that is being received has enough elements for commands to use it.
+    /// Returns true if a collection that is arriving in chunks is complete enough for commands to use it.
     pub(crate) fn is_whole(self) -> bool {
         (self.kind.layout().is_whole)(self)
     }
@@ -270,7 +270,7 @@ impl<'a> CollectionRef<'a> {
         sums.count <= SMALL_ELEMENTS_MAX && sums.bytes <= SMALL_BYTES_MAX
     }
 
-    /// Returns the logical size, which is the same on every replica: see `Keyspace::logical_bytes`.
+    /// Returns the size that counts against the memory limit. It is the same on every replica.
     pub fn logical_bytes(self) -> u64 {
         self.weight().bytes
     }
@@ -294,7 +294,7 @@ impl<'a> CollectionRef<'a> {
         }
     }
 
-    /// Returns the splices that build this collection, and true if they start from `old`, not from empty.
+    /// Returns the edits that build this collection, and true if they apply to `old`, not to an empty one.
     pub(crate) fn splices_since(self, old: Option<Self>) -> (VecDeque<Splice>, bool) {
         // The insertion-ordered and hash-ordered forms cannot be diffed, so a changed form is sent whole.
         let form = |collection: Self| (collection.kind, collection.is_listed());
@@ -310,7 +310,7 @@ impl<'a> CollectionRef<'a> {
         (splices(Row::EMPTY, self.row()), false)
     }
 
-    /// Validates an untrusted splice: the elements `fresh` must be valid for this kind, and keep the order.
+    /// Returns true if the untrusted elements `fresh` are valid, and in order, in place of the removed ones.
     pub fn fits(self, locator: &Locator, index: u64, removed: u64, fresh: &[u8]) -> bool {
         let len = self.len();
         let Some(end) = index.checked_add(removed).filter(|end| *end <= len) else {
@@ -337,8 +337,8 @@ impl<'a> CollectionRef<'a> {
     }
 }
 
-/// Returns true if untrusted elements form a complete, ordered and consistent stream. They come from the
-/// first release, whose streams have no extension and no index.
+/// Returns true if untrusted elements form a complete, ordered and consistent stream. They are in the format
+/// of kvorum's first release, which has no data for XNACK or idempotent XADD, and no idle-time index.
 pub fn is_stream(locator: &Locator, encoded: &[u8]) -> bool {
     if !CollectionRef::empty(Kind::Stream).fits(locator, 0, 0, encoded) {
         return false;
@@ -376,7 +376,7 @@ impl fmt::Debug for CollectionRef<'_> {
 }
 
 /// Reorders splices so that all removals precede all additions. A member whose score changes, or that is
-/// removed from a listed collection and added again, changes its index, and must never be at both indexes.
+/// removed from an unsorted collection and added again, changes its index, and must never be at both indexes.
 fn removals_first(splices: &VecDeque<Splice>) -> VecDeque<Splice> {
     let mut passed = 0;
     let removals = splices.iter().map(|splice| {

@@ -20,7 +20,7 @@ pub struct Compaction {
     pub(crate) next: Option<Position>,
     /// How many elements of that key's collection and its index are done.
     pub(crate) elements_done: u64,
-    /// The work of the running step.
+    /// The work done in the current slice of the defragmentation.
     step_units: u64,
     /// The number of keys and elements that the pass has visited; `skipped` counts the shared ones.
     reached: u64,
@@ -40,13 +40,12 @@ impl Default for Compaction {
 }
 
 impl Compaction {
-    /// Returns true if the pass has reached the last key.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.next.is_none()
     }
 
-    /// Returns true if the pass has skipped so much shared data that a later one could gain more.
+    /// Returns true if so much data was skipped, being shared with snapshots, that a later run may gain more.
     #[must_use]
     pub fn is_partial(&self) -> bool {
         self.skipped > self.reached / 8
@@ -56,12 +55,11 @@ impl Compaction {
         self.step_units < COMPACTION_STEP_UNITS
     }
 
-    /// Ends a step, and returns its work.
+    /// Ends a slice of the defragmentation, and returns its work.
     pub(crate) fn end_step(&mut self) -> u64 {
         std::mem::take(&mut self.step_units)
     }
 
-    /// Moves the pass on to the first key at or after position `next`.
     pub(crate) fn advance_to(&mut self, next: Option<Position>) {
         (self.next, self.elements_done) = (next, 0);
     }
@@ -74,7 +72,7 @@ impl Compaction {
         is_small
     }
 
-    /// Counts keys or elements that are not moved, because a view shares them.
+    /// Counts keys or elements that are not moved, because a snapshot shares them.
     pub(crate) fn skip(&mut self, count: u64) {
         self.reached += count;
         self.skipped += count;

@@ -44,20 +44,20 @@ pub enum Changed {
     Flushed,
 }
 
-/// The changed keys, for client tracking. No single key is listed after an item that stands for many keys.
+/// The changed keys, for CLIENT TRACKING. No keys follow an item that says that any key may have changed.
 pub type Changes = Vec<Changed>;
 
 /// A command that a script called: the database, and the arguments as the script gave them, the name first.
 pub type ScriptCall = (u8, Vec<Vec<u8>>);
 
-/// The lists that commands fill for the node.
+/// What commands record for the node besides replies: published messages, keyspace events, changed keys.
 #[derive(Default, Debug)]
 pub struct Effects {
     pub side_effects: SideEffects,
     events: Option<Events>,
     changes: Option<Changes>,
     uses: Option<Uses>,
-    /// In a cell, since read-only scripts have only a shared reference.
+    /// The scripts' commands, for MONITOR. In a cell, since read-only scripts have only a shared reference.
     calls: Option<RefCell<NotedCalls>>,
     /// The counts of keyspace hits and misses.
     lookups: Cell<(u64, u64)>,
@@ -142,14 +142,12 @@ impl Effects {
         self.lookups.set(self.savepoint.lookups);
     }
 
-    /// Takes the side effects that have accumulated since the last call, if there are any.
     pub fn take_side_effects(&mut self) -> Option<SideEffects> {
         let left = &mut self.side_effects;
         let is_any = !left.messages.is_empty() || !left.touched.is_empty() || left.removed_unnamed;
         is_any.then(|| std::mem::take(left))
     }
 
-    /// Returns this replica's counts of keyspace hits and misses.
     #[must_use]
     pub fn lookups(&self) -> (u64, u64) {
         self.lookups.get()
@@ -215,7 +213,6 @@ impl Effects {
         }
     }
 
-    /// Takes the keys that have changed since the last call, if there are any.
     #[inline]
     pub fn take_changes(&mut self) -> Option<Changes> {
         let changes = self.changes.as_mut();
@@ -268,7 +265,6 @@ impl Effects {
         }
     }
 
-    /// Takes the script calls that were recorded since the last time, in order.
     pub fn take_calls(&self) -> Vec<ScriptCall> {
         let noted = self.calls.as_ref();
         noted.map_or_else(Vec::new, |noted| noted.take().calls)
@@ -278,7 +274,7 @@ impl Effects {
         (self.calls.as_ref()).map_or(0, |noted| noted.borrow().calls.len())
     }
 
-    /// Discards the script calls of a step that was rolled back.
+    /// Discards the commands recorded for MONITOR after the first `len`, since their script was rolled back.
     pub(crate) fn truncate_calls(&self, len: usize) {
         if let Some(noted) = &self.calls {
             noted.borrow_mut().calls.truncate(len);

@@ -18,7 +18,7 @@ use moments::Moments;
 pub(crate) struct Clock {
     /// The largest clock of any applied entry.
     logged: UnixMillis,
-    /// The estimated milliseconds since the logged clock, for TTL only. Not replicated.
+    /// The estimated milliseconds since the last entry's timestamp, for TTL replies only. Not replicated.
     elapsed_ms: u64,
     #[cfg(any(debug_assertions, feature = "planted"))]
     pub(crate) wall: UnixMillis,
@@ -49,7 +49,7 @@ impl Clock {
         }
     }
 
-    /// Sets the clock, also backwards, for a step that runs at a fixed time. Returns the previous value.
+    /// Sets the clock, even backwards, to rerun a request at its first timestamp. Returns the old time.
     pub(crate) fn replace(&mut self, clock: UnixMillis) -> UnixMillis {
         std::mem::replace(&mut self.logged, clock)
     }
@@ -67,13 +67,13 @@ impl Clock {
         }
     }
 
-    /// Returns true if a request has a pinned timestamp `fixed` that is at most [`FIXED_CLOCK_MS_MAX`] old.
+    /// Returns true if a request's fixed timestamp is set, and is at most [`FIXED_CLOCK_MS_MAX`] old.
     pub(crate) fn is_recent(&self, fixed: UnixMillis) -> bool {
         fixed != UnixMillis::ZERO && self.logged - fixed <= FIXED_CLOCK_MS_MAX
     }
 
-    /// Chooses the clock for a request whose keys have the expiry times `expiries`: its pinned time `fixed`,
-    /// or the logged clock if `fixed` is too old or would revive a key or field that has expired since.
+    /// Chooses the clock for a rerun of a request whose keys expire at `expiries`: the time `fixed` of its
+    /// first run, or the log's clock if `fixed` is too old or would revive a key or field that has expired.
     pub(crate) fn for_request(
         &self,
         fixed: UnixMillis,
@@ -89,7 +89,7 @@ impl Clock {
     }
 }
 
-/// The index of expiry times of served, unlocked keys. It is derived, so snapshots omit it.
+/// The expiry times of the unlocked keys in this shard's own slots. It is derived, so snapshots omit it.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct ExpiryIndex {
     /// The times at which keys expire: [`Due::end`].
@@ -105,7 +105,6 @@ impl ExpiryIndex {
         &self.by_database
     }
 
-    /// Returns a copy of the counts without the index.
     pub(crate) fn count_only(&self) -> Self {
         Self {
             by_database: self.by_database,
@@ -140,9 +139,9 @@ impl ExpiryIndex {
         first_due(&self.fields, keys, clock, |due| due.first_field)
     }
 
-    /// Adds the keys of a slot that becomes served, or removes those of one that becomes hidden.
+    /// Adds the keys of a slot that this shard starts to serve, or removes them when it stops serving it.
     pub(crate) fn set_served(&mut self, keys: &Directory<Entry>, slot: Slot, is_served: bool) {
-        // Each key is a cache miss, and a move hides many slots at once.
+        // Skip the loop if possible: each key is a cache miss, and a migration gives up many slots at once.
         if !is_served && self.is_empty() {
             return;
         }
@@ -179,7 +178,6 @@ impl ExpiryIndex {
         *len = *len + u64::from(new.key.is_some()) - u64::from(old.key.is_some());
     }
 
-    /// Frees up to `limit` items of an index that has been dropped.
     pub(crate) fn discard(&mut self, limit: usize) {
         self.at.discard(limit);
         self.fields.discard(limit);

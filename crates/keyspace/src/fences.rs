@@ -27,23 +27,23 @@ use kvorum_base::UnixMillis;
 use crate::hash;
 use crate::limits::{FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX};
 
-/// All fences of a group: (expiry time, name) to current number. The first to expire sorts first.
+/// A shard's fences, which refuse writes with a stale fencing token: (expiry time, name) to current token.
 pub type Fences = BTreeMap<(UnixMillis, Bytes), u64>;
 
-/// Why a fence is not raised, or a write does not pass it.
+/// Why a fencing token cannot be raised, or why a write with a fencing token is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fenced {
-    /// The fence has another number: this one.
+    /// The request's fencing token does not match the current token, which is given here.
     At(u64),
-    /// The fence does not exist, or has expired.
+    /// No fencing token of this name exists, or it has expired.
     Absent,
-    /// The fence's expiry time is too far in the future.
+    /// The token's expiry time is too far in the future.
     TooLong,
-    /// The limit of fences is reached.
+    /// The shard has reached its limit of fencing tokens.
     TooMany,
 }
 
-/// The fences of a shard. Copied on write, since views share them.
+/// The fencing tokens of a shard. Copied on write, since snapshots share them.
 #[derive(Default, Debug)]
 pub(crate) struct FenceTable(Arc<Fences>);
 
@@ -60,7 +60,7 @@ impl FenceTable {
         self.0.get(&(end, Bytes::copy_from_slice(name))).copied()
     }
 
-    /// Creates a fence or raises it to `number`. `clock` is the step's, and may lag `logged_clock`.
+    /// Creates a fencing token or raises it to `number`. `clock` is the request's; it may lag `logged_clock`.
     pub(crate) fn raise(
         &mut self,
         end: UnixMillis,
@@ -86,8 +86,8 @@ impl FenceTable {
         Ok(())
     }
 
-    /// Adds a fence that arrives with migrating slots; the higher number wins. No limit applies, since its
-    /// writers may still be active. Returns false for an invalid name.
+    /// Adds a fencing token that arrives with migrating slots; the higher number wins. No limit applies,
+    /// since its writers may still be active. Returns false for an invalid name.
     pub(crate) fn stage(
         &mut self,
         end: UnixMillis,
@@ -122,7 +122,6 @@ impl FenceTable {
     }
 }
 
-/// Returns true if `name` has a valid length for a fence.
 pub fn is_name(name: &[u8]) -> bool {
     (1..=FENCE_NAME_BYTES_MAX).contains(&name.len())
 }

@@ -19,7 +19,7 @@ pub(crate) struct Garbage {
     batches: Vec<Batch>,
     /// The sorted keys of dropped ranges.
     names: Vec<btree_set::IntoIter<Box<[u8]>>>,
-    /// The total number of freeing steps that the counted work has earned so far.
+    /// The number of batches of garbage that have become due so far: one per fixed amount of work.
     steps_paid: u64,
 }
 
@@ -72,7 +72,7 @@ impl Garbage {
         self.names.extend(unshared.map(BTreeSet::into_iter));
     }
 
-    /// Returns the number of freeing steps earned since the last call. `spent` is the total counted work.
+    /// Returns how many more batches of garbage to free, now that commands have done `spent` work in total.
     pub(crate) fn steps_due(&mut self, spent: u64) -> u64 {
         let paid = spent / UNITS_PER_GARBAGE_STEP;
         let steps = paid.saturating_sub(std::mem::replace(&mut self.steps_paid, paid));
@@ -110,7 +110,7 @@ impl Batch {
                     for entry in Bucket::into_values(bucket) {
                         entry.into_garbage(&mut self.nodes);
                     }
-                    // A dropped view holds a node or two in nearly every bucket written since it was taken.
+                    // A dropped snapshot owns a tree node or two in nearly every bucket written after it.
                     steps = tree::free(&mut self.nodes, steps);
                 }
             }

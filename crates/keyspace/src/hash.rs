@@ -16,7 +16,7 @@ const KEYS: [u64; 4] = [
     0x5899_65cc_7537_4cc3,
 ];
 
-/// The contribution of a key or a session row to the hash and size totals of its slot.
+/// The contribution of a key, or of a session's stored replies, to the hash and size totals of its slot.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Weight {
     pub(crate) hash: u64,
@@ -27,7 +27,6 @@ pub(crate) struct Weight {
 }
 
 impl Weight {
-    /// Creates the weight of data that is not packed.
     #[inline]
     pub(crate) fn of(hash: u64, bytes: u64) -> Self {
         Self {
@@ -132,7 +131,6 @@ pub(crate) fn share_of_block(number: usize, hash: u64) -> u64 {
     }
 }
 
-/// Returns the hash of some numbers in their order.
 pub fn numbers<const N: usize>(numbers: [u64; N]) -> u64 {
     numbers
         .iter()

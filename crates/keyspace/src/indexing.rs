@@ -52,24 +52,23 @@ pub struct IndexLoad {
 pub struct KeysAt {
     keys: Directory<Entry>,
     locator: Locator,
-    /// The key ranges; present only if the indexed database is ordered.
+    /// The key ranges; present only if the indexed database is sharded by key range.
     ranges: Option<Box<Ranges>>,
 }
 
 impl Indexing {
-    /// Sets the key prefixes to watch: from now on, a write to a matching key marks it as dirty.
+    /// Sets the key prefixes to watch: from now on, a write to a matching key marks it for reindexing.
     pub fn watch_prefixes(&self, mut prefixes: Vec<Vec<u8>>) {
         prefixes.sort_unstable();
         prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
         self.prefixes.replace(prefixes);
     }
 
-    /// Takes the changes since the last call. Call it only between write steps, or undo may revert them.
+    /// Takes the changes since the last call. Call it only between requests, or a rollback may revert them.
     pub fn take_dirty(&self) -> Dirty {
         self.dirty.take()
     }
 
-    /// Returns the load that the indexes have last reported.
     #[inline]
     pub fn load(&self) -> IndexLoad {
         self.load.get()
@@ -103,7 +102,7 @@ impl Indexing {
         self.dirty.get_mut().is_all = self.is_on();
     }
 
-    /// Unmarks a dirty key. Used only by a planted bug.
+    /// Unmarks a changed key, so that it is not reindexed. Used only by a deliberate bug, in tests.
     pub(crate) fn forget_key(&mut self, name: &[u8]) {
         self.dirty.get_mut().keys.remove(name);
     }

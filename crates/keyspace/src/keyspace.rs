@@ -44,7 +44,7 @@ use crate::step::Step;
 use crate::table::Table;
 use crate::views::Views;
 
-/// The keys of one group and everything that is replicated with them. It dereferences to [`KeyAccess`].
+/// The keys of one shard and everything that is replicated with them. It dereferences to [`KeyAccess`].
 #[derive(Debug)]
 pub struct Keyspace<D = ()> {
     access: KeyAccess,
@@ -132,7 +132,7 @@ impl<D> Keyspace<D> {
         self.ranges().slot_of(name)
     }
 
-    /// Raises the feature level; a lower level is ignored. Only in apply.
+    /// Raises the feature level; a lower level is ignored. Call it only while applying a log entry.
     ///
     /// # Panics
     /// If this binary does not know the level. The decoder of log entries refuses such a level first.
@@ -152,7 +152,7 @@ impl<D> Keyspace<D> {
         self.access.rng.set_logged(is_logged);
     }
 
-    /// Returns the running step's pinned time and random seed, if it has them.
+    /// Returns the timestamp and random seed that the running request keeps across its reruns, if any.
     pub fn fixed(&self) -> Option<Fixed> {
         self.access.rng.fixed()
     }
@@ -162,7 +162,7 @@ impl<D> Keyspace<D> {
         self.access.table.do_upkeep(&mut self.views)
     }
 
-    /// Continues a pass of compaction for about a millisecond. Returns the units of work.
+    /// Continues defragmenting memory for about a millisecond. Returns the units of work.
     pub fn compact(&mut self, pass: &mut Compaction) -> u64 {
         self.access.table.compact(pass, &mut self.views);
         pass.end_step()

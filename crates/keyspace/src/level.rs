@@ -12,13 +12,13 @@
 //!
 //! Each difference between two levels is a [`Rule`], and code checks the rule, never for a number.
 
-/// The level that every keyspace begins with.
+/// The feature level (the version of the commands' behaviour) that every keyspace begins with.
 pub const LEVEL_FIRST: u32 = 1;
 
 /// The highest feature level that this binary can apply.
 pub const LEVEL_MAX: u32 = 6;
 
-/// A behaviour that the first level does not have.
+/// A behaviour that is switched on by raising the cluster's feature level, once all nodes are upgraded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rule {
     /// Small hashes and sets keep the order of their members.
@@ -34,23 +34,23 @@ pub enum Rule {
     HexTimeouts,
     /// A consumer group's entries-read counter and lag account for entries removed before it read them.
     LagAfterRemovals,
-    /// Shards lend keys to each other, and transactions may have commands about all keys.
+    /// Shards lend keys to each other for cross-shard requests. Transactions may contain KEYS and the like.
     Loans,
     /// The commands and options that came after Redis 7.2, and with them TTLs of hash fields.
     NewerCommands,
-    /// Groups have a catalog, which stores function libraries.
+    /// Shards replicate cluster-wide metadata (the catalog), which stores function libraries.
     Functions,
-    /// The catalog has users and settings, and scripts carry the permissions of their callers.
+    /// The cluster-wide metadata has users and settings, and scripts carry their callers' permissions.
     Users,
     /// The shard manager moves slots that are often used together to one shard.
     Bundles,
     /// DUMP returns payloads in Redis's format, and RESTORE accepts them.
     PayloadsOfRedis,
-    /// All shards can pin views of one consistent moment (a mark), for backups.
+    /// All shards can keep snapshots of the same consistent moment, for backups.
     Marks,
     /// A database can keep its keys in order, in ranges.
     Ranges,
-    /// Pipelined commands are logged as one command (a burst), and run at their keys' shards as trials.
+    /// A batch of pipelined commands is logged as one command, whose parts run at their keys' shards.
     Bursts,
     /// Transactions and scripts run whole or not at all, under limits that operators set.
     WholeSteps,
@@ -62,18 +62,18 @@ pub enum Rule {
     Eviction,
     /// A follower includes its term in a ReadIndex request.
     AsksInTerm,
-    /// Scripts and transactions send commands to large values in other shards instead of borrowing them.
+    /// Scripts and transactions send commands to the shard that has a large value, instead of fetching it.
     RemoteKeys,
-    /// A log entry removes expired data before its commands, and afterwards as much again as they added.
+    /// Applying an entry removes expired data before its commands, and after them as much as they added.
     ExpiryKeepsPace,
     /// Memory limits count collections at their packed size.
     PackedSizes,
-    /// Rows of the catalog close a shard to its clients, and suspend expiry and eviction.
+    /// Cluster-wide settings can close the shards to clients, and suspend expiry and eviction, for a standby.
     Standby,
-    /// Keys may hold JSON documents and Bloom filters, and the catalog definitions of search indexes.
+    /// Keys may hold JSON documents and Bloom filters, and search indexes can be defined.
     Documents,
-    /// A script or a JSON command is refused if it needs more scratch memory than its log entry allows.
-    /// Commands that copy a value out of a large document run under a guard.
+    /// A script or a JSON command is refused if it needs more temporary memory than its log entry allows.
+    /// Commands that copy a value out of a large document run under the request limits.
     ScratchMemory,
     /// INCREX, XNACK, idempotent XADD, and AGGREGATE COUNT.
     CommandsOf88,
@@ -84,14 +84,15 @@ pub enum Rule {
     /// The definition of a search index may have a FILTER. Also, the steps of a search read a JSON path as
     /// numbers, which changes their results and adds a kind of value to a shard's reply.
     IndexFilters,
-    /// Log entries carry the nodes' free memory, and a step that needs more is rolled back. Commands that
-    /// repeat a value in their reply run under a guard.
+    /// Log entries carry the nodes' free memory, and a request that needs more is rolled back. Commands that
+    /// repeat a value in their reply run under the request limits.
     Headroom,
-    /// Shards report which keys of a read have changed since a [`Point`](crate::Point). Apply is unchanged.
+    /// Shards report which keys of a read have changed since a given log position. Writes are unaffected.
     Points,
-    /// One home shard runs the bursts of all front ends as one step. A trial may have known replies.
+    /// One shard coordinates the pipelined batches of all nodes, and runs them as one atomic unit. The
+    /// commands that it forwards to other shards may come with replies that are already known.
     Epochs,
-    /// Log entries and links carry a script's text once, and afterwards only its number.
+    /// Log entries and connections between nodes carry a script's text once, and afterwards only its number.
     TextsOnce,
     /// XREADGROUP claims from an index of the pending entries by idle time, and so finds all of them.
     IdleIndex,
@@ -101,12 +102,11 @@ pub enum Rule {
     SmallScanPages,
     /// KEYS, SCAN and RANDOMKEY in a script or transaction skip the slots without keys of their database.
     ListingSkipsSlots,
-    /// The catalog may hold synonyms and dictionaries. Shards serve FT.GET, FT.SPELLCHECK and BM25STD.NORM.
+    /// Search has synonyms and dictionaries. Shards serve FT.GET, FT.SPELLCHECK and BM25STD.NORM.
     Synonyms,
 }
 
 impl Rule {
-    /// Returns true if the rule holds at a level.
     #[inline]
     pub fn holds_at(self, level: u32) -> bool {
         let since = match self {

@@ -2,8 +2,8 @@
 
 use kvorum_base::slot::SLOT_COUNT;
 
-/// The longest key in bytes. Keys are copied into batches, read arenas, indexes and cursors, and a key of
-/// megabytes is a value in the wrong place. Refused with an error reply before anything is proposed.
+/// The longest key in bytes. Keys are copied into batches, buffers, indexes and cursors, so they must stay
+/// small. A longer key is refused with an error reply before anything is proposed.
 pub const KEY_BYTES_MAX: usize = 64 * 1024;
 
 /// The longest contiguous (unchunked) string, in bytes: as much as one log entry can carry without blocking a
@@ -13,11 +13,11 @@ pub const VALUE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The longest string, as in Redis: 2^32 bits. Longer ones are refused with Redis's error text.
 pub const STRING_BYTES_MAX: usize = 512 << 20;
 
-/// The chunk size of a long string, which is how much a write copies while a view shares the string.
+/// The chunk size of a long string, which is how much a write copies while a snapshot shares the string.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
-/// The size limit for a key and value that are stored inline, in one allocation. Such entries are copied with
-/// their bucket, so this bounds the first write under a view to a quarter of a MiB.
+/// The size limit for a key and value that are stored inline, in one allocation. They are copied with their
+/// whole bucket of keys, so the first write after a snapshot copies at most a quarter of a MiB.
 pub(crate) const INLINE_BYTES_MAX: usize = 1024;
 
 /// The longest key of an inline entry, whose key length is stored in one byte.
@@ -51,18 +51,18 @@ pub const SESSION_WINDOW: u64 = 32;
 /// requests would then be executed again.
 pub const SESSIONS_MAX: u64 = 100_000;
 
-/// How many rows (slot, session) a keyspace holds. At the limit a session's first request in a slot
-/// is refused.
+/// The most (slot, session) records of replies stored for retries that a keyspace holds. At the limit a
+/// session's first request in a slot is refused.
 pub const SESSION_ROWS_MAX: u64 = 1_000_000;
 
 /// The default lifetime of a session, in milliseconds: an hour.
 pub const SESSION_LIFE_MS_DEFAULT: u64 = 3_600_000;
 
-/// The longest lifetime of a session, in milliseconds: a day. Rows stay until the session expires, so this
-/// bounds the cost of a lost client.
+/// The longest lifetime of a session, in milliseconds: a day. Its stored replies stay until the session
+/// expires, so this bounds the cost of a lost client.
 pub const SESSION_LIFE_MS_MAX: u64 = 24 * SESSION_LIFE_MS_DEFAULT;
 
-/// The accounted memory of a session row, and of each reply in it, beyond their bytes.
+/// The accounted memory of a session's record in a slot, and of each reply in it, beyond their bytes.
 pub(crate) const ROW_OVERHEAD_BYTES: u64 = 64;
 
 /// The largest backward step of a replica's time estimate that is ignored so that no TTL grows, in ms.
@@ -71,30 +71,30 @@ pub(crate) const CLOCK_WAVER_MS_MAX: u64 = 1000;
 /// The most expired but not yet removed keys that RANDOMKEY skips.
 pub(crate) const EXPIRED_PASSED_MAX: usize = 1000;
 
-/// The most pinned views of a shard. Each may end up holding a second copy of all keys, as they are
+/// The most named snapshots of a shard. Each may end up holding a second copy of all keys, as they are
 /// overwritten. More are refused with VIEWLIMIT, and nothing is done.
 pub const VIEWS_MAX: usize = 16;
 
-/// The longest lease of a pinned view, in milliseconds: an hour. A reader that needs it longer renews it, so
-/// a dead reader costs at most an hour's copies. More is refused with an error reply.
+/// The longest lease of a named snapshot, in milliseconds: an hour. A reader that needs it longer renews it,
+/// so a dead reader costs at most an hour's copies. More is refused with an error reply.
 pub const VIEW_LIFE_MS_MAX: u64 = 3_600_000;
 
-/// The longest name of a view, in bytes. Refused with an error reply.
+/// The longest name that KVORUM.VIEW accepts for a snapshot, in bytes. A longer one gets an error reply.
 pub const VIEW_NAME_BYTES_MAX: usize = 128;
 
-/// The most fences of a shard: some ten MB of names. More are refused with FENCELIMIT, and nothing is done.
-/// Fences that arrive with migrating slots may exceed it, since their writers may still be active.
+/// The most fencing tokens of a shard: some ten MB of names. More are refused with FENCELIMIT. Those that
+/// arrive with migrating slots may exceed the limit, since their writers may still be active.
 pub const FENCES_MAX: usize = 100_000;
 
-/// How far in the future a fence may expire, in milliseconds: a week. A fence is never removed earlier, or a
-/// stalled writer could create it again. More is refused with an error reply.
+/// How far in the future a fencing token may expire, in milliseconds: a week. It is never removed earlier, or
+/// a stalled writer could create it again. A later time is refused with an error reply.
 pub const FENCE_LIFE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 
-/// The longest name of a fence, in bytes. Refused with an error reply.
+/// The longest name of a fencing token, in bytes. A longer one gets an error reply.
 pub const FENCE_NAME_BYTES_MAX: usize = 128;
 
-/// The size limit of the catalog. It is one item of a snapshot, and goes whole to every shard with each
-/// change and each slot move. A change beyond it is refused with an error reply.
+/// The size limit of the cluster-wide metadata. It is one item of a snapshot, and is sent whole with each
+/// change and each slot move. A change beyond the limit is refused with an error reply.
 pub const CATALOG_BYTES_MAX: usize = 2 << 20;
 
 /// One bucket of garbage is freed each time this many keys are added. Most buckets hold more keys.
@@ -106,26 +106,26 @@ pub(crate) const GARBAGE_BUCKETS_AT_ONCE: usize = 16;
 /// The inner nodes of large collections that one step frees, each with up to 64 leaves.
 pub(crate) const GARBAGE_NODES_AT_ONCE: usize = 32;
 
-/// The work of one step of compaction. A node takes a step in each tick, so a tenth of a core at most.
+/// The work of one slice of defragmentation. A node runs one every 10 ms, so a tenth of a core at most.
 pub(crate) const COMPACTION_STEP_UNITS: u64 = UNITS_PER_MS;
 
 /// Compaction skips allocations larger than this: the allocator gives them pages of their own.
 pub(crate) const COMPACTED_BYTES_MAX: usize = 512 << 10;
 
-/// The counted work that earns one step of freeing garbage. In that time writes copy half as many buckets.
+/// After this much work by commands, one batch of garbage is freed: twice the buckets that they can copy.
 pub(crate) const UNITS_PER_GARBAGE_STEP: u64 =
     GARBAGE_BUCKETS_AT_ONCE as u64 * BUCKET_COPY_UNITS / 2;
 
-/// The most garbage-freeing steps at a time: more than the work of a whole event-loop turn earns.
+/// The most batches of garbage freed at a time: more than become due in one event-loop iteration.
 pub(crate) const GARBAGE_STEPS_MAX: u64 = 128;
 
 /// The inner nodes above a leaf in the largest collections.
 pub(crate) const PATH_NODES: usize = 4;
 
-/// The most elements that one change of a delta removes: in a sorted set each may cost an index lookup.
+/// The most elements that one change in a slot migration removes: in a sorted set each may cost a lookup.
 pub(crate) const SPLICE_REMOVED_MAX: u64 = 1024;
 
-/// The reply size that a session stores even when memory is full: a client that frees memory needs its reply.
+/// The reply size that is stored for retries even when memory is full, so that deletes still get replies.
 pub(crate) const SHORT_REPLY_BYTES: u64 = 1024;
 
 /// The work of a command without keys, in units: it reads the counters of up to 16384 slots.
@@ -146,7 +146,7 @@ pub const LOOKUP_UNITS: u64 = 200;
 /// The work of one change of a collection, and of each element in the second tree of a sorted set, in units.
 pub(crate) const SPLICE_UNITS: u64 = 400;
 
-/// The work to copy a bucket that a view holds, in units.
+/// The work to copy a bucket of keys that a snapshot shares, in units of about a nanosecond.
 pub(crate) const BUCKET_COPY_UNITS: u64 = 30_000;
 
 /// The keys that one step of a single database's flush examines: about 10 ms. A slot is never divided.
@@ -156,44 +156,44 @@ pub const REMOVED_AT_ONCE: u64 = 20_000;
 /// hundreds of thousands. A call that does not fit still runs, but MONITOR does not show it.
 pub const NOTED_CALLS_BYTES_MAX: usize = 16 << 20;
 
-/// The number of stream consumers whose last empty poll a primary is sure to remember. For any others XINFO
-/// may report the last logged poll.
+/// The number of stream consumers whose last empty XREADGROUP, which is not logged, a primary is sure to
+/// remember. For any others XINFO may report the last logged one.
 pub(crate) const POLLS_MAX: usize = 1 << 15;
 
-/// A key of up to this logical size is lent with its value even if the request does not read it: the next
-/// request may.
+/// A key of up to this size is lent to another shard with its value, even if the request does not read the
+/// value: the next request may.
 pub(crate) const LENT_UNREQUESTED_BYTES_MAX: u64 = 512;
 
-/// Once a loan's parcel has this size, it includes no more values that the request does not read.
+/// Once a message with lent keys has this size, it includes no more values that the request does not read.
 pub(crate) const PARCEL_UNREQUESTED_BYTES_MAX: usize = 16 << 10;
 
-/// The limit on the logical bytes of one loan's values, and on their growth: they must be transferred within
-/// a request's deadline. More is refused with an error that says what to do, and nothing is done.
+/// The limit on the bytes of values that one shard lends to another at a time, and on their growth: they must
+/// be transferred within a request's deadline. More is refused with an error, and nothing is done.
 pub const LOAN_BYTES_MAX: u64 = 128 << 20;
 
-/// The byte limit for all loans of a home shard, which are one snapshot item. Large loans wait; growth is
-/// refused.
+/// The byte limit for all keys that a shard has borrowed from others, which are one snapshot item. At the
+/// limit, requests for large values wait, and writes that grow borrowed keys are refused.
 pub const BORROWED_BYTES_MAX: u64 = 384 << 20;
 
-/// The copies of a lent value that a node with replicas of both shards holds at the same time: the parcel,
-/// its log entries, and the value that is built from them.
+/// The number of copies of a value sent between two shards that a node with replicas of both holds at once:
+/// the message, its log entries, and the value that is built from them.
 pub const TRAVEL_COPIES: u64 = 3;
 
-/// The least headroom (free memory) that a process reports, however full it is. The largest value of a small
-/// node can then still be read, and data can be deleted.
+/// The least free memory that a process reports, however full it is. The largest value of a small node can
+/// then still be read, and data can be deleted.
 pub const HEADROOM_BYTES_MIN: u64 = 64 << 20;
 
 /// The memory of an undo record, or of an item in another per-step list, not counting its key.
 pub(crate) const RECORD_BYTES: u64 = 96;
 
-/// Keyspace events may use at most the headroom divided by this. Each event becomes two messages.
+/// Keyspace events may use at most the free memory divided by this. Each event becomes two messages.
 pub(crate) const EVENT_COPIES: u64 = 4;
 
 /// The memory of the counters of all slots, which undo saves at each flush.
 pub(crate) const SAVED_SLOTS_BYTES: usize = SLOT_COUNT as usize * 64;
 
-/// The assumed number of a home shard's loans that grow concurrently. A step that uses less than its share of
-/// the remaining room need not sum up what the other loans have used.
+/// The assumed number of requests that grow a shard's borrowed keys concurrently. One that uses less than its
+/// share of the free memory need not add up what the others have used.
 pub(crate) const LOANS_AT_ONCE: u64 = 8192;
 
 const _: () = assert!(SLOT_COUNT.is_power_of_two());
@@ -204,48 +204,48 @@ const _: () = assert!(SESSION_LIFE_MS_DEFAULT <= SESSION_LIFE_MS_MAX);
 /// The low bits of a session's number count the sessions of one shard; the others name the shard.
 pub const SESSION_COUNT_BITS: u32 = 40;
 
-/// The number of hash partitions in which a range tracks its last removal. A removal aborts the WATCH of
-/// every absent key in its partition.
+/// The number of hash partitions in which a key range tracks its last removal. Removing a key aborts every
+/// transaction that WATCHes an absent key in the same partition.
 pub(crate) const REMOVAL_PARTS: usize = 256;
 
 /// Units of work that count as a millisecond.
 pub const UNITS_PER_MS: u64 = 1_000_000;
 
-/// The work limit for a transaction's trial at the lender. Beyond it the value is sent to the home shard.
+/// The work limit for commands run for another shard's transaction. Beyond it the value is sent there.
 pub(crate) const TRIAL_UNITS_MAX: u64 = 200 * UNITS_PER_MS;
 
-/// How long a request with remote keys keeps its pinned timestamp, in milliseconds. Then it takes a new one,
-/// or a short TTL would already have expired when it is set.
+/// How long a request that is rerun to reach other shards' keys keeps its first timestamp, in milliseconds.
+/// Then it takes a new one, or a short TTL would already have expired when it is set.
 pub(crate) const FIXED_CLOCK_MS_MAX: u64 = 1000;
 
-/// How many untried commands on remote keys a run may issue before it is stopped: guessed replies can make a
-/// loop endless.
+/// How many commands on other shards' keys a script may issue with only guessed replies, before it is stopped
+/// to fetch real ones: guessed replies can make a loop endless.
 pub(crate) const MISSES_MIN: u64 = 1024;
 
-/// How many of a trial's keys may each exhaust [`TRIAL_UNITS_MAX`]; only their values are then transferred.
-/// After that no further keys are tried: the lender's event loop blocks for the whole trial.
+/// How many keys may each exhaust [`TRIAL_UNITS_MAX`] while a shard runs commands for another; their values
+/// are sent instead. After that it tries no further keys, since its event loop is blocked meanwhile.
 pub(crate) const TRIAL_STOPS_MAX: u32 = 2;
 
-/// The misses that each tried command allows beyond [`MISSES_MIN`], so a long loop needs few round trips.
+/// Each command with a real reply raises [`MISSES_MIN`] by this much, so a long loop needs few round trips.
 pub(crate) const MISSES_PER_MATCH: u64 = 16;
 
-/// The work limit for a burst of pipelined commands. Beyond it the commands run one by one.
+/// The work limit for a batch of pipelined commands. Beyond it the commands run one by one.
 pub(crate) const BRIEF_UNITS_MAX: u64 = 60 * UNITS_PER_MS;
 
-/// The largest reply that a guarded step builds on the event loop. Beyond it another thread takes over.
+/// The largest reply that a request builds on the event loop. Beyond it, it is rerun on another thread.
 pub(crate) const INLINE_REPLY_BYTES_MAX: u64 = 16 << 20;
 
-/// The least work for which a step keeps running after it misses a key, to discover its other missing keys.
+/// The least work for which a request runs on after it needs another shard's key, to find more such keys.
 pub(crate) const FINDING_UNITS_MIN: u64 = 1000 * UNITS_PER_MS;
 
-/// The work of a loan's step for each of its keys, in units.
+/// The work of lending one key to another shard, or of receiving it, in units of about a nanosecond.
 pub(crate) const LENT_KEY_UNITS: u64 = 2000;
 
-/// The work of a loan's step for each byte of the commands on remote keys, in units.
+/// The work for each byte of the commands that a shard runs for another, in units of about a nanosecond.
 pub(crate) const REMOTE_UNITS_PER_BYTE: u64 = 40;
 
-/// Returns how far an admitted step may exceed the memory limit `bytes`: enough for the largest request.
-/// Beyond that the step is rolled back.
+/// Returns how far a script or transaction that has started may exceed the memory limit `bytes`: enough for
+/// the largest request. Beyond that it is rolled back.
 pub(crate) fn overdraft_of(bytes: u64) -> u64 {
     (bytes / 4).max(128 << 20)
 }
@@ -281,6 +281,6 @@ pub(crate) const PRODUCERS_FORGOTTEN_AT_ONCE: usize = 16;
 /// The most producers whose expired requests XINFO subtracts from its count. Each costs two searches.
 pub(crate) const PRODUCERS_INSPECTED_MAX: usize = 1000;
 
-/// The cells in a replica's table of last-write indexes (stamps): 384 KiB. If a thousand keys of the shard
-/// change during a read, one unchanged key in 2,000 is read again.
+/// The cells in a replica's hash table of the log index of each key's last write: 384 KiB. If a thousand keys
+/// of the shard change during a multi-shard read, one unchanged key in 2,000 is read again.
 pub(crate) const STAMP_CELLS: usize = 1 << 15;

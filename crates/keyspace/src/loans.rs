@@ -42,27 +42,28 @@ pub(crate) use remote::{RESULTS, Results, TriedCommand};
 pub(crate) use stored::StoredLoan;
 pub use wants::{ByName, Wants, trial_of_burst};
 
-/// The id of a loan, which is never reused: a primary numbers the loans within its Raft term.
+/// The id of a loan: keys that one shard locks and sends to another for a cross-shard request. It is never
+/// reused, since a primary numbers the loans within its Raft term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LoanId {
-    /// The shard that borrows.
+    /// The shard that borrows the keys and runs the request.
     pub home: GroupId,
-    /// The home shard's Raft term. Commands may use the borrowed keys only in this term.
+    /// The borrowing shard's Raft term. Commands may use the borrowed keys only in this term.
     pub term: Term,
     pub number: u64,
 }
 
-/// The term and index of the lender's log entry that created a lock.
+/// The term and index of the log entry with which a shard locked keys in order to lend them to another.
 pub type LockedAt = (Term, Index);
 
-/// The loans of a shard: the keys that it has lent, and the keys that it has borrowed.
+/// The keys that a shard has lent to other shards, and borrowed from them, for cross-shard requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Loans<'a> {
     locks: &'a Locks,
     borrows: &'a Borrows,
 }
 
-/// Releases the spare capacity that a large loan has left in a map.
+/// Releases the spare capacity that a request with very many keys has left in a map.
 pub fn shrink<T>(names: &mut ByName<T>) {
     const KEPT: usize = 4096;
     if names.capacity() > 8 * names.len().max(KEPT) {
@@ -70,7 +71,7 @@ pub fn shrink<T>(names: &mut ByName<T>) {
     }
 }
 
-/// Removes a loan's keys from a map that contains all of them.
+/// Removes the keys of `wants` from a map that contains all of them.
 pub fn remove_all<T>(names: &mut ByName<T>, wants: &Wants) {
     if names.len() == wants.keys.len() {
         names.clear();
@@ -93,13 +94,13 @@ impl<'a> Loans<'a> {
         self.locks().is_empty() && self.borrowed().is_empty()
     }
 
-    /// Returns the loans to other shards.
+    /// Returns the locks on this shard's keys that other shards have borrowed.
     #[inline]
     pub fn locks(self) -> &'a BTreeMap<LoanId, Lock> {
         self.locks.all()
     }
 
-    /// Returns the loans from other shards.
+    /// Returns the keys that this shard has borrowed from other shards, by loan.
     pub fn borrowed(self) -> &'a BTreeMap<LoanId, Borrowed> {
         self.borrows.all()
     }
@@ -108,22 +109,21 @@ impl<'a> Loans<'a> {
         self.locks.holder(name)
     }
 
-    /// Returns the keys that are locked by name.
+    /// Returns the keys that are locked individually, not by a lock on the whole shard.
     pub fn locked_names(self) -> impl Iterator<Item = &'a Name> {
         self.locks.names().keys()
     }
 
-    /// About how many bytes the borrowed keys have.
     pub fn borrowed_bytes(self) -> u64 {
         self.borrows.bytes()
     }
 
-    /// Returns the replies of the commands that a lender has tried, unless a step has changed its keys since.
+    /// Returns the replies of commands that another shard ran for this one, unless their keys have changed.
     pub fn trial_replies(self, id: LoanId) -> Option<&'a [u8]> {
         self.borrows.trial_answer(id, REPLIES)
     }
 
-    /// Returns true if `loans` is not empty, and each is open with still valid results of a [`RemoteTrial`].
+    /// Returns true if `loans` is not empty, and each lending shard's replies to commands are still valid.
     pub fn has_remote_results(self, loans: &[LoanId]) -> bool {
         !loans.is_empty()
             && (loans.iter()).all(|id| self.borrows.trial_answer(*id, RESULTS).is_some())

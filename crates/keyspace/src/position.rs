@@ -38,7 +38,6 @@ impl Position {
         Self(u64::from(slot.get()) << HASH_BITS)
     }
 
-    /// Returns the first and the last position of a slot.
     pub(crate) fn range_of(slot: Slot) -> (Self, Self) {
         let first = Self::first_of(slot);
         (first, Self(first.0 | ((1 << HASH_BITS) - 1)))
@@ -122,7 +121,6 @@ impl Locator {
         self.hasher.hash(seed)
     }
 
-    /// Locates a key whose slot is known.
     #[inline]
     pub(crate) fn locate<'a>(&self, slot: Slot, key: &'a [u8]) -> Located<'a> {
         let position = self.within(slot, key);

@@ -44,24 +44,23 @@ pub use bounds::{Bounds, KeyPosition};
 pub use founding::NotOrdered;
 pub(crate) use founding::{Founding, RANGES_EACH};
 
-/// One range of an ordered database: an interval of keys, all stored in one slot.
+/// One range of a database that is sharded by key, not by hash. All keys of a range are in one slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Range {
-    /// The keys that the range covers.
     pub bounds: Bounds,
     /// Whether only an operator may join it with the range below.
     pub is_fixed: bool,
-    /// During a split or join, the key to which the range's end is being lowered. At or below its start, the
-    /// range ends.
+    /// During a split or join, the key to which the range's upper bound is being lowered. If that is at or
+    /// below the lower bound, the range disappears.
     pub goal: Option<Bytes>,
     /// The slot's version at the last key removal, per hash partition. An absent key has its partition's
     /// version: with one number for the whole range, any removal would abort every WATCH of an absent key.
     removals: Arc<[u64; REMOVAL_PARTS]>,
 }
 
-/// Which databases are ordered, and the ranges in the slots of a keyspace, served or hidden.
+/// Which databases are sharded by key range, and the range in each slot that this shard stores.
 ///
-/// Invariant: the ranges of served slots do not overlap. Those of hidden slots may overlap any.
+/// Invariant: the ranges of served slots do not overlap. Those of migrating, unserved slots may overlap any.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct RangeTable {
     ordered: u16,
@@ -173,7 +172,8 @@ impl RangeTable {
         hashes.fold(0, u64::wrapping_add)
     }
 
-    /// Hashes the table. The hash is zero without an ordered database, as in the first release.
+    /// Hashes the table. It is zero if no database has key ranges, to match the hash of kvorum's first
+    /// release.
     pub(crate) fn hash(&self) -> u64 {
         self.hash_of(&SlotSet::all())
             .wrapping_add(self.ordered.into())
@@ -188,7 +188,7 @@ impl ServedRanges {
         let bounds = |(slot, range): (Slot, &Range)| (range.bounds.clone(), slot);
         let mut in_order: Vec<_> = ranges.of(served).map(bounds).collect();
         in_order.sort_unstable();
-        // A shard that serves all slots has all ranges, and no stray key.
+        // Pick an unserved slot to stand for other shards' keys. A shard with all slots never needs it.
         let stray = match served.contains(Slot(0)) {
             true => Slot((served.end_of_run(Slot(0)).get() + 1) % SLOT_COUNT),
             false => Slot(0),
@@ -241,16 +241,15 @@ impl Ranges {
         bounds.has(position).then_some((bounds, *slot))
     }
 
-    /// Returns the served ranges in order, with their slots.
     pub fn in_order(&self) -> impl Iterator<Item = (Slot, &Range)> {
         let slots = self.served.in_order.iter().map(|(_, slot)| *slot);
         slots.map(|slot| (slot, &self.table.by_slot[&slot]))
     }
 
-    /// Returns a coverage checksum for `slots`. Splits and joins move keys between slots, so a sweep that
-    /// covers each slot once may still miss or repeat a key. Each range adds a hash of its start and
-    /// subtracts one of its end, and slot 0 closes the ring. So a sweep sums to zero exactly if it covers
-    /// every key once, barring collisions.
+    /// Returns a checksum of the key ranges in `slots`. Splits and joins move keys between slots, so a
+    /// command that visits each slot once may still miss or repeat a key. Each range adds a hash of its start
+    /// and subtracts one of its end, and slot 0 closes the ring. So the checksums of all visits sum to zero
+    /// exactly if they cover every key once, barring collisions.
     pub(crate) fn seam(
         &self,
         database: Option<u8>,
@@ -288,7 +287,6 @@ impl Ranges {
         is_its.then(|| range.removals[at.position.0 as usize % REMOVAL_PARTS])
     }
 
-    /// Sets [`Self::last_removal`] for a key that is in a range.
     pub(crate) fn set_last_removal(&mut self, at: Located<'_>, version: u64) {
         let removals = Arc::make_mut(&mut self.range_mut(at.slot()).removals);
         removals[at.position.0 as usize % REMOVAL_PARTS] = version;
@@ -331,7 +329,6 @@ impl Ranges {
         }
     }
 
-    /// Removes the range of a slot, if it has one.
     pub(crate) fn remove(&mut self, slot: Slot, garbage: &mut Garbage) {
         if let Some(mut sorted) = self.sorted.remove(&slot) {
             Arc::make_mut(&mut self.table).by_slot.remove(&slot);
@@ -339,7 +336,7 @@ impl Ranges {
         }
     }
 
-    /// Updates the served ranges and the stray slot after `slot` became served or hidden.
+    /// Updates the served ranges, and the slot that stands for other shards' keys, after `slot` came or left.
     pub(crate) fn set_served(&mut self, slot: Slot, served: &SlotSet) {
         let stray = self.served.stray;
         let moves_stray = self.table.ordered != 0 && (slot <= stray || served.contains(stray));

@@ -21,7 +21,6 @@ pub(crate) struct Rng {
     logged: u64,
     /// Draws by reads outside the log.
     asked: Cell<u64>,
-    /// Whether a read in the log is running.
     is_logged: bool,
     fixed: Cell<Option<Fixed>>,
     /// Set while a read runs that must draw the same when it is repeated.
@@ -29,12 +28,12 @@ pub(crate) struct Rng {
 }
 
 impl Rng {
-    /// Makes draws use a request's pinned seed from now on, or with `None` the keyspace's state again.
+    /// Makes random draws use a request's fixed seed from now on, or with `None` the keyspace's state again.
     pub(crate) fn fix(&self, fixed: Option<Fixed>) {
         self.fixed.set(fixed);
     }
 
-    /// Advances the counter at the start of a step that may use borrowed keys, so that its draws differ.
+    /// Advances the counter before a request that may use other shards' keys, so that its draws differ.
     pub(crate) fn next_step(&mut self) {
         self.logged += 1;
     }
@@ -75,7 +74,8 @@ impl Rng {
         self.logged | 1 << 61
     }
 
-    /// Returns the counter for a write's draw. A borrowed key's slot version is constant, so steps count.
+    /// Returns the counter for a write's random draw. Normally the slot's version makes draws differ, but it
+    /// does not change for a key borrowed from another shard.
     pub(crate) fn of_write(&self, is_borrowed: bool) -> u64 {
         1 << 62 | if is_borrowed { self.logged } else { 0 }
     }

@@ -23,7 +23,7 @@ const END_STEP_MS: u64 = 1000;
 /// The assumed upper bound on how far one shard's logged clock lags behind another's.
 const CLOCK_LAG_MS_MAX: u64 = SESSION_LIFE_MS_MAX;
 
-/// Why a command was not run under its sequence number.
+/// Why a command in a client session was not run under its sequence number.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NotRun {
     /// The command ran before, with this reply.
@@ -38,23 +38,22 @@ pub enum NotRun {
     BeforeRestore,
     /// No shard issued this token.
     WrongToken,
-    /// The keyspace has no room for another row.
+    /// The keyspace has reached its limit of (slot, session) records.
     TooManyRows,
 }
 
 /// The identity of a command within its session, used to deduplicate retries.
 #[derive(Clone, Copy, Debug)]
 pub struct Once {
-    /// The slot of the command's keys, which stores the session row.
+    /// The slot of the command's keys, in which the reply is stored for retries.
     pub slot: Slot,
     pub token: Token,
-    /// The sequence number that the client gave the command.
     pub sequence: u64,
     /// Distinguishes a retry from a different command with the same sequence number.
     pub command_hash: u64,
 }
 
-/// The sessions of a shard. Methods that change a row also update the sums of its slot.
+/// A shard's client sessions, which deduplicate retries. Changing one also updates its slot's totals.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     locator: Locator,
@@ -62,9 +61,7 @@ pub(crate) struct Sessions {
     next_id: SessionId,
     /// The number of sessions that expire at each whole second. Past seconds may linger.
     open: BTreeMap<UnixMillis, u64>,
-    /// The rows of served slots, sorted by expiry time. Derived.
     expiries: BTreeSet<(UnixMillis, Position, SessionId)>,
-    /// The logical bytes of all rows. Derived.
     bytes: u64,
 }
 
@@ -144,7 +141,7 @@ impl Sessions {
         Some(Token { session, end })
     }
 
-    /// Decides whether a command runs or is a duplicate. `clock` is the step's, and may lag `logged_clock`.
+    /// Decides whether a command is new or a retry. `clock` is the request's, and may lag `logged_clock`.
     pub(crate) fn judge(
         &self,
         once: Once,
@@ -171,7 +168,6 @@ impl Sessions {
         }
     }
 
-    /// Records the reply of a command that has run.
     pub(crate) fn record(&mut self, once: Once, reply: Bytes, slots: &mut Slots, served: &SlotSet) {
         let recorded = Recorded {
             sequence: once.sequence,
@@ -209,7 +205,7 @@ impl Sessions {
         assert!(is_new, "session {session} has a row in slot {slot} already");
     }
 
-    /// Inserts or replaces a row of a hidden slot.
+    /// Inserts or replaces a session's stored replies in a slot that is migrating here.
     pub(crate) fn stage(
         &mut self,
         slot: Slot,
@@ -245,7 +241,6 @@ impl Sessions {
         }
     }
 
-    /// Removes a session's row from a slot. Returns true if the row existed.
     pub(crate) fn remove(&mut self, slot: Slot, session: SessionId, slots: &mut Slots) -> bool {
         let at = self.position(slot, session);
         let Some(row) = self.rows.remove(at, |row| row.session.cmp(&session)) else {
@@ -282,7 +277,7 @@ impl Sessions {
         }
     }
 
-    /// Drops the rows of a hidden slot, whose counters the caller resets.
+    /// Drops the stored replies of a slot that is not served here. The caller resets the slot's counters.
     pub(crate) fn drop_slot(&mut self, slot: Slot, state: &SlotState) {
         self.bytes -= state.row_bytes;
         drop(self.rows.take_slot(slot));
@@ -332,7 +327,7 @@ impl Sessions {
     }
 }
 
-/// Returns how far a session's counter is below the first one since the last restore; 0 if it is not.
+/// Returns how far a session's number is below the first one issued since a restore from backup, or 0.
 fn lead_of_restore(catalog: &Catalog, session: SessionId) -> u64 {
     let count = session.get() % (1 << SESSION_COUNT_BITS);
     catalog.first_session().saturating_sub(count)

@@ -23,7 +23,7 @@ use crate::bugs;
 use crate::limits::STAMP_CELLS;
 use crate::position::Position;
 
-/// The position of a log entry that a replica has fully applied, so it was committed before anybody saw it.
+/// The position of a log entry that a replica has fully applied, and that is therefore committed.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Point {
     pub group: GroupId,
@@ -42,12 +42,12 @@ pub(crate) struct Stamps {
 #[derive(Debug)]
 struct Cells {
     floor: Index,
-    /// The highest stamp.
+    /// The log index of the newest recorded write.
     newest: Index,
     stamps: Box<[Cell]>,
 }
 
-/// One cell of the stamp table. Its stamps (log indexes) are stored as offsets from the table's floor.
+/// One cell of the hash table of keys' last writes. Its log indexes are offsets from the table's first one.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Cell {
     fingerprint: u32,
@@ -55,17 +55,16 @@ pub(crate) struct Cell {
     others: u32,
 }
 
-/// The keys that may have changed since a point.
+/// The keys that may have changed since a given log position.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Since<'a> {
     All,
     None,
-    /// The keys whose stamp in these cells is above the given offset.
+    /// The keys whose last write, as recorded in these cells, is after the given log offset.
     Above(&'a [Cell], u32),
 }
 
 impl Point {
-    /// The length of [`Self::encode`].
     pub const BYTES: usize = 24;
 
     /// Encodes group, term and index, each in little-endian order.
@@ -75,7 +74,6 @@ impl Point {
         std::array::from_fn(|at| numbers[at / 8][at % 8])
     }
 
-    /// Decodes the output of [`Self::encode`].
     #[must_use]
     pub fn decode(bytes: &[u8; Self::BYTES]) -> Self {
         let number = |at: usize| u64::from_le_bytes(bytes.as_chunks().0[at]);
@@ -117,7 +115,7 @@ impl Stamps {
         }
     }
 
-    /// Drops the stamp table, so that every key counts as changed.
+    /// Drops the table of the keys' last writes, so that every key counts as changed.
     pub(crate) fn raise_floor(&mut self, planted: Planted) {
         if !planted.has(bugs::FLOOR_KEPT) {
             self.table.take();

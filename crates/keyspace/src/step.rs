@@ -31,14 +31,14 @@ pub use guard::{Guard, Limit, Pace};
 pub use headroom::Headroom;
 pub(crate) use remote::Remote;
 
-/// The conditions under which a step runs: which keys it may use, and how long it may take.
+/// The conditions for a step (one atomic run of a request): which keys it may use, and for how long.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Terms {
-    /// Which keys the step may use; `None` if it can meet no lock and borrows nothing.
+    /// Which keys the request may use; `None` if no key can be locked or belong to another shard.
     pub reach: Option<Reach>,
-    /// How long the step may take; `None` if it needs no [guard](Guard).
+    /// How long the request may take; `None` if it is so small that it needs no limit.
     pub pace: Option<Pace>,
-    /// Whether a client waits for the step here. If not, a guarded step ends at the first key that it lacks.
+    /// Whether a client waits at this replica. If not, a request with limits stops at its first unusable key.
     pub is_awaited: bool,
 }
 
@@ -61,24 +61,25 @@ pub enum Reach {
     Cluster,
 }
 
-/// Why a step was rolled back.
+/// Why a request was rolled back.
 #[derive(Debug)]
 pub enum TakenBack {
-    /// The step needs keys or answers that it lacks.
+    /// The request needs keys that are locked or in other shards, or answers from other shards.
     Wants(Wants),
-    /// A lender has no memory for the result.
+    /// The shard that owns a borrowed key has no memory for the key's new value.
     NoRoom,
-    /// The result is too large to be sent back to the lender.
+    /// A borrowed key has grown too large to be sent back to the shard that owns it.
     TooLarge,
-    /// The step could not run to its end, and must not stay half done.
+    /// The request could not run to its end, and must not stay half done.
     Abandoned,
     /// The step has exceeded a limit.
     Limit(Limit),
-    /// The step is too long for the event loop, and has left no trace. It must run again at [`Pace::Long`].
+    /// The request is too long for the event loop, and has left no trace. It must run again on another
+    /// thread.
     Long,
 }
 
-/// The state of the running step. Not replicated. It uses cells, since reads have only a shared reference.
+/// The state of the running request. Not replicated. In cells, since reads have only a shared reference.
 #[derive(Default, Debug)]
 pub struct Step {
     reach: Cell<Option<Reach>>,
@@ -88,9 +89,9 @@ pub struct Step {
     is_carried_out: Cell<bool>,
     is_abandoned: bool,
     remote: Option<Box<Remote>>,
-    /// The borrowed keys copied into the directory for writing, with their slot's version at that time.
+    /// Other shards' keys that were copied into the table for writing, with their slot's version at the time.
     visitors: ByName<u64>,
-    /// The databases that the step has flushed in all shards, as a bit mask.
+    /// The databases that the request has flushed in all shards, as a bit mask.
     flushed: u16,
 }
 
@@ -105,9 +106,9 @@ impl Step {
         self.is_carried_out.set(false);
     }
 
-    /// Decides whether the step's result is valid, given its guard's `stop`. Missing keys outrank a limit,
-    /// which they may have caused. A step that is too long runs again regardless, to find the rest of its
-    /// keys.
+    /// Decides whether a request's result is valid; `stop` says which limit it hit, if any. Missing keys are
+    /// reported before a limit, which they may have caused. A request that is too long for the event loop
+    /// runs again regardless, to find the rest of its keys.
     pub(crate) fn end_read(&self, stop: Option<TakenBack>) -> Result<(), TakenBack> {
         self.reach.set(None);
         if stop.is_none() && !self.has_wants() {
@@ -121,7 +122,7 @@ impl Step {
         }
     }
 
-    /// As [`Self::end_read`], then stores the changed borrowed keys in their loans, if the lenders have room.
+    /// As [`Self::end_read`], then keeps the changes to borrowed keys, if their shards have the memory.
     pub(crate) fn end(
         &mut self,
         stop: Option<TakenBack>,
@@ -162,23 +163,22 @@ impl Step {
         self.is_abandoned = true;
     }
 
-    /// Which keys the running command may use; `None` outside of a step.
     #[inline]
     pub fn reach(&self) -> Option<Reach> {
         self.reach.get()
     }
 
-    /// Returns a counter that rises whenever a step needs a key that it cannot use.
+    /// Returns a counter that rises whenever a request needs a key that is locked or in another shard.
     pub fn lacks(&self) -> u64 {
         self.lacks.get()
     }
 
-    /// Returns true if the running step lacks keys or answers, and so will be rolled back.
+    /// Returns true if the running request lacks keys or other shards' answers, and so will be rolled back.
     pub(crate) fn has_wants(&self) -> bool {
         !self.wants.borrow().is_empty()
     }
 
-    /// Records that the step executes a transaction: its WATCHes hold, and it is not a session's retry.
+    /// Records that a transaction really runs: its watched keys are unchanged, and it is not a duplicate.
     pub fn note_carried_out(&self) {
         self.is_carried_out.set(true);
     }
@@ -187,7 +187,7 @@ impl Step {
         self.is_carried_out.get()
     }
 
-    /// Checks that the step can use a key, and records the key as missing if not.
+    /// Checks that the request can use a key, and records the key as missing if it is locked or elsewhere.
     pub(crate) fn need(
         &self,
         name: &[u8],
@@ -211,7 +211,7 @@ impl Step {
         }
     }
 
-    /// Records a missing key, so that the step will be rolled back.
+    /// Records a missing key, so that the request will be rolled back.
     fn want(&self, name: &[u8], needs_value: bool, table: &Table, guard: &Guard) {
         if guard.is_on() && self.wants.borrow().keys.is_empty() {
             match self.finds_all.get() {
@@ -228,7 +228,8 @@ impl Step {
         }
     }
 
-    /// Returns the lenders' answers to `question`. Coverage is counted in slots, so no moving slot is missed.
+    /// Returns the other shards' answers to a query about all keys. Unless they and this shard cover every
+    /// slot, which a migration may prevent, the request is rolled back to ask again.
     pub(crate) fn query_others<'a>(
         &self,
         database: u8,
@@ -249,25 +250,25 @@ impl Step {
         answers
     }
 
-    /// Records that the step flushes one database, or all for `None`, in all other shards.
     pub(crate) fn note_flush(&mut self, database: Option<u8>) {
         self.flushed |= database.map_or(u16::MAX, |database| 1 << database);
     }
 
-    /// Returns true if the step must look for a key among the borrowed keys, not in this shard's table.
+    /// Returns true if a key must be looked up among those borrowed from other shards, not in this one's
+    /// table.
     #[inline]
     pub(crate) fn is_away(&self, at: Located<'_>, served: &SlotSet) -> bool {
         self.reach().is_some() && !served.contains(at.slot()) && !self.visitors.contains_key(at.key)
     }
 
-    /// The version of a borrowed key that this step has removed, which a later burst member may watch.
+    /// Returns the version at which this batch of commands removed a borrowed key. A later one may WATCH it.
     pub(crate) fn removal_of_visitor(&self, at: Located<'_>, table: &Table) -> Option<u64> {
         let came_at = self.visitors.get(at.key)?;
         let removal = table.slots().get(at.slot()).last_removal;
         (removal > *came_at).then_some(removal)
     }
 
-    /// Copies a borrowed key into the table for writing, displacing any key that a slot move has staged.
+    /// Copies a borrowed key into the table for writing, displacing any copy that a migration has put there.
     pub(crate) fn visit(
         &mut self,
         at: Located<'_>,

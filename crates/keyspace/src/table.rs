@@ -37,13 +37,13 @@ pub use scan::Resident;
 pub use slots::Versions;
 pub(crate) use write::{Edited, SavedVersions};
 
-/// The data in a shard's slots, including expired keys and hidden slots.
+/// The data in a shard's slots, including expired keys, and slots that are migrating and not served.
 #[derive(Debug)]
 pub struct Table {
     locator: Locator,
     keys: Directory<Entry>,
     slots: Slots,
-    /// The slots whose keys commands see and change. Other slots are hidden.
+    /// The slots whose keys commands see and change. Other slots may hold keys too, while they migrate.
     served: Arc<SlotSet>,
     sessions: Sessions,
     ranges: Ranges,
@@ -56,7 +56,7 @@ pub struct Table {
     garbage: Garbage,
     meter: Meter,
     prefetched: RefCell<Prefetched>,
-    /// The position of the next bucket for which background upkeep builds a name index.
+    /// The position of the next bucket for which background work builds an index of its keys by name.
     unindexed: Cell<Option<Position>>,
     planted: Planted,
 }
@@ -114,7 +114,7 @@ impl Table {
         }
     }
 
-    /// Plants bugs in this replica, for the simulator.
+    /// Switches on deliberate bugs in this replica, so that the simulator can prove that it finds them.
     pub fn set_planted(&mut self, planted: Planted) {
         self.planted = planted;
     }
@@ -178,7 +178,7 @@ impl Table {
         &mut self.garbage
     }
 
-    /// Borrows the parts needed to decode a loan's parcel, and to free a refused one.
+    /// Borrows the parts needed to decode keys that another shard sends, and to free refused ones.
     pub(crate) fn parcel_tools(&mut self) -> (ParcelTools<'_>, &mut Garbage) {
         let (locator, meter) = (&self.locator, &self.meter);
         (ParcelTools { locator, meter }, &mut self.garbage)
@@ -204,13 +204,13 @@ impl Table {
             .find_guessed(at.position, guess, |entry| entry.compare(at.key))
     }
 
-    /// Returns the version of the last removal from the key's partition of its range, or else from its slot.
+    /// Returns the version of the last removal from the key's slot, or from its hash partition of a key
+    /// range.
     pub(crate) fn last_removal(&self, at: Located<'_>) -> u64 {
         let in_range = self.ranges.last_removal(at, &self.served);
         in_range.unwrap_or_else(|| self.slots.get(at.slot()).last_removal)
     }
 
-    /// Returns how many changes a slot has had.
     pub fn slot_version(&self, slot: Slot) -> u64 {
         self.slots.get(slot).version
     }
@@ -235,7 +235,7 @@ impl Table {
         self.meter.total() + self.bucket_copies() * BUCKET_COPY_UNITS
     }
 
-    /// Returns how many buckets were copied because a view held them.
+    /// Returns how many buckets of keys were copied on write because a snapshot shared them.
     #[must_use]
     pub fn bucket_copies(&self) -> u64 {
         self.keys.copies() + self.sessions.rows().copies()

@@ -33,7 +33,6 @@ pub enum Text<'a> {
     Chunked(&'a Chunks),
 }
 
-/// A value about to be stored.
 #[derive(Clone, Copy, Debug)]
 pub enum Fresh<'a> {
     /// A string that is still to be copied.

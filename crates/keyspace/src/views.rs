@@ -26,14 +26,14 @@ use crate::limits::{VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX};
 use crate::position::Position;
 use crate::storage::{Difference, Directory, Entry, Side, StoredKey};
 
-/// The replicated part of a pinned view.
+/// The replicated metadata of a pinned view: a named snapshot that every replica keeps until it expires.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PinnedItem {
     /// The name, which clients never use twice.
     pub name: Bytes,
-    /// The clock of the entry that pinned the view. Keys that had expired by then are not in it.
+    /// The timestamp of the log entry that took the snapshot. Keys that had expired by then are not in it.
     pub taken: UnixMillis,
-    /// The view is dropped when the logged clock has passed this.
+    /// The snapshot is dropped once a log entry has a later timestamp than this.
     pub end: UnixMillis,
     /// The view's slots, all of which were served here.
     pub slots: Arc<SlotSet>,
@@ -42,7 +42,7 @@ pub struct PinnedItem {
 #[derive(Debug)]
 struct Pinned {
     item: PinnedItem,
-    /// The view's keys; `None` if this replica knows the view from a snapshot, or had no memory for them.
+    /// The view's keys; `None` if this replica started from a later Raft snapshot, or had no memory for them.
     content: Option<Content>,
 }
 
@@ -79,25 +79,25 @@ impl PinnedItem {
     }
 }
 
-/// Why a view cannot be pinned.
+/// Why a named snapshot cannot be taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotPinned {
     Exists,
     TooMany,
 }
 
-/// The keys that were stored when a view was pinned, including those outside the view's slots.
+/// The keys that were stored when a named snapshot was taken, including those outside its slots.
 #[derive(Clone, Copy, Debug)]
 pub struct PinnedKeys<'a> {
     pub(crate) keys: &'a Directory<Entry>,
-    /// The shard's catalog at that time.
+    /// The cluster-wide metadata (settings, users and so on) when the snapshot was taken.
     pub catalog: &'a Arc<Catalog>,
     /// The databases that were ordered at that time, as bits.
     pub ordered: u16,
 }
 
 impl<'a> PinnedKeys<'a> {
-    /// Returns the number of keys, with expired and hidden ones.
+    /// Returns the number of keys, including expired ones and those in slots that were not served.
     pub fn stored_len(self) -> u64 {
         self.keys.len()
     }
@@ -140,23 +140,22 @@ impl<'a> PinnedKeys<'a> {
 #[derive(Default, Debug)]
 pub struct Views {
     pinned: BTreeMap<Bytes, Pinned>,
-    /// The view that the last applied command pinned for a mark (a cluster-wide snapshot). Not replicated.
+    /// The name of the snapshot that the last applied command took for a cluster-wide backup. Not replicated.
     marked: Option<Bytes>,
 }
 
 impl Views {
-    /// Returns the pinned views, by name.
     pub fn items(&self) -> impl Iterator<Item = &PinnedItem> {
         self.pinned.values().map(|pinned| &pinned.item)
     }
 
-    /// Returns a view, with its content if this replica has that.
+    /// Returns the metadata of a named snapshot, with its keys if this replica has them.
     pub(crate) fn get(&self, name: &[u8]) -> Option<(&PinnedItem, Option<PinnedKeys<'_>>)> {
         let Pinned { item, content } = self.pinned.get(name)?;
         Some((item, content.as_ref().map(Content::borrow)))
     }
 
-    /// Returns a copy that shares the views' keys, without the record of the last backup mark.
+    /// Returns a copy that shares the snapshots' keys, but forgets which one was just taken for a backup.
     pub(crate) fn share(&self) -> Self {
         let mut copy = Self::default();
         for Pinned { item, content } in self.pinned.values() {
@@ -165,7 +164,7 @@ impl Views {
         copy
     }
 
-    /// Adds a view from a snapshot. Returns false if it is invalid or repeated.
+    /// Adds a named view that a Raft snapshot lists, without keys. Returns false if invalid or repeated.
     pub(crate) fn load(&mut self, item: &PinnedItem) -> bool {
         (1..=VIEW_NAME_BYTES_MAX).contains(&item.name.len())
             && item.taken <= item.end
@@ -230,7 +229,7 @@ impl Views {
         contents.map(|content| &mut content.keys).collect()
     }
 
-    /// Takes the keys out of all views, to be freed. The views stay known by name, as after a snapshot.
+    /// Takes the keys out of all named snapshots, to be freed. Their names and expiry times stay.
     pub fn take_contents(&mut self) -> impl Send + use<> {
         let contents = self.pinned.values_mut().map(|pinned| pinned.content.take());
         contents.flatten().collect::<Vec<_>>()
@@ -242,7 +241,7 @@ impl Views {
         }
     }
 
-    /// Records that the running command has pinned this view for a mark (a backup point). Only in apply.
+    /// Records that the command being applied has taken the snapshot `view` for a cluster-wide backup.
     pub fn mark(&mut self, view: &[u8]) {
         self.marked = Some(Bytes::copy_from_slice(view));
     }
@@ -254,7 +253,7 @@ impl Views {
         }
     }
 
-    /// Whether nothing was applied since a mark pinned this view. False after loading a later snapshot.
+    /// Returns true if nothing, not even a Raft snapshot, was applied since `view` was taken for a backup.
     pub fn stands_at(&self, view: &[u8]) -> bool {
         self.marked.as_deref() == Some(view)
     }

@@ -19,7 +19,8 @@ impl KeyAccess {
         self.clock.logged()
     }
 
-    /// Returns the clock for TTL replies. Logged reads use the logged clock: a session may store the reply.
+    /// Returns the clock from which replies such as TTL are computed. A read that runs from the Raft log uses
+    /// the log's timestamp, not an estimate of now, since all replicas may store its reply for retries.
     pub fn reading_clock(&self) -> UnixMillis {
         match self.rng.is_logged() {
             true => self.clock(),
@@ -38,7 +39,7 @@ impl KeyAccess {
         clock
     }
 
-    /// Returns the clock that a new expiry time is checked against. Zero in a standby, so nothing expires.
+    /// Returns the clock to check a new expiry time against; zero in a standby cluster, so nothing expires.
     #[inline]
     pub fn new_expiry_clock(&self) -> UnixMillis {
         match self.is_standby() {

@@ -15,7 +15,6 @@ impl KeyAccess {
         self.undo.begin();
     }
 
-    /// Saves a key to the undo log before it is written.
     #[inline]
     pub(super) fn save(&mut self, at: Located<'_>) {
         if self.undo.is_on() {
@@ -62,7 +61,7 @@ impl KeyAccess {
         name
     }
 
-    /// Saves a session row to the undo log before it is written.
+    /// Saves a client session's stored replies in `slot` to the undo log, before they are changed.
     pub(crate) fn save_row(&mut self, slot: Slot, session: SessionId) {
         if self.undo.is_on() {
             let row = self.table.sessions().row(slot, session).cloned();
@@ -80,7 +79,7 @@ impl KeyAccess {
         }
     }
 
-    /// Ends the step, rolling it back if `takes_back`. Copies of borrowed keys are removed either way.
+    /// Ends a request, rolling it back if `takes_back`. Copies of other shards' keys are removed either way.
     pub(crate) fn end_undo(&mut self, takes_back: bool) {
         self.undo.end();
         let mut garbage = Vec::new();

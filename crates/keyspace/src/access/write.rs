@@ -22,7 +22,7 @@ impl KeyAccess {
     /// it absent on every replica.
     pub fn settled(&mut self, at: Located<'_>) -> Option<Found<'_>> {
         let any_expired = self.table.expiries().any_expired(self.expiry_clock());
-        // The expiry index does not cover borrowed keys, so `any_expired` can miss one.
+        // The expiry index omits keys borrowed from other shards, so `any_expired` can miss such a key.
         if (any_expired || self.step.reach().is_some())
             && self.entry(at).is_some_and(|entry| self.is_expired(entry))
         {
@@ -52,7 +52,6 @@ impl KeyAccess {
         assert!(is_new, "a key at {:?} is put in twice", to.position);
     }
 
-    /// Sets or clears the expiry time of an existing key.
     pub fn set_expiry(&mut self, at: Located<'_>, expiry: Option<UnixMillis>) {
         self.begin_write(at);
         self.table.set_expiry(at, expiry);

@@ -49,7 +49,7 @@ impl Lifetime {
 pub struct Edit<'a> {
     collection: Collection,
     tools: Tools<'a>,
-    /// True if a small (listed) hash or set keeps insertion order.
+    /// True if a small hash or set keeps its members in insertion order.
     keeps_order: bool,
     /// Fields that have expired at this time count as absent.
     clock: UnixMillis,
@@ -72,7 +72,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Sets a command's context: whether listed collections keep insertion order, and the clock for expiry.
+    /// Sets whether small hashes and sets keep insertion order, and the clock by which fields expire.
     pub(crate) fn of_command(self, keeps_order: bool, clock: UnixMillis) -> Self {
         Self {
             keeps_order,
@@ -85,12 +85,10 @@ impl<'a> Edit<'a> {
         self.spent
     }
 
-    /// Adds `units` to the command's counted work.
     pub fn count(&mut self, units: u64) {
         self.spent += units;
     }
 
-    /// Returns the cluster's keyed hasher.
     #[must_use]
     pub fn locator(&self) -> &'a Locator {
         self.tools.locator
@@ -106,7 +104,6 @@ impl<'a> Edit<'a> {
         (self.collection, self.tools.garbage, self.is_changed)
     }
 
-    /// Returns the collection with the changes so far.
     #[inline]
     pub fn view(&self) -> CollectionRef<'_> {
         self.collection.view()
@@ -174,7 +171,8 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Begins a splice. Returns the old length, and whether the work of building a new index may be charged.
+    /// Prepares to remove `removed` elements. Returns the old length, and true if a sorted set's member index
+    /// counts as newly built afterwards, so that building it is charged as work.
     #[inline]
     fn begin(&mut self, removed: u64) -> (u64, bool) {
         self.is_changed = true;
@@ -210,7 +208,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Stores member hashes once the collection outgrows the listed form; drops them well below that size.
+    /// Stores member hashes once a hash or set is too large for insertion order; drops them well below that.
     fn maybe_repack(&mut self) {
         let (row, form) = (self.view().row(), self.collection.elements.form());
         let is_short = row.len() <= SMALL_ELEMENTS_MAX && row.bytes() <= LISTED_BYTES_MAX / 2;
@@ -227,14 +225,14 @@ impl<'a> Edit<'a> {
             return;
         }
         let (after, is_small) = (self.view().len(), self.view().is_small());
-        // The index is built when the set stops being small, and dropped only well below that size.
+        // The member index is built when the sorted set grows large, and dropped only well below that size.
         if !is_small && self.collection.index.is_none() {
             let row = self.collection.elements.row();
             self.collection.index = Some(members::index_of(row, &mut self.tools));
         } else if is_small && after <= SMALL_ELEMENTS_MAX / 2 {
             self.collection.index = None;
         }
-        // Charge by the elements alone: replicas may differ in whether they had an index.
+        // Count the work from the elements alone: replicas may differ in whether they had a member index.
         if !is_small {
             let added = after + removed - len;
             let indexed = if is_index_new { after } else { removed + added };
@@ -318,12 +316,11 @@ impl<'a> Edit<'a> {
         (!found.has_expired(clock)).then_some(found)
     }
 
-    /// Sets or clears the expiry time of an existing field.
     pub fn set_expiry(&mut self, field: &[u8], expiry: Option<UnixMillis>) {
         let Some(found) = self.field(field) else {
             return;
         };
-        // One request can name a long field a million times.
+        // Skip the rewrite if nothing changes: one request can name a long field a million times.
         if found.expiry == expiry {
             return self.touch();
         }
@@ -362,7 +359,7 @@ impl<'a> Edit<'a> {
         self.finder.seek(self.view(), member, || hash)
     }
 
-    /// Sorts a hash or set that has just outgrown the listed form.
+    /// Sorts a hash or set by member hash, once it has grown too large to keep insertion order.
     fn sort(&mut self) {
         let unsorted = self.collection.elements.clone();
         let (row, mut all) = (unsorted.row(), Vec::from_iter(unsorted.row().iter()));
@@ -373,7 +370,6 @@ impl<'a> Edit<'a> {
         self.count_lookups(row.len());
     }
 
-    /// Inserts list elements at `index`, in the given order.
     pub fn insert<'e>(&mut self, index: u64, values: impl IntoIterator<Item = &'e [u8]>) {
         let mut values = values.into_iter().peekable();
         let Some(first) = values.next() else {
@@ -389,17 +385,14 @@ impl<'a> Edit<'a> {
         self.spent += more;
     }
 
-    /// Replaces the list element at `index`.
     pub fn replace(&mut self, index: u64, value: &[u8]) {
         self.splice_elements(index, 1, &[item(value)], encoded_len(0, value.len()));
     }
 
-    /// Returns the score of a member of a sorted set.
     pub fn score_of(&self, member: &[u8]) -> Option<f64> {
         self.view().score_of(self.tools.locator, member)
     }
 
-    /// Removes a member of a sorted set. Returns whether it existed.
     pub fn take_scored(&mut self, member: &[u8]) -> bool {
         let score = self.score_of(member);
         if let Some(score) = score {

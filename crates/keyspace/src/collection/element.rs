@@ -45,14 +45,12 @@ impl<'a> Element<'a> {
         }
     }
 
-    /// Returns the bytes of the member or the field.
     #[must_use]
     #[inline]
     pub fn member(&self) -> WordBytes<'a> {
         self.name.bytes()
     }
 
-    /// Returns the keyed hash of the member or the field.
     #[must_use]
     #[inline]
     pub fn hash(&self, locator: &Locator) -> u32 {
@@ -62,7 +60,6 @@ impl<'a> Element<'a> {
         }
     }
 
-    /// Returns true if the element has expired at `clock`.
     #[must_use]
     #[inline]
     pub fn has_expired(&self, clock: UnixMillis) -> bool {

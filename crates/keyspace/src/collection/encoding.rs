@@ -69,7 +69,6 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// Reads bytes that [`put`] or [`Record::put`] has written.
     #[must_use]
     pub fn new(encoded: &'a [u8]) -> Self {
         Self { rest: encoded }

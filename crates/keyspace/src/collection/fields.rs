@@ -23,7 +23,6 @@ pub struct Fields<'a> {
 }
 
 impl<'a> CollectionRef<'a> {
-    /// Returns the fields of a hash that have not expired at `clock`.
     #[inline]
     pub fn fields(self, clock: UnixMillis) -> Fields<'a> {
         Fields { hash: self, clock }
@@ -149,7 +148,7 @@ fn expiry_of(indexed: Element<'_>) -> UnixMillis {
     UnixMillis(u64::from_be_bytes(*expiry))
 }
 
-/// Updates a hash's expiry index after a splice. Returns the number of index elements added or removed.
+/// Updates a hash's expiry index after `fresh` has replaced `gone`. Returns the number of index changes.
 pub(super) fn follow(
     index: &mut Option<Tree>,
     gone: Range<'_>,

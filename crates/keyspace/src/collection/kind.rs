@@ -28,7 +28,8 @@ pub enum Kind {
     Bloom,
 }
 
-/// How a kind uses the tree. A partly received collection must pass `is_element` and `in_order` too.
+/// How one collection type stores and validates its elements. Even a collection that has only partly arrived
+/// from another node must pass `is_element` and `in_order`.
 pub(super) struct Layout {
     kind: Kind,
     name: &'static str,
@@ -38,9 +39,9 @@ pub(super) struct Layout {
     pub(super) inline_bytes_max: usize,
     /// Validates an element from a snapshot or another shard.
     pub(super) is_element: fn(&Locator, Record<'_>) -> bool,
-    /// Checks that two adjacent elements are in order. Skipped for [listed](super::order) ones, or if `None`.
+    /// Checks that two adjacent elements are in order; skipped for small, insertion-ordered hashes and sets.
     pub(super) in_order: Option<fn(Record<'_>, Record<'_>) -> bool>,
-    /// Checks that a collection being received has enough elements for commands to use it.
+    /// Checks that a collection that is arriving in chunks is complete enough for commands to use it.
     pub(super) is_whole: fn(CollectionRef<'_>) -> bool,
     /// Asserts further invariants of a whole collection, for tests.
     pub(super) check: fn(CollectionRef<'_>),
@@ -69,7 +70,7 @@ const LAYOUTS: &[Layout] = &[
         })
     },
     Layout {
-        // The blocks (runs) of one JSON array share a key, so equal keys are allowed.
+        // All blocks of one long JSON array have the same key, so equal keys are allowed.
         in_order: Some(|one, next| one.key <= next.key),
         inline_bytes_max: 2 * INLINE_BYTES_MAX,
         ..by_key(Kind::Json, "ReJSON-RL", Form::Blocks, |_, _| true)

@@ -8,7 +8,6 @@ use crate::position::Locator;
 const ELEMENTS_AT_ONCE: usize = 4096;
 
 impl CollectionRef<'_> {
-    /// Returns the score of a member of a sorted set.
     pub fn score_of(self, locator: &Locator, member: &[u8]) -> Option<f64> {
         let found = match self.members() {
             Some(members) => members.find(Rank::Hash(locator.member_hash(member)), member)?,
@@ -43,7 +42,7 @@ pub(super) fn index_of(row: Row<'_>, tools: &mut Tools<'_>) -> Tree {
     index
 }
 
-/// Updates the index for a splice of its sorted set.
+/// Updates a sorted set's member-to-score index after the elements `fresh` have replaced `gone`.
 pub(super) fn follow(
     index: &mut Tree,
     gone: Range<'_>,

@@ -50,14 +50,14 @@ pub fn arranged(kind: Kind, mut records: Vec<Record<'_>>, keeps_order: bool) -> 
 }
 
 impl CollectionRef<'_> {
-    /// Returns true if this is a hash or set small enough to keep its members in any order.
+    /// Returns true if this is a hash or set small enough to keep insertion order and be searched linearly.
     #[inline]
     pub fn is_listed(self) -> bool {
         let row = self.row();
         matches!(self.kind, Kind::Hash | Kind::Set) && are_listed(row.len(), row.bytes())
     }
 
-    /// Returns where to insert a member of a listed collection: by value among sorted integers, else last.
+    /// Returns where to insert a member of a small hash or set: by value among sorted integers, else last.
     pub(super) fn index_for(self, member: Word<'_>) -> u64 {
         let among_integers = || {
             let new = member.integer().filter(|_| self.kind == Kind::Set)?;
@@ -78,7 +78,7 @@ impl CollectionRef<'_> {
         if row.form().has_hashes() {
             return row.search(Rank::Hash(hash), member);
         }
-        // Only before `Rule::MembersInOrder`: a small collection sorted by hashes that it does not store.
+        // Before `Rule::MembersInOrder`, a small collection is sorted by hashes that it does not store.
         let (mut low, mut high) = (0u64, row.len());
         while let Some(middle) = row.get(low.midpoint(high)).filter(|_| low < high) {
             match (middle.hash(locator), &*middle.member()).cmp(&(hash, member)) {
@@ -90,8 +90,8 @@ impl CollectionRef<'_> {
         Err(low)
     }
 
-    /// Validates an untrusted splice of a listed collection: the result must have no duplicate member, and
-    /// must be sorted if it has outgrown the listed form.
+    /// Validates an untrusted edit of a small, insertion-ordered hash or set: the result must have no
+    /// duplicate member, and must be sorted by hash if it is no longer small.
     pub(super) fn stays_sound(self, locator: &Locator, index: u64, end: u64, fresh: &[u8]) -> bool {
         let (mut before, mut behind) = (Vec::new(), Vec::new());
         self.row().encode(0, index, locator, &mut before);
@@ -106,7 +106,7 @@ impl CollectionRef<'_> {
 }
 
 /// Finds members in one hash or set; valid until a member is added or removed. One request can name a million
-/// members, and a linear search of a listed collection for each would stall the node for seconds.
+/// members, and a linear search of an unsorted collection for each would stall the node for seconds.
 #[derive(Default, Debug)]
 pub struct Finder {
     searches: Cell<u32>,

@@ -8,7 +8,6 @@ use super::element::{Element, Rank};
 use super::encoding::Record;
 use super::word::Word;
 
-/// The length of the score prefix in a record's key.
 pub(super) const SCORE_BYTES: usize = 8;
 
 const SIGN: u64 = 1 << 63;
@@ -40,7 +39,7 @@ pub fn score_of(element: &Element<'_>) -> f64 {
     })
 }
 
-/// Returns the stored form of a rank: the score as an integer if it is one, else the rank's bytes.
+/// Returns the stored form of a score given as its [`rank`]: an integer if it is one, else 8 bytes.
 #[inline]
 pub(super) fn word(rank: u64, bytes: &mut [u8; SCORE_BYTES]) -> Word<'_> {
     let integer = of_rank(rank) as i64;

@@ -53,7 +53,7 @@ const OF_GROUP: u8 = 3;
 /// overflow its counters.
 const COUNTED_MAX: u64 = 1 << 62;
 
-/// The tags that follow a group's number in a key.
+/// The tags that say what a consumer group's element stores. In its key they follow the group's number.
 const CONSUMER: u8 = 0;
 const PENDING: u8 = 1;
 const HELD: u8 = 2;
@@ -241,7 +241,7 @@ impl Pending {
         self.consumer == NOBODY
     }
 
-    /// Returns true if the entry has been idle for at least `idle_ms`. A released entry always has.
+    /// Returns true if the entry has been idle for at least `idle_ms`. Always true after XNACK.
     pub fn is_idle_for(self, idle_ms: u64, now_ms: u64) -> bool {
         self.is_released() || now_ms.saturating_sub(self.delivered_ms) >= idle_ms
     }
@@ -313,7 +313,7 @@ fn within_group(key: &[u8]) -> Option<&[u8]> {
     first_numbers::<1>(key.get(1..)?)?.1.get(1..)
 }
 
-/// Returns the key prefix of a consumer's pending entries, which is also the key of its name.
+/// Returns the key prefix of a consumer's pending entries. The bare prefix stores the consumer's name.
 fn of_consumer(group: u64, consumer: u64) -> Vec<u8> {
     joined(of_group(group, HELD), [consumer])
 }
@@ -404,7 +404,6 @@ impl<'a> Entry<'a> {
         packing::fields_of(&self.element)
     }
 
-    /// Returns the encoded size of the fields and values, in time linear in their number.
     pub fn bytes(self) -> u64 {
         let len_of = |(name, value): (Word<'_>, Word<'_>)| {
             encoded_len(name.bytes().len(), value.bytes().len())
@@ -495,7 +494,6 @@ impl<'a> StreamRef<'a> {
         len_of(&indexes_of(self.row, vec![GROUP]))
     }
 
-    /// Iterates over the consumer groups, sorted by name.
     pub fn groups(self) -> impl Iterator<Item = (&'a [u8], Group)> {
         self.elements(indexes_of(self.row, vec![GROUP]))
             .filter_map(|element| Some((&element.key[1..], Group::read(element.value)?)))
@@ -514,7 +512,6 @@ impl<'a> StreamRef<'a> {
         len_of(&self.consumer_indexes(group))
     }
 
-    /// Returns the consumers of a group in the order of their names.
     pub fn consumers(self, group: u64) -> impl Iterator<Item = (&'a [u8], Consumer)> {
         let Range { start, end } = self.consumer_indexes(group);
         self.row.range(start, end).map(Consumer::of)
@@ -578,14 +575,14 @@ impl<'a> StreamRef<'a> {
         len_of(&self.released_indexes(group))
     }
 
-    /// Returns the released entries of a group in the order of their release, without the first `skipped`.
+    /// Returns a group's entries that XNACK has released, in that order, except the first `skipped`.
     pub fn released(self, group: u64, skipped: u64) -> impl Iterator<Item = (Id, Pending)> {
         let Range { start, end } = self.released_indexes(group);
         let start = start.saturating_add(skipped).min(end);
         self.row.range(start, end).map(Pending::of_released)
     }
 
-    /// The key of the element that lists a pending entry: under its consumer, or among the released ones.
+    /// Returns the key that lists a pending entry: under its consumer, or among those that XNACK released.
     fn listing_of(self, group: u64, id: Id) -> Option<Vec<u8>> {
         let found = self.find(&with_id(of_group(group, PENDING), id))?;
         Some(match numbers(found.value)? {
@@ -602,7 +599,6 @@ impl<'a> StreamRef<'a> {
         self.row.range(indexes.start, indexes.end).map(record_of)
     }
 
-    /// Panics unless the stream is consistent; O(n log n), for tests.
     pub(crate) fn check(self) {
         let head = self.head();
         assert!(self.is_sound(), "parts of a stream do not agree: {head:?}");
@@ -657,7 +653,7 @@ impl<'a> StreamRef<'a> {
         (do_agree && held == owned).then(|| 2 * (names.len() + pending.len()) as u64)
     }
 
-    /// Counts a group's released entries. Returns `None` if one lacks its matching pending element.
+    /// Counts a group's entries that XNACK has released. Returns `None` if one of them is not also pending.
     fn count_of_released(self, group: u64) -> Option<usize> {
         let is_stored = |(key, value): &(Vec<u8>, Vec<u8>)| {
             self.find(key).is_some_and(|found| found.value == value)

@@ -41,7 +41,7 @@ pub use row::{PIECE_ELEMENTS_MAX, Range, Row};
 pub(crate) use splice::Tools;
 pub(crate) use sums::Sums;
 
-/// The most elements in a tree of one leaf. No other leaf has more.
+/// The most elements in a tree that is a single leaf. The leaves of larger trees never hold more.
 const ROOT_ELEMENTS_MAX: u64 = 128;
 
 /// How many children an inner node has at most.
@@ -130,7 +130,7 @@ impl Tree {
     }
 
     /// Defragments by moving the next nodes to new allocations. Returns true when finished. `first` is the
-    /// number of this tree's first element in the pass's running count.
+    /// number of the collection's elements in earlier trees.
     pub(crate) fn compact(&mut self, first: u64, pass: &mut Compaction) -> bool {
         self.root.compact(first, pass)
     }
@@ -143,7 +143,7 @@ impl Tree {
 }
 
 /// Frees up to `steps` inner nodes, and returns the unused steps. A node that another tree shares costs no
-/// step: a copied path has dozens of those for each node of its own.
+/// step: after a copy-on-write, each copied node has dozens of shared children.
 pub(crate) fn free(garbage: &mut Vec<Node>, mut steps: usize) -> usize {
     while steps > 0
         && let Some(node) = garbage.pop()
@@ -231,7 +231,6 @@ impl Child {
         1 + inner.map(Self::inner_nodes).sum::<usize>()
     }
 
-    /// See [`Tree::compact`].
     fn compact(&mut self, mut first: u64, pass: &mut Compaction) -> bool {
         let (count, end) = (self.sums.count, first + self.sums.count);
         if end <= pass.elements_done {

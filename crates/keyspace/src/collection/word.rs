@@ -36,7 +36,7 @@ pub enum Word<'a> {
     Integer(i64),
 }
 
-/// The bytes of a word, as clients see them.
+/// The bytes of a member, field or value as clients see them; an integer is formatted in decimal.
 #[derive(Clone, Copy)]
 pub enum WordBytes<'a> {
     /// Text borrowed from a leaf or a request.

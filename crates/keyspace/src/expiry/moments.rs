@@ -15,7 +15,7 @@ pub(super) type Moment = (UnixMillis, Position);
 
 const RUN_MOMENTS_MAX: usize = 128;
 
-/// The number of items by which a run's capacity grows at a time.
+/// The number of items by which one sorted vector of expiry times grows at a time.
 const GROWTH_MOMENTS: usize = 8;
 
 /// Sorted runs of expiry times. Each run's map key is an upper bound of its items, and is below all items of
@@ -93,7 +93,6 @@ impl Moments {
         }
     }
 
-    /// Frees about `limit` items.
     pub(super) fn discard(&mut self, limit: usize) {
         for _ in 0..limit.div_ceil(RUN_MOMENTS_MAX / 4) {
             self.0.pop_first();

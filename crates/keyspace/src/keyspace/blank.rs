@@ -8,7 +8,7 @@ use crate::fences::FenceTable;
 use crate::views::Views;
 
 impl<D: Default> Keyspace<D> {
-    /// Creates an empty keyspace with this one's secret, level and catalog. It serves all slots.
+    /// Creates an empty keyspace for all slots, with this one's hash secret, feature level and settings.
     #[must_use]
     pub fn blank(&self) -> Self {
         let access = KeyAccess::new(self.table().blank());
@@ -17,14 +17,14 @@ impl<D: Default> Keyspace<D> {
         blank
     }
 
-    /// Copies a shard's level, catalog and memory limits into this [blank](Self::blank) keyspace.
+    /// Copies a shard's feature level, cluster metadata and memory limits into this scratch keyspace.
     pub fn take_rules_of(&mut self, shard: &Self) {
         (self.access.level, self.access.catalog) = (shard.level(), Arc::clone(shard.catalog()));
         self.set_ceiling(shard.guard().blank_ceiling(shard.table()));
         self.set_own_headroom(shard.own_headroom());
     }
 
-    /// Copies an unexpired key of a shard into this [blank](Self::blank) keyspace. A large value is shared.
+    /// Copies an unexpired key of a shard into this scratch keyspace. A large value is shared.
     pub fn copy_key_of(&mut self, shard: &Self, name: &[u8]) {
         let entry = shard
             .get(name)

@@ -28,14 +28,14 @@ impl<D> Keyspace<D> {
         self.table().len_of(database, slots, self.expiry_clock())
     }
 
-    /// The stored keys from a position on: all of one database, and few of the others if that one is small.
+    /// Iterates over the stored keys from `from` on. It yields all keys of `database`, and may yield others.
     pub fn candidates(
         &self,
         database: u8,
         from: Position,
     ) -> Box<dyn Iterator<Item = StoredKey<'_>> + '_> {
         let table = self.table();
-        // With fewer keys than slots, a walk over all keys is the shorter one.
+        // With fewer keys than slots, visiting all keys is quicker than skipping slot by slot.
         let is_large = table.stored_len() > u64::from(SLOT_COUNT);
         match is_large && !table.is_only(database) && self.follows(Rule::ListingSkipsSlots) {
             true => Box::new(table.keys_in_slots_of(database, from)),
@@ -87,8 +87,8 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// Makes a database ordered. The step must be allowed to reach all shards, since `question` is sent to
-    /// the others. A step that lacks their answers is rolled back, whatever this returns.
+    /// Switches an empty database from hash slots to sorted key ranges. `question` asks the other shards if
+    /// they hold keys of it; until they have answered, the request is rolled back whatever this returns.
     pub fn order_database(&mut self, database: u8, question: &[u8]) -> Result<(), NotOrdered> {
         if self.ranges().is_ordered(database) {
             return Ok(());
@@ -121,7 +121,7 @@ impl<D> Keyspace<D> {
         Ok(())
     }
 
-    /// Applies this shard's part of ordering a database. Any keys that the database has here are expired.
+    /// Applies this shard's part of switching a database to key ranges. Any keys it has here are expired.
     pub(super) fn found_ranges(&mut self, founding: Founding) {
         let served = Arc::clone(self.served());
         self.remove_database(founding.database(), &served);

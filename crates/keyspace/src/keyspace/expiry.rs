@@ -10,7 +10,7 @@ impl<D> Keyspace<D> {
         self.access.clock.advance(clock);
     }
 
-    /// Sets the milliseconds since the clock was logged. Otherwise TTL would stand still on an idle shard.
+    /// Sets the time since the last entry's timestamp. Otherwise TTL replies would freeze on an idle shard.
     pub fn set_since_clock(&mut self, since_clock_ms: u64) {
         self.access.clock.set_elapsed(since_clock_ms);
     }
@@ -21,19 +21,19 @@ impl<D> Keyspace<D> {
         self.access.clock.steadied(now)
     }
 
-    /// Sets this replica's wall clock, which only a planted bug reads.
+    /// Sets this replica's wall clock, which only a deliberate bug for tests reads.
     #[cfg(any(debug_assertions, feature = "planted"))]
     pub fn set_local_clock(&mut self, clock: UnixMillis) {
         self.access.clock.wall = clock;
     }
 
-    /// Returns the logged clock, even in a step that runs at a pinned time. Sessions and fences expire by
-    /// this clock, since their records may have been removed already.
+    /// Returns the newest timestamp in the applied log, even while a request is rerun at an earlier time.
+    /// Sessions and fencing tokens expire by this clock, since their records may have been removed already.
     pub fn logged_clock(&self) -> UnixMillis {
         self.access.step.logged_clock().unwrap_or(self.clock())
     }
 
-    /// Returns the earliest expiry time of any key, field, session row, pinned view or fence.
+    /// Returns the earliest expiry time of any key, field, client session, named snapshot or fencing token.
     pub fn next_expiry(&self) -> Option<UnixMillis> {
         let table = self.table();
         let key = table.expiries().next().filter(|_| !self.is_standby());
@@ -55,9 +55,9 @@ impl<D> Keyspace<D> {
             .is_some_and(|first| first < self.clock().min(self.expiry_clock()))
     }
 
-    /// Removes expired views, and up to `limit` each of expired keys, fields, session rows and fences.
-    /// Returns the number of keys and rows. Only in apply, between two log entries, and at least once for
-    /// each entry.
+    /// Removes expired named snapshots, and up to `limit` each of expired keys, fields, session records and
+    /// fencing tokens. Returns the number of keys and session records. Call it only between applying two log
+    /// entries, and at least once for each entry.
     pub fn remove_expired(&mut self, limit: usize) -> usize {
         let keys = self.access.remove_expired_keys(limit);
         let (clock, table) = (self.clock(), &mut self.access.table);

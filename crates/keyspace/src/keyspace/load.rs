@@ -19,7 +19,6 @@ use crate::snapshot::view::{Item, KeyItem, MetaItem, SlotItem};
 use crate::storage::{Entry, directory};
 use crate::value::ValueRef;
 
-/// The error for items that do not form a valid snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LoadError {
     what: String,
@@ -37,7 +36,7 @@ fn refuse<T>(what: impl Into<String>) -> Result<T, LoadError> {
     Err(LoadError { what: what.into() })
 }
 
-/// Builds a keyspace from the items of a view, in their order.
+/// Builds a keyspace from the items of a snapshot, in their order.
 #[derive(Debug)]
 pub struct Loader {
     keyspace: Keyspace,
@@ -53,7 +52,7 @@ pub struct Loader {
     run: Vec<directory::Item<Entry>>,
     run_weight: Weight,
     highest: Option<Position>,
-    /// The encoded loans. They are loaded last: a lock needs its keys.
+    /// The encoded keys and locks of cross-shard requests. They are loaded last: a lock needs its keys.
     loans: Vec<u8>,
 }
 
@@ -74,7 +73,6 @@ impl Loader {
         }
     }
 
-    /// Returns the memory of the keyspace so far.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.keyspace.memory_bytes() + self.run_weight.bytes
@@ -99,7 +97,6 @@ impl Loader {
         }
     }
 
-    /// Returns the keyspace, or fails if items are missing.
     pub fn finish<D: Default>(mut self) -> Result<Keyspace<D>, LoadError> {
         if !self.has_meta {
             return refuse("no meta item");
@@ -254,7 +251,7 @@ impl Loader {
         Ok(())
     }
 
-    /// Ends the open collection. It must be complete, unless its slot is hidden and still migrating.
+    /// Ends the collection being loaded. It must be complete, unless its slot is still migrating here.
     fn close_collection(&mut self) -> Result<(), LoadError> {
         let Some(key) = self.collection.take() else {
             return Ok(());

@@ -14,12 +14,12 @@ use crate::position::Name;
 use crate::storage::Entry;
 
 impl<D> Keyspace<D> {
-    /// Estimates the work of one step of a loan on this shard, or of encoding its keys.
+    /// Estimates the work of sending, receiving or applying the keys that one shard lends to another.
     pub fn loan_units(&self, id: LoanId) -> u64 {
         self.loans().units(id, self.table().stored_len())
     }
 
-    /// Locks the keys for a loan, if all of them are served here and unlocked. Only in apply.
+    /// Applies a log entry that locks keys for another shard's request, if all are served here and unlocked.
     pub fn lend(&mut self, id: LoanId, since: LockedAt, wants: Wants, run: RunTrial<D>) {
         if !self.table().locks().is_free(id, &wants) || !self.table().can_lend(&wants) {
             return;
@@ -46,7 +46,7 @@ impl<D> Keyspace<D> {
         valued.filter_map(|(name, _)| Some((name, self.bytes_of(name)?)))
     }
 
-    /// Encodes the parcel that sends a lock's keys to the home shard, with the answers to the home's queries.
+    /// Encodes the locked keys for the shard that borrows them, with answers to its queries about all keys.
     pub fn pack_lent(&self, lock: &Lock, answer: impl Fn(&[u8]) -> Vec<u8>) -> Bytes {
         let find = |name: &[u8]| {
             let entry = self.entry(self.locate(name));
@@ -56,7 +56,8 @@ impl<D> Keyspace<D> {
         lock.pack(self.clock(), self.served(), self.locator(), answer, find)
     }
 
-    /// Receives a chunk of a lender's parcel; the last opens the loan. Only in apply, in the loan's term.
+    /// Applies a log entry with a chunk of the keys that another shard lends to this one. After the last
+    /// chunk commands may use the keys. Call it only in the Raft term in which the keys were requested.
     ///
     /// A shard without slots borrows nothing: it may be retired at any moment, and changes would be lost.
     pub fn borrow(&mut self, id: LoanId, lender: GroupId, since: LockedAt, chunk: &ParcelChunk) {
@@ -76,20 +77,20 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// Closes a loan: its borrowed keys can no longer be used. Only in apply.
+    /// Applies a log entry after which commands can no longer use the keys borrowed from a shard under `id`.
     pub fn close_loan(&mut self, id: LoanId) {
         let garbage = self.access.table.garbage_mut();
         self.access.borrows.close(id, garbage);
     }
 
-    /// Closes all loans at the start of a Raft term, since the new primary knows none of them. Only in apply.
+    /// Ends the use of all borrowed keys when a new Raft term is applied: the new primary does not know them.
     pub fn close_loans(&mut self) {
         for id in self.loans().borrowed().keys().copied().collect::<Vec<_>>() {
             self.close_loan(id);
         }
     }
 
-    /// Encodes the parcel that returns a closed loan's changes to the lender. For `None` it has no changes.
+    /// Encodes the changes to borrowed keys for the shard that owns them. For `None` there are no changes.
     pub fn pack_returned(&self, loan: Option<&Borrowed>) -> Bytes {
         let nothing = Parcel::default();
         let parcel = loan.map_or(&nothing, |loan| &loan.parcel);
@@ -98,7 +99,8 @@ impl<D> Keyspace<D> {
             .into()
     }
 
-    /// Receives a chunk of the home's return parcel; the last applies all changes and unlocks. Only in apply.
+    /// Applies a log entry with a chunk of another shard's changes to the keys that it borrowed. The last
+    /// chunk makes all changes visible, and unlocks the keys.
     pub fn take_back(
         &mut self,
         id: LoanId,
@@ -150,13 +152,13 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// Drops a closed loan once the lender has applied its return. Only in apply.
+    /// Applies a log entry that drops borrowed keys, once the shard that owns them has applied their changes.
     pub fn forget_loan(&mut self, id: LoanId) {
         let garbage = self.access.table.garbage_mut();
         self.access.borrows.forget(id, garbage);
     }
 
-    /// Loads the next loan of a snapshot, after all keys.
+    /// Loads a snapshot's next record of keys lent to or borrowed from another shard. Call it after all keys.
     pub(super) fn load_loan(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
         let (tools, _) = self.access.table.parcel_tools();
         let fits = match StoredLoan::read(reader, tools)? {

@@ -22,12 +22,12 @@ impl<D> Keyspace<D> {
         self.table().spent()
     }
 
-    /// Sets the limit on logical bytes that a log entry carries, before the entry's first command.
+    /// Sets the memory limit that the primary wrote into a log entry, before the entry's first command.
     pub fn set_ceiling(&mut self, bytes: Option<u64>) {
         self.access.guard.memory.ceiling = bytes;
     }
 
-    /// Sets the free memory (headroom) that a log entry carries, before the entry's first command.
+    /// Sets the free memory that the primary wrote into a log entry, before the entry's first command.
     pub fn set_logged_headroom(&mut self, headroom: Headroom) {
         self.access.guard.logged_headroom = headroom;
     }
@@ -38,7 +38,6 @@ impl<D> Keyspace<D> {
         self.access.effects.event_bytes_max = Some(headroom.step_bytes / EVENT_COPIES);
     }
 
-    /// See [`Self::set_own_headroom`].
     pub fn own_headroom(&self) -> Headroom {
         self.guard().own_headroom
     }
@@ -55,7 +54,8 @@ impl<D> Keyspace<D> {
         self.logical_bytes() >= memory.ceiling() && !memory.is_admitted
     }
 
-    /// Suspends out-of-memory refusals until [`Self::as_one`] ends, if the level has [`Rule::WholeSteps`].
+    /// Suspends out-of-memory refusals until [`Self::as_one`] ends, so that a script or transaction is not
+    /// cut short. Has no effect before [`Rule::WholeSteps`].
     pub fn admit(&mut self) {
         self.access.guard.memory.is_admitted = self.follows(Rule::WholeSteps);
     }
@@ -68,8 +68,8 @@ impl<D> Keyspace<D> {
         self.access.guard.memory.is_admitted = was_admitted;
     }
 
-    /// Returns the size limit for a reply that a session stores while memory is full: a short reply, plus the
-    /// bytes that the command has freed.
+    /// Returns the size limit for a reply that is stored for retries while memory is full: a short reply,
+    /// plus the bytes that the command has freed since the data had `bytes_before`.
     pub fn room_since(&self, bytes_before: u64) -> usize {
         let room = (bytes_before + SHORT_REPLY_BYTES).saturating_sub(self.logical_bytes());
         usize::try_from(room).unwrap_or(usize::MAX)
@@ -124,7 +124,7 @@ impl<D> Keyspace<D> {
         saved_bytes * u64::from(self.follows(Rule::PackedSizes))
     }
 
-    /// Removes a key if it is served, unlocked and at this version. Returns whether it did. Only in apply.
+    /// Applies the eviction of a key, if it is served here, unlocked and still at `version`. True if removed.
     pub fn evict(&mut self, name: &[u8], version: u64) -> bool {
         let at = self.locate(name);
         self.meter().on_lookups(1);

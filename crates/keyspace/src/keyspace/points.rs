@@ -7,7 +7,7 @@ use crate::bugs;
 use crate::stamps::{Point, Since};
 
 impl<D> Keyspace<D> {
-    /// Attributes the following changes to the log entry at `index`. Only in apply.
+    /// Records that the following changes are made by applying the log entry at `index`.
     pub fn begin_entry(&mut self, index: Index) {
         self.access.table.stamps.begin_entry(index);
     }
@@ -17,13 +17,12 @@ impl<D> Keyspace<D> {
         self.access.table.stamps.end_entry(applied);
     }
 
-    /// Returns the log position of the last fully applied entry.
     pub fn point(&self) -> Point {
         self.table().stamps.applied()
     }
 
-    /// Returns a test of whether a key may have changed after `point`. An expired key or field that is still
-    /// stored counts as changed: it has vanished without a write.
+    /// Returns a predicate that says whether a key may have changed after the log position `point`. An
+    /// expired key or field that is still stored counts as changed: it has vanished without a write.
     pub fn changes_since(&self, point: Point) -> impl Fn(&[u8]) -> bool {
         let (table, clock) = (self.table(), self.expiry_clock());
         let since = table.stamps.since(point, table.planted());

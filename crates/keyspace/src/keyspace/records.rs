@@ -16,23 +16,23 @@ use crate::sessions::{NotRun, Once, Token};
 use crate::views::{NotPinned, PinnedItem, PinnedKeys};
 
 impl<D> Keyspace<D> {
-    /// Returns the catalog, or this shard's copy.
+    /// Returns this shard's copy of the cluster-wide metadata: settings, users, functions, index definitions.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.access.catalog
     }
 
-    /// Returns true if the shard is closed to clients, by a row of the catalog.
+    /// Returns true if the shard refuses clients, because the cluster is a standby or is switching to one.
     #[inline]
     pub fn is_closed(&self) -> bool {
         self.catalog().is_closed() && self.follows(Rule::Standby)
     }
 
-    /// Installs `rows` as the next version of the original catalog; false if too large. Only in apply.
+    /// Applies `rows` as the next version of the original cluster-wide metadata; false if they are too large.
     pub fn revise_catalog(&mut self, rows: &Rows) -> bool {
         self.take_catalog(&self.catalog().encode_next(rows, self.clock()))
     }
 
-    /// Installs a catalog if it is newer. Returns false if the bytes are malformed. Only in apply.
+    /// Applies a copy of the cluster-wide metadata if it is newer. Returns false if the bytes are malformed.
     pub fn take_catalog(&mut self, encoded: &[u8]) -> bool {
         self.meter().on_bytes(encoded.len());
         let Some(catalog) = Catalog::decode(encoded) else {
@@ -40,14 +40,13 @@ impl<D> Keyspace<D> {
         };
         if catalog.version() > self.catalog().version() {
             self.access.catalog = Arc::new(catalog);
-            // Promoting a standby lets keys expire.
+            // Count every key as changed: promoting a standby cluster lets keys expire.
             let planted = self.table().planted();
             self.access.table.stamps.raise_floor(planted);
         }
         true
     }
 
-    /// Opens a session. Returns `None` if too many are open.
     pub fn open_session(&mut self, life_ms: u64) -> Option<Token> {
         let (clock, access) = (self.clock(), &mut self.access);
         access.table.open_session(clock, life_ms, &access.catalog)
@@ -59,7 +58,6 @@ impl<D> Keyspace<D> {
         sessions.judge(once, self.clock(), self.logged_clock(), self.catalog())
     }
 
-    /// Records the reply of a command that was run.
     pub fn record(&mut self, once: Once, reply: Bytes) {
         self.access.save_row(once.slot, once.token.session);
         self.table_mut().record(once, reply);
@@ -69,7 +67,7 @@ impl<D> Keyspace<D> {
         self.fences.rows()
     }
 
-    /// Checks a write's fencing token `number` against the fence. Only in apply.
+    /// Checks a write's fencing token `number` against the current one, while the write is being applied.
     pub fn passes(&self, end: UnixMillis, name: &[u8], number: u64) -> Result<(), Fenced> {
         let stands = self.fences.number(end, name).ok_or(Fenced::Absent)?;
         let verdict = match end >= self.logged_clock() {
@@ -83,20 +81,20 @@ impl<D> Keyspace<D> {
         verdict
     }
 
-    /// Creates a fence, or raises it to `number`. A fence is never lowered. Only in apply.
+    /// Applies a command that creates the fencing token `name` or raises it to `number`. It is never lowered.
     pub fn raise_fence(&mut self, end: UnixMillis, name: &[u8], number: u64) -> Result<(), Fenced> {
         let (clock, logged_clock) = (self.clock(), self.logged_clock());
         self.fences.raise(end, name, number, clock, logged_clock)
     }
 
-    /// Returns `None` if no such view is pinned, else whether this replica has the view's keys.
+    /// Returns `None` if no snapshot is named `view`, else whether this replica has that snapshot's keys.
     #[must_use]
     pub fn shows(&self, view: &[u8]) -> Option<bool> {
         self.views.get(view)?;
         Some(self.content_of(view).is_some())
     }
 
-    /// Returns a pinned view with its keys, if this replica has them.
+    /// Returns the snapshot named `view` with its keys, if this replica has them.
     pub fn content_of(&self, view: &[u8]) -> Option<(&PinnedItem, PinnedKeys<'_>)> {
         let (item, mut content) = self.views.get(view)?;
         if self.has_planted(bugs::VIEW_TAKEN_ANEW) {
@@ -105,13 +103,14 @@ impl<D> Keyspace<D> {
         Some((item, content?))
     }
 
-    /// Pins a named view of the current state of `slots`. Only in apply.
+    /// Applies a command that takes a named snapshot of `slots`, which is kept for `life_ms`.
     pub fn pin(&mut self, name: &[u8], slots: SlotSet, life_ms: u64) -> Result<(), NotPinned> {
         let (keys, clock) = (current_keys(&self.access), self.clock());
         self.views.pin(name, slots, keys, clock, life_ms)
     }
 
-    /// Records that the shard has left its backup mark. Called before a command or a move step is applied.
+    /// Records that the shard is no longer in the state of its last backup snapshot. Called before a command
+    /// or a part of a slot migration is applied.
     #[inline]
     pub fn leave_mark(&mut self) {
         if !self.has_planted(bugs::MARK_SURVIVES_WRITES) {
@@ -119,12 +118,12 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// Keeps a view for at least `life_ms` from now. Returns whether it exists. Only in apply.
+    /// Applies a command that keeps a named snapshot for at least `life_ms` more. Returns whether it exists.
     pub fn keep_pinned(&mut self, name: &[u8], life_ms: u64) -> bool {
         self.views.extend(name, self.access.clock(), life_ms)
     }
 
-    /// Drops a view, whose memory is freed later. Returns whether it existed. Only in apply.
+    /// Applies a command that drops a named snapshot, to be freed later. Returns whether it existed.
     pub fn unpin(&mut self, name: &[u8]) -> bool {
         self.views.unpin(name, self.access.table.garbage_mut())
     }

@@ -63,20 +63,20 @@ impl<D: Default> Keyspace<D> {
         View::new(meta, catalog, table)
     }
 
-    /// Takes a view of these slots, served or hidden. O(1) for each run of slots.
+    /// Takes a copy-on-write snapshot of these slots, served or not. O(1) for each range of adjacent slots.
     #[must_use]
     pub fn freeze(&self, slots: &SlotSet) -> Frozen {
         Frozen::new(slots, self.table(), self.fences.rows(), self.catalog())
     }
 
-    /// Frees a view in bounded steps: it may be the last holder of the keys that were removed since.
+    /// Frees a snapshot in bounded steps: it may be the last holder of the keys that were removed since.
     pub fn let_go(&mut self, view: Frozen) {
         view.into_garbage(self.table_mut().garbage_mut());
     }
 
-    /// Applies a change to one of these hidden slots. Only in apply. Returns false, and changes nothing, for
-    /// any other slot, for invalid data, for a key that is newer than its slot, or if a slot's version would
-    /// fall.
+    /// Applies a change to one of `slots`, which are migrating here and not served yet. Returns false, and
+    /// changes nothing, for any other slot, for invalid data, for a key that is newer than its slot, or if a
+    /// slot's version would fall.
     pub fn stage(&mut self, slots: &SlotSet, change: Change<'_>) -> bool {
         let table = &mut self.access.table;
         let awaits = |slot: Slot, served: &SlotSet| {
@@ -127,17 +127,17 @@ impl<D: Default> Keyspace<D> {
         }
     }
 
-    /// Returns true if the keyspace holds pinned views, or views that it has yet to free.
+    /// Returns true if the keyspace holds named snapshots, or dropped data that it has yet to free.
     pub fn has_views(&self) -> bool {
         self.views.items().next().is_some() || self.table().has_garbage()
     }
 
-    /// Builds the data of a `Summary` (crate `shard`): a stand-in that the node keeps while another thread
-    /// has the keyspace. Only speculative reads run on it.
+    /// Builds a stand-in that the event loop keeps while another thread applies a long command to the
+    /// keyspace (`Summary` in crate `shard`). Only optimistic reads, which are validated later, run on it.
     ///
-    /// The stand-in has the same counts, slots, ranges and pinned views, an outline of the loans, and no
-    /// expiry index. It has keys only if `shows_keys`; then it is a view, and each write to the real keyspace
-    /// copies what it changes.
+    /// It has the same counts, slots, ranges and named snapshots, knows which keys are locked, and has no
+    /// expiry index. It has keys only if `shows_keys`; then each write to the real keyspace copies what it
+    /// changes.
     #[must_use]
     pub fn for_summary(&self, shows_keys: bool) -> Self {
         let mut access = KeyAccess {

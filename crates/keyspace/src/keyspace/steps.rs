@@ -14,8 +14,7 @@ use crate::step::{Limit, Pace, Reach, TakenBack, Terms};
 use crate::storage::Entry;
 
 impl<D> Keyspace<D> {
-    /// Runs commands as one atomic step. On an error it was rolled back, and its reply is void. Only in
-    /// apply.
+    /// Runs commands of a log entry atomically. On an error they were rolled back, and their reply is void.
     pub fn step(
         &mut self,
         terms: impl Into<Terms>,
@@ -53,12 +52,12 @@ impl<D> Keyspace<D> {
         result
     }
 
-    /// As [`Keyspace::step`], with the remote keys of these loans. Then it closes the loans, unless the step
-    /// is handed to another thread. Only in apply.
+    /// As [`Keyspace::step`], where commands on other shards' keys get the replies that those shards sent
+    /// with `loans`. Then it releases the keys, unless the request moves to another thread.
     ///
     /// # Errors
-    /// If the step was rolled back. Its wants then hold the commands to try in the next round trip, and the
-    /// keys whose values must be sent.
+    /// If the request was rolled back. The error then lists the commands to send to those shards next, and
+    /// the keys whose values they must send.
     pub fn step_with_remote(
         &mut self,
         terms: impl Into<Terms>,
@@ -93,7 +92,7 @@ impl<D> Keyspace<D> {
         result
     }
 
-    /// Runs a read as one step. After an error its reply is void.
+    /// Runs a read under the limits in `terms`. After an error its reply is void.
     pub fn read_step(&self, terms: Terms, read: impl FnOnce()) -> Result<(), TakenBack> {
         let (step, effects) = (self.current_step(), self.effects());
         let (calls, lookups) = (effects.calls_len(), effects.lookups());
@@ -116,13 +115,13 @@ impl<D> Keyspace<D> {
         self.guard().end(self.table())
     }
 
-    /// Returns the size limit for a reply that is held in memory `copies` times, or `None` if unguarded.
+    /// Returns the size limit for a reply that is held in memory `copies` times; `None` if no limits apply.
     pub fn reply_room(&self, copies: u64) -> Option<usize> {
         let setting = self.catalog().limits().reply_bytes;
         (self.guard()).reply_room(setting.min(self.reply_headroom() / copies))
     }
 
-    /// Stops the step because a reply exceeds [`Self::reply_room`].
+    /// Aborts the running request because a reply exceeds [`Self::reply_room`].
     pub fn lacks_reply_room(&self, copies: u64) {
         let is_memory = self.reply_headroom() / copies < self.catalog().limits().reply_bytes;
         let limit = if is_memory {
@@ -133,14 +132,14 @@ impl<D> Keyspace<D> {
         self.guard().stop_reply(limit);
     }
 
-    /// Stops a guarded step whose reply has grown too long.
+    /// Aborts the running request if it runs under limits and its reply has grown too long.
     #[inline]
     pub fn check_reply(&self, replies: &Replies<'_>) {
         let (guard, setting) = (self.guard(), self.catalog().limits().reply_bytes);
         let Some(room) = guard.reply_room(setting) else {
             return;
         };
-        // Check memory first, so that no other thread is given a reply that is known not to fit.
+        // Check memory first, so that a request whose reply cannot fit is not rerun on another thread.
         let headroom = self.reply_headroom();
         if replies.memory_bytes() as u64 > headroom
             && (headroom < setting || replies.size() as u64 <= setting)
@@ -155,21 +154,20 @@ impl<D> Keyspace<D> {
         self.guard().reply_headroom(self.catalog(), self.table())
     }
 
-    /// Returns true if the running step can be rolled back.
     pub fn is_undoable(&self) -> bool {
         self.access.undo.is_on()
     }
 
-    /// Marks the running step for rollback.
+    /// Marks the running request for rollback.
     ///
     /// # Panics
-    /// If the step has no undo log: only a shard with loans, or without all slots, keeps one.
+    /// If there is no undo log: a shard keeps one only if it lends or borrows keys, or lacks some slots.
     pub fn abandon_step(&mut self) {
         assert!(self.is_undoable(), "an abandoned step without undo");
         self.access.step.abandon();
     }
 
-    /// Declares that the running step is about to use a key, so that a missing or locked key is detected.
+    /// Declares that the running request will use a key, to detect one that is locked or in another shard.
     pub fn need(&self, name: &[u8], needs_value: bool) {
         let (step, borrows) = (self.current_step(), &self.access.borrows);
         step.need(name, needs_value, self.table(), borrows, self.guard());
@@ -180,7 +178,8 @@ impl<D> Keyspace<D> {
         self.current_step().need_all_here(self.table());
     }
 
-    /// Returns the lender's trial reply to a command on a remote key. After a miss it is a guess, or `None`.
+    /// Returns the reply that the shard which owns `name` computed for `command`. Once the request has issued
+    /// a command that that shard has not seen, the result is a guess, or `None`.
     pub fn remote_reply(&self, name: &[u8], command: Vec<u8>, is_write: bool) -> Option<Vec<u8>> {
         (self.current_step()).remote_reply(name, command, is_write, self.table(), self.guard())
     }
@@ -190,12 +189,13 @@ impl<D> Keyspace<D> {
         self.access.step.reach() == Some(Reach::Cluster) && !self.served().covers(0, SLOT_COUNT - 1)
     }
 
-    /// Returns the other shards' answers to `question`, about a database's keys that are not lent by name.
+    /// Returns the other shards' answers to a query about a database's keys, except those borrowed from them.
     pub fn query_others(&self, database: u8, question: &[u8]) -> Vec<&[u8]> {
         (self.current_step()).query_others(database, question, self.served(), &self.access.borrows)
     }
 
-    /// The wanted borrowed keys of a database that exist for the running step, sorted, with their types.
+    /// Returns a database's live keys that are borrowed from other shards and `is_wanted`, sorted, with
+    /// types.
     pub fn borrowed_keys(
         &self,
         database: u8,

@@ -20,11 +20,11 @@ use crate::position::Name;
 use crate::step::Pace;
 use crate::storage::Entry;
 
-/// A callback that runs a trial's commands and returns their replies; empty if they exceed a trial's limits.
+/// A callback that runs commands for another shard's request, and returns their replies; empty at a limit.
 pub(super) type RunTrial<D> = fn(&mut Keyspace<D>, &[u8]) -> Vec<u8>;
 
 impl<D> Keyspace<D> {
-    /// Runs a trial's commands at the given clock, with a random seed derived from the loan's id.
+    /// Runs commands for another shard's request at `clock`, with a random seed derived from `id`.
     pub(super) fn run_trial(
         &mut self,
         id: LoanId,
@@ -36,7 +36,8 @@ impl<D> Keyspace<D> {
         self.run_as_of(clock, Fixed { clock, seed }, trial, run)
     }
 
-    /// Runs commands of a trial. Both runs must have the same result, so no memory limit applies.
+    /// Runs commands for another shard's request. They run twice, tentatively and at commit, and must give
+    /// the same result, so no memory limit applies.
     fn run_as_of(
         &mut self,
         clock: UnixMillis,
@@ -47,7 +48,7 @@ impl<D> Keyspace<D> {
         let logged_clock = self.access.clock.replace(clock);
         let memory = std::mem::take(&mut self.access.guard.memory);
         self.access.rng.fix(Some(fixed));
-        // A burst records key accesses in its final run. Any other lock has already recorded one per key.
+        // Count a key access once for eviction: in a pipelined batch at commit, else at locking.
         let counts_uses = trial_of_burst(trial).is_some() && !self.is_undoable();
         let uses = (!counts_uses).then(|| self.effects_mut().replace_uses(None));
         let replies = run(self, trial);
@@ -60,7 +61,7 @@ impl<D> Keyspace<D> {
         replies
     }
 
-    /// Runs a trial, rolls it back, and returns its replies; empty if it was stopped or grew too much.
+    /// Runs commands and rolls them back. Returns their replies; empty if they hit a work or memory limit.
     pub(super) fn try_out(&mut self, id: LoanId, trial: &[u8], run: RunTrial<D>) -> Vec<u8> {
         if trial.is_empty() {
             return Vec::new();
@@ -75,21 +76,22 @@ impl<D> Keyspace<D> {
         if counts { replies } else { Vec::new() }
     }
 
-    /// Closes a loan whose trial the last step used; confirms the trial if it committed. Only in apply.
+    /// Releases another shard's keys after a transaction has used that shard's tentative replies. If the
+    /// transaction committed, that shard is told to commit its commands too.
     pub fn end_trial(&mut self, id: LoanId) {
         let confirmation = self.access.step.is_carried_out().then(Vec::new);
         self.access.borrows.confirm(id, confirmation);
         self.close_loan(id);
     }
 
-    /// Confirms the trial of a loan, and closes the loan. Only in apply.
+    /// Releases another shard's keys, and tells that shard to commit the commands that it ran tentatively.
     pub fn confirm_trial(&mut self, id: LoanId) {
         self.access.borrows.confirm(id, Some(Vec::new()));
         self.close_loan(id);
     }
 
-    /// Runs commands on remote keys and rolls them back. Returns their clock and encoded
-    /// [results](crate::loans::Results).
+    /// Runs commands that another shard has sent for this shard's keys, and rolls them back. Returns their
+    /// clock and encoded [results](crate::loans::Results).
     pub(super) fn try_remote(
         &mut self,
         trial: &RemoteTrial,
@@ -132,7 +134,7 @@ impl<D> Keyspace<D> {
         (clock, out)
     }
 
-    /// Permanently runs the tried commands that the home shard has confirmed.
+    /// Commits those of the tentatively run commands that the requesting shard has confirmed.
     pub(super) fn run_confirmed(
         &mut self,
         trial: &RemoteTrial,
@@ -153,8 +155,8 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// Runs one command, and returns its reply as a block. Each command has a seed of its own, since the
-    /// commands of other keys may be left out at the return.
+    /// Runs one command for another shard, and returns its length-prefixed reply. Each command has its own
+    /// random seed, since the commit may leave out the commands on other keys.
     fn run_remote(
         &mut self,
         trial: &RemoteTrial,

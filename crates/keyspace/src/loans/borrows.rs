@@ -10,54 +10,53 @@ use crate::limits::{BORROWED_BYTES_MAX, LOAN_BYTES_MAX, LOANS_AT_ONCE, overdraft
 use crate::ranges::Founding;
 use crate::storage::Entry;
 
-/// The state of a loan at the borrowing (home) shard.
+/// The state of borrowed keys at the shard that has borrowed them for a cross-shard request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
     /// Only some chunks of the keys have arrived.
     Arriving,
     /// Commands may use the keys.
     Open,
-    /// No command will use the keys again. Their changes are kept until the lender has applied them.
+    /// No command will use the keys again. Their changes are kept until the shard that owns them has them.
     Closed,
 }
 
-/// A loan as the borrowing (home) shard stores it.
+/// Keys that this shard has borrowed from one other shard (a loan), with their changes.
 #[derive(Debug)]
 pub struct Borrowed {
     /// The shard that owns the keys.
     pub lender: GroupId,
-    /// The lender's log entry that locked the keys.
+    /// The entry in the owning shard's log that locked the keys.
     pub since: LockedAt,
-    /// Whether commands may use the keys.
     pub phase: Phase,
     pub(crate) parcel: Parcel,
 }
 
-/// A borrowed key's loan, and its index in the loan's parcel.
+/// Where a borrowed key is stored: the id of its loan, and its index among that loan's keys.
 type KeyIndex = (LoanId, usize);
 
-/// All loans that a shard has borrowed. Invariant: a key is in at most one open loan.
+/// All keys that a shard has borrowed from other shards. Invariant: a key is in at most one usable loan.
 #[derive(Default, Debug)]
 pub(crate) struct Borrows {
     by_id: BTreeMap<LoanId, Borrowed>,
-    /// The keys of open loans. Derived.
+    /// The borrowed keys that commands may use. Derived from `by_id`.
     by_name: ByName<KeyIndex>,
 }
 
-/// Why borrowed keys may not grow: the lender lacks memory, the result exceeds the size limit of a loan, or
-/// the nodes lack the free memory to send it back.
+/// Why borrowed keys may not grow: the shard that owns them lacks memory, they exceed the size limit for lent
+/// keys, or the nodes lack the free memory to send them back.
 pub(crate) enum Overgrown {
     NoRoom,
     TooLarge,
     NoHeadroom,
 }
 
-/// How far a step may let borrowed keys grow.
+/// How far a request may grow the keys that it has borrowed from other shards.
 #[derive(Clone, Copy)]
 pub(crate) struct Overdraft {
-    /// True if the keys may grow beyond the free memory that their lender has reported.
+    /// True if the keys may grow beyond the free memory that the shard which owns them has reported.
     pub(crate) is_allowed: bool,
-    /// The size limit for all of the step's loans together, since they are sent back concurrently.
+    /// The size limit for all of the request's borrowed keys together, since they are sent back concurrently.
     pub(crate) bytes_max: u64,
 }
 
@@ -67,7 +66,6 @@ impl Borrowed {
         self.parcel.received
     }
 
-    /// Returns the approximate memory of the keys received so far.
     pub fn bytes(&self) -> u64 {
         self.parcel.bytes()
     }
@@ -93,21 +91,22 @@ impl Borrows {
         self.by_id.values().map(Borrowed::bytes).sum()
     }
 
-    /// Returns the open loans whose lenders have answered a question, with their answers.
+    /// Returns the other shards' answers to a query about all keys, each with the loan that carried it.
     pub(crate) fn answers(&self, question: &[u8]) -> Vec<(LoanId, &Borrowed, &[u8])> {
         let open = (self.by_id.iter()).filter(|(_, loan)| loan.phase == Phase::Open);
         open.filter_map(|(id, loan)| Some((*id, loan, &loan.parcel.answers.get(question)?[..])))
             .collect()
     }
 
-    /// Returns the lender's answer to `question`, if the loan is open and no step has changed its keys.
+    /// Returns the lending shard's answer to `question`, if its keys are still borrowed and unchanged.
     pub(crate) fn trial_answer(&self, id: LoanId, question: &[u8]) -> Option<&[u8]> {
         let loan = (self.by_id.get(&id)).filter(|loan| loan.phase == Phase::Open)?;
         let is_untouched = loan.parcel.keys.values().all(|key| !key.is_changed);
         Some(loan.parcel.answers.get(question).filter(|_| is_untouched)?)
     }
 
-    /// Records a loan if it is new. Returns whether it awaits chunks of the lock that was taken at `since`.
+    /// Registers keys arriving from shard `lender`. Returns whether chunks for its lock `since` are still
+    /// due.
     pub(crate) fn admit(&mut self, id: LoanId, lender: GroupId, since: LockedAt) -> bool {
         let loan = self.by_id.entry(id).or_insert_with(|| Borrowed {
             lender,
@@ -118,7 +117,7 @@ impl Borrows {
         loan.phase == Phase::Arriving && loan.since == since
     }
 
-    /// Adds a chunk to the parcel of an admitted loan. If that opens the loan, returns the lender's clock.
+    /// Adds a chunk of the keys that another shard lends. After the last one, returns that shard's clock.
     pub(crate) fn receive(
         &mut self,
         id: LoanId,
@@ -130,7 +129,7 @@ impl Borrows {
         if !loan.parcel.receive(chunk, tools, |_| None) {
             return None;
         }
-        // Only a lender that was recovered without its majority lends a key twice.
+        // Refuse a key that is already borrowed. Only a shard recovered without its quorum lends one twice.
         if !index_keys(&mut self.by_name, id, &loan.parcel) {
             self.close(id, garbage);
             return None;
@@ -139,14 +138,14 @@ impl Borrows {
         Some(loan.parcel.clock)
     }
 
-    /// Adds a loan from a snapshot. Returns false if the loan or one of its keys is repeated.
+    /// Adds borrowed keys from a snapshot. Returns false if `id` or one of the keys is already there.
     pub(crate) fn load(&mut self, id: LoanId, loan: Borrowed) -> bool {
         (loan.phase != Phase::Open || index_keys(&mut self.by_name, id, &loan.parcel))
             && self.by_id.insert(id, loan).is_none()
     }
 
-    /// Commits a step's writes to borrowed keys, if their lenders have enough memory. `growths` has the bytes
-    /// that the step adds to remote keys.
+    /// Commits a request's writes to borrowed keys, if the shards that own them have enough memory. `growths`
+    /// has the bytes that the request's commands add to values that stayed at those shards.
     pub(crate) fn commit(
         &mut self,
         changes: Vec<(KeyIndex, Option<Entry>, u64)>,
@@ -167,7 +166,7 @@ impl Borrows {
         for ((id, index), entry, version) in changes {
             let key = &mut self.parcel_mut(id).keys[index];
             match std::mem::replace(&mut key.entry, entry) {
-                // A placeholder (hollow) value is unknown to the lender, so it cannot be a diff's base.
+                // The owning shard does not have a placeholder value, so no diff may be based on one.
                 Some(before) if !key.is_changed && !key.is_hollow => key.as_lent = Some(before),
                 before => garbage.add_entries(before),
             }
@@ -176,8 +175,8 @@ impl Borrows {
         Ok(())
     }
 
-    /// Checks that a step may grow the keys of its loans by `growths`. A lender's free memory is shared by
-    /// all of its loans, since the lender cannot refuse a return.
+    /// Checks that a request may grow borrowed keys by `growths`. All loans from one shard share that shard's
+    /// free memory, since it cannot refuse the keys when they come back.
     fn check_growth(
         &self,
         growths: &BTreeMap<LoanId, i64>,
@@ -213,7 +212,8 @@ impl Borrows {
         Ok(())
     }
 
-    /// Tells the lenders of all open loans to flush `databases` (a bit mask) when the loans return.
+    /// Tells all shards whose keys are borrowed to flush `databases` (a bit mask) when they get the keys
+    /// back.
     pub(crate) fn flush(&mut self, databases: u16) {
         let open = (self.by_id.values_mut()).filter(|loan| loan.phase == Phase::Open);
         open.for_each(|loan| loan.parcel.flushed |= databases);
@@ -223,7 +223,7 @@ impl Borrows {
         self.parcel_mut(id).foundings.push(founding);
     }
 
-    /// Sets whether the lender permanently runs the commands that it has tried, and how many of them.
+    /// Sets whether the lending shard commits the commands that it has run tentatively, and how many of them.
     pub(crate) fn confirm(&mut self, id: LoanId, confirmation: Option<Vec<u8>>) {
         if let Some(loan) = self.by_id.get_mut(&id) {
             loan.parcel.confirmation = confirmation;
@@ -250,7 +250,7 @@ impl Borrows {
         }
     }
 
-    /// Returns a copy with each loan's lender and phase, but without keys.
+    /// Returns a copy that has the lending shard and the state of each loan, but no keys.
     pub(crate) fn outline(&self) -> Self {
         let mut outline = Self::default();
         for (id, loan) in &self.by_id {
@@ -271,7 +271,7 @@ impl Borrows {
     }
 }
 
-/// Adds a loan's keys to the index. Returns false, and adds none, if one of them is there already.
+/// Adds keys borrowed from a shard to the index. Returns false, and adds none, if one is there already.
 fn index_keys(index: &mut ByName<KeyIndex>, id: LoanId, parcel: &Parcel) -> bool {
     let are_new = !parcel.keys.keys().any(|name| index.contains_key(name));
     if are_new {

@@ -14,18 +14,17 @@ use crate::limits::{LENT_UNREQUESTED_BYTES_MAX, PARCEL_UNREQUESTED_BYTES_MAX};
 use crate::position::Locator;
 use crate::storage::{Entry, own};
 
-/// A loan as the lending shard stores it: a lock on the lent keys.
+/// A lock on keys that this shard has lent to another shard for a cross-shard request.
 #[derive(Debug)]
 pub struct Lock {
-    /// The log entry that created the lock.
     pub since: LockedAt,
-    /// The locked keys. If it has a question (a query about all keys), the whole shard is locked.
+    /// The locked keys. If the other shard has also sent a query about all keys, the whole shard is locked.
     pub wants: Wants,
     /// The number of bytes by which the keys may grow while they are lent.
     pub(super) room: u64,
-    /// The clock at which the loan's trial commands ran, and their replies.
+    /// The time at which this shard tentatively ran the borrowing shard's commands, and their replies.
     pub(crate) tried: (UnixMillis, Vec<u8>),
-    /// The part of the returned changes that has arrived from the home shard.
+    /// The part of the changes to the keys that has come back from the borrowing shard so far.
     pub(crate) returning: Parcel,
     /// Whether any of the keys has an expiry time. Derived.
     pub(crate) has_expiries: bool,
@@ -35,7 +34,7 @@ pub struct Lock {
 #[derive(Default, Debug)]
 pub(crate) struct Locks {
     by_id: BTreeMap<LoanId, Lock>,
-    /// The loan that locks each key. Derived. Copied on write, since an outline shares it.
+    /// The loan that locks each key. Derived. Copied on write, since [`Self::outline`] shares it.
     by_name: Arc<ByName<LoanId>>,
 }
 
@@ -61,7 +60,7 @@ impl Lock {
         self.returning.received
     }
 
-    /// Encodes the locked keys as a parcel for the home shard. `find` returns a key's entry and version.
+    /// Encodes the locked keys for the shard that borrows them. `find` returns a key's entry and version.
     pub(crate) fn pack<'a>(
         &self,
         clock: UnixMillis,
@@ -114,7 +113,7 @@ impl Locks {
         &self.by_id
     }
 
-    /// Returns the keys that are locked by name.
+    /// Returns the keys that are locked individually, not by a lock on the whole shard.
     #[inline]
     pub(crate) fn names(&self) -> &ByName<LoanId> {
         &self.by_name
@@ -132,7 +131,7 @@ impl Locks {
         (self.by_id.values().next()).is_some_and(|lock| lock.wants.is_all())
     }
 
-    /// Returns true if a loan is new, and conflicts with no lock.
+    /// Returns true if no lock has this id, and none covers a key that `wants` asks for.
     pub(crate) fn is_free(&self, id: LoanId, wants: &Wants) -> bool {
         let is_free = match wants.is_all() {
             true => self.by_id.is_empty(),
@@ -156,7 +155,7 @@ impl Locks {
         true
     }
 
-    /// Passes a lock's return parcel to `receive`. If that reports it complete, removes and returns the lock.
+    /// Lets `receive` add to the changes that come back for a lock. Once they are complete, removes the lock.
     pub(crate) fn take_back(
         &mut self,
         id: LoanId,
@@ -172,7 +171,7 @@ impl Locks {
         Some(lock)
     }
 
-    /// Returns a copy with the loans' ids and the locked names, but without parcels.
+    /// Returns a copy with the locks' ids and key names, but without the changes that have come back.
     pub(crate) fn outline(&self) -> Self {
         let locks = self.by_id.iter().map(|(id, lock)| {
             let wants = Wants {

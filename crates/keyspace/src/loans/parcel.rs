@@ -46,65 +46,65 @@ const SPLICE: u8 = 5;
 const CONFIRMED: u8 = 6;
 const FOUNDING: u8 = 7;
 
-/// The reserved question whose answer in a parcel holds the replies of a trial.
+/// The reserved key in a lending shard's answers for the replies of commands that it ran tentatively.
 pub(crate) const REPLIES: &[u8] = b"";
 
 const STRING: u8 = 0;
 const AS_LENT: u8 = 254;
 const ABSENT: u8 = 255;
 
-/// The parts of a table that decoding a parcel needs.
+/// The hasher and the work counter that decoding another shard's keys needs.
 #[derive(Clone, Copy)]
 pub(crate) struct ParcelTools<'a> {
     pub(crate) locator: &'a Locator,
     pub(crate) meter: &'a Meter,
 }
 
-/// One chunk of a parcel, which carries the keys of a loan.
+/// One chunk of a parcel: the message that carries lent keys between two shards.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ParcelChunk {
-    /// The term of the primary that packed the parcel.
+    /// The Raft term of the primary that encoded the message. A later term starts the message over.
     pub stream: Term,
-    /// The offset of this chunk in the parcel.
+    /// The offset of this chunk in the whole message.
     pub offset: u64,
     pub is_last: bool,
     pub bytes: Bytes,
 }
 
-/// A key that is on loan, stored apart from its slot.
+/// A key that one shard has lent to another. It is stored outside the table of ordinary keys.
 #[derive(Default, Debug)]
 pub(crate) struct LentKey {
     pub(crate) entry: Option<Entry>,
     /// The version of the entry, or of the key's absence.
     pub(crate) version: u64,
-    /// True if the value stayed at the lender, and the entry is a placeholder from [`hollow`].
+    /// True if the value stayed at the shard that owns it, and the entry is a placeholder from [`hollow`].
     pub(crate) is_hollow: bool,
     pub(super) is_changed: bool,
     /// The original entry of a changed key, if this replica has it. Not replicated.
     pub(crate) as_lent: Option<Entry>,
 }
 
-/// The received part of a parcel.
+/// The message that carries lent keys between two shards, decoded as far as it has arrived.
 #[derive(Default, Debug)]
 pub(crate) struct Parcel {
     /// The sender's clock. It advances the receiver's, or a key could be expired at only one of them.
     pub(crate) clock: UnixMillis,
-    /// How many bytes the lender had free.
+    /// The bytes of memory that the lending shard had free.
     pub(super) room: u64,
-    /// The number of bytes by which the keys have grown at the home shard.
+    /// The number of bytes by which the keys have grown at the borrowing shard.
     pub(super) growth: u64,
     /// The databases that a command has flushed, as a bit mask.
     pub(crate) flushed: u16,
-    /// The lender's initial ranges for each database that a command has made ordered.
+    /// The lending shard's first key ranges, for each database that a command has switched to key ranges.
     pub(crate) foundings: Vec<Founding>,
-    /// Set if the lender must commit its tried commands. For remote keys the bytes say how many.
+    /// Set if the lending shard must commit the commands that it ran tentatively; any bytes say how many.
     pub(crate) confirmation: Option<Vec<u8>>,
-    /// The lender's slots, if all of their keys are locked.
+    /// The lending shard's slots, if all of their keys are locked.
     pub(crate) slots: Option<Box<SlotSet>>,
     pub(super) answers: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The keys, sorted by name, which is the order in which senders encode them.
     pub(crate) keys: ByName<LentKey>,
-    /// The term of the primary that sends the parcel, and the number of bytes received.
+    /// The Raft term of the primary that sends the message, and the number of bytes received.
     pub(super) received: (Term, u64),
     /// The bytes of an incomplete record, waiting for the next chunk.
     partial: Vec<u8>,
@@ -142,8 +142,8 @@ impl LentKey {
     }
 }
 
-/// Returns the placeholder for a value that stays at its lender: its logical size, as a string of 8 bytes. A
-/// hash with expiring fields becomes two fields with its first and last expiry times, to expire alike.
+/// Returns the placeholder for a value that is not sent to the borrowing shard: its size, as 8 bytes. A hash
+/// with field TTLs becomes two fields with its first and last expiry times, so that it expires alike.
 pub(super) fn hollow(entry: &Entry, locator: &Locator) -> Entry {
     let (size, due) = (entry.weight().bytes.to_le_bytes(), entry.due());
     if due.first_field.is_none() {
@@ -235,18 +235,15 @@ pub(super) fn put_key(
 }
 
 impl Parcel {
-    /// About how many bytes the keys have.
     pub(super) fn bytes(&self) -> u64 {
         self.received.1 + self.growth
     }
 
-    /// About how much work it takes to pack or to apply the parcel.
     pub(crate) fn units(&self) -> u64 {
         self.keys.len() as u64 * LENT_KEY_UNITS + self.bytes()
     }
 
-    /// Adds a chunk if it is the next one. Returns true if the parcel is complete. A malformed parcel is
-    /// reset.
+    /// Adds a chunk if it is the next one. Returns true if the message is complete. Resets a malformed one.
     pub(crate) fn receive(
         &mut self,
         chunk: &ParcelChunk,
@@ -352,14 +349,14 @@ impl Parcel {
         Ok(())
     }
 
-    /// Drops everything that the lender does not need back.
+    /// Drops the unchanged keys, and all else that the shard which owns the keys does not need back.
     pub(super) fn keep_only_changes(&mut self, garbage: &mut Garbage) {
         let unchanged = self.keys.extract_if(.., |_, key| !key.is_changed);
         garbage.add_entries(unchanged.flat_map(|(_, key)| key.into_entries()));
         (self.answers, self.partial) = Default::default();
     }
 
-    /// Encodes all that has arrived, with this clock. `known` returns a value that the receiver already has.
+    /// Encodes this message as far as it has arrived. `known` returns a value that the receiver already has.
     pub(crate) fn pack(
         &self,
         clock: UnixMillis,
@@ -397,7 +394,7 @@ impl Parcel {
         out
     }
 
-    /// Hashes the parcel. Slots and answers never change after they arrive, so `received` covers them.
+    /// Hashes the message. Its slots and answers never change, so the received length stands in for them.
     pub(super) fn hash(&self) -> u64 {
         let (stream, bytes) = self.received;
         let head = hash::numbers([

@@ -30,10 +30,10 @@ use kvorum_base::{Malformed, Reader, UnixMillis};
 use super::Wants;
 use crate::position::Name;
 
-/// The first byte of a [`RemoteTrial`]. Other trials begin with the length of a command, or with zero.
+/// The first byte of an encoded [`RemoteTrial`]. Other command lists begin with a length, or with zero.
 const MARK: u8 = 1;
 
-/// The reserved question whose answer in a parcel holds the results of a [`RemoteTrial`].
+/// The reserved key in a lending shard's answers under which it sends the results of a [`RemoteTrial`].
 pub(crate) const RESULTS: &[u8] = &[255];
 
 /// The timestamp and random seed that are pinned for all reruns of one request. Otherwise a script that
@@ -41,11 +41,10 @@ pub(crate) const RESULTS: &[u8] = &[255];
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Fixed {
     pub clock: UnixMillis,
-    /// The seed of random draws.
     pub seed: u64,
 }
 
-/// The commands that lenders should run tentatively on a request's remote keys, to get their replies.
+/// The commands that a request asks other shards to run tentatively on their keys, to get the replies.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct RemoteTrial {
     /// The request's time and seed. The time is zero until its first run.
@@ -54,11 +53,11 @@ pub struct RemoteTrial {
     pub commands: BTreeMap<Name, Vec<Vec<u8>>>,
 }
 
-/// One command of a trial, with its result.
+/// A command that the shard which owns its key has run tentatively, with its result.
 #[derive(Debug)]
 pub(crate) struct TriedCommand {
     pub(crate) command: Vec<u8>,
-    /// The stored reply; empty if the trial reached a limit first.
+    /// The encoded reply; empty if the shard reached a work or size limit first.
     pub(crate) reply: Vec<u8>,
     /// The change of the key's logical bytes.
     pub(crate) growth: i64,
@@ -66,20 +65,18 @@ pub(crate) struct TriedCommand {
 
 #[derive(Debug)]
 pub(crate) struct Results {
-    /// The clock at which the commands ran.
     pub(crate) clock: UnixMillis,
     pub(crate) keys: Vec<(Name, Vec<TriedCommand>)>,
 }
 
 impl Wants {
-    /// Returns true if the trial is a [`RemoteTrial`].
     pub fn has_remote_trial(&self) -> bool {
         self.trial.first() == Some(&MARK)
     }
 }
 
 impl RemoteTrial {
-    /// Decodes the remote trial in `wants`, which is a request to a lender or comes from a rolled-back run.
+    /// Decodes the commands in `wants`, which is a request to another shard or comes from a rolled-back run.
     pub fn of(wants: &Wants) -> Option<Self> {
         Self::read(&mut Reader::new(wants.trial.strip_prefix(&[MARK])?)).ok()
     }
@@ -108,7 +105,8 @@ impl RemoteTrial {
         out
     }
 
-    /// Returns the request to a lender: the keys without their values, and this trial.
+    /// Returns the request that asks another shard to lock these keys and run the commands, sending no
+    /// values.
     pub fn wants(&self) -> Wants {
         let keys = self.commands.keys().map(|name| (name.clone(), false));
         Wants {

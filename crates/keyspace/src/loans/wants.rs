@@ -10,36 +10,36 @@ use kvorum_base::{Malformed, Reader};
 
 use crate::position::Name;
 
-/// A hash map by key name: a loan may have a million keys. It iterates in insertion order, so its random
-/// hasher cannot affect determinism.
+/// A hash map by key name: one request may borrow a million keys. It iterates in insertion order, so its
+/// random hasher cannot affect determinism.
 pub type ByName<T> = indexmap::IndexMap<Name, T, foldhash::fast::RandomState>;
 
-/// The keys that a request must borrow or lock, and its queries (questions) about other shards' keys.
+/// What a request needs from other shards: keys to borrow or lock, and answers about all their keys.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Wants {
     /// The keys, and for each whether its value is read.
     pub keys: BTreeMap<Name, bool>,
     /// Queries about all keys, sent to every other shard. Only the commands interpret the bytes.
     pub questions: BTreeSet<Vec<u8>>,
-    /// Commands that the lender should run tentatively instead of sending the values; empty if none.
+    /// Commands that the keys' shard should run tentatively instead of sending the values; empty if none.
     pub trial: Vec<u8>,
-    /// Whether the request needs all keys of the shard where it runs. Not sent to lenders.
+    /// Whether the request needs all keys of the shard where it runs. Not sent to other shards.
     pub all_here: bool,
 }
 
-/// The trial of a burst begins with an empty block.
+/// The first byte of `trial` if its commands belong to a batch of pipelined commands (a burst).
 const OF_BURST: &[u8] = &[0];
 
-/// The first byte of `trial` in an epoch's request to a lender, whose commands follow. It names no key.
+/// The first byte of `trial` if unvalidated commands from the batches of all nodes follow. No key is named.
 const OF_PARTS: &[u8] = &[2];
 
-/// Returns the commands if `trial` belongs to a burst. The home shard then gets only replies, and no keys.
+/// Returns the commands if `trial` is part of a pipelined batch. The asking shard then gets only replies.
 pub fn trial_of_burst(trial: &[u8]) -> Option<&[u8]> {
     trial.strip_prefix(OF_BURST)
 }
 
 impl Wants {
-    /// Starts a request to a lender for its part of a burst.
+    /// Starts a request that asks another shard to run its part of a batch of pipelined commands.
     pub fn for_burst() -> Self {
         Self {
             trial: OF_BURST.to_vec(),
@@ -47,7 +47,7 @@ impl Wants {
         }
     }
 
-    /// Starts a request to a lender for its part of an epoch (the joined bursts of all front ends).
+    /// Starts a request that asks another shard to run its part of the joined pipelined batches of all nodes.
     pub fn for_parts() -> Self {
         Self {
             trial: OF_PARTS.to_vec(),
@@ -55,7 +55,7 @@ impl Wants {
         }
     }
 
-    /// Returns the parts of an epoch that the lender has to resolve, if this request belongs to an epoch.
+    /// Returns the commands that the receiver has yet to validate, if this came from [`Self::for_parts`].
     pub fn parts(&self) -> Option<&[u8]> {
         self.trial.strip_prefix(OF_PARTS)
     }

@@ -55,8 +55,8 @@ impl Ranges {
         self.leaving = slots;
     }
 
-    /// Returns true if a split or join may change `slot`: it is not migrating, and no loan locks all keys
-    /// (such a loan has reported the slots to its home shard).
+    /// Returns true if a split or join may change `slot`: it is not migrating, and no other shard has locked
+    /// all keys here (that shard relies on the slots as they were reported to it).
     pub(crate) fn is_still(&self, slot: Slot, all_locked: bool) -> bool {
         !self.leaving.contains(slot) && !all_locked
     }
@@ -65,8 +65,8 @@ impl Ranges {
         self.table.by_slot[&slot].goal.is_some() || !self.is_still(slot, all_locked)
     }
 
-    /// Begins a split into the slot that `choose` returns, given the stray slot. `None` if no key has to
-    /// move.
+    /// Begins to split a range at `at`, moving its upper keys to the slot that `choose` returns; `choose`
+    /// gets the slot that stands for other shards' keys. Returns `None` if no key has to move.
     pub(crate) fn split(
         &mut self,
         at: KeyPosition<'_>,
@@ -93,7 +93,6 @@ impl Ranges {
         Ok(Some(SlotPair { lower, upper }))
     }
 
-    /// Begins to join the two ranges that meet at a key.
     pub(crate) fn join(
         &mut self,
         at: KeyPosition<'_>,
@@ -157,7 +156,7 @@ impl Ranges {
         }
     }
 
-    /// Sets the boundary once the keys of a step have moved.
+    /// Moves the boundary between two ranges, once a batch of keys has moved from one's slot to the other's.
     pub(crate) fn finish_step(
         &mut self,
         slots: SlotPair,

@@ -13,7 +13,6 @@ use crate::position::end_of_prefix;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Bounds {
     pub database: u8,
-    /// The first key.
     pub from: Bytes,
     /// The exclusive upper bound; empty if there is none.
     pub to: Bytes,
@@ -101,7 +100,6 @@ impl Bounds {
         self.database == position.database && !self.begins_above(position) && reaches
     }
 
-    /// Returns true if the two intervals overlap.
     #[must_use]
     pub fn meets(&self, other: &Self) -> bool {
         self.database == other.database

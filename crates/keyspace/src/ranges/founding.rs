@@ -64,7 +64,7 @@ impl Founding {
         self.database
     }
 
-    /// Plans each shard's initial ranges from their answers. Only keys of shards that `is_heard` count.
+    /// Plans each shard's first key ranges from the shards' reports. Fails if one that `is_heard` has keys.
     pub(crate) fn plan(
         database: u8,
         answers: &[&[u8]],

@@ -95,7 +95,6 @@ impl Ranges {
         keys.map(|key| &key[..])
     }
 
-    /// Returns the database of a slot's range.
     pub(crate) fn database_in(&self, slot: Slot) -> u8 {
         self.sorted[&slot].database
     }

@@ -34,7 +34,6 @@ pub struct Recorded {
     pub sequence: u64,
     /// The hash of the command, to detect a different command that reuses the sequence number.
     pub command_hash: u64,
-    /// The reply in its stored form.
     pub reply: Bytes,
 }
 

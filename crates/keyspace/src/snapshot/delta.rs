@@ -37,12 +37,12 @@ use crate::storage::{Difference, Entry, Side, Slots};
 use crate::value::chunks::Chunks;
 use crate::value::{Text, ValueRef};
 
-/// One difference between two views.
+/// One difference between two snapshots of the slots that are migrating to another shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change<'a> {
     /// The new versions of a slot. The receiver computes counts and hash itself.
     Slot(SlotItem),
-    /// The current state of a new or changed session row.
+    /// The replies that a client session now has stored in a slot, if they have changed.
     Session(Slot, Cow<'a, SessionRow>),
     SessionGone {
         slot: Slot,
@@ -73,35 +73,33 @@ pub enum Change<'a> {
     KeyGone {
         key: &'a [u8],
     },
-    /// A new or raised fence. It applies to all slots of a group, so every move carries it.
+    /// A new or raised fencing token. It applies to all slots of a shard, so every migration carries it.
     Fence {
         end: UnixMillis,
         name: &'a [u8],
         number: u64,
     },
-    /// A newer catalog, encoded. Every move carries it.
+    /// A newer version of the cluster-wide metadata, encoded. Every slot migration carries it.
     Catalog(&'a [u8]),
     /// The ordered databases, and the ranges that are new or changed, encoded.
     Ranges(&'a [u8]),
 }
 
-/// The changes from one view of some slots to a later one. It can be sent to another thread, and is best
-/// dropped there, since it frees the old view as it iterates.
+/// The changes from one snapshot of some slots to a later one. It can be sent to another thread, and is best
+/// dropped there, since it frees the old snapshot as it iterates.
 #[derive(Debug)]
 pub struct Delta {
     old_slots: Slots,
     new: Frozen,
-    /// The fences that are still to be returned, in reverse order.
+    /// The fencing tokens that are still to be returned, in reverse order.
     fences: Vec<(UnixMillis, Bytes, u64)>,
-    /// The name of the last fence that was returned.
     fence: Bytes,
     catalog_is_due: bool,
-    /// The changed ranges, encoded.
     ranges: Vec<u8>,
     ranges_are_due: bool,
     /// The runs of slots that are still to be compared, the current one first.
     passages: VecDeque<Passage>,
-    /// The remaining splices of the last key's collection.
+    /// The edits to the last key's collection that are still to be returned.
     splices: VecDeque<Splice>,
     /// The elements of the last splice that was returned.
     encoded: Vec<u8>,
@@ -120,7 +118,7 @@ struct Passage {
     keys: Difference<Entry>,
 }
 
-/// The kind and side of the next change, before its data is borrowed.
+/// The kind of the next change, and which of the two snapshots has its data.
 #[derive(Clone, Copy)]
 enum Found {
     Slot(SlotItem),
@@ -288,21 +286,21 @@ impl Delta {
         })
     }
 
-    /// Returns the number of keys and session rows examined so far, in either view.
+    /// Returns the number of keys and session records examined so far, in either snapshot.
     #[must_use]
     pub fn examined(&self) -> u64 {
         let ahead = self.passages.iter().map(Passage::examined);
         self.examined + ahead.sum::<u64>()
     }
 
-    /// Returns the later view, as the base of the next pass.
+    /// Returns the later snapshot, from which the next round of a slot migration computes its changes.
     #[must_use]
     pub fn into_new(self) -> Frozen {
         self.new
     }
 }
 
-/// Returns the fences that are new or raised since `old`, in reverse order.
+/// Returns the fencing tokens that are new or raised since `old`, in reverse order.
 fn raised(old: &Arc<Fences>, new: &Arc<Fences>) -> Vec<(UnixMillis, Bytes, u64)> {
     if Arc::ptr_eq(old, new) {
         return Vec::new();

@@ -24,7 +24,7 @@ pub struct Frozen {
     pub(super) slots: Slots,
     /// One for each run of slots, in order.
     pub(super) stretches: Vec<Stretch>,
-    /// Fences and the catalog hold for all slots of the group, and travel with each.
+    /// Fencing tokens and cluster metadata apply to all slots of a shard, so every migration carries them.
     pub(super) fences: Arc<Fences>,
     pub(super) catalog: Arc<Catalog>,
     /// The ranges of all slots.
@@ -32,7 +32,7 @@ pub struct Frozen {
     pub(super) locator: Locator,
 }
 
-/// A run of slots, with its session rows and keys.
+/// A range of adjacent slots, with its keys and the replies that sessions have stored for retries.
 #[derive(Clone, Debug)]
 pub(super) struct Stretch {
     pub(super) first: u16,

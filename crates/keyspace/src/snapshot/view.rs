@@ -36,7 +36,6 @@ use crate::views::PinnedItem;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item<'a> {
     Meta(&'a MetaItem),
-    /// The catalog, encoded.
     Catalog(&'a [u8]),
     /// The ordered databases and the ranges, encoded.
     Ranges(&'a [u8]),
@@ -59,12 +58,12 @@ pub struct MetaItem {
     pub next_session: SessionId,
     /// The number of open sessions per expiry time, in ascending order.
     pub open_sessions: Vec<(UnixMillis, u64)>,
-    /// The slots whose keys commands see. Other slots are hidden.
+    /// The slots whose keys commands see. Other slots may hold keys too, while they migrate.
     pub served: Arc<SlotSet>,
-    /// The pinned views, by name, without their keys.
+    /// The named snapshots that clients have taken, sorted by name, without their keys.
     pub pinned: Vec<PinnedItem>,
     pub fences: Arc<Fences>,
-    /// The loans, encoded; empty without loans.
+    /// The encoded keys and locks that are lent to or borrowed from other shards; empty if there are none.
     pub loans: Vec<u8>,
 }
 
@@ -143,7 +142,7 @@ pub struct View {
     ranges: Option<Arc<RangeTable>>,
     slots: Slots,
     next_slot: u32,
-    /// The number of the current slot's session rows that are still to be returned.
+    /// The number of the current slot's session records that are still to be returned.
     sessions_due: u64,
     keys_due: u64,
     /// The indexes of the last key's elements that are still to be returned.

@@ -21,12 +21,13 @@ use crate::limits::{
 };
 use crate::table::Table;
 
-/// How long a guarded step may take.
+/// How long a request may run before it is stopped and rolled back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pace {
-    /// A short limit, the same on every replica: for a burst, whose commands can run one by one instead.
+    /// A short limit, the same on every replica: for a pipelined batch, whose commands can run singly
+    /// instead.
     Brief,
-    /// A somewhat longer limit: for a transaction's trial on a large value, which is transferred otherwise.
+    /// A longer limit, for commands run for another shard's transaction. Beyond it the value is sent there.
     Trial,
     /// On the event loop, for at most this many units of work.
     Inline(u64),
@@ -34,7 +35,7 @@ pub enum Pace {
     Long,
 }
 
-/// The limit that a step has exceeded.
+/// The limit that a request has exceeded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Limit {
     /// [`RequestLimits::work_ms`].
@@ -43,11 +44,11 @@ pub enum Limit {
     Reply,
     /// [`RequestLimits::script_bytes`].
     ScriptMemory,
-    /// The shard's memory limit, by more than an admitted step may exceed it.
+    /// The shard's memory limit, by more than a script or transaction that has started may exceed it.
     Memory,
-    /// [`crate::KeyAccess::scratch_room`].
+    /// The temporary memory of one command: see [`crate::KeyAccess::scratch_room`].
     Scratch,
-    /// The [`Headroom`].
+    /// The memory that the nodes have free for one request.
     Headroom,
     /// A limit that Redis does not have and no setting changes; with the text of its error.
     Fixed(String),
@@ -110,7 +111,7 @@ impl Memory {
     }
 }
 
-/// The limits of the running command: its log entry's memory limit, and its step's guard if there is one.
+/// Enforces the running request's limits: its log entry's memory limit, and any work and reply limits.
 #[derive(Default, Debug)]
 pub struct Guard {
     pub(crate) memory: Memory,
@@ -121,7 +122,7 @@ pub struct Guard {
     footprint: Footprint,
     room_for_trial: u64,
     pace: Cell<Option<Pace>>,
-    /// Readings of the work meter: at the step's start, at its limit, and where it must leave the event loop.
+    /// Readings of the work counter: at the request's start, at its limit, and where it must change threads.
     begun: Cell<u64>,
     limit: Cell<u64>,
     timeout: Cell<u64>,
@@ -154,7 +155,7 @@ impl Guard {
         self.bytes_before.set(table.logical_bytes());
     }
 
-    /// Ends the guard. Returns why the step was stopped, if it was.
+    /// Stops enforcing the limits. Returns why the request was stopped, if it was.
     pub(crate) fn end(&self, table: &Table) -> Option<TakenBack> {
         self.pace.get()?;
         self.check_memory(table);
@@ -162,7 +163,7 @@ impl Guard {
         self.stop.take()
     }
 
-    /// Lowers the work limit of a step that lacks a key and runs on only to find more. It might never end.
+    /// Lowers the work limit of a request that lacks a key and runs on only to find more: it might never end.
     pub(super) fn shorten(&self, meter: &Meter) {
         let now = meter.certain();
         let units = FINDING_UNITS_MIN.max((now - self.begun.get()).saturating_mul(8));
@@ -186,7 +187,7 @@ impl Guard {
         }
     }
 
-    /// Stops the running step, if it is guarded.
+    /// Aborts the running request for exceeding `limit`, if it runs under limits.
     pub fn exceeds(&self, limit: Limit) {
         self.stop(TakenBack::Limit(limit));
     }
@@ -201,7 +202,7 @@ impl Guard {
         }
     }
 
-    /// Returns the free memory that the running step has left; unlimited without a guard.
+    /// Returns the free memory that the running request has left; unlimited if it runs without limits.
     pub(crate) fn room(&self, table: &Table) -> u64 {
         match self.is_on() {
             true => self.footprint.room(table.logical_bytes()).unwrap_or(0),
@@ -209,7 +210,7 @@ impl Guard {
         }
     }
 
-    /// Counts an item that stays in memory until the step ends, with its key or text of `bytes`.
+    /// Counts an item that stays in memory until the request ends, with its key or text of `bytes`.
     #[inline]
     pub fn keep(&self, bytes: usize) {
         let bytes = RECORD_BYTES + allocation_size(bytes) as u64;
@@ -223,7 +224,6 @@ impl Guard {
         (self.footprint.written).update(|written| written.wrapping_add(bytes));
     }
 
-    /// Records the current memory of the running script's variables.
     #[inline]
     pub fn note_script(&self, bytes: usize) {
         self.footprint.script.set(bytes as u64);
@@ -234,7 +234,7 @@ impl Guard {
         (self.footprint.saved).update(|saved| saved.wrapping_add(bytes));
     }
 
-    /// Counts a borrowed key that enters the table as existing data, since it was in memory before the step.
+    /// Counts a key borrowed from another shard as existing data, since it was in memory before the request.
     pub(super) fn note_visitor(&self, bytes: u64) {
         (self.footprint.data).update(|data| data.wrapping_add(bytes));
     }
@@ -278,7 +278,7 @@ impl Guard {
         let ceiling = self.memory.ceiling();
         match self.pace.get() {
             None => u64::MAX,
-            // A trial has no memory limit of its own. A command that it refuses is retried another way.
+            // Tentative and batched runs get a fixed amount. A command that needs more is retried otherwise.
             Some(Pace::Trial | Pace::Brief) => scratch_min_of(0),
             Some(Pace::Inline(_) | Pace::Long) => ceiling
                 .saturating_sub(table.logical_bytes())
@@ -293,7 +293,7 @@ impl Guard {
         Some(room.max(scratch_min_of(ceiling)))
     }
 
-    /// Returns the scratch memory that the headroom allows: half, since buffers and tables grow by doubling.
+    /// Returns the temporary memory that a command may use: half of the free memory, since buffers double.
     pub(crate) fn scratch_headroom(&self, table: &Table) -> u64 {
         (self.room(table) / 2).max(HEADROOM_BYTES_MIN)
     }
@@ -313,7 +313,7 @@ impl Guard {
         })
     }
 
-    /// Stops a step whose reply exceeds `limit`. On the event loop, moves it to another thread instead.
+    /// Aborts a request whose reply exceeds `limit`; on the event loop, has it rerun on another thread.
     pub(crate) fn stop_reply(&self, limit: Limit) {
         match self.pace.get() {
             Some(Pace::Inline(_)) => self.stop(TakenBack::Long),
@@ -321,14 +321,14 @@ impl Guard {
         }
     }
 
-    /// Records how far a trial may grow the keys. Returns the table's limit of logical bytes after it.
+    /// Records how far tentatively run commands may grow the data. Returns the size that it may then have.
     pub(crate) fn allow_trial(&mut self, table: &Table) -> u64 {
         let bytes_max = self.memory.ceiling().max(table.logical_bytes());
         self.room_for_trial = bytes_max - table.logical_bytes();
         bytes_max
     }
 
-    /// Returns how many logical bytes the first run of a trial may add to the keys.
+    /// Returns how many bytes commands that run tentatively for another shard may add to the data.
     pub fn room_for_trial(&self) -> u64 {
         self.room_for_trial
     }

@@ -11,12 +11,12 @@
 
 use std::cell::Cell;
 
-/// The free memory for one step, in bytes.
+/// The memory that one request may use temporarily, besides the stored data, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Headroom {
-    /// The limit for everything that the step holds, on every replica.
+    /// The limit for everything that the request holds, on every replica.
     pub step_bytes: u64,
-    /// The limit for the step's reply, in each process on the way to the client.
+    /// The limit for the request's reply, in each process on the way to the client.
     pub reply_bytes: u64,
 }
 
@@ -24,7 +24,7 @@ impl Headroom {
     /// No limit, as in entries before [`crate::Rule::Headroom`].
     pub const UNLIMITED: Self = Self::of(u64::MAX);
 
-    /// Creates the headroom for a step whose reply stays in its process.
+    /// Creates the limits for a request whose reply passes through no other process.
     #[must_use]
     pub const fn of(bytes: u64) -> Self {
         Self {
@@ -44,11 +44,10 @@ impl Default for Headroom {
 #[derive(Default, Debug)]
 pub(super) struct Footprint {
     pub(super) headroom: Cell<Headroom>,
-    /// The logical bytes of the keys that were in memory before the step, borrowed ones included.
+    /// The logical bytes of the keys that were in memory before the request, borrowed ones included.
     pub(super) data: Cell<u64>,
-    /// The bytes of messages and undo records, which are held until the step ends.
+    /// The bytes of published messages and undo records, which are held until the request ends.
     pub(super) kept: Cell<u64>,
-    /// The bytes of the running script's variables.
     pub(super) script: Cell<u64>,
     /// The logical bytes of the values that undo has saved.
     pub(super) saved: Cell<u64>,
@@ -65,12 +64,12 @@ impl Footprint {
         }
     }
 
-    /// Returns the headroom that is left; `None` if the step holds more.
+    /// Returns the memory that the request may still use; `None` if it already holds too much.
     #[inline]
     pub(super) fn room(&self, logical_bytes: u64) -> Option<u64> {
         let data = self.data.get();
-        // Undo keeps what the step has replaced or removed, so new bytes count even if the data does not
-        // grow. A saved collection shares the rest with its new state.
+        // The undo log keeps replaced and removed values, so written bytes count even if the data does not
+        // grow. A collection in the undo log shares its unchanged parts with the new version.
         let unshared = (logical_bytes + self.saved.get()).saturating_sub(data);
         let new = (logical_bytes.saturating_sub(data)).max(unshared.min(self.written.get()));
         let held = new + self.kept.get() + self.script.get();

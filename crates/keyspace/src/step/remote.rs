@@ -21,11 +21,11 @@ use crate::position::Name;
 use crate::storage::Entry;
 use crate::table::Table;
 
-/// The remote keys of the running step.
+/// The keys of the running request whose values stay at other shards, which run its commands on them.
 #[derive(Debug)]
 pub(crate) struct Remote {
     keys: BTreeMap<Name, RefCell<RemoteKey>>,
-    /// The logged clock, while the step runs at an earlier one.
+    /// The newest timestamp in the log, while the request is rerun at its earlier, first timestamp.
     logged_clock: UnixMillis,
     /// The microseconds, modulo a thousand, that TIME returns to the next script.
     script_us: Cell<u64>,
@@ -40,18 +40,18 @@ pub(crate) struct Remote {
 struct RemoteKey {
     loan: LoanId,
     tried: Vec<TriedCommand>,
-    /// The number of tried commands that the step has used.
+    /// The number of replies from the key's shard that the request has used.
     used: usize,
     /// The number of used commands up to and including the last write.
     written: usize,
-    /// The commands from the first miss (a command that the lender had not tried) on.
+    /// The request's commands on this key, from the first one that the key's shard has sent no reply for.
     missed: Vec<Vec<u8>>,
-    /// After a miss: the unused trial replies by command, as guesses. Most of them are still right.
+    /// Unused replies of the key's shard, by command. They serve as guesses, and most are still right.
     guesses: BTreeMap<Vec<u8>, VecDeque<Vec<u8>>>,
 }
 
 impl RemoteKey {
-    /// Records a command that the lender has not tried, and returns the best guess for its reply.
+    /// Records a command that the key's shard has sent no reply for, and returns the best guess for one.
     fn miss(&mut self, command: Vec<u8>) -> Option<Vec<u8>> {
         for TriedCommand { command, reply, .. } in self.tried.drain(self.used..) {
             self.guesses.entry(command).or_default().push_back(reply);
@@ -68,7 +68,7 @@ impl RemoteKey {
 }
 
 impl Remote {
-    /// Returns, for each loan, the logical bytes that the used commands add to its keys.
+    /// Returns the bytes that the request's commands add to the keys of each lending shard.
     pub(super) fn growths(&self) -> BTreeMap<LoanId, i64> {
         let mut growths = BTreeMap::new();
         for key in self.keys.values().map(RefCell::borrow) {
@@ -78,8 +78,8 @@ impl Remote {
         growths
     }
 
-    /// Confirms the tried writes that the step has used, so that the lender commits them. A step without
-    /// writes confirms nothing, since replicas skip a read that no client waits for.
+    /// Tells another shard to commit those of its tentative writes that this request has used. A request
+    /// without writes confirms nothing, since replicas skip a read that no client waits for.
     pub(crate) fn confirm(&self, id: LoanId, table: &Table, borrows: &mut Borrows) {
         let keys = self.keys.values().map(RefCell::borrow);
         let mut counts = Vec::new();
@@ -92,7 +92,7 @@ impl Remote {
         }
     }
 
-    /// Returns the commands that the lenders should try in the next round trip.
+    /// Returns the commands that the keys' shards should run tentatively before the request is rerun.
     pub(crate) fn into_trial(self, fixed: Fixed) -> RemoteTrial {
         let commands = (self.keys.into_iter())
             .map(|(name, key)| (name, key.into_inner().into_commands()))
@@ -102,9 +102,9 @@ impl Remote {
 }
 
 impl Step {
-    /// Gives the next step the remote keys of these loans. Returns whether a key has expired since its trial.
-    /// The replies of such a key are dropped: the step would see it beside absent keys that had the same
-    /// expiry time.
+    /// Gives the next request the replies that other shards sent with `loans`. Returns whether a key has
+    /// expired since they were made. Its replies are dropped, or the request would see it alive while other
+    /// keys with the same expiry time are gone.
     pub(crate) fn begin_remote(
         &mut self,
         loans: &[LoanId],
@@ -159,7 +159,7 @@ impl Step {
         (self.remote.as_ref()).is_some_and(|remote| !remote.is_guessing.get())
     }
 
-    /// Returns true if commands on this key go to its lender. False once the step has replaced the key here.
+    /// Returns true if commands on this key run at the shard that owns it; false once it was replaced here.
     pub fn is_remote(&self, name: &[u8]) -> bool {
         let key = (self.remote.as_ref()).and_then(|remote| remote.keys.get(name));
         key.is_some_and(|key| !key.borrow().missed.is_empty() || !self.visitors.contains_key(name))
@@ -188,7 +188,7 @@ impl Step {
             remote.misses_left.update(|left| left + MISSES_PER_MATCH);
             return reply;
         }
-        // The lender could not run this command within the limits of a trial.
+        // An empty reply means that the key's shard hit a limit, so it must send the value instead.
         let must_travel = reply.is_some() && !remote.has_guessed.get();
         remote.has_guessed.set(true);
         match remote.misses_left.get() {
@@ -202,7 +202,7 @@ impl Step {
         guess
     }
 
-    /// Turns guessing on or off. While it is on, a command sees its remote key as absent, to guess a reply.
+    /// Turns guessing on or off. While on, a command sees another shard's key as absent, to guess a reply.
     pub fn set_guessing(&self, is_guessing: bool) {
         if let Some(remote) = &self.remote {
             remote.is_guessing.set(is_guessing);
@@ -216,7 +216,7 @@ impl Step {
         key.entry.as_ref()
     }
 
-    /// The part of [`Self::need`] for a step with remote keys. Returns whether the key is one of them.
+    /// As [`Self::need`], for a key whose commands run at another shard. Returns false for any other key.
     pub(super) fn need_remote(
         &self,
         name: &[u8],
@@ -240,13 +240,13 @@ impl Step {
         true
     }
 
-    /// Returns the real logged clock, if the step runs at a pinned time.
+    /// Returns the newest timestamp in the log, if the request is rerun at its earlier, first timestamp.
     pub(crate) fn logged_clock(&self) -> Option<UnixMillis> {
         self.remote.as_ref().map(|remote| remote.logged_clock)
     }
 
-    /// In a step with remote keys: the microseconds for the next script's TIME. They count up, since the
-    /// scripts of a burst share one millisecond.
+    /// Returns the microseconds for the next script's TIME, if the request sends commands to other shards.
+    /// They count up, since the scripts of one pipelined batch share a millisecond.
     pub fn next_script_us(&self) -> Option<u64> {
         let us = &self.remote.as_ref()?.script_us;
         Some(us.replace(us.get() + 1))

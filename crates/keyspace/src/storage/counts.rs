@@ -17,9 +17,8 @@ pub(crate) struct KeyCounts {
     by_slot: Arc<BTreeMap<(u8, Slot), u64>>,
     /// The keys of databases other than 0 in all served slots.
     served: [u64; DATABASES as usize],
-    /// The keys in hidden slots.
+    /// The number of keys in slots that are stored here but not served, as during a migration.
     hidden: u64,
-    /// The logical bytes of all keys.
     bytes: u64,
     /// The bytes that packing saves in memory, compared with `bytes`.
     saved_bytes: u64,
@@ -44,7 +43,6 @@ impl KeyCounts {
         self.by_slot.is_empty()
     }
 
-    /// Returns true if a database other than 0 has a key in any slot.
     pub(crate) fn has_keys(&self, database: u8) -> bool {
         let slots = (database, Slot(0))..=(database, Slot(u16::MAX));
         self.by_slot.range(slots).next().is_some()
@@ -57,7 +55,6 @@ impl KeyCounts {
         served
     }
 
-    /// Returns the number of one database's keys in a slot.
     pub(crate) fn in_slot(&self, database: u8, slot: Slot, state: &SlotState) -> u64 {
         let in_other = |other: u8| self.by_slot.get(&(other, slot)).copied().unwrap_or(0);
         match database {
@@ -114,7 +111,7 @@ impl KeyCounts {
         }
     }
 
-    /// Moves the keys of a slot between the served and the hidden counts.
+    /// Updates the counts when this shard starts or stops serving a slot that has `keys` keys.
     pub(crate) fn serve(&mut self, slot: Slot, keys: u64, is_served: bool) {
         match is_served {
             true => self.hidden -= keys,

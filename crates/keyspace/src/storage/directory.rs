@@ -98,8 +98,8 @@ impl<T: Clone> Directory<T> {
         self.copies.count
     }
 
-    /// Checks up to `buckets` layered buckets, merges those whose base no view holds, and returns their
-    /// number. A layer that one of the `views` shares is merged for that view too.
+    /// Checks up to `buckets` buckets that are copy-on-write overlays, and merges those whose original no
+    /// snapshot needs. Returns their number. An overlay shared with one of `views` is merged there too.
     pub(crate) fn flatten_some(&mut self, buckets: usize, views: &mut [&mut Self]) -> usize {
         let mut flattened = 0;
         for _ in 0..buckets.min(self.copies.layered.len()) {
@@ -119,7 +119,7 @@ impl<T: Clone> Directory<T> {
         flattened
     }
 
-    /// Continues a pass of compaction for one step. `compact_value` returns whether it has finished a value.
+    /// Continues defragmenting for one slice. `compact_value` returns whether it has finished a value.
     pub(crate) fn compact(
         &mut self,
         pass: &mut Compaction,
@@ -141,8 +141,7 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// Changes a bucket's storage in place, for `views` too. Returns false if something else shares the
-    /// bucket.
+    /// Edits a bucket in place, also for the snapshots `views`. Returns false if anything else shares it.
     fn edit_in_place(
         &mut self,
         at: Position,
@@ -165,7 +164,7 @@ impl<T: Clone> Directory<T> {
         true
     }
 
-    /// Takes the values that were overwritten while a view existed, and that no view holds any more.
+    /// Takes the values that were overwritten while a snapshot existed, and that no snapshot holds any more.
     pub(crate) fn take_replaced(&mut self) -> Vec<T> {
         std::mem::take(&mut self.copies.replaced)
     }
@@ -290,7 +289,6 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// Returns the items from one position to another, both included.
     pub(crate) fn between(&self, from: Position, to: Position) -> impl Iterator<Item = &Item<T>> {
         self.range(from).take_while(move |item| item.position <= to)
     }
@@ -423,7 +421,6 @@ fn bucket_mut<T: Clone>(root: &mut Arc<Node<T>>, at: Position) -> &mut Arc<Bucke
     }
 }
 
-/// A borrowing iterator in position order.
 #[derive(Debug)]
 pub(crate) struct Range<'a, T> {
     stack: Vec<(&'a Node<T>, usize)>,
@@ -465,7 +462,6 @@ pub(crate) struct Walk<T> {
 }
 
 impl<T: Clone> Walk<T> {
-    /// Returns the next bucket; it may be empty.
     pub(crate) fn next_bucket(&mut self) -> Option<Arc<Bucket<T>>> {
         if let Some(root) = self.root.take() {
             self.stack.push(children_of(root));
@@ -479,8 +475,8 @@ impl<T: Clone> Walk<T> {
         }
     }
 
-    /// Returns the next bucket that only this walk holds. It skips shared subtrees, so the time to free a
-    /// view depends only on the writes made under it.
+    /// Returns the next bucket that only this iterator holds. It skips shared subtrees, so the time to free a
+    /// snapshot depends only on the writes made since it was taken.
     pub(crate) fn next_unshared(&mut self) -> Option<Arc<Bucket<T>>> {
         let unshared = |node: Arc<Node<T>>| node.is_unique().then(|| children_of(node));
         self.stack.extend(self.root.take().and_then(unshared));

@@ -276,7 +276,6 @@ impl Entry {
         }
     }
 
-    /// Prefetches all bytes of an inline entry.
     pub(crate) fn prefetch(&self) -> u64 {
         match self {
             Self::Inline(bytes) => prefetch_lines(bytes),
@@ -618,7 +617,6 @@ impl Large {
 /// The expiry times of one key and its hash fields.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Due {
-    /// The key's own expiry time.
     pub(crate) key: Option<UnixMillis>,
     /// The earliest expiry time among the fields of a hash.
     pub(crate) first_field: Option<UnixMillis>,

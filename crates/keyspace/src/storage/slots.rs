@@ -25,18 +25,15 @@ pub(crate) struct SlotState {
     pub(crate) keys_hash: u64,
     /// The number of keys, including expired keys that are not removed yet.
     pub(crate) keys: u64,
-    /// Logical bytes of the keys.
     pub(crate) bytes: u64,
     /// The bytes that packing saves in memory, compared with `bytes`. Not replicated.
     pub(crate) saved_bytes: u64,
     /// The version at the last removal of a key, which is the version of every absent key. Without it, a key
     /// that was set and deleted between two reads would seem untouched.
     pub(crate) last_removal: u64,
-    /// The number of session rows.
     pub(crate) rows: u64,
-    /// Logical bytes of the session rows.
     pub(crate) row_bytes: u64,
-    /// The sum of the session rows' hashes.
+    /// The sum of the hashes of the replies that client sessions have stored in the slot.
     pub(crate) rows_hash: u64,
 }
 
@@ -61,7 +58,7 @@ impl SlotState {
         self.saved_bytes = self.saved_bytes - before.saved_bytes + after.saved_bytes;
     }
 
-    /// Returns the hash of the slot: its counters, keys and session rows.
+    /// Returns the hash of the slot: its counters, keys and the replies stored for retries.
     pub(crate) fn hash(&self, slot: Slot) -> u64 {
         hash::numbers([
             3,
@@ -78,7 +75,7 @@ type States = [SlotState; PAGE_SLOTS];
 #[derive(Clone, Debug)]
 struct Page {
     states: Arc<States>,
-    /// A bit for each slot that may have changed, so that a walk over few slots does not read a megabyte.
+    /// A bit for each slot that may have changed, so that iterating over few slots does not read a megabyte.
     touched: u64,
 }
 

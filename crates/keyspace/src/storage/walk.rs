@@ -7,7 +7,7 @@ use super::{Bucket, Entry, Item, Walk};
 use crate::position::Position;
 use crate::value::ValueRef;
 
-/// A stored key, which may be hidden or expired.
+/// A stored key, which may be expired, or in a slot that this shard does not serve.
 #[derive(Clone, Copy, Debug)]
 pub struct StoredKey<'a>(pub(crate) &'a Item<Entry>);
 
@@ -40,7 +40,6 @@ impl<'a> StoredKey<'a> {
         self.0.value.expiry()
     }
 
-    /// Returns the logical size of the key's name and value.
     pub fn logical_bytes(self) -> u64 {
         self.0.value.weight().bytes
     }
@@ -58,7 +57,6 @@ impl<'a> StoredKey<'a> {
 }
 
 impl KeyWalk {
-    /// Returns the next bucket, and releases the iterator's reference to it.
     pub fn next_bucket(&mut self) -> Option<KeyBucket> {
         self.0.next_bucket().map(KeyBucket)
     }

@@ -9,15 +9,14 @@ use crate::position::Position;
 use crate::storage::{Due, KeyCounts, Slots};
 
 impl Table {
-    /// Returns the hash of one slot's keys and session rows.
     #[must_use]
     pub fn slot_hash(&self, slot: Slot) -> u64 {
         let state = self.slots.get(slot);
         state.keys_hash.wrapping_add(state.rows_hash)
     }
 
-    /// Returns the hash of the keys, session rows, ranges and counters of these slots, whichever group holds
-    /// them. The hashes of disjoint sets add up. O(slots).
+    /// Returns the hash of the keys, stored replies, key ranges and counters of these slots, whichever shard
+    /// holds them. The hashes of disjoint sets add up. O(slots).
     #[must_use]
     pub fn slots_hash(&self, slots: &SlotSet) -> u64 {
         self.slots

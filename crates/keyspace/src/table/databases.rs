@@ -102,13 +102,13 @@ impl Table {
         counted.filter(|(_, keys)| *keys > 0).collect()
     }
 
-    /// Returns as many leading `slots` as one step can flush, including at least one with keys.
+    /// Returns as many leading `slots` as one log entry may flush, including at least one with keys.
     #[must_use]
     pub fn removed_at_once(&self, database: Option<u8>, slots: &SlotSet) -> SlotSet {
         self.removed_within(database, slots, REMOVED_AT_ONCE)
     }
 
-    /// As [`Table::removed_at_once`], for a step that examines no more than `keys_max` keys.
+    /// As [`Table::removed_at_once`], for a flush that examines no more than `keys_max` keys.
     #[must_use]
     pub fn removed_within(&self, database: Option<u8>, slots: &SlotSet, keys_max: u64) -> SlotSet {
         let is_all = database.is_none_or(|database| self.is_only(database));

@@ -27,7 +27,6 @@ impl Table {
         wants.is_all() || wants.keys.keys().any(|name| slots.contains(slot_of(name)))
     }
 
-    /// Returns true if a key of these slots is locked.
     pub fn locks_any_of(&self, slots: &SlotSet) -> bool {
         let mut locks = self.locks.all().values();
         locks.any(|lock| self.wants_any_of(&lock.wants, slots))
@@ -39,7 +38,7 @@ impl Table {
         wants.keys.keys().all(is_served) && !(wants.is_all() && self.served.is_empty())
     }
 
-    /// Locks served, unlocked keys. That counts as one access to each for eviction, except for a burst.
+    /// Locks keys for another shard. That counts as an access for eviction, except in a pipelined batch.
     pub(crate) fn lock(&mut self, id: LoanId, mut lock: Lock, effects: &mut Effects) {
         let counts_uses = effects.lists_uses() && trial_of_burst(&lock.wants.trial).is_none();
         if counts_uses || self.expiries.next().is_some() {
@@ -59,7 +58,7 @@ impl Table {
         self.locks.restore(id, stored)
     }
 
-    /// Receives a chunk of a loan's return parcel. The last chunk unlocks the keys, and returns the lock.
+    /// Receives a chunk of another shard's changes to locked keys. The last one removes and returns the lock.
     pub(crate) fn unlock(
         &mut self,
         id: LoanId,
@@ -83,7 +82,7 @@ impl Table {
         Some(lock)
     }
 
-    /// Stores a key that returns from a loan, with a version above all earlier ones, so that WATCH notices.
+    /// Stores a key that another shard has changed, with a version above all earlier ones, so WATCH notices.
     pub(crate) fn put_returned(&mut self, name: &[u8], key: LentKey) {
         let at = self.locate(name);
         let lent = self.take_entry(at);

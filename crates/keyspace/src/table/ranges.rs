@@ -12,8 +12,8 @@ use crate::ranges::{Founding, KeyPosition, RANGES_EACH, Ranges, SlotPair, Unchan
 use crate::storage::StoredKey;
 
 impl Table {
-    /// Returns the checksum of these slots in a sweep over one database or all; `None` if none of those is
-    /// ordered. The checksums add up to zero if the sweep has covered every key once.
+    /// Returns a checksum of the key ranges in `slots`, of one database or all; `None` if none has key
+    /// ranges. Summed over all shards' replies to a command, it is zero if they have covered every key once.
     pub fn seam(&self, database: Option<u8>, slots: &SlotSet) -> Option<u64> {
         self.ranges.seam(database, slots, &self.locator)
     }
@@ -33,7 +33,7 @@ impl Table {
         self.ranges.set_leaving(slots);
     }
 
-    /// Begins a split at a key, with a step of up to `most` keys. Only in apply.
+    /// Applies the start of a range split at `at`, and moves up to `most` keys to the new range's slot.
     pub fn split_range(
         &mut self,
         at: KeyPosition<'_>,
@@ -55,14 +55,14 @@ impl Table {
         Ok(())
     }
 
-    /// Begins to join the ranges that meet at a key, with a step of up to `most` keys. Only in apply.
+    /// Applies the start of a join of the two ranges that meet at `at`, and moves up to `most` keys.
     pub fn join_ranges(&mut self, at: KeyPosition<'_>, most: usize) -> Result<(), Unchanged> {
         let slots = self.ranges.join(at, self.locks.covers_all_keys())?;
         self.step_down(slots, most);
         Ok(())
     }
 
-    /// Continues the split or join of a slot's range with up to `most` keys. Only in apply.
+    /// Applies the next part of a range split or join: moves up to `most` keys out of the slot `lower`.
     pub fn walk_range(&mut self, lower: Slot, most: usize) {
         let all_locked = self.locks.covers_all_keys();
         if lower.get() < SLOT_COUNT
@@ -96,7 +96,8 @@ impl Table {
             .finish_step(slots, boundary, &self.served, &mut self.garbage);
     }
 
-    /// Answers a request to order a database with this shard's keys, free slots and highest version.
+    /// Encodes what the shard that switches a database to key ranges must know from this one: its number of
+    /// keys in that database, its free slots, and its highest version.
     #[must_use]
     pub fn answer_for_order(&self, database: u8, clock: UnixMillis) -> Vec<u8> {
         let free = self.ranges.free_slots(self.locator.draw(&[]), &self.served);

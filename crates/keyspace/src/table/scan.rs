@@ -57,17 +57,15 @@ impl<'a> Resident<'a> {
 }
 
 impl Table {
-    /// Returns the number of stored keys, including hidden and expired ones.
+    /// Returns the number of stored keys, including expired ones and those in slots that are not served.
     pub fn stored_len(&self) -> u64 {
         self.keys.len()
     }
 
-    /// Returns the logical bytes of all stored keys and their values.
     pub fn stored_bytes(&self) -> u64 {
         self.counts.bytes()
     }
 
-    /// Returns the stored keys from a position on.
     pub fn keys_from(&self, from: Position) -> impl Iterator<Item = StoredKey<'_>> {
         self.keys.range(from).map(StoredKey)
     }
@@ -110,7 +108,7 @@ impl Table {
             .map(StoredKey)
     }
 
-    /// Requests that background upkeep builds the missing name indexes of all buckets.
+    /// Requests that background work indexes by name the keys of every bucket that has no such index.
     pub fn want_index(&self) {
         let next = &self.unindexed;
         next.set(next.get().or(Some(Position(0))));
@@ -190,8 +188,8 @@ impl Table {
             .collect()
     }
 
-    /// Returns SCAN's cursor for a position. In an ordered database it is the hash alone: with the slot in
-    /// it, a key that a split or join moves could be skipped or returned twice.
+    /// Returns SCAN's cursor for a position. In a database sharded by key range it is the hash alone: with
+    /// the slot in it, a key that a range split or join moves could be skipped or returned twice.
     #[inline]
     pub fn cursor_at(&self, database: u8, position: Position) -> u64 {
         let omits_slot = self.ranges.is_ordered(database);
@@ -201,8 +199,8 @@ impl Table {
         }
     }
 
-    /// Returns the keys of these slots from a cursor of an ordered database on, each with its cursor and in
-    /// their order. The keys of other databases are among them.
+    /// Returns the keys of these slots from `cursor` on, in cursor order and with their cursors, for a
+    /// database sharded by key range. The keys of other databases are among them.
     pub fn keys_by_cursor(
         &self,
         database: u8,
@@ -239,7 +237,7 @@ impl Table {
         std::array::from_fn(|database| (all[database], self.expiries.by_database()[database]))
     }
 
-    /// Iterates over all keys once, starting at `from` and wrapping around. Includes keys of hidden slots.
+    /// Iterates over all keys once, from `from` on and wrapping around, even in slots that are not served.
     pub fn residents_from(&self, from: Position) -> impl Iterator<Item = Resident<'_>> {
         let all = self.keys.range(Position(0));
         let before = all.take_while(move |item| item.position < from);

@@ -25,10 +25,10 @@ use crate::views::Views;
 /// The work to free, flatten or sort one bucket, in units of about a nanosecond.
 const BUCKET_UNITS: u64 = BUCKET_COPY_UNITS / 2;
 
-/// The number of buckets that one upkeep step examines to find those without a name index.
+/// The number of buckets that one slice of background work examines to find those without a name index.
 const CHECKS_AT_ONCE: usize = 256;
 
-/// How many session rows [`bugs::SESSION_EVICTED`] leaves.
+/// How many session records the deliberate bug [`bugs::SESSION_EVICTED`] does not evict.
 const EVICTING_ROWS: u64 = 4;
 
 /// The number of keys that an estimate samples, for an error of about two percent.
@@ -39,7 +39,6 @@ const SAMPLES: u64 = 512;
 pub struct Versions(Slots);
 
 impl Versions {
-    /// Returns the version of one slot.
     #[must_use]
     pub fn of(&self, slot: Slot) -> u64 {
         self.0.get(slot).version
@@ -68,7 +67,7 @@ impl Table {
         }
     }
 
-    /// Forgets everything in a hidden slot. Its keys' memory is freed later, in bounded steps.
+    /// Drops all data of a slot that is not served. Its keys' memory is freed later, in bounded steps.
     ///
     /// # Panics
     /// If the slot is served.
@@ -85,7 +84,7 @@ impl Table {
         self.slots.reset(slot);
     }
 
-    /// Returns the logical bytes of the keys and session rows of these slots. O(slots).
+    /// Returns the size of the keys in these slots, and of the replies stored there for retries. O(slots).
     #[must_use]
     pub fn slots_bytes(&self, slots: &SlotSet) -> u64 {
         let touched = self.slots.touched_in(slots);
@@ -94,7 +93,6 @@ impl Table {
             .sum()
     }
 
-    /// Returns the current versions. O(1).
     #[must_use]
     pub fn versions(&self) -> Versions {
         Versions(self.slots.clone())
@@ -180,7 +178,6 @@ impl Table {
         made + 1
     }
 
-    /// Returns true if dropped data waits to be freed.
     #[must_use]
     pub fn has_garbage(&self) -> bool {
         !self.garbage.is_empty()
@@ -193,7 +190,6 @@ impl Table {
         }
     }
 
-    /// Frees a bounded amount of garbage.
     pub fn free_garbage(&mut self) {
         self.free_buckets(GARBAGE_BUCKETS_AT_ONCE);
     }

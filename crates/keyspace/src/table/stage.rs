@@ -27,7 +27,7 @@ impl Table {
         self.served = served;
     }
 
-    /// Adds encoded ranges, if the slot of each `fits`. That function also gets the served slots.
+    /// Adds encoded key ranges, if `fits` accepts the slot of each. `fits` also gets the served slots.
     pub(crate) fn stage_ranges(
         &mut self,
         bytes: &[u8],
@@ -47,7 +47,7 @@ impl Table {
         fits
     }
 
-    /// Recomputes a slot's version from its remaining keys. This is a planted bug, for the simulator.
+    /// Recomputes a slot's version from its remaining keys. This is a deliberate bug, for the simulator.
     #[cfg(any(debug_assertions, feature = "planted"))]
     pub fn recount_versions(&mut self, slot: Slot) {
         let keys = self.keys.in_slot(slot);
@@ -66,9 +66,9 @@ impl Table {
         fits
     }
 
-    /// Inserts or replaces a key of a hidden slot.
+    /// Inserts or replaces a key of a slot that is migrating here and is not served yet.
     pub(crate) fn stage_key(&mut self, at: Located<'_>, entry: Entry) {
-        // A move's first pass sends keys in order, and interpolation guesses badly in a half-filled bucket.
+        // A migration first sends all keys in order; interpolation search is poor in a half-full bucket.
         let is_last = self.keys.bucket_at(at.position).0.ends_before(at.position);
         if !is_last && let Some(old) = self.keys.get_mut(at) {
             let (before, after) = (old.weight(), entry.weight());
@@ -101,7 +101,7 @@ impl Table {
         fits && found.is_some()
     }
 
-    /// Applies a splice to a collection, if it fits.
+    /// Replaces `removed` elements of a collection at `index`, if the new elements are valid there.
     pub(crate) fn splice_as_is(
         &mut self,
         at: Located<'_>,

@@ -11,7 +11,6 @@ use crate::position::Located;
 use crate::storage::{Due, Entry};
 use crate::value::Fresh;
 
-/// The effect of an edit on a collection.
 pub(crate) enum Edited {
     Unchanged,
     Changed,
@@ -67,7 +66,7 @@ impl Table {
     }
 
     /// Edits a key's collection, or a new one of `kind`. The collection is taken out of its entry meanwhile,
-    /// so that only the nodes that a view holds are copied.
+    /// so that only the nodes that a snapshot shares are copied.
     #[inline]
     pub(crate) fn edit_collection<R>(
         &mut self,
@@ -111,14 +110,13 @@ impl Table {
         let (after, new) = (entry.weight(), entry.due());
         self.index_expiry(at, old, new);
         self.weigh(at, before, after);
-        // Under an undo log or a view, each change has copied a path of a tree.
+        // With an undo log or a snapshot, each change has copied a tree path. Free as many old nodes.
         self.garbage
             .free_nodes((units / SPLICE_UNITS) as usize * PATH_NODES);
         self.garbage.add_nodes(garbage);
         (result, edited)
     }
 
-    /// Stores a collection under an absent key.
     pub(crate) fn put_collection(&mut self, at: Located<'_>, collection: Collection) {
         let version = self.slots.next_version(at.slot());
         self.put_new(at, Entry::of_collection(at.key, collection, None, version));
@@ -201,7 +199,6 @@ impl Table {
         true
     }
 
-    /// Adds a new key to the indexes.
     #[inline]
     pub(crate) fn index_new(&mut self, at: Located<'_>, due: Due, weight: Weight) {
         self.index_expiry(at, Due::default(), due);
@@ -212,7 +209,6 @@ impl Table {
         self.ranges.resized(at, 0, weight.bytes);
     }
 
-    /// Adds new keys of one slot to the sums.
     #[inline]
     pub(super) fn count_new(&mut self, slot: Slot, keys: u64, weight: Weight) {
         self.counts.resized(Weight::default(), weight);
@@ -221,7 +217,6 @@ impl Table {
         state.weigh(Weight::default(), weight);
     }
 
-    /// Updates the expiry index when a key's expiry times change from `old` to `new`.
     #[inline]
     pub(super) fn index_expiry(&mut self, at: Located<'_>, old: Due, new: Due) {
         if old != new && self.served.contains(at.slot()) && !self.locks.names().contains_key(at.key)
@@ -245,7 +240,7 @@ impl Table {
         }
     }
 
-    /// Sets a slot's version for an undo log or a borrowed key.
+    /// Sets a slot's version, to roll back a write or to write a key borrowed from another shard.
     pub(crate) fn set_slot_version(&mut self, slot: Slot, version: u64) {
         self.slots.get_mut(slot).version = version;
     }

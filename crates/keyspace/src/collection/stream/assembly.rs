@@ -9,15 +9,14 @@ use super::{
 };
 use crate::collection::encoding::put;
 
-/// A stream builder. Each step returns `None` if its part contradicts the earlier ones.
+/// Builds a stream from imported parts. Each method returns `None` if its part contradicts earlier ones.
 #[derive(Default, Debug)]
 pub struct Assembly {
-    /// The encoded entries.
     encoded: Vec<u8>,
     len: u64,
     last_entry: Option<Id>,
     head: Head,
-    /// The keys and values of the metadata elements that follow the head.
+    /// The keys and values of the elements that describe consumer groups and producers.
     of_groups: Vec<(Vec<u8>, Vec<u8>)>,
     /// The consumer numbers of the most recently added group, by consumer name.
     consumers: BTreeMap<Vec<u8>, u64>,
@@ -114,7 +113,7 @@ impl Assembly {
         (is_named && *count <= self.extension.retention.requests).then_some(())
     }
 
-    /// Sets the counters of requests: see [`Extension`].
+    /// Sets how many idempotent XADDs the stream has ever remembered, and how many duplicates it has seen.
     pub fn request_counters(&mut self, added: u64, duplicates: u64) {
         (self.extension.added, self.extension.duplicates) = (added, duplicates);
     }

@@ -9,7 +9,6 @@ use super::{
 use crate::collection::encoding::{encoded_len, put};
 use crate::collection::{Edit, Element, Rank, Word};
 
-/// A stream that a command is changing.
 #[derive(Debug)]
 pub struct StreamEdit<'e, 'l> {
     pub(super) edit: &'e mut Edit<'l>,
@@ -48,7 +47,6 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         (self.edit).splice_elements(index, removed, &[element_of(key, value)], bytes);
     }
 
-    /// Removes a key. Returns whether it existed.
     pub(super) fn take(&mut self, key: &[u8]) -> bool {
         self.take_at(Rank::None, key)
     }
@@ -85,7 +83,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         let fields = fields.inspect(|(name, value)| {
             fields_len += encoded_len(name.len(), value.len()) as usize;
         });
-        // The head directly follows the entries, so one splice changes both.
+        // The element with the stream's counters directly follows the entries, so one edit changes both.
         let fresh = [packed.entry(id, fields), element_of(&[HEAD], &head)];
         let bytes = encoded_len(id.key_len(), fields_len) + encoded_len(1, head.len());
         self.edit.splice_elements(index, removed, &fresh, bytes);
@@ -96,7 +94,6 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.edit.splice(index, count, &[]);
     }
 
-    /// Removes an entry. Returns whether it existed.
     pub fn delete(&mut self, id: Id) -> bool {
         self.take_at(Rank::Id(id), &[])
     }
@@ -148,7 +145,6 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.put(&key, &consumer.value());
     }
 
-    /// Deletes a consumer and its pending entries.
     pub fn drop_consumer(&mut self, group: u64, name: &[u8], consumer: u64) {
         let held: Vec<Id> = self
             .view()
@@ -223,7 +219,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         });
     }
 
-    /// Removes an entry from its consumer's list, or from the released list. Returns true if it is pending.
+    /// Removes an entry from its consumer's list, or from XNACK's list. Returns true if it is pending.
     fn unlist(&mut self, group: u64, id: Id) -> bool {
         let listing = self.view().listing_of(group, id);
         listing.is_some_and(|key| self.take(&key))

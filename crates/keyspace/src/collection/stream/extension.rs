@@ -42,7 +42,7 @@ pub struct Retention {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Extension {
     pub retention: Retention,
-    /// How many requests were ever remembered.
+    /// The number of idempotent XADDs that the stream has ever remembered.
     pub added: u64,
     /// The number of XADDs that were recognized as duplicates.
     pub duplicates: u64,
@@ -103,7 +103,7 @@ impl Extension {
 }
 
 impl<'a> Request<'a> {
-    /// Decodes an element from [`StreamRef::request_indexes`].
+    /// Decodes a remembered idempotent XADD from the stream element that stores it.
     pub fn of(element: Element<'a>) -> Self {
         Self::read(&record_of(element).key[1..]).expect("the element of a request")
     }
@@ -128,12 +128,10 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Returns the key prefix of a producer's elements with the tag `what`.
 fn of_producer(what: u8, producer: &[u8]) -> Vec<u8> {
     [&joined(vec![what], [producer.len() as u64])[..], producer].concat()
 }
 
-/// Decodes a leading producer, and returns the rest too.
 fn split_producer(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let ([len], rest) = first_numbers(bytes)?;
     rest.split_at_checked(usize::try_from(len).ok()?)
@@ -147,7 +145,7 @@ pub(super) fn producer_key(producer: &[u8], newest: Id) -> Vec<u8> {
     [&with_id(vec![PRODUCER], newest)[..], producer].concat()
 }
 
-/// Returns true if an untrusted element is a valid extension, producer or request element.
+/// Returns true if an untrusted element is a valid part of a stream's state for XNACK and idempotent XADD.
 pub(super) fn is_element(Record { key, value, .. }: Record<'_>) -> bool {
     match key.split_first() {
         Some((&EXTENSION, [])) => Extension::read(value).is_some(),
@@ -167,7 +165,7 @@ impl<'a> StreamRef<'a> {
         self.extension().unwrap_or_default().retention
     }
 
-    /// Returns true if dropping the extension would change the stream's behaviour. May search once per group.
+    /// Returns true if the stream has XNACK or idempotent-XADD state that matters. May search once per group.
     pub fn needs_extension(self, now_ms: u64) -> bool {
         let has_released = |(_, group): (_, super::Group)| self.released_len(group.number) > 0;
         self.extension().is_some_and(|extension| {
@@ -183,12 +181,12 @@ impl<'a> StreamRef<'a> {
         (id >= self.retention().first_kept(now_ms)).then_some(id)
     }
 
-    /// Returns the indexes of all stored requests, which are sorted by producer and then by id.
+    /// Returns the indexes of all remembered idempotent XADDs, which are sorted by producer and then by id.
     pub fn request_indexes(self) -> Range<u64> {
         indexes_of(self.row, vec![REQUEST])
     }
 
-    /// Returns the indexes of one producer's stored requests, including expired ones.
+    /// Returns the indexes of one producer's remembered idempotent XADDs, including expired ones.
     pub fn indexes_of_producer(self, producer: &[u8]) -> Range<u64> {
         indexes_of(self.row, of_producer(REQUEST, producer))
     }
@@ -197,13 +195,13 @@ impl<'a> StreamRef<'a> {
         self.row.range(indexes.start, indexes.end).map(Request::of)
     }
 
-    /// Returns the number of producers with a request that has not expired.
+    /// Returns the number of producers with a remembered idempotent XADD that has not expired.
     pub fn producers_len(self, now_ms: u64) -> u64 {
         len_of(&self.producer_indexes(now_ms).1)
     }
 
-    /// Returns the number of requests, without the expired ones of the [`PRODUCERS_INSPECTED_MAX`] idlest
-    /// producers. Also returns the number of searches.
+    /// Returns the number of remembered idempotent XADDs, and the number of searches that counting them took.
+    /// Expired ones are subtracted only for the [`PRODUCERS_INSPECTED_MAX`] longest idle producers.
     pub fn requests_len(self, now_ms: u64) -> (u64, u64) {
         let first_kept = self.retention().first_kept(now_ms);
         let (mut len, mut searches) = (len_of(&self.request_indexes()), 0);
@@ -227,7 +225,7 @@ impl<'a> StreamRef<'a> {
         last.map(|request| request.id)
     }
 
-    /// Returns two index ranges: the producers whose requests have all expired, and the other producers.
+    /// Returns two index ranges: the producers whose remembered XADDs have all expired, and the others.
     fn producer_indexes(self, now_ms: u64) -> (Range<u64>, Range<u64>) {
         let Range { start, end } = indexes_of(self.row, vec![PRODUCER]);
         let first_kept = self.retention().first_kept(now_ms);
@@ -235,7 +233,6 @@ impl<'a> StreamRef<'a> {
         (start..middle, middle..end)
     }
 
-    /// Each producer with the id of its newest request.
     fn producers(self, indexes: Range<u64>) -> impl Iterator<Item = (&'a [u8], Id)> {
         self.elements(indexes).filter_map(|element| {
             let (newest, name) = first_numbers(&element.key[1..])?;
@@ -243,7 +240,7 @@ impl<'a> StreamRef<'a> {
         })
     }
 
-    /// Counts the extension, producer and request elements. Returns `None` if they are inconsistent.
+    /// Counts the elements that store XNACK counters and idempotent XADDs; `None` if they are inconsistent.
     pub(super) fn count_of_extension(self) -> Option<u64> {
         let Some(extension) = self.extension() else {
             return Some(0);
@@ -263,7 +260,6 @@ impl<'a> StreamRef<'a> {
 }
 
 impl StreamEdit<'_, '_> {
-    /// Changes the stream's [`Extension`], and creates it if there is none.
     pub(super) fn change_extension(&mut self, change: impl FnOnce(&mut Extension)) -> Extension {
         let mut extension = self.view().extension().unwrap_or_default();
         change(&mut extension);
@@ -310,7 +306,7 @@ impl StreamEdit<'_, '_> {
         self.put(&producer_key(producer, newest), b"");
     }
 
-    /// Removes some of the producers whose requests have all expired. It counts no work if there are none.
+    /// Forgets some producers whose remembered XADDs have all expired. Counts no work if there are none.
     pub fn forget_idle_producers(&mut self, now_ms: u64) {
         let view = self.view();
         if view.extension().is_none() {

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::collection::encoding::put;
 
-/// Computes an entry's key in the idle index from the stored value of its pending element.
+/// Computes a pending entry's sort key in the index by idle time, from its stored delivery state.
 fn rank_of(id: Id, pending: &[u8]) -> Option<[u64; 4]> {
     Some(match numbers(pending)? {
         [NOBODY, release, _] => [0, release, id.ms, id.sequence],
@@ -30,7 +30,7 @@ impl StreamRef<'_> {
         self.find(&of_group(group, IDLE)).is_some()
     }
 
-    /// The entries of the index that are released, or have been idle for `idle_ms`. Longest idle first.
+    /// Yields the pending entries that XNACK has released, then those idle for `idle_ms`, longest idle first.
     pub fn idle(self, group: u64, idle_ms: u64, now_ms: u64) -> impl Iterator<Item = Id> {
         let ranks = self.idle_ranks(group);
         let is_idle = move |[time, ..]: &[u64; 4]| {
@@ -60,7 +60,7 @@ impl StreamRef<'_> {
 }
 
 impl StreamEdit<'_, '_> {
-    /// Builds the group's idle index, unless it exists.
+    /// Builds the index of the group's pending entries by idle time, unless it exists.
     pub fn make_idle_index(&mut self, group: u64) {
         let (stream, prefix) = (self.view(), of_group(group, IDLE));
         if stream.has_idle_index(group) {

@@ -124,7 +124,6 @@ impl PackedFields {
     }
 }
 
-/// Returns the fields of an entry with their values.
 pub(super) fn fields_of<'a>(
     entry: &Element<'a>,
 ) -> impl Iterator<Item = (Word<'a>, Word<'a>)> + Clone + use<'a> {

@@ -63,7 +63,7 @@ pub fn splices_within(old: Row<'_>, new: Row<'_>, compared_max: usize) -> VecDeq
     let (mut splices, mut old_at, mut new_at) = (VecDeque::new(), 0, 0);
     for shared in shared(old, new).into_iter().chain([end]) {
         if shared.old < old_at || shared.new < new_at {
-            // A shared range that is out of order is sent as a change.
+            // A range that both versions share, but in a different order, is treated as changed.
             continue;
         }
         let (old_gap, new_gap) = (old_at..shared.old, new_at..shared.new);

@@ -14,9 +14,9 @@ use crate::position::{HASH_BYTES, Locator};
 pub(crate) enum Form {
     /// Only a value, as in a list.
     Values,
-    /// Only a name, as in a small set. The encoding adds the name's hash.
+    /// Only a name, as in a small set. The name's hash is added when the element is serialized.
     Members,
-    /// A name, a value and an optional expiry time, as in a small hash. The encoding adds the name's hash.
+    /// A name, a value and an optional expiry time, as in a small hash. Serializing adds the name's hash.
     Fields,
     /// The hash, then as `Members`.
     HashedMembers,
@@ -24,7 +24,7 @@ pub(crate) enum Form {
     HashedFields,
     /// A score and a name.
     Scored,
-    /// One packed string, which [`packing`] splits into its parts.
+    /// A stream's element: one packed string, which [`packing`] splits into id, field names and values.
     Stream,
     /// The index of a sorted set: a hash, a name, and the score as its value. It is never encoded.
     Scores,

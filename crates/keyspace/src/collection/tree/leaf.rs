@@ -103,7 +103,6 @@ impl Leaf {
     }
 }
 
-/// The elements of a leaf in order.
 #[derive(Clone, Debug)]
 pub(crate) struct Elements<'a> {
     form: Form,
@@ -142,7 +141,6 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// Skips `count` elements, or all if there are fewer.
     pub(super) fn pass(mut self, count: u64) -> Self {
         by_form!(self.form, form => {
             for _ in 0..count {

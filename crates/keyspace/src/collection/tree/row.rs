@@ -5,7 +5,7 @@ use crate::collection::element::{Element, Rank};
 use crate::collection::word::Word;
 use crate::position::Locator;
 
-/// The most elements in one chunk of a snapshot, a slot move or a loan.
+/// The most elements in one chunk of a snapshot, a slot move or a transfer of a key to another shard.
 pub const PIECE_ELEMENTS_MAX: usize = 64;
 
 /// The most encoded bytes in one chunk of elements, unless the chunk is a single long element.
@@ -76,7 +76,6 @@ impl<'a> Row<'a> {
         self.leaf_from(index).next()
     }
 
-    /// Returns the elements at the indexes `from..to`.
     #[inline]
     pub fn range(self, from: u64, to: u64) -> Range<'a> {
         Range {

@@ -24,7 +24,7 @@ use crate::position::Locator;
 /// The initial capacity of a buffer: enough for most elements, so that it is allocated only once.
 const BUFFER_BYTES: usize = 256;
 
-/// The context that splices need besides their tree.
+/// The hasher, buffers and garbage list that editing a tree needs.
 #[derive(Debug)]
 pub(crate) struct Tools<'a> {
     pub(crate) locator: &'a Locator,
@@ -129,7 +129,7 @@ fn grouped(mut children: Vec<Child>) -> Vec<Child> {
 }
 
 impl Splicing<'_, '_> {
-    /// Splices a subtree. Returns any overflow as new right siblings.
+    /// Replaces the elements `from..to` of a subtree. Returns new right siblings for what no longer fits.
     fn splice(
         &mut self,
         child: &mut Child,
@@ -175,7 +175,7 @@ impl Splicing<'_, '_> {
         Vec::new()
     }
 
-    /// Splices a leaf in place, without unpacking the other elements. Returns `false`, and changes nothing,
+    /// Edits a leaf in place, without unpacking the other elements. Returns `false`, and changes nothing,
     /// unless the result is a single leaf that begins as before.
     fn splice_within(
         &mut self,
@@ -297,8 +297,8 @@ impl Splicing<'_, '_> {
         leaves
     }
 
-    /// Finishes a splice that began in the child at `first` and gave it `more` siblings: removes the
-    /// following `removed` elements, and restores the sizes of nodes. Returns the overflow.
+    /// Finishes an edit that began in the child at `first` and gave it `more` siblings: removes the following
+    /// `removed` elements, and merges or splits nodes. Returns the nodes that no longer fit.
     fn rearrange(
         &mut self,
         children: &mut Vec<Child>,
@@ -319,7 +319,7 @@ impl Splicing<'_, '_> {
             self.tools.garbage.extend(between.filter(Node::is_inner));
             touched.end += 1;
         }
-        // Spare capacity in a node would cost as much memory as the summaries of its leaves.
+        // Reserve exactly: doubling the vector would waste as much memory as its children take in it.
         children.reserve_exact(more.len());
         children.splice(first + 1..first + 1, more);
         for at in touched.clone().rev() {

@@ -72,8 +72,8 @@ impl Sums {
         }
     }
 
-    /// Returns the sums after `new` has replaced `old`, which had `before` elements in front of it. If that
-    /// shifts elements, calls `sums_of` for the shorter side, and solves for the other.
+    /// Returns the sums after `new` has replaced `old`, which had `before` elements in front of it. If
+    /// elements shift, `sums_of` recomputes the shorter side, and the other side's hash is derived from that.
     #[inline]
     pub(super) fn replaced(
         self,

@@ -25,18 +25,18 @@ use crate::storage::cow;
 /// The most linear steps that a lookup takes from its guess before it switches to binary search.
 const STEPS_MAX: usize = 16;
 
-/// A shared bucket with fewer items than this is copied, which costs no more than adding a layer.
+/// A shared bucket with fewer items is copied for a write, which costs no more than an overlay on it.
 const LAYERED_ITEMS_MIN: usize = 4;
 
-/// After this many copies, or up to three times as many, a layer is merged into a copy of its base. A bucket
-/// that is written under every view would otherwise keep its replaced items for ever. The number varies, or
-/// all buckets would be in memory twice at the same time.
+/// After this many copies, or up to three times as many, an overlay is merged with the bucket below it. A
+/// bucket that is written after every snapshot would otherwise keep its replaced items for ever. The number
+/// varies, or all buckets would be in memory twice at the same time.
 const LAYER_COPIES_MIN: u8 = 16;
 
 /// At most [`BUCKET_ITEMS_MAX`] items (more only if they all share one position), sorted.
 #[derive(Clone, Debug)]
 pub(crate) struct Bucket<T> {
-    /// All items; with a layer, only the layer's own items, in any order.
+    /// All items; if the bucket is a copy-on-write overlay, only those written since, in any order.
     items: Vec<Item<T>>,
     layer: Option<Box<Layer<T>>>,
     pub(super) index: OnceLock<Index>,
@@ -47,13 +47,13 @@ pub(crate) struct Bucket<T> {
 struct Layer<T> {
     base: Arc<Bucket<T>>,
     indexes: Vec<Source>,
-    /// Counts this layer's copies. If the base has no more references, no view holds it directly.
+    /// Counts this overlay's copies. If `base` has no more references than that, no snapshot holds it.
     family: Arc<()>,
-    /// How often the layer may still be copied while only layers hold its base.
+    /// How often the overlay may still be copied, while only overlays hold `base`, before they are merged.
     copies_left: u8,
 }
 
-/// An item's index in the base, or among the layer's own items.
+/// An item's index in the shared original bucket, or among the items of the overlay on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Source {
     Base(u8),
@@ -67,11 +67,11 @@ const _: () = assert!(BUCKET_ITEMS_MAX <= 256, "a place is one byte");
 pub(super) struct Copies<T> {
     /// The number of buckets that were copied or overlaid with a layer.
     pub(super) count: u64,
-    /// A position in each bucket with a layer, and in some that had one.
+    /// A key position in each bucket that is a copy-on-write overlay, and in some that were.
     pub(super) layered: BTreeSet<Position>,
     /// The position in `layered` that was checked last.
     pub(super) examined: Position,
-    /// Items of base buckets that were overwritten. They may be large, so the owner frees them in steps.
+    /// Items that overlays have replaced. They may be large, so the owner frees them in steps.
     pub(super) replaced: Vec<T>,
 }
 
@@ -86,7 +86,7 @@ impl<T> Default for Copies<T> {
     }
 }
 
-/// Returns the bucket for writing. If a view shares it, that is a new layer or a copy.
+/// Returns the bucket for writing. If a snapshot shares it, returns a new overlay on it, or a copy.
 #[inline(always)]
 pub(super) fn own<'a, T: Clone>(
     bucket: &'a mut Arc<Bucket<T>>,
@@ -138,7 +138,7 @@ impl<T> Bucket<T> {
         }
     }
 
-    /// Returns the values that no other bucket or view holds.
+    /// Returns the values that no other bucket or snapshot holds.
     pub(crate) fn into_values(bucket: Arc<Self>) -> impl Iterator<Item = T> {
         let if_last = |bucket| Arc::into_unique(bucket).map(UniqueArc::into_inner);
         let mut own = if_last(bucket);
@@ -189,7 +189,7 @@ impl<T> Bucket<T> {
         low
     }
 
-    /// Returns how many items from `index` and `later_index` on the two buckets share through one base.
+    /// Returns how many items from `index` and `later_index` on two versions of a bucket share in memory.
     pub(super) fn shared_run(&self, index: usize, later: &Self, later_index: usize) -> usize {
         let Some(layer) = &later.layer else {
             return 0;
@@ -211,7 +211,7 @@ impl<T> Bucket<T> {
         self.layer.is_some()
     }
 
-    /// Returns true if the bucket is a layer over a base that nothing else holds.
+    /// Returns true if the bucket is a copy-on-write overlay on an original that nothing else holds.
     pub(super) fn has_free_base(&self) -> bool {
         self.layer
             .as_ref()
@@ -252,7 +252,6 @@ impl<T> Bucket<T> {
         guess.or_else(|| self.search(depth, at, order).ok())
     }
 
-    /// Returns true if all of the bucket's items are before position `at`.
     pub(crate) fn ends_before(&self, at: Position) -> bool {
         let last = self.len().checked_sub(1);
         last.is_none_or(|last| self.item(last).position < at)
@@ -389,8 +388,8 @@ impl<T: Clone> Bucket<T> {
         }
     }
 
-    /// Compacts the values from a position on, and then the table of items. Returns whether it has finished.
-    /// The bucket must have no layer.
+    /// Defragments the values from position `from` on, and then the vector of items. Returns whether it has
+    /// finished. The bucket must not be a copy-on-write overlay.
     pub(super) fn compact(
         &mut self,
         from: Position,
@@ -419,7 +418,7 @@ impl<T: Clone> Bucket<T> {
         &mut self.items
     }
 
-    /// Merges the layer and its base into one bucket. A base that a view holds is copied.
+    /// Merges an overlay and the original below it into one bucket. An original in a snapshot is copied.
     pub(super) fn flatten(&mut self, copies: &mut Copies<T>) {
         let Some(layer) = self.layer.take() else {
             return;

@@ -27,8 +27,8 @@ use crate::position::Position;
 /// One past the last position.
 const END: u128 = 1 << u64::BITS;
 
-/// A view of the items between two positions, both included. It holds little else, so that writes elsewhere
-/// copy nothing for it.
+/// A copy-on-write snapshot of the items between two positions, both included. It holds little else, so that
+/// writes elsewhere copy nothing for it.
 #[derive(Clone, Debug)]
 pub(crate) struct Span<T> {
     /// The children that overlap the range, in order, from the deepest node that covers all of it.
@@ -114,7 +114,7 @@ impl<T: Clone> Directory<T> {
 }
 
 impl<T> Span<T> {
-    /// Converts the span to a walk, to release it in steps.
+    /// Converts the span to an owning iterator, so that it can be freed in steps.
     pub(crate) fn into_walk(self) -> Walk<T> {
         Walk {
             root: None,
@@ -193,7 +193,7 @@ impl<T: Compared> Difference<T> {
         }
     }
 
-    /// Skips a run of items that both sides share. A layer and its base have most items in common.
+    /// Skips adjacent items that both versions share. A copy-on-write bucket shares most of its items.
     fn skip_shared_items(&mut self) {
         let Self { old, new, .. } = self;
         let buckets = old.bucket.as_ref().zip(new.bucket.as_ref());
@@ -220,13 +220,12 @@ impl<T: Compared> Difference<T> {
         self.old.passed().filter(|_| self.is_changed)
     }
 
-    /// Returns the number of items examined so far.
     pub(crate) fn examined(&self) -> u64 {
         self.examined
     }
 
-    /// Once both walks have finished their buckets, skips shared children or opens differing ones. Returns
-    /// `false` at the end.
+    /// Once both iterators have finished their buckets, skips shared children or opens differing ones.
+    /// Returns `false` at the end.
     fn go_on(&mut self) -> bool {
         self.old.settle();
         self.new.settle();
@@ -491,7 +490,6 @@ mod tests {
         }
     }
 
-    /// Builds a directory and its model with 100,000 random writes.
     fn filled() -> (Directory<Named>, Twin) {
         let mut prng = Prng::new(1);
         let (mut directory, mut twin) = (Directory::<Named>::default(), Twin::new());

@@ -14,7 +14,7 @@ pub const WARM_KEYS_MAX: usize = 32;
 
 const CACHE_LINE_BYTES: usize = 64;
 
-/// Most corrected guesses are within this distance of the item.
+/// The distance from an item within which the interpolation search's second guess usually lands.
 const NEAR_DISTANCE: usize = 2;
 
 /// Prefetches each item by reading from it and discarding the result.
@@ -89,7 +89,6 @@ impl<T: Clone> Directory<T> {
     }
 }
 
-/// Prefetches these bytes.
 #[inline]
 pub fn warm_bytes(bytes: &[u8]) {
     black_box(prefetch_lines(bytes));

@@ -207,7 +207,7 @@ fn views_that_overlap_cost_no_copy_of_a_bucket_and_keep_no_old_value() {
         directory.take_replaced();
         assert_eq!(Rc::strong_count(&value), 1 + positions.len());
     }
-    // This bucket is written before the older view is dropped, so it is never merged in the background.
+    // This bucket is written before the older snapshot is dropped, so it is never merged in the background.
     let removed = Rc::new(());
     *directory
         .find_mut(positions[0], |_| Ordering::Equal)
