@@ -3,40 +3,42 @@
 pub use kvorum_keyspace::bugs::*;
 
 kvorum_base::bugs! {
-    /// The bugs of this crate.
+    /// The deliberate bugs that tests can switch on in this crate, to prove that the checkers find them.
     OF_KV:
-    /// A transaction checks only the watched keys that are on its home shard.
+    /// A cross-shard transaction checks only the watched keys of the shard that runs it.
     WATCHED_KEY_NOT_LENT = "watched-key-not-lent",
     /// A shard's part of KVORUM.RANGE claims to cover the rest of the range, whichever keys the shard owns.
     PART_CLAIMS_THE_REST = "part-claims-the-rest",
     /// A search trusts the index about fields that have expired but are not removed yet.
     EXPIRED_FIELD_SEARCHED = "expired-field-searched",
-    /// A speculative (unlogged) run reads a key that is lent to another shard.
+    /// An optimistic read-only run, which bypasses the log, reads a key that is lent to another shard.
     SPECULATION_PASSES_LOCK = "speculation-passes-lock",
-    /// A speculative run is validated by a shard that no longer owns the keys.
+    /// An optimistic read-only run is validated by a shard that no longer owns the keys.
     SPECULATION_IGNORES_OWNER = "speculation-ignores-owner",
-    /// A speculative run sees a key that has expired by the clock of another shard that it reads.
+    /// An optimistic read-only run sees a key that has expired by the clock of another shard that it reads.
     SPECULATION_IGNORES_DEADLINES = "speculation-ignores-deadlines",
-    /// A speculative run does not validate that a missing key is still missing.
+    /// An optimistic read-only run does not validate that a missing key is still missing.
     MISSING_KEY_UNNOTED = "missing-key-unnoted",
-    /// A speculative run does not validate the versions of watched keys.
+    /// An optimistic read-only run does not validate the versions of watched keys.
     WATCH_UNCONFIRMED = "watch-unconfirmed",
-    /// A speculative run does not validate the slots whose keys it has listed or counted.
+    /// An optimistic read-only run does not validate the slots whose keys it has listed or counted.
     LISTED_SLOTS_UNCHECKED = "listed-slots-unchecked",
-    /// A speculative run does not validate that the key of an empty pop (a poll) is still missing.
+    /// An optimistic read-only run does not validate that the key of a pop that found nothing is still
+    /// missing.
     POLLED_KEY_UNNOTED = "polled-key-unnoted",
-    /// A primary treats the key of a pop (a poll) as missing although its slot has migrated away.
+    /// A primary answers a pop as if its key were missing, although the key's slot has migrated away.
     POLL_IGNORES_OWNER = "poll-ignores-owner",
-    /// A read that is batched with those of other clients uses a key that is lent.
+    /// A read that is batched with those of other clients uses a key that is lent to another shard.
     SHARED_READ_PASSES_LOCK = "shared-read-passes-lock",
-    /// The home of an epoch runs its own parts although it does not serve their keys, or has lent them.
+    /// The shard that coordinates all nodes' pipelined batches runs commands on keys that it lacks or has
+    /// lent.
     EPOCH_TRUSTS_SPLIT = "epoch-trusts-split",
-    /// A transaction with watched keys is included in an epoch (the joined bursts of all front ends).
+    /// A transaction with watched keys is included in the joined pipelined batches of all nodes.
     EPOCH_TRIES_WATCH = "epoch-tries-watch",
 }
 
 kvorum_base::bugs! {
-    /// The panics that a process test can plant in a node.
+    /// The deliberate panics that a test can switch on in a running node.
     PANICS:
     /// Indexing panics at a key whose name ends in `poison`.
     INDEX_PANICS = "index-panics",

@@ -39,13 +39,13 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Sets the level for encoding a script's command. A client's command is validated once, by the primary.
-    /// A script's command is validated by each replica, so it must follow the keyspace's level.
+    /// Sets the feature level for encoding a script's command. A client's command is validated once, by the
+    /// primary. A script's command is validated by each replica, so it must follow the shard's feature level.
     pub(crate) fn at_level(self, level: u32) -> Self {
         Self { level, ..self }
     }
 
-    /// Returns true if `rule` applies at the level for which the arguments are validated.
+    /// Returns true if `rule` applies at the feature level for which the arguments are validated.
     pub(crate) fn follows(&self, rule: Rule) -> bool {
         rule.holds_at(self.level)
     }

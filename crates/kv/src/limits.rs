@@ -28,17 +28,17 @@ pub(crate) const FLUSH_STEP_KEYS: u64 = 2_000;
 /// The most commands in one transaction. More are refused with an error reply before anything is proposed.
 pub const TRANSACTION_COMMANDS_MAX: usize = 1 << 20;
 
-/// The most commands of a transaction at levels 1 and 2, where a longer one would be cut short.
+/// The most commands of a transaction at feature levels 1 and 2, where a longer one would be cut short.
 pub(crate) const CUT_COMMANDS_MAX: usize = 64 * 1024;
 
-/// The work limit of a transaction at levels 1 and 2, in units of about a nanosecond. Commands beyond it are
-/// not run, and get an error that says so.
+/// The work limit of a transaction at feature levels 1 and 2, in units of about a nanosecond. Commands beyond
+/// it are not run, and get an error that says so.
 pub const TRANSACTION_UNITS_MAX: u64 = 200_000_000;
 
-/// A request that processes more bytes of values than this runs under a guard. Less takes a few ms at most.
+/// A request that processes more bytes of values than this gets a work limit. Less takes a few ms at most.
 pub(crate) const UNGUARDED_BYTES_MAX: u64 = 1 << 20;
 
-/// A request with more arguments or commands than this runs under a guard.
+/// A request with more arguments or commands than this gets a work limit, and can be rolled back.
 pub(crate) const UNGUARDED_ARGS_MAX: usize = 8192;
 
 /// The memory of one element in the temporary lists with which a command sorts, combines or stores elements.
@@ -47,35 +47,35 @@ pub(crate) const LISTED_ELEMENT_BYTES: u64 = 48;
 /// The least memory per randomly drawn member: its index, and its share of the reply.
 pub(crate) const DRAW_BYTES: u64 = 16;
 
-/// A speculative run's reply may use the free memory divided by this, since it is copied on its way. With a
-/// longer reply the request goes through the log.
+/// The reply of an optimistic read-only run may use the free memory divided by this, since it is copied on
+/// its way. With a longer reply the request goes through the log.
 pub(crate) const SPECULATED_REPLY_COPIES: usize = 4;
 
-/// The work after which a burst runs no further member: one event-loop turn. The front end resends the rest.
-/// Replicas must agree on it, so changing it needs a new feature level.
+/// The work after which a pipelined batch runs no further command: one event-loop iteration. The sender
+/// resends the rest. Replicas must agree on it, so changing it needs a new feature level.
 pub(crate) const BURST_UNITS: u64 = 20_000_000;
 
-/// The bytes of replies after which a burst runs no further member.
+/// The bytes of replies after which a batch of pipelined commands runs no further command.
 pub(crate) const BURST_REPLY_BYTES: usize = 4 << 20;
 
-/// The memory limit for a speculative run's read set: millions of keys. Beyond it the request is logged.
+/// The memory limit for the keys that an optimistic run records as read. Beyond it the request is logged.
 pub(crate) const READ_SET_BYTES_MAX: usize = 128 << 20;
 
-/// The memory limit for the reads that a speculative run fetches from other nodes in a round: some 10,000.
+/// The memory limit for the reads that an optimistic run fetches from other nodes at once: some 10,000.
 pub(crate) const FETCHED_BYTES_MAX: usize = 2 << 20;
 
-/// The memory limit for the keys that one speculative run copies from other nodes, to combine them. A request
-/// that needs more goes through the log.
+/// The memory limit for the keys that one optimistic read-only run copies from other nodes, to combine them.
+/// A request that needs more goes through the log.
 pub(crate) const COPIED_BYTES_MAX: u64 = 2 << 20;
 
 /// The work of restoring one byte of a key that was copied from another node, in units.
 pub(crate) const COPIED_BYTE_UNITS: u64 = 20;
 
-/// The work for which a speculative run continues after a missing reply, only to find further reads to fetch.
+/// The work for which an optimistic run goes on after a read that needs another node, to find more such.
 pub(crate) const UNITS_AFTER_MISS_MAX: u64 = 100_000_000;
 
-/// The byte limit for the key names that a speculative run passes to the logged request, to be borrowed up
-/// front. The shard finds further keys by running the script.
+/// The byte limit for the key names that a failed optimistic run of a script passes to the logged request, so
+/// that they are fetched from other shards up front. Running the script finds any further keys.
 pub(crate) const LEARNT_BYTES_MAX: usize = 256 << 10;
 
 /// The most work of a script, including its commands, in units of about a nanosecond.
@@ -163,19 +163,19 @@ pub(crate) const SORTED_BYTES_MAX: usize = 128 << 20;
 /// crosses the limit is the last. COUNT is a hint, so there is no error.
 pub(crate) const VIEW_REPLY_BYTES: u64 = 1 << 20;
 
-/// A page of a view ends when it has this many bytes: the node serves nobody else while it fills one. The
-/// reader asks for the next page.
+/// A page of a snapshot's keys ends when it has this many bytes: the node serves nobody else while it fills
+/// one. The reader asks for the next page.
 pub(crate) const PAGE_BYTES: usize = 256 << 10;
 
-/// The most keys that one page of a pinned view examines. A pattern may match none of them.
+/// The most keys that one page of a named snapshot examines. A pattern may match none of them.
 pub(crate) const PAGE_KEYS: u64 = 8192;
 
-/// The longest time for which a shard pauses writes or loans for a mark (a cluster-wide snapshot), in ms. A
-/// client that dies stalls the others no longer than this. More is refused with an error reply.
+/// The longest time for which a shard pauses writes or cross-shard requests for a cluster-wide snapshot, in
+/// ms. A client that dies stalls the others no longer than this. More is refused with an error reply.
 pub const MARK_MS_MAX: u64 = 2000;
 
-/// How long a mark's pinned view lasts unless it is renewed, in milliseconds. A shard holds only a few views,
-/// so those of a dead client must expire soon.
+/// How long a shard keeps its part of a cluster-wide snapshot unless it is renewed, in milliseconds. A shard
+/// holds only a few snapshots, so those of a dead client must expire soon.
 pub const MARK_LIFE_MS: u64 = 40_000;
 
 /// The most elements of a collection that KVORUM.VIEW READ returns, which also must not exceed the longest
@@ -192,7 +192,7 @@ pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'max
 /// The work to read any command, find its key and answer it, in units of about a nanosecond.
 pub(crate) const COMMAND_UNITS: u64 = 300;
 
-/// The work counted for starting a long read: as much as the node runs of it immediately.
+/// The work counted for starting a long read: as much as the node runs of it before it first yields.
 pub const BEGIN_UNITS: u64 = 50_000;
 
 /// A blocking XREADGROUP that finds nothing is logged if its consumer's last logged poll is older than this.
@@ -203,8 +203,8 @@ pub(crate) const POLL_UNLOGGED_MS_MAX: u64 = 60_000;
 /// else is served meanwhile. Nothing is refused, since a client asks again for the rest.
 pub(crate) const STREAM_ENTRIES_AT_ONCE: u64 = 10_000;
 
-/// The most recently released (XNACK) entries of a group for which blocked clients are woken: each takes a
-/// search. More clients are woken as long as these stay unclaimed.
+/// How many of the entries that XNACK released last in a group can wake blocked clients: each takes a search.
+/// More clients are woken as long as these stay unclaimed.
 pub(crate) const RELEASED_WAKES_MAX: u64 = 16;
 
 /// The byte limit for stream entries in one reply; the last entry may cross it. A session stores no more.
@@ -215,7 +215,7 @@ pub(crate) const STREAM_BYTES_AT_ONCE: u64 = VALUE_BYTES_MAX as u64;
 pub(crate) const PENDING_LET_GO_MAX: u64 = 100_000;
 
 /// The most elements that one command combines, counting a collection each time it is named. More are
-/// refused: they would take longer than a primary may stay silent.
+/// refused: they would take longer than a primary may go without heartbeats.
 pub(crate) const COMBINED_ELEMENTS_MAX: u64 = 2_000_000;
 
 /// A DUMP payload up to this size holds at most [`VALUE_BYTES_MAX`], since LZF expands less than 128-fold.
@@ -234,15 +234,15 @@ pub(crate) const LISTED_BYTES_MAX: usize = 16 << 20;
 /// As [`LISTED_KEYS_MAX`], in units of work: about two million keys that do not match.
 pub(crate) const LISTING_UNITS_MAX: u64 = 150_000_000;
 
-/// The fewest keys that a multi-shard SCAN returns to a script, if there are that many. They fit `unpack`.
+/// The fewest keys that a multi-shard SCAN returns to a script, if there are that many. Lua can unpack them.
 pub(crate) const LISTED_PAGE_KEYS: u64 = 1000;
 
 /// The most (entry, consumer group) checks for references in one command: each is a search, and may be two
 /// changes. XDELEX and XACKDEL that need more are refused; trimming stops at the limit.
 pub const REFERENCES_AT_ONCE: u64 = 200_000;
 
-/// How far the version of a catalog may be ahead of a shard's clock, in milliseconds: a day. A version far in
-/// the future would block all later ones. Refused with an error reply.
+/// How far the version of the cluster metadata, a timestamp, may be ahead of a shard's clock, in ms: a day. A
+/// version far in the future would block all later ones, so it is refused with an error reply.
 pub(crate) const CATALOG_AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 
 /// The byte limit for the ACL permissions that all scripts of one transaction carry together. Beyond it the
@@ -252,18 +252,19 @@ pub const CARRIED_PERMISSIONS_BYTES_MAX: usize = 16 << 20;
 /// The default LIMIT of KVORUM.RANGE.
 pub const RANGE_KEYS_DEFAULT: u64 = 1000;
 
-/// The keys that one part of KVORUM.RANGE examines: about a millisecond. The front end requests the next
-/// part.
+/// The keys that a shard examines for one request of KVORUM.RANGE: about a millisecond. The node that serves
+/// the client then requests the next part.
 pub(crate) const RANGE_PART_KEYS: u64 = 2048;
 
 /// The bytes of keys and values at which one part of KVORUM.RANGE is full.
 pub(crate) const RANGE_PART_BYTES: u64 = 1 << 20;
 
-/// If a shard of an ordered database has at most this many keys with SCAN's prefix, it returns them in one
-/// page.
+/// In a database sharded by key range, a shard with at most this many keys with SCAN's prefix returns them in
+/// one page.
 pub(crate) const PREFIX_KEYS_FEW: usize = 1024;
 
-/// The fewest keys that a SCAN page examines above [`PREFIX_KEYS_FEW`], so a million take some 250 pages.
+/// The fewest keys that a SCAN page examines if more than [`PREFIX_KEYS_FEW`] keys have its prefix. A million
+/// keys then take some 250 pages.
 pub(crate) const PREFIX_PAGE_KEYS: u64 = 4096;
 
 /// The work of parsing a byte of JSON. Long numbers take about this much, and strings far less.
@@ -275,33 +276,33 @@ pub(crate) const FILTER_CAPACITY_MAX: u64 = 1 << 30;
 /// The largest EXPANSION of a Bloom filter (the growth factor from one layer to the next), as in Redis.
 pub(crate) const FILTER_GROWTH_MAX: u64 = 1 << 15;
 
-/// The items that a Bloom filter command processes without a guard, and between two checks of its guard.
+/// The items that a Bloom filter command processes without a work limit, and between two checks of one.
 pub(crate) const FILTER_ITEMS_AT_ONCE: usize = 256;
 
-/// The most search indexes and aliases in a cluster. Each change of the catalog examines all of them.
+/// The most search indexes and aliases in a cluster. Each change of the metadata examines all of them.
 pub const INDEXES_MAX: usize = 1024;
 
-/// The dictionaries of FT.DICTADD. Each is a row, and every change of the catalog copies all rows.
+/// The most dictionaries of FT.DICTADD. Every change of the cluster-wide metadata copies all of them.
 pub const DICTIONARIES_MAX: usize = 1024;
 
 /// With more dirty (not yet indexed) keys than this, indexing precedes the next writes. Searches scan these
 /// keys.
 pub(crate) const DIRTY_KEYS_FEW: usize = 128;
 
-/// The most work on unindexed keys at a time: several times apply's per turn, so writers cannot outrun it.
+/// The most indexing work at a time. It is several times what writes may do meanwhile, so it keeps up.
 pub(crate) const DIRTY_UNITS_AT_ONCE: u64 = 5 * WORK_UNITS_PER_TURN;
 
-/// The event-loop turns from a mass deletion to the purge of its tombstones. The index may be dropped first.
+/// The event-loop iterations from a mass deletion until its tombstones are purged: the index may be dropped.
 pub(crate) const PURGE_DELAY_TURNS: u32 = 200;
 
 /// With more dirty (not yet indexed) keys than this, writes wait, and a search scans the shard.
 pub const DIRTY_KEYS_MAX: usize = 16 * 1024;
 
-/// The work that a search first spends on indexing dirty keys, which it and later searches would evaluate
-/// anyway.
+/// The work that a search first spends on indexing recently written keys, which it and later searches would
+/// otherwise evaluate one by one.
 pub(crate) const DIRTY_UNITS_PER_SEARCH: u64 = 200_000;
 
-/// HNSW graphs are saved again after this much work per document: the cost of linking a twentieth of them.
+/// HNSW graphs are saved again after this much work per document: about that of inserting 5% of them.
 pub(crate) const GRAPH_SAVE_UNITS_PER_KEY: u64 = 20_000;
 
 /// The least unsaved work on an HNSW graph that is worth writing a cache file.

@@ -54,7 +54,7 @@ pub(crate) const OUT_OF_RANGE: Refusal = fixed("ERR value is out of range");
 pub(crate) const INVALID_CURSOR: Refusal = fixed("ERR invalid cursor");
 pub(crate) const SLOW_PATTERN: Refusal =
     fixed("ERR this pattern takes too long: with a smaller COUNT or fewer stars it may do");
-/// The placeholder reply in a step that its guard has stopped. No client sees it.
+/// The placeholder reply of a request that was aborted at a limit. No client sees it.
 pub(crate) const STOPPED: Refusal = fixed("ERR the step is stopped");
 pub(crate) const OUT_OF_MEMORY: Refusal = fixed(limits::OUT_OF_MEMORY);
 pub(crate) const WRONG_TYPE: Refusal =
@@ -105,7 +105,8 @@ impl Refusal {
         &self.0
     }
 
-    /// Stops a guarded step with this error. Redis would have run the command, so the step must not skip it.
+    /// Aborts the whole script or transaction with this error: Redis would have run the command, not failed
+    /// it.
     pub(crate) fn stopping(self, keyspace: &KeyAccess) -> Self {
         keyspace.guard().exceeds(Limit::Fixed(
             String::from_utf8_lossy(self.text()).into_owned(),
@@ -113,7 +114,6 @@ impl Refusal {
         self
     }
 
-    /// Writes the refusal as an error reply.
     pub fn reply(&self, replies: &mut Replies<'_>) {
         replies.error_bytes(&self.0);
     }

@@ -115,7 +115,7 @@ fn near_cosine(angle: Sum) -> Sum {
 /// Reduces an angle to a multiple of π/2, and a remainder between -π/4 and π/4.
 fn quartered(angle: f64) -> (i64, Sum) {
     let quarters = (angle / FRAC_PI_2).round();
-    // Exact, since the two are near each other.
+    // This subtraction is exact, since its operands are close to each other.
     let left = angle - quarters * FRAC_PI_2;
     (quarters as i64, Sum::of(left, -quarters * FRAC_PI_2_REST))
 }

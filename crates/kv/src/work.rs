@@ -28,10 +28,10 @@ pub trait Work: Debug + Send {
     /// Does about `units` of work. Returns true once the read is done.
     fn step(&mut self, units: u64) -> bool;
 
-    /// Writes the reply of the finished read.
     fn reply(&self, replies: &mut Replies<'_>);
 
-    /// Returns an upper bound of the read's work, if known. Admission uses this and [`Self::bytes`].
+    /// Returns an upper bound of the read's work, if known. The node uses it to decide whether to start the
+    /// read.
     fn units(&self) -> u64 {
         u64::MAX
     }
@@ -74,7 +74,7 @@ pub fn begin_contained(begin: impl FnOnce() -> Box<dyn Work>) -> Box<dyn Work> {
     contained(begin).unwrap_or_else(|| Box::new(Refusal::new(FAILED)))
 }
 
-/// As [`Work::step`]. A read owns its view, so after a panic it is simply replaced by an error.
+/// As [`Work::step`]. A read owns its snapshot, so after a panic it is simply replaced by an error.
 pub fn step_contained(work: &mut Box<dyn Work>, units: u64) -> bool {
     contained(|| work.step(units)).unwrap_or_else(|| {
         *work = Box::new(Refusal::new(FAILED));

@@ -22,10 +22,7 @@ pub enum Effect {
         what: Persist,
     },
     /// Send this message now.
-    Send {
-        to: ReplicaId,
-        message: Message,
-    },
+    Send { to: ReplicaId, message: Message },
     /// Reads that wait for this ReadIndex round or an earlier one may run once `index` is applied.
     ReadConfirmed {
         /// The number of the confirmed ReadIndex round.
@@ -61,9 +58,7 @@ pub enum Effect {
     },
     /// A follower needs entries that are gone: take a snapshot of the state machine and call
     /// `Raft::snapshot_ready`.
-    SnapshotWanted {
-        to: ReplicaId,
-    },
+    SnapshotWanted { to: ReplicaId },
     /// Supply a chunk of the snapshot by calling `Raft::chunk_ready`.
     ChunkWanted {
         to: ReplicaId,
@@ -73,10 +68,7 @@ pub enum Effect {
         seq: u64,
     },
     /// The caller can release the snapshot that it took for this follower.
-    SnapshotDone {
-        to: ReplicaId,
-        snapshot: SnapshotId,
-    },
+    SnapshotDone { to: ReplicaId, snapshot: SnapshotId },
     /// Store this received snapshot chunk aside, leaving the current state intact. Chunk 0 discards all
     /// earlier chunks. After the last chunk, verify the snapshot, make it durable, and call `Raft::install`.
     /// If any chunk cannot be stored, call `Raft::install_failed`.

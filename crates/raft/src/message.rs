@@ -82,9 +82,7 @@ pub enum Body {
         last_term: Term,
     },
     /// The reply to a [`Body::PreVote`]. Its term is the requested one if granted, else the voter's.
-    PreVoteReply {
-        granted: bool,
-    },
+    PreVoteReply { granted: bool },
     /// RequestVote (Raft paper, section 5.2).
     Vote {
         /// The index of the candidate's last entry.
@@ -94,9 +92,7 @@ pub enum Body {
         transfer: bool,
     },
     /// The answer to a [`Body::Vote`].
-    VoteReply {
-        granted: bool,
-    },
+    VoteReply { granted: bool },
     /// AppendEntries (Raft paper, section 5.3). Without entries, it probes whether the logs agree.
     Append {
         /// The index of the entry just before `entries`.

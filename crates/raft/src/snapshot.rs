@@ -39,7 +39,9 @@ pub(crate) enum Sending {
     /// The leader has asked the caller to take a snapshot, and waits for it.
     Wanted,
     /// The caller could not take a snapshot at the tick `at`. The leader retries later.
-    Refused { at: u64 },
+    Refused {
+        at: u64,
+    },
     Running(Running),
 }
 

@@ -4,7 +4,7 @@
 //! [kind, [place ...], [place id ...]]
 //! ```
 //!
-//! A `index` is the index of a key among the keys of the probe.
+//! A `place` is the index of a key among the keys of the probe.
 
 use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;

@@ -45,7 +45,7 @@ fn cost_at(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Cost {
     }
 }
 
-/// Returns true if a read may copy a whole collection into its reply. Unlisted command groups are assumed to.
+/// Returns true if a read may copy a whole collection into its reply; assumed for any group not named here.
 fn copies_elements(spec: &Spec) -> bool {
     !spec.flags.has(Flags::FAST)
         && !matches!(
@@ -83,7 +83,7 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
             u64::MAX
         }
         Keys::Wrapped { .. } => weight_of(keyspace, session::wrapped(args).1, args.skip(1), true),
-        // A burst ends early by itself, so only its largest member counts.
+        // A pipelined batch ends early by itself, so only its largest command counts.
         Keys::Burst => {
             burst::each_logged(args, |spec, args| {
                 sum = sum.max(weight_of(keyspace, spec, args, false));
@@ -115,7 +115,7 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
                 let replied = bytes.saturating_mul(args.len() as u64) / COPIED_BYTES_PER_BYTE;
                 replied.max(if is_queued { bytes } else { 0 })
             }
-            // One key may be named many times.
+            // Even a plain read can have a huge reply, since it may name one key many times.
             Cost::Reply
                 if !is_queued && keyspace.follows(Rule::Headroom) && names_several(spec, args) =>
             {
@@ -139,8 +139,8 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
     }
 }
 
-/// Returns the guard that a read or a logged command needs, if any. `timeout` is the work allowed on the
-/// event loop. A burst never moves to another thread: its members can run one by one.
+/// Returns the time limit that a read or a logged command needs, if any. `timeout` is the work allowed on the
+/// event loop. A pipelined batch never moves to another thread: its commands can run one by one.
 #[must_use]
 pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, timeout: u64) -> Option<Pace> {
     let is_large =
@@ -159,7 +159,7 @@ pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, timeout: u64) -
     }
 }
 
-/// Returns true if a read may need a guard, judging by its arguments alone.
+/// Returns true if a read may be long enough to need a work limit, judging by its arguments alone.
 #[must_use]
 pub fn may_be_long(spec: &Spec, args: Args<'_>) -> bool {
     !spec.flags.has(Flags::FAST)
@@ -171,14 +171,13 @@ pub fn may_be_long(spec: &Spec, args: Args<'_>) -> bool {
 }
 
 impl Command<'_> {
-    /// See [`pace_of`].
     #[must_use]
     pub fn pace(&self, keyspace: &Keyspace, timeout: u64) -> Option<Pace> {
         pace_of(keyspace, self.spec, self.decoded.args(), timeout)
     }
 }
 
-/// Returns true if a guarded step has the budget to start this command.
+/// Returns true if the running request has enough work left under its limit to start this command.
 pub(super) fn may_begin(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     let searched = match cost_of(spec, args) {
         Cost::Search => keys_of_applied(spec, args)
@@ -189,7 +188,7 @@ pub(super) fn may_begin(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> boo
     keyspace.affords(0) && keyspace.has_time_for(args.len() as u64 * COMMAND_UNITS + searched / 2)
 }
 
-/// Writes a placeholder reply in a step that is stopped. No client sees it.
+/// Writes a placeholder reply for a request that was aborted at a limit. No client sees it.
 pub(crate) fn void(replies: &mut Replies<'_>) {
     STOPPED.reply(replies);
 }

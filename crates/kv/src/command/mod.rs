@@ -130,12 +130,10 @@ pub fn slot_of_keys<'a>(
     }
 }
 
-/// The keys of a request lie in different slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CrossSlot;
 
 impl CrossSlot {
-    /// The error text of Redis for a request across slots.
     pub const TEXT: &'static str = "CROSSSLOT Keys in request don't hash to the same slot";
 }
 
@@ -231,7 +229,7 @@ pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn
     }
 }
 
-/// Counts a command's work and declares its keys to the step. Returns true if the step may run it.
+/// Counts a command's work, and checks that its keys are usable here. Returns true if it may run.
 #[inline]
 fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     keyspace.meter().add(units_of(spec));
@@ -276,7 +274,7 @@ impl<'a> Command<'a> {
     ///
     /// # Panics
     /// If the bytes are malformed, or have an operation that this version does not know. Entries carry a
-    /// checksum and a group's level keeps new operations out until every replica knows them, so this is a
+    /// checksum and the feature level keeps new operations out until every replica knows them, so this is a
     /// broken invariant. A replica that skipped the command would diverge silently.
     #[must_use]
     #[inline]
@@ -295,7 +293,6 @@ impl<'a> Command<'a> {
         self.spec = read_logged(bytes, &mut self.decoded);
     }
 
-    /// Returns the spec of the logged operation.
     #[must_use]
     pub fn spec(&self) -> &'static Spec {
         self.spec
@@ -332,7 +329,7 @@ impl<'a> Command<'a> {
         names
     }
 
-    /// Returns the slots that a sweep (a command on all keys) covers; `None` for other commands.
+    /// Returns the slots of a command that works on all keys of some slots; `None` for other commands.
     #[must_use]
     pub fn swept_slots(&self) -> Option<SlotSet> {
         let args = self.decoded.args();
@@ -359,7 +356,6 @@ impl<'a> Command<'a> {
         })
     }
 
-    /// Begins the command, if it is a read that may take long.
     #[must_use]
     pub fn begin(&self, keyspace: &Keyspace) -> Option<Box<dyn Work>> {
         begin(self.spec, self.decoded.args(), keyspace)
@@ -435,7 +431,7 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
     keyspace.check_reply(replies);
 }
 
-/// Returns 1 if the log encoding omits the command name, as for a write, which shifts argument positions.
+/// Returns 1 for a write, whose logged form omits the command name and so shifts the arguments; else 0.
 fn name_of(spec: &Spec) -> i32 {
     i32::from(spec.is_write())
 }

@@ -43,7 +43,7 @@ pub(crate) fn named_at(
         && spec.takes(args.len())
         && scripts::check_count(script, args)? == 0
     {
-        // A script without keys has no other argument to carry the database.
+        // A script without keys carries its database as a negative key count: no key can carry it.
         let said = |at| at == 2 && database != 0;
         let count = format!("-{database}");
         let arg = |(at, arg)| if said(at) { count.as_bytes() } else { arg };
@@ -57,7 +57,7 @@ pub(crate) fn named_at(
     let mut argv: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
     for at in spec.keys.positions(args) {
         argv[at] = match spec.script {
-            // Non-key data in KEYS is prefixed too: the first item selects the script's database.
+            // Prefix even the items of KEYS that are not keys: the first item selects the script's database.
             Some(_) => name_of(database, args.get(at)).into_owned(),
             None => checked_name(database, args.get(at))?,
         };
@@ -74,8 +74,8 @@ fn named_inside(args: Args<'_>, at: usize, database: u8) -> Result<Option<ArgsBu
     Ok(inner.map(|inner| args.iter().take(at).chain(inner.as_args().iter()).collect()))
 }
 
-/// Returns the name of a client's key, with a length check: a name can be longer than its key, and an
-/// overlong name would obstruct every snapshot.
+/// Returns a client's key prefixed with its database. The length is checked first: the prefix makes it
+/// longer, and an overlong key would make every snapshot invalid.
 pub(super) fn checked_name(database: u8, key: &[u8]) -> Result<Vec<u8>, Refusal> {
     match key.len() > KEY_BYTES_MAX {
         true => Err(key_too_long()),
@@ -108,7 +108,7 @@ fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<Ar
                 argv[at] = name_of(database, &argv[at]).into_owned();
             }
             if matches.is_empty() && database != 0 {
-                // Before the other options, so that an incomplete last option stays incomplete.
+                // Put MATCH before the client's options, so that an incomplete last option stays an error.
                 let all = [b"MATCH".to_vec(), name_of(database, b"*").into_owned()];
                 argv.splice(2..2, all);
             }

@@ -33,7 +33,6 @@ pub struct Operation<'a> {
 }
 
 impl<'a> Operation<'a> {
-    /// Creates an operation without a session, transaction or fence.
     #[must_use]
     #[inline]
     pub fn plain(spec: &'static Spec, args: Args<'a>) -> Self {
@@ -46,7 +45,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Parses a request, and unwraps its session, transaction or fence.
+    /// Parses a request, and unwraps its session, transaction or fencing token.
     #[inline]
     pub fn parse(spec: &'static Spec, args: Args<'a>) -> Result<Self, Refusal> {
         let mut operation = Self::plain(spec, args);
@@ -72,7 +71,7 @@ impl<'a> Operation<'a> {
         matches!(self.spec.keys, Keys::Burst)
     }
 
-    /// Returns true if any member of a burst satisfies `is_such`.
+    /// Returns true if any command in a pipelined batch satisfies `is_such`.
     pub fn has_member(&self, is_such: &dyn Fn(&Operation<'_>) -> bool) -> bool {
         let mut members = burst::members(self.args);
         members.any(|member| {
@@ -103,8 +102,7 @@ impl<'a> Operation<'a> {
             }
     }
 
-    /// Returns true if every binary that may apply a log at this level knows the operation's commands and
-    /// options.
+    /// Returns true if the feature level `level` supports the operation's commands and options.
     #[must_use]
     #[inline]
     pub fn is_known_at(&self, level: u32) -> bool {

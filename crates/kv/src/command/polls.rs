@@ -19,7 +19,7 @@ pub struct Poll<'a> {
 }
 
 impl<'a> Poll<'a> {
-    /// Returns the request as a poll, if missing keys make it a read. Blocking is ignored.
+    /// Returns the request as a `Poll`, if it changes nothing when its keys are missing. Ignores blocking.
     #[must_use]
     #[inline]
     pub fn of(spec: &'static Spec, args: Args<'a>) -> Option<Self> {
@@ -38,7 +38,7 @@ impl<'a> Poll<'a> {
         }
     }
 
-    /// Returns the keys that the poll takes from, without any destination key.
+    /// Returns the keys that the command pops from, without any destination key.
     pub fn sources(self) -> impl Iterator<Item = &'a [u8]> + Clone {
         let count = match self.spec.split {
             Some(Split::ListMove | Split::SetMove) => 1,
@@ -47,7 +47,7 @@ impl<'a> Poll<'a> {
         keys_of(self.spec, self.args).take(count)
     }
 
-    /// Returns true if the shard serves all source keys, and the poll would find nothing in them.
+    /// Returns true if the shard serves all source keys, and the command would find nothing in them.
     #[must_use]
     pub fn finds_nothing(self, keyspace: &Keyspace) -> bool {
         let Self { spec, args } = self;
@@ -62,7 +62,7 @@ impl<'a> Poll<'a> {
         }
     }
 
-    /// Writes the reply of a poll that finds nothing, by running the command in an empty keyspace.
+    /// Writes the reply of a pop that finds nothing, by running the command in an empty keyspace.
     pub fn reply(self, keyspace: &Keyspace, replies: &mut Replies<'_>) {
         let Self { spec, args } = self;
         if spec.group == Group::Stream {
@@ -76,7 +76,7 @@ impl<'a> Poll<'a> {
         let kept = &keyspace.derived().blank;
         let mut blank = kept.take().unwrap_or_else(|| Box::new(keyspace.blank()));
         blank.take_rules_of(keyspace);
-        // The memory limit is that of the last log entry, and may be stale. Admission has checked it.
+        // Drop the memory limit: it is the last log entry's and may be stale. The primary has checked it.
         blank.set_ceiling(None);
         apply(&mut blank, &logged, replies);
         assert!(blank.is_empty(), "'{}' has made a key", spec.name);

@@ -12,8 +12,8 @@ use crate::command::{Command, keys_of_applied, table};
 use crate::spec::{Group, Keys, ONE_KEY, Script, Spec, Spread, Traits};
 use crate::state::Keyspace;
 
-/// A placeholder read for a request that a shard's level is too low for. Its arguments are the error and
-/// level.
+/// A read that only replies with an error, for a request that the shard's feature level does not support. Its
+/// arguments are the error and the feature level.
 pub static REFUSAL: Spec = Spec::shard_read(0, "refusal", 1, |_, words, replies| {
     replies.error_bytes(words.get(0));
 });
@@ -26,7 +26,7 @@ pub fn is_about_all(spec: &Spec) -> bool {
         && (spec.spread() != Spread::One || sweep::is_sweep(spec) || ranges::is_part(spec))
 }
 
-/// Returns true if a command waits while any key of its shard is lent.
+/// Returns true if a command must wait while any key of its shard is lent to another shard.
 #[must_use]
 pub fn meets_all_locks(spec: &Spec) -> bool {
     is_about_all(spec) && !crate::command::admin::mark::passes_locks(spec)
@@ -43,8 +43,8 @@ fn finds_keys_in_transaction(spec: &Spec) -> bool {
     finds_keys(spec) || is_about_all(spec)
 }
 
-/// Declares to the running step which keys a command will use. A compound command leaves that to its inner
-/// ones.
+/// Declares which keys a command will use, to detect those that are locked or in other shards. A transaction
+/// or script leaves that to its inner commands.
 #[inline]
 pub(crate) fn announce(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
     if keyspace.current_step().reach().is_some() {
@@ -65,7 +65,7 @@ fn announce_in_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
     }
 }
 
-/// Calls `each` with every plain command in a logged one, and with whether it is in a transaction.
+/// Calls `each` with every command that a logged one contains, and with whether it is in a transaction.
 pub(super) fn each_plain(spec: &Spec, args: Args<'_>, each: &mut dyn FnMut(&Spec, Args<'_>, bool)) {
     match spec.keys {
         Keys::Wrapped { .. } => each_plain(session::wrapped(args).1, args.skip(1), each),
@@ -76,7 +76,7 @@ pub(super) fn each_plain(spec: &Spec, args: Args<'_>, each: &mut dyn FnMut(&Spec
 }
 
 impl Command<'_> {
-    /// Returns the keys and values that the command needs, as far as its arguments show.
+    /// Returns the keys that the command must lock or fetch, as far as its arguments show.
     #[must_use]
     pub fn wants(&self) -> Wants {
         let mut wants = Wants {
@@ -168,7 +168,7 @@ fn parts_name_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
 pub(super) fn calls_only_named_keys(text: &[u8]) -> bool {
     let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     let words = text.chunk_by(|one, next| is_letter(one) && is_letter(next));
-    // A call over several lines is not trusted: its beginning may be a comment.
+    // Line breaks are kept, so a call over several lines fails to match: it may begin in a comment.
     let mut words = words.filter(|word| !matches!(word, [b' ' | b'\t']));
     while let Some(word) = words.next() {
         match word {

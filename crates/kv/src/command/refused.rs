@@ -31,7 +31,6 @@ const fn refused(
 const BY_CTL: &str = "the cluster manages its replicas itself; see 'kvorum ctl'";
 const DURABLE: &str = "every acknowledged write is on the disks of a majority already";
 
-/// All unsupported commands.
 pub const REFUSED: &[Refused] = &[
     refused(
         Group::Generic.name(),
@@ -641,7 +640,6 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// How a command differs from that of Redis, if it does.
 #[must_use]
 pub fn difference(name: &str) -> Option<&'static str> {
     let mut different = DIFFERENT.iter();

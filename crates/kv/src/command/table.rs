@@ -147,7 +147,6 @@ pub fn number(spec: &Spec) -> u16 {
     of_command.or_else(of_subcommand).unwrap_or(0) as u16
 }
 
-/// Returns the command that has this number.
 #[must_use]
 pub fn numbered(number: u16) -> Option<&'static Spec> {
     match usize::from(number).checked_sub(OPERATIONS) {

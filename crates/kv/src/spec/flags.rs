@@ -14,25 +14,21 @@ macro_rules! bits {
 
             pub const NONE: Self = Self(0);
 
-            /// Returns the union of two sets.
             #[must_use]
             pub const fn with(self, other: Self) -> Self {
                 Self(self.0 | other.0)
             }
 
-            /// Returns the difference of two sets.
             #[must_use]
             pub const fn without(self, other: Self) -> Self {
                 Self(self.0 & !other.0)
             }
 
-            /// Returns true if this set contains all of `other`.
             #[must_use]
             pub const fn has(self, other: Self) -> bool {
                 self.0 & other.0 == other.0
             }
 
-            /// Iterates over the names of the set's members.
             pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
                 Self::NAMES
                     .iter()
@@ -144,7 +140,8 @@ bits! {
         POLLS,
         /// The command may write a key of another database, whose full name is not among its arguments.
         HIDES_TARGET,
-        /// A pure command that scripts may call: replicas of different releases reply alike.
+        /// A command that needs no state and that scripts may call: replicas of different releases reply
+        /// alike.
         SAME_IN_ALL_RELEASES,
         /// A keyless command of kvorum's own that reaches no key and no user.
         UNPRIVILEGED,

@@ -18,9 +18,7 @@ pub enum Keys {
     Range {
         /// The first key's position; the command name is at 0.
         first: i32,
-        /// The last key's position.
         last: i32,
-        /// The distance between two keys.
         step: i32,
     },
     /// The keys of the wrapped command.
@@ -34,7 +32,6 @@ pub enum Keys {
         at: usize,
         /// Whether argument 1 is a destination key.
         has_target: bool,
-        /// The distance between two keys.
         step: usize,
     },
     /// Argument 1, and the destination key after the last STORE or STOREDIST option.
@@ -47,7 +44,7 @@ pub enum Keys {
     },
     /// The watched keys of a transaction, and the keys of its commands.
     Transaction,
-    /// The keys of the members of a burst.
+    /// The keys of all commands in a pipelined batch.
     Burst,
     /// The first half of the arguments after the keyword STREAMS.
     Streams {
@@ -196,7 +193,7 @@ pub(crate) fn keys_at<'a>(
 }
 
 /// Returns the number of arguments of an XREAD option, including itself. CLAIM and its number count as two
-/// options, so that a request's keys are the same at every level.
+/// options, so that a request's keys are the same at every feature level.
 pub(crate) fn args_of(option: &[u8]) -> usize {
     match &*Keyword::of(option) {
         b"group" => 3,

@@ -40,7 +40,6 @@ pub struct Spec {
     pub flags: Flags,
     /// The ACL categories, besides those that flags and group imply.
     pub categories: Categories,
-    /// The positions of the command's keys.
     pub keys: Keys,
     /// The access flags of the command's key specification.
     pub access: &'static [&'static str],
@@ -56,19 +55,15 @@ pub struct Spec {
     pub group: Group,
     /// The first Redis version with this command; "kvorum" for kvorum's own commands.
     pub since: &'static str,
-    /// The rule that a shard's feature level must have to support the command.
+    /// The feature that a shard's feature level must include for the shard to support the command.
     pub rule: Option<Rule>,
     /// For a deprecated command: the Redis version that deprecated it, and its replacement.
     pub deprecated: Option<(&'static str, &'static str)>,
-    /// One sentence for COMMAND DOCS and HELP.
     pub summary: &'static str,
-    /// The time complexity for COMMAND DOCS.
     pub complexity: &'static str,
-    /// The code that runs the command.
     pub run: Run,
     /// Set for a blocking command.
     pub waits: Option<Waits>,
-    /// The subcommands, if this is a container.
     pub subcommands: &'static [Spec],
     /// How the command splits by key. Without this, all its keys must come to one shard.
     pub split: Option<Split>,
@@ -79,15 +74,17 @@ pub struct Spec {
     traits: Traits,
     clock: Option<Clock>,
     pub(crate) event: Event,
-    /// The cost class, from the logged arguments. By default a command without `FAST` costs its whole values.
+    /// What the command's work is proportional to. By default that is its whole values, unless it is `FAST`.
     pub(crate) cost: Option<fn(Args<'_>) -> Cost>,
-    /// Whether the logged command reads the values of its keys. If not, a loan leaves them at the lender.
+    /// Whether the logged command reads its keys' values. If not, another shard locks them without sending
+    /// them.
     pub(crate) reads_values: fn(Args<'_>) -> bool,
     /// Whether the logged command replies OK and replaces its keys, whatever they hold.
     pub(crate) overwrites: fn(Args<'_>) -> bool,
-    /// Checks that a level supports a request's options. Needed once a write gains newer options.
+    /// Checks that a feature level supports a request's options. Needed once a write gains newer options.
     pub(crate) options_known: Option<fn(&Spec, u32, Args<'_>) -> bool>,
-    /// With `variable_flags` in `access`: the access of a request that does not both read and update.
+    /// For a spec with `variable_flags`: returns the key access flags of a request that does not both read
+    /// and update its key, such as SET without GET.
     pub(crate) less_access: fn(Args<'_>) -> Option<&'static [&'static str]>,
 }
 
@@ -95,7 +92,6 @@ pub struct Spec {
 #[derive(Clone, Copy, Debug)]
 pub struct KeyHint {
     pub access: &'static [&'static str],
-    /// The notes for COMMAND INFO.
     pub notes: &'static str,
     /// The keyword before the key, and where to start searching for it; `None` if it cannot be found.
     pub behind: Option<(&'static str, i32)>,
@@ -138,7 +134,7 @@ pub enum Run {
     Read(Handler<Read, Read<Keyspace>>),
     /// A read that runs in steps.
     Long(Begin),
-    /// Through the log: resolved by the proposer, applied by every replica.
+    /// A write: validated and encoded by the primary, then applied from the log by every replica.
     Write {
         /// Validates the request, and encodes it for the log.
         resolve: Resolve,
@@ -147,7 +143,7 @@ pub enum Run {
     },
     /// A command that is answered from the request alone.
     Pure(Pure),
-    /// A command that the front end answers.
+    /// A command that the client's node handles itself. It may query shards, but no shard runs it.
     Node(NodeCommand),
     /// A container, which cannot run without a subcommand.
     Container,
@@ -216,7 +212,6 @@ impl Group {
         }
     }
 
-    /// Returns the group's name in COMMAND DOCS.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -322,7 +317,6 @@ impl Spec {
         }
     }
 
-    /// Creates the spec of a command that reads keys.
     pub(crate) const fn read(operation: u16, name: &'static str, arity: i32, read: Read) -> Self {
         Self::logged(operation, name, arity, Run::Read(Handler::Keys(read)))
     }
@@ -342,7 +336,6 @@ impl Spec {
         Self::logged(operation, name, arity, Run::Long(begin))
     }
 
-    /// Creates the spec of a write, which goes through the log.
     pub(crate) const fn write(
         operation: u16,
         name: &'static str,
@@ -400,7 +393,7 @@ impl Spec {
         Self::new(name, arity, Flags::NONE, Run::Pure(pure))
     }
 
-    /// Creates the spec of a command that the front end answers.
+    /// Creates the spec of a command that the client's node handles itself, instead of passing it to a shard.
     pub(crate) const fn node(name: &'static str, arity: i32, command: NodeCommand) -> Self {
         Self::new(name, arity, Flags::NONE, Run::Node(command))
     }
@@ -510,7 +503,7 @@ impl Spec {
             .is_none_or(|are_known| are_known(self, level, args))
     }
 
-    /// Returns true if a write is valid at `level`, or is invalid at the highest level too.
+    /// Returns true unless a write is invalid only because the feature level `level` is too low.
     pub(crate) fn resolves_at(&self, level: u32, args: Args<'_>) -> bool {
         let Run::Write { resolve, .. } = self.run else {
             return true;
@@ -524,7 +517,6 @@ impl Spec {
         self.traits.has(traits)
     }
 
-    /// Returns true if this is the spec of the front-end command `command`.
     #[must_use]
     #[inline]
     pub fn is(&self, command: NodeCommand) -> bool {
@@ -549,7 +541,6 @@ impl Spec {
         self.is_read() || self.is_write()
     }
 
-    /// Returns true if `name` is the command's name, ignoring case.
     #[must_use]
     #[inline]
     pub fn is_named(&self, name: &[u8]) -> bool {

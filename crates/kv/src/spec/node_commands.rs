@@ -1,6 +1,6 @@
 //! Commands that do not involve the keyspace. The front end, which owns the connections, answers them.
 
-/// The commands that the front end answers: those about connections, the node and the cluster.
+/// The commands that the client's node handles itself, mostly about connections, the node and the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum NodeCommand {
     Ping,
@@ -112,7 +112,6 @@ impl ListenCommand {
     }
 }
 
-/// The FT.* commands.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum SearchCommand {
     Create,
@@ -145,7 +144,6 @@ pub enum SearchCommand {
     DictDump,
 }
 
-/// The subcommands of ACL.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum AclCommand {
     Deluser,
@@ -172,7 +170,6 @@ impl AclCommand {
     }
 }
 
-/// The subcommands of SLOWLOG.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum SlowCommand {
     Get,
@@ -180,7 +177,6 @@ pub enum SlowCommand {
     Reset,
 }
 
-/// The subcommands of LATENCY.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum LatencyCommand {
     Doctor,
@@ -191,7 +187,6 @@ pub enum LatencyCommand {
     Reset,
 }
 
-/// The subcommands of SCRIPT.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ScriptCommand {
     Exists,

@@ -29,16 +29,16 @@ pub(crate) enum Cost {
     Nothing,
     /// The command's reply, which is a part of its values.
     Reply,
-    /// The command's values. The command checks with the guard once it knows how much it needs.
+    /// The command's values. The command checks its work limit once it knows how much it needs.
     Values,
     /// The command's values, through which it may search from end to end.
     Search,
-    /// As `Values` from level 5 on, and nothing before.
+    /// As `Values` from feature level 5 on, and nothing before.
     Copy,
-    /// As `Values` from level 5 on, and as `Reply` before.
+    /// As `Values` from feature level 5 on, and as `Reply` before.
     Payload,
-    /// From level 6 on, a reply that may have one value for each argument. Before, `Reply` for a read and
-    /// nothing for a write.
+    /// From feature level 6 on, a reply that may have one value for each argument. Before, `Reply` for a read
+    /// and nothing for a write.
     Repeats,
     Anything,
 }
@@ -95,7 +95,7 @@ pub enum Merge {
     Sum,
 }
 
-/// The operation of a client's command that covers all keys. A front end must query every shard.
+/// The operation of a client's command that covers all keys, and so must be sent to every shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AllKeys {
     Count,
@@ -140,7 +140,7 @@ impl Spec {
             Group::Kvorum => false,
             Group::Scripting => has_keys && self.script.is_none(),
             _ if !has_keys && self.all_keys.is_none() => true,
-            // A write without an operation is logged as another command.
+            // A write without an operation number is logged as another command, whose `clock` counts.
             _ => self.clock.is_none() && (self.operation != 0 || self.is_read()),
         }
     }
@@ -151,7 +151,8 @@ impl Spec {
         matches!(self.clock, Some(Clock::UsedWithTime))
     }
 
-    /// Returns true if `local-reads` applies: the command only reads the values of the keys that it names.
+    /// Returns true if the setting `local-reads` applies: the command only reads the values of its named
+    /// keys.
     #[must_use]
     #[inline]
     pub fn may_read_locally(&self) -> bool {

@@ -11,7 +11,7 @@ use kvorum_vectors::CacheEncoder;
 
 use crate::limits::{GRAPH_SAVE_UNITS_MIN, GRAPH_SAVE_UNITS_PER_KEY};
 
-/// A task for the I/O shell on the graph cache files of an index. Each vector field has one file.
+/// A file operation on the cached HNSW graphs of an index, for the I/O code. Each vector field has a file.
 pub struct GraphJob {
     /// The hash of the index's definition.
     pub index: u64,

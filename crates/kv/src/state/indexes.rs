@@ -32,12 +32,12 @@ use crate::limits::{
 /// The only database that has indexes, as in Redis.
 pub const DATABASE: u8 = 0;
 
-/// The memory of a dirty key in its set, for a name of a usual length.
+/// The memory of a key that waits to be indexed, for a name of a usual length.
 const DIRTY_KEY_BYTES: usize = 96;
 
 #[derive(Default)]
 pub(crate) struct Indexes {
-    /// The version of the catalog that the indexes follow.
+    /// The version of the cluster-wide metadata whose index definitions the indexes follow.
     version: u64,
     /// The indexes with pending work, by name. Each index is either here or in `idle`.
     busy: BTreeMap<Vec<u8>, Box<Maintained>>,
@@ -45,22 +45,22 @@ pub(crate) struct Indexes {
     /// The sum of [`Maintained::memory_bytes`] over `idle`.
     idle_bytes: usize,
     prefixes: Prefixes,
-    /// The memory state at the last upkeep, which idle indexes have not seen.
+    /// How short of memory the node was at the last background work. Idle indexes have not been told yet.
     memory: Memory,
     garbage: Vec<Garbage>,
-    /// The graph file tasks that the next upkeep will return.
+    /// The operations on HNSW cache files that the next round of background work will return.
     jobs: Vec<GraphJob>,
 }
 
-/// An index, with its dirty keys and stale slots.
+/// A search index, with the written keys and the whole slots that it has yet to reindex.
 pub(crate) struct Maintained {
-    /// The row of the index in the catalog, without its synonyms.
+    /// The index's encoded definition, without its synonyms.
     row: Vec<u8>,
     pub(crate) index: Index,
     dirty: BTreeSet<Name>,
-    /// Documents that are not in the index for lack of memory. None is also dirty.
+    /// Documents that are not in the index for lack of memory. None of them is also in `dirty`.
     postponed: BTreeSet<Name>,
-    /// The node's memory state at the last upkeep.
+    /// How short of memory the node was at the last background work.
     memory: Memory,
     /// The event-loop turns that remain until tombstones are purged.
     purge_delay: u32,
@@ -84,10 +84,10 @@ enum Refresh {
     Filling(Position),
 }
 
-/// The budget for one slice of upkeep.
+/// The budget for one slice of background work on the search indexes.
 #[derive(Clone, Copy, Debug)]
 pub struct Upkeep {
-    /// The work budget, in units of about a nanosecond. Keeping pace with writers is extra.
+    /// The work budget, in units of about a nanosecond. Indexing newly written keys may exceed it.
     pub units: u64,
     pub memory: Memory,
     /// Whether the indexes stay empty.
@@ -112,7 +112,7 @@ impl Memory {
     }
 }
 
-/// Returns true if the catalog defines an index, or one is still in memory.
+/// Returns true if the cluster has a search index, or a dropped one is still in memory.
 #[inline]
 pub fn has_indexes(keyspace: &Keyspace) -> bool {
     keyspace.catalog().has_indexes() || keyspace.derived().indexes.borrow().is_some()
@@ -157,8 +157,8 @@ pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) 
             });
         }
         indexes.set_idle_aside();
-        // Graphs come last, and the smallest first: a search compares unlinked vectors much faster than it
-        // scans.
+        // Build HNSW graphs last, the smallest first: comparing the vectors that are not yet in a graph slows
+        // a search much less than scanning unindexed keys.
         let unlinked = indexes
             .busy
             .values_mut()
@@ -185,7 +185,7 @@ pub fn restore_graphs(keyspace: &Keyspace, index: u64, files: Vec<Vec<u8>>) {
     });
 }
 
-/// Runs `work` on the indexes, after passing them all changes of keys and catalog so far.
+/// Runs `work` on the indexes, after telling them of all changed keys and index definitions.
 pub(crate) fn with_indexes<T>(keyspace: &Keyspace, work: impl FnOnce(&mut Indexes) -> T) -> T {
     let (owner, indexing) = (&keyspace.derived().indexes, keyspace.table().indexing());
     let (mut indexes, dirty) = (owner.take().unwrap_or_default(), indexing.take_dirty());
@@ -403,7 +403,8 @@ impl Maintained {
             .then(|| keys.collect())
     }
 
-    /// Indexes dirty keys, and then postponed ones, for about `units` of work. Returns the work.
+    /// Indexes recently written keys, then those skipped for lack of memory, for about `units` of work.
+    /// Returns the work done.
     pub(crate) fn clean(&mut self, keyspace: &Keyspace, units: u64) -> u64 {
         let (mut spent, may_grow) = (0, self.memory.may_grow());
         let buries = self.dirty.len() > DIRTY_KEYS_FEW && self.memory == Memory::Ample;
@@ -467,8 +468,8 @@ impl Maintained {
                         &mut spent,
                         upkeep.units,
                         |key| {
-                            // In an ordered database, an expired key of the same name may lie in its hash
-                            // slot.
+                            // After a switch to key ranges, an expired key of the same name may remain in its
+                            // hash slot.
                             let is_current = keyspace.slot_of(key.name()) == at.slot();
                             let stored =
                                 document_of(key, keyspace.locator()).filter(|_| is_current);
@@ -551,7 +552,7 @@ mod tests {
         do_upkeep(keyspace, upkeep, &mut Vec::new());
     }
 
-    /// Returns the names of the indexes with pending work, which upkeep visits.
+    /// Returns the names of the indexes with pending work, which background work visits.
     fn busy(keyspace: &Keyspace) -> String {
         let names = with_indexes(keyspace, |all| Vec::from_iter(all.busy.keys().cloned()));
         String::from_utf8(names.join(&b' ')).expect("text")

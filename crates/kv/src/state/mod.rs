@@ -33,13 +33,13 @@ pub struct Derived {
     interpreter: Cell<Option<Box<Interpreter>>>,
     is_in_script: Cell<bool>,
     pub(crate) estimates: Estimates,
-    /// An empty keyspace, in which a pop that finds nothing (a poll) is run to produce its reply.
+    /// An empty keyspace, in which a pop that finds nothing is run to produce its reply.
     pub(crate) blank: Cell<Option<Box<Keyspace>>>,
 }
 
 #[derive(Default, Debug)]
 pub(crate) struct Interpreter {
-    /// A Lua machine for scripts and one for libraries, each with its level, which affects the table `redis`.
+    /// A Lua machine for scripts and one for libraries, each with the feature level of its table `redis`.
     pub(crate) machines: [Option<(u32, Machine)>; 2],
     /// The parsed scripts and libraries, by text. Comparing a long text is far cheaper than hashing it.
     pub(crate) read: [BTreeMap<Box<[u8]>, Kept>; 2],
@@ -64,7 +64,6 @@ impl Derived {
         self.is_in_script.get()
     }
 
-    /// Ends a script, and keeps its interpreter for the next one.
     pub(crate) fn end_script(&self, interpreter: Box<Interpreter>) {
         self.is_in_script.set(false);
         self.interpreter.set(Some(interpreter));

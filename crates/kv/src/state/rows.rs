@@ -19,7 +19,7 @@ const DEFINITION: u8 = b'D';
 const SYNONYMS: u8 = b'S';
 const ALIAS: u8 = b'A';
 
-/// Encodes an index's definition as a catalog row.
+/// Encodes an index's definition as a row of the cluster-wide metadata.
 #[must_use]
 pub fn of_definition(definition: &Definition) -> Vec<u8> {
     let (mut row, synonyms) = (Vec::new(), definition.synonyms().encoded());
@@ -35,7 +35,7 @@ pub fn of_definition(definition: &Definition) -> Vec<u8> {
     row
 }
 
-/// Encodes an alias of `index` as a catalog row.
+/// Encodes an alias of `index` as a row of the cluster-wide metadata.
 #[must_use]
 pub fn of_alias(index: &[u8]) -> Vec<u8> {
     [&[ALIAS], index].concat()
@@ -77,7 +77,7 @@ pub fn alias_in(row: &[u8]) -> Option<&[u8]> {
     row.strip_prefix(&[ALIAS])
 }
 
-/// Returns the row of a name; empty if there is none.
+/// Returns the encoded index definition or alias with this name; empty if there is none.
 #[must_use]
 pub fn row_of<'a>(catalog: &'a Catalog, name: &[u8]) -> &'a [u8] {
     catalog
@@ -93,7 +93,6 @@ pub fn resolve<'a>(catalog: &'a Catalog, name: &'a [u8]) -> (&'a [u8], &'a [u8])
     alias_in(row).map_or((name, row), |index| (index, row_of(catalog, index)))
 }
 
-/// Returns the names and the rows of all indexes and aliases.
 pub fn all(catalog: &Catalog) -> impl Iterator<Item = (&[u8], &[u8])> {
     rows_of(catalog.rows(), INDEX_ROW)
 }

@@ -13,7 +13,8 @@ use crate::types::collections::peek;
 use crate::types::lists::taken_of;
 use crate::types::streams::waiting as streams;
 
-/// A placeholder read for a blocked client's check of some keys. The front end answers it.
+/// A placeholder for the read that checks whether a blocked client's keys have an element. The code that
+/// serves the client answers it, not this handler.
 pub static PROBE: Spec = Spec::read(0, "kvorum.look", -2, |_, _, replies| replies.null_array())
     .keys(ALL_KEYS, &[])
     .flags(Flags::FAST);
@@ -34,8 +35,8 @@ pub enum Demand {
 }
 
 impl Demand {
-    /// Returns how many elements a key has for this demand, or `u64::MAX` if it can serve any number of
-    /// clients. Returns `None` if the key holds another type, for which no client is woken.
+    /// Returns how many elements a key has for clients that wait for this, or `u64::MAX` if it can serve any
+    /// number of them. Returns `None` if the key holds another type, for which no client is woken.
     #[must_use]
     pub fn supply(&self, keyspace: &KeyAccess, key: &[u8]) -> Option<u64> {
         let kind = match self {
@@ -54,7 +55,8 @@ impl Demand {
 pub struct Preview {
     /// The available elements of each key, in the order of the keys; `None` where the command would fail.
     pub supplies: Vec<Option<u64>>,
-    /// Whether XREADGROUP has work even without new entries: pending entries, or a consumer to record.
+    /// Whether XREADGROUP must run even without new entries: to claim pending ones, or to record its
+    /// consumer.
     pub must_run: bool,
     /// The ids that XREAD's `$` resolves to, each with its key's index.
     pub pins: Vec<(usize, String)>,

@@ -18,7 +18,7 @@ use super::rdb::PartPosition;
 use super::{CollectionType, strings};
 use crate::limits::{PAGE_BYTES, PAGE_KEYS};
 
-/// The most elements that one page examines. A changed key counts as several, for the search in its bucket.
+/// The most elements that one page of a diff examines. A changed key counts as several, for its lookup.
 const PAGE_ELEMENTS: u64 = 2 * PAGE_KEYS;
 const ELEMENTS_PER_KEY: u64 = 8;
 /// A generated command takes no further element once it has this many arguments.
@@ -43,7 +43,7 @@ pub(crate) struct Versions<'a> {
     pub(crate) new: CollectionRef<'a>,
 }
 
-/// The state of a key at the consumer of the changes, before they are applied.
+/// The state of a key at the server that replays the diff, before it does so.
 #[derive(Clone, Copy)]
 pub(crate) enum Before<'a> {
     Absent,
@@ -54,19 +54,18 @@ pub(crate) enum Before<'a> {
 /// The progress of the diff within one key, so that the next page can resume it.
 pub(crate) struct Steps {
     position: PartPosition,
-    /// The number of the next call of [`Self::run`].
+    /// The number of the next call of [`Self::run`] for this key. Calls that an earlier page did are skipped.
     next: u64,
 }
 
-/// A page of commands that is being filled.
+/// One page of the Redis commands that turn an older snapshot into a newer one, as it is being filled.
 pub(crate) struct Changes<'a> {
     pub(crate) locator: &'a Locator,
-    /// The new view.
+    /// The newer snapshot.
     pub(crate) view: &'a PinnedItem,
     pub(crate) old_clock: UnixMillis,
     deletes: Commands,
     writes: Commands,
-    /// The name of the current key.
     name: Vec<u8>,
     /// The last command, while further elements can still be appended to it.
     open: ArgsBuf,
@@ -80,8 +79,8 @@ struct Commands {
 }
 
 impl Steps {
-    /// Runs the next step, unless an earlier page has finished it. The step keeps its progress in two
-    /// numbers, which begin at zero.
+    /// Runs the next stage of a key's diff, unless an earlier page has finished it. The stage keeps its
+    /// progress in two numbers, which begin at zero.
     pub(crate) fn run(&mut self, step: impl FnOnce(&mut (u64, u64)) -> Flow) -> Flow {
         self.next += 1;
         if self.position.step < self.next {
@@ -91,12 +90,13 @@ impl Steps {
         Ok(())
     }
 
-    /// Runs a step that writes one [command](Changes::command).
+    /// Runs a stage of the diff that writes one [command](Changes::command).
     pub(crate) fn command(&mut self, out: &mut Changes<'_>, verb: &str, args: &[&[u8]]) -> Flow {
         self.run(|_| out.visit().map(|()| out.command(verb, args)))
     }
 
-    /// Runs a step that calls `each` with the elements that may differ between two sorted versions.
+    /// Runs a stage of the diff that calls `each` with the elements that may differ between two sorted
+    /// versions.
     pub(crate) fn compare<'a>(
         &mut self,
         versions: Versions<'a>,
@@ -195,7 +195,7 @@ impl<'a> Changes<'a> {
                     _ => CollectionRef::empty(new.kind()),
                 };
                 (CollectionType::of(new).changes)(Versions { old, new }, steps, self)?;
-                // A collection that was empty for a moment has lost its TTL.
+                // Set any TTL again: the commands may have emptied the collection for a moment, losing it.
                 old_expiry.filter(|_| key.expiry().is_none())
             }
         };
@@ -207,7 +207,6 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    /// Counts examined elements against the page's limit.
     pub(crate) fn count(&mut self, elements: u64) {
         self.examined += elements;
     }
@@ -251,7 +250,6 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Returns the page's encoded deletes and writes.
     pub(crate) fn finish(self) -> [Vec<u8>; 2] {
         [self.deletes.bytes, self.writes.bytes]
     }

@@ -16,7 +16,7 @@ pub struct Copying {
     pub scan: Option<&'static str>,
     /// The command that looks up elements by their first string, such as a field or member.
     pub lookup: &'static str,
-    /// Whether the next item in the reply to `lookup` confirms an element.
+    /// Returns true if the next item in the reply to `lookup` matches the given element.
     pub confirms: fn(&mut Elements<'_>, &[&[u8]]) -> bool,
     /// The command that adds elements, and the order in which it takes each element's strings.
     pub add: (&'static str, &'static [usize]),
@@ -54,7 +54,7 @@ pub(super) type Rows = Vec<Vec<String>>;
 pub struct Page<'a> {
     /// The `next` of the page before, or "0".
     pub cursor: &'a str,
-    /// The wanted positions. For a type with cursors of its own, only their number counts.
+    /// The wanted element indexes. For a type that is read with a SCAN cursor, only their number counts.
     pub positions: Range<i64>,
     /// The cursor of the following page, if there is one.
     pub next: Option<String>,

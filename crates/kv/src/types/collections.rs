@@ -119,7 +119,6 @@ pub(crate) fn integer(text: &[u8]) -> Result<i64, Refusal> {
     parse_integer(text).ok_or(NOT_AN_INTEGER)
 }
 
-/// Parses a non-negative count.
 pub(super) fn amount(text: &[u8]) -> Result<u64, Refusal> {
     at_least(text, 0, MUST_BE_POSITIVE)
 }
@@ -138,7 +137,7 @@ pub(super) fn as_most(count: u64) -> usize {
     }
 }
 
-/// Resolves SPOP, ZPOPMIN or ZPOPMAX, which may have a count after the key.
+/// Encodes SPOP, ZPOPMIN or ZPOPMAX for the log. Each may have a count after the key.
 pub(super) fn resolve_counted_pop<const OPERATION: u16>(
     args: Args<'_>,
     out: &mut Encoder<'_>,
@@ -176,7 +175,7 @@ pub(super) fn take_out(
     replies.integer(removed as i64);
 }
 
-/// Whether one step may remove `taken` of `len` elements. Removing all is exempt from the element limit.
+/// Whether one command may remove `taken` of `len` elements. Removing all is exempt from the element limit.
 pub(super) fn may_take_out(keyspace: &KeyAccess, taken: u64, len: u64) -> bool {
     keyspace.permits(taken <= COMBINED_ELEMENTS_MAX || taken == len, 0)
         && keyspace.has_time_for(taken * LOOKUP_UNITS)
@@ -190,7 +189,7 @@ pub(super) enum Combination {
     Difference,
 }
 
-/// Checks that these collections may be combined in one step.
+/// Checks that combining these collections stays within the request's work and memory limits.
 pub(super) fn check_work<'a>(
     keyspace: &KeyAccess,
     collections: impl ExactSizeIterator<Item = CollectionRef<'a>> + Clone,
@@ -227,7 +226,7 @@ pub(super) fn check_work<'a>(
 }
 
 /// Returns a buffer for the encoded elements of a result that is to be stored, given their lengths. `None` if
-/// the step has no memory for that, and is stopped.
+/// the request has no memory for that, and is aborted.
 pub(crate) fn buffer_to_store(
     keyspace: &KeyAccess,
     lens: impl Iterator<Item = usize>,
@@ -428,7 +427,7 @@ pub(crate) fn scan(keyspace: &KeyAccess, args: Args<'_>, kind: Kind, replies: &m
     walk(keyspace, collection, is_listed, cursor, options, replies);
 }
 
-/// Whether Redis would keep a small or listed collection in an encoding that it scans in one call.
+/// Returns true if Redis would keep a small collection in an encoding that it scans in one call.
 fn is_compact(collection: CollectionRef<'_>) -> bool {
     let (row, is_short) = (collection.row(), |part: &[u8]| {
         part.len() <= PACKED_ELEMENT_BYTES_MAX
@@ -515,8 +514,8 @@ fn walk(
     reply_page(keyspace, collection.kind(), rest, &options, replies);
 }
 
-/// Replies the next cursor and the matching ones among the first of these elements, which come with their
-/// hashes.
+/// Replies with one page of a scan: the next cursor, and those of the first elements that match. Each element
+/// comes with its hash, which is its cursor.
 fn reply_page<'a>(
     keyspace: &KeyAccess,
     kind: Kind,

@@ -53,7 +53,7 @@ pub static TYPES: &[&ValueType] = &[
 pub struct ValueType {
     /// The reply of TYPE.
     pub name: &'static str,
-    /// The rule of the level that introduced the type; `None` for the first level.
+    /// The feature that introduced the type; `None` if kvorum has always had it.
     pub(crate) rule: Option<Rule>,
     pub(crate) commands: &'static [&'static [Spec]],
     /// How the type is stored as a collection; `None` for strings, the only other values.
@@ -76,7 +76,7 @@ pub(crate) struct CollectionType {
     pub(crate) kind: Kind,
     /// The reply of OBJECT ENCODING: the form that Redis would choose for a value that was set as a whole.
     pub(crate) encoding: fn(CollectionRef<'_>) -> &'static str,
-    /// Writes the whole value as KVORUM.VIEW READ shows it, at the view's clock.
+    /// Writes the whole value as KVORUM.VIEW READ shows it, at the snapshot's time.
     pub(crate) reply: fn(&KeyAccess, CollectionRef<'_>, UnixMillis, &mut Replies<'_>),
     /// Emits the RDB parts of a value: see [`rdb::save`].
     pub(crate) save: fn(CollectionRef<'_>, UnixMillis, &mut PartPosition, Sink<'_>) -> Option<()>,

@@ -11,11 +11,12 @@ use super::CollectionType;
 /// The position of an RDB part within its value, at which saving can resume. All zero for the first part.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct PartPosition {
-    /// The number of an element. In a stream the entries are followed by one number for the counters, and by
-    /// three for each group: itself, its consumers, its pending entries. A stream with an extension has a
-    /// fourth for the released entries, and two after the groups for its retention and its requests.
+    /// The number of the next element. In a stream the entries are followed by one number for the counters,
+    /// and by three for each group: itself, its consumers, its pending entries. After XNACK or an idempotent
+    /// XADD there is a fourth for released entries, and two after the groups, for the settings and remembered
+    /// XADDs.
     pub(crate) step: u64,
-    /// The number of a consumer, a released entry or a request, or the id of a pending entry.
+    /// Within that element: the number of a consumer, released entry or XADD, or the id of a pending entry.
     pub(crate) within: (u64, u64),
 }
 

@@ -93,7 +93,7 @@ pub(super) const TIMEOUT_FIRST: Waits = Waits {
     for_ms: |args| milliseconds(args.get(1)).map(Some),
 };
 
-/// Resolves a pop whose last argument is its timeout.
+/// Encodes for the log a blocking pop whose last argument is its timeout.
 pub(super) fn resolve_pop<const OPERATION: u16>(
     args: Args<'_>,
     out: &mut Encoder<'_>,

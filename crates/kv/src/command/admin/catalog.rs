@@ -37,7 +37,8 @@ const PUT: u16 = 327;
 const AGAIN: &[u8] = b"AGAIN";
 const TOO_LARGE: &str =
     "ERR users, settings and libraries together have at most 2 MiB; nothing was changed";
-/// A marker row that is never stored. Release 0.4.0 refuses it, and so stores no FILTER that it cannot read.
+/// A row name that is sent with an index that has a FILTER, and is never stored. Release 0.4.0 refuses it,
+/// and so never stores a FILTER that it cannot read.
 const NEEDS_FILTERS: &[u8] = b"?filters";
 /// Like [`NEEDS_FILTERS`], for release 0.5.0 and synonyms.
 const NEEDS_SYNONYMS: &[u8] = b"?synonyms";
@@ -93,7 +94,7 @@ const CATALOG: &[Spec] = &[
         .summary("For front ends: changes users and settings at the shard manager."),
 ];
 
-/// Returns true if the shard manager's group runs a command.
+/// Returns true if the command runs in the shard manager's Raft group, which has the original metadata.
 #[must_use]
 #[inline]
 pub fn is_of_manager(spec: &Spec) -> bool {
@@ -112,7 +113,7 @@ pub fn is_repeatable(spec: &Spec) -> bool {
     spec.operation == INSTALL
 }
 
-/// Returns the request to the shard manager for a client's change of the catalog.
+/// Returns the request to the shard manager for a client's change of the cluster-wide metadata.
 #[must_use]
 pub fn change_of_catalog(args: Args<'_>, may_come_again: bool) -> ArgsBuf {
     args.behind(&[

@@ -61,7 +61,7 @@ pub(super) fn changes(
     if args.get(6).eq_ignore_ascii_case(b"since") {
         let (earlier, old_keys) = shown_with(keyspace, args.get(7), slots)?;
         page.old_clock = earlier.taken;
-        // A database is empty when it becomes ordered, so the consumer must empty it too.
+        // A database was empty when it switched to key ranges, so the receiver must rewrite its keys.
         let emptied = keys.ordered & !old_keys.ordered;
         keys.changes(Some(old_keys), from, last, |pair| {
             let key = pair.latest();
@@ -127,7 +127,7 @@ pub(super) fn digests(
     Ok(())
 }
 
-/// The digests of all keys that an earlier view had between two cursors.
+/// The hashes of all keys that an earlier snapshot had between two SCAN cursors.
 struct Digests<'a> {
     cursors: (u64, u64),
     /// The cursor and the hash, by name.
@@ -153,7 +153,7 @@ impl<'a> Digests<'a> {
         })
     }
 
-    /// Returns the keys of a later view between the same cursors, from a position to the end of a slot.
+    /// Returns the keys of a later snapshot between the same cursors, from `from` to the end of slot `last`.
     fn covered<'v>(
         &self,
         view: PinnedKeys<'v>,

@@ -8,7 +8,7 @@ use kvorum_keyspace::Position;
 
 use crate::types::rdb::PartPosition;
 
-/// Where a page begins.
+/// The position at which the next page of a snapshot's keys begins.
 #[derive(Clone, Copy, Default)]
 struct Beginning {
     cursor: u64,

@@ -51,7 +51,7 @@ const FENCE: &[Spec] =
             .summary("Raises a fence, so that writers with lower tokens are refused."),
     ];
 
-/// A fence, and the number at which a writer expects it.
+/// A fencing token that a write carries. The write applies only while it matches the shard's token.
 #[derive(Clone, Copy, Debug)]
 pub struct Fence<'a> {
     pub name: &'a [u8],
@@ -67,7 +67,6 @@ impl<'a> Fence<'a> {
         spec.operation == SET
     }
 
-    /// Returns the fence in a request of KVORUM.FENCEDSET.
     pub(crate) fn of_set(args: Args<'a>) -> Result<Self, Refusal> {
         Self::parse(args, 3)
     }
@@ -87,7 +86,7 @@ impl<'a> Fence<'a> {
         })
     }
 
-    /// Appends the name, then end and number.
+    /// Appends the fencing token's name as one argument, and its expiry time and number as another.
     fn encode(&self, out: &mut Encoder<'_>) {
         let numbers = [self.end.get(), self.number].map(u64::to_le_bytes);
         out.argument(self.name).argument(numbers.as_flattened());

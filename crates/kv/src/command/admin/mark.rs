@@ -80,14 +80,14 @@ const fn beginning<const OPERATION: u16>(name: &'static str) -> Spec {
     mark(Spec::shard_write(OPERATION, name, -6, resolve, apply))
 }
 
-/// The action that a KVORUM.MARK request asks of the primary.
+/// What KVORUM.MARK asks the primary to pause or resume, so that all shards can take a consistent snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
-    /// Stop lending and borrowing keys, for at most `ms` milliseconds.
+    /// Stop lending keys to other shards and borrowing theirs, for at most `ms` milliseconds.
     NoLoans { ms: u64 },
     /// Stop proposing commands, for at most `ms` milliseconds.
     NoWrites { ms: u64 },
-    /// Resume loans and writes.
+    /// Resume writes, and the lending of keys between shards.
     GoOn,
 }
 
@@ -96,7 +96,7 @@ pub fn is_of_marks(spec: &Spec) -> bool {
     (CALM..=FORCE).contains(&spec.operation)
 }
 
-/// Returns true if a command is a subcommand of KVORUM.MARK that does not wait for lent keys.
+/// Returns true for a subcommand of KVORUM.MARK that does not wait for keys lent to other shards.
 pub(crate) fn passes_locks(spec: &Spec) -> bool {
     matches!(spec.operation, CHECK | END | FORCE)
 }
@@ -121,7 +121,6 @@ fn ms_of(text: &[u8]) -> Result<u64, Refusal> {
     })
 }
 
-/// Replies with the slots that the request names, followed by `result`.
 fn cover(
     sweeping: &Sweeping,
     args: Args<'_>,
@@ -163,7 +162,7 @@ fn apply<const OPERATION: u16>(keyspace: &mut Keyspace, args: Args<'_>, replies:
     replies.integer(keyspace.clock().get() as i64);
 }
 
-/// Returns the slots that have a lent key.
+/// Returns the slots with a key that is lent to another shard.
 fn lent(keyspace: &Keyspace) -> SlotSet {
     let mut slots = SlotSet::none();
     for lock in keyspace.loans().locks().values() {

@@ -57,7 +57,7 @@ const SLOT_KEYS: u64 = 16;
 pub struct Head {
     /// The key's full name: database and key.
     pub name: Vec<u8>,
-    /// `None` if the key was deleted since the earlier view.
+    /// `None` if the key was deleted since the earlier snapshot.
     pub kind: Option<Kind>,
     /// True if the value needs a newer RDB format: a hash with field TTLs, or a stream of Redis 8.8.
     pub is_extended: bool,
@@ -65,7 +65,6 @@ pub struct Head {
     pub end: Option<i64>,
 }
 
-/// A page that is being filled.
 struct Filling<'a> {
     bytes: Vec<u8>,
     pattern: &'a [u8],
@@ -76,7 +75,6 @@ struct Filling<'a> {
 }
 
 impl Filling<'_> {
-    /// Adds a key for [`Cursor::visit`].
     fn add(
         &mut self,
         key: Pair<StoredKey<'_>>,
@@ -126,7 +124,6 @@ impl Filling<'_> {
     }
 }
 
-/// Answers KVORUM.VIEW DUMP for these slots.
 pub(super) fn dump(
     keyspace: &Keyspace,
     args: Args<'_>,
@@ -268,7 +265,7 @@ fn optional(reader: &mut Reader<'_>) -> Result<Option<u64>, Malformed> {
     Ok(reader.varint("number")?.checked_sub(1))
 }
 
-/// Returns true if the next record of a page is a part.
+/// Returns true if the next record of a page continues a key's value, instead of starting a new key.
 #[must_use]
 pub fn is_at_part(page: &[u8]) -> bool {
     page.first().is_some_and(|code| *code >= TEXT)
@@ -300,7 +297,7 @@ pub fn read_head(reader: &mut Reader<'_>) -> Result<Head, Malformed> {
     })
 }
 
-/// Reads a part, and maps it with `take`.
+/// Reads one part of a value, such as a field or a stream entry, and maps it with `take`.
 pub fn read_part<T>(
     reader: &mut Reader<'_>,
     take: impl FnOnce(Part<'_>) -> T,

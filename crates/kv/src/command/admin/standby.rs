@@ -14,14 +14,14 @@ use kvorum_base::name::key_of;
 use super::sweep;
 use crate::spec::{Keys, Spec, Spread};
 
-/// The prefix of the keys in which a standby stores its replication position and its staged batch.
+/// The prefix of the keys in which a standby cluster stores its replication position and pending changes.
 pub const OWN_PREFIX: &str = "kvorum-import:{standby";
 
-/// The error of a closed cluster.
+/// The error with which a standby cluster, or one that is switching to its standby, refuses clients.
 pub const CLOSED: &str = "LOADING this cluster is a standby, or was closed for a switch to its standby; \
      see 'kvorum ctl standby status'";
 
-/// Returns true if a closed shard refuses a command with this first key.
+/// Returns true if a shard that is closed to clients, as in a standby, refuses a command with this key.
 #[cold]
 pub fn is_refused(spec: &Spec, first_name: Option<&[u8]>) -> bool {
     let Some(name) = first_name else {

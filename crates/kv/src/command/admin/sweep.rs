@@ -48,8 +48,8 @@ const KEYS: u16 = 250;
 const RANDOM: u16 = 251;
 const DATABASES: u16 = 254;
 
-/// A command that names slots, and where they are among its arguments. In the log they are the first
-/// argument.
+/// A command that works on all keys of the slots that it names, and where those are among its arguments. In
+/// the log they are the first argument.
 pub(crate) struct Sweeping {
     pub(crate) operation: u16,
     /// The argument index at which the slot ranges begin, or the database that precedes them.
@@ -138,10 +138,10 @@ const fn sweep(spec: Spec) -> Spec {
         .docs(Group::Kvorum, "kvorum")
 }
 
-/// Returns the slots that a request names, if it is a sweep.
+/// Returns the slots that a request names, if its command works on all keys of some slots.
 ///
 /// # Errors
-/// The error reply, if the arguments are not runs of slots.
+/// The error reply, if the arguments are not ranges of slots.
 #[must_use]
 pub fn swept_slots(spec: &Spec, args: Args<'_>) -> Option<Result<SlotSet, &'static str>> {
     let sweeping = sweeping(spec)?;
@@ -163,7 +163,7 @@ fn sweeping(spec: &Spec) -> Option<&'static Sweeping> {
     SWEEPING.iter().find(is_it)
 }
 
-/// Restricts a sweep to the owned slots; `None` if it has none of them.
+/// Restricts a request on all keys of some slots to the slots `owned`; `None` if it names none of them.
 #[must_use]
 pub fn narrow_sweep(spec: &Spec, args: Args<'_>, owned: &SlotSet) -> Option<ArgsBuf> {
     let named = swept_slots(spec, args)?.ok()?;
@@ -219,7 +219,7 @@ pub(crate) fn covers(slots: &SlotSet, replies: &mut Replies<'_>) {
     covers_ranges(slots, None, replies);
 }
 
-/// As [`covers`], plus the coverage checksum (seam) of an ordered database, if there is one.
+/// As [`covers`], plus any checksum by which the caller verifies that all key ranges were covered.
 pub(crate) fn covers_ranges(slots: &SlotSet, seam: Option<u64>, replies: &mut Replies<'_>) {
     replies.array(2 + usize::from(seam.is_some()));
     replies.array(slots.runs().count());
@@ -321,7 +321,7 @@ pub(crate) fn logged_slots(args: Args<'_>) -> SlotSet {
 
 fn apply_flush(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let database = args.iter().nth(1).map(|database| database[0]);
-    // Other databases, and keys in other slots, may have appeared since admission.
+    // Choose the slots again: keys may have been added since the primary accepted the request.
     let slots = keyspace
         .table()
         .removed_at_once(database, &logged_slots(args));
@@ -382,13 +382,11 @@ fn random(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     replies.bulk_or_null(key);
 }
 
-/// Returns the SCAN cursor at which a slot begins.
 #[must_use]
 pub fn cursor_of(slot: Slot) -> u64 {
     Position::first_of(slot).cursor()
 }
 
-/// Returns the slot that a SCAN cursor points into.
 #[must_use]
 pub fn slot_of_cursor(cursor: u64) -> Slot {
     Position::of_cursor(cursor).slot()

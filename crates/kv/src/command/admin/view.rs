@@ -113,7 +113,7 @@ const fn view(spec: Spec) -> Spec {
         .docs(Group::Kvorum, "kvorum")
 }
 
-/// Returns the view that a request names, if the request must be routed to the shard that has that view.
+/// Returns the name of the snapshot in a request that must be routed to the shard that has the snapshot.
 #[must_use]
 pub fn named_view<'a>(spec: &Spec, args: Args<'a>) -> Option<&'a [u8]> {
     matches!(spec.operation, KEEP | DROP).then(|| args.get(2))
@@ -196,15 +196,15 @@ fn apply_drop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
 
 pub(super) const SYNTAX: &str = "ERR syntax error";
 
-/// The error for an unknown view.
+/// The error for a snapshot name that this shard does not know.
 pub const NO_VIEW: &str =
     "NOVIEW there is no view of this name here: it has ended, or is at other nodes";
 
-/// The error for a known view that this replica cannot serve.
+/// The error for a named snapshot whose keys this replica lacks, because it started later.
 const NOT_SHOWN: &str =
     "NOVIEW this replica began after the view was taken, and cannot show it: ask another node";
 
-/// Returns a view and its data; `Err` is the reply if this replica cannot serve it.
+/// Returns a named snapshot and its keys; `Err` is the reply if this replica cannot serve it.
 pub(crate) fn shown<'a>(
     keyspace: &'a Keyspace,
     view: &[u8],
@@ -213,7 +213,7 @@ pub(crate) fn shown<'a>(
     keyspace.content_of(view).ok_or_else(why)
 }
 
-/// As [`shown`], for a view that must have these slots.
+/// As [`shown`], for a snapshot that must have these slots.
 pub(super) fn shown_with<'a>(
     keyspace: &'a Keyspace,
     view: &[u8],
@@ -224,7 +224,6 @@ pub(super) fn shown_with<'a>(
     found.ok_or("ERR the view does not have all of these slots")
 }
 
-/// Answers the subcommands that read a view, if there is such a view here.
 pub fn read_view(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let mut ends = args
         .iter()
@@ -296,7 +295,7 @@ fn read(
     }
 }
 
-/// Writes a value in its type's form, at the clock of its view.
+/// Writes a value in its type's reply form, without the fields that had expired at `clock`.
 fn put_value(
     keyspace: &Keyspace,
     value: ValueRef<'_>,

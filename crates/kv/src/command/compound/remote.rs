@@ -20,13 +20,13 @@ use crate::spec::{Group, Keys, Merge, Spec, Split};
 use crate::state::Keyspace;
 use crate::types::streams;
 
-/// The stored reply of a pop or a stream read that finds nothing: a null array.
+/// The encoded reply of a pop or a stream read that finds nothing: a null array.
 const NOTHING: &[u8] = b"*-1\r\n";
 
-/// How a command runs if a key of it is remote.
+/// How a command runs if a value stays at another shard, so that the command must be sent there.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plan<'a> {
-    /// Has one key, and goes to its lender unchanged.
+    /// Has one key, and goes to that key's shard unchanged.
     Whole,
     /// Runs for each key, and the replies are added.
     Sum,
@@ -38,9 +38,9 @@ enum Plan<'a> {
     SetMove,
 }
 
-/// Returns how a command runs on remote keys, or `None` if it can run only at the home shard.
+/// Returns how to send a command to its keys' shards, or `None` if their values must be fetched instead.
 fn plan_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Plan<'a>> {
-    // These consist of other commands, or use state that can change under a lock.
+    // These contain other commands, or use state such as key versions, which can change under a lock.
     if spec.group == Group::Kvorum || finds_keys(spec) {
         return None;
     }
@@ -92,7 +92,7 @@ pub(super) fn by_key<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = (&
     })
 }
 
-/// Runs a command if it has a remote key and does not need the value locally. Returns true if it ran.
+/// Answers a command on a value that stays at another shard with that shard's reply. True if it could.
 #[inline(never)]
 pub(crate) fn maybe_run(
     mut access: Access<'_>,
@@ -123,7 +123,7 @@ pub(crate) fn maybe_run(
     true
 }
 
-/// Returns the stored reply of a command with this remote key.
+/// Returns the encoded reply of a command on a key whose value stays at another shard.
 fn run_plan(
     access: &mut Access<'_>,
     plan: Plan<'_>,
@@ -177,7 +177,7 @@ fn stored_reply(access: &mut Access<'_>, spec: &Spec, args: Args<'_>) -> Vec<u8>
     reply
 }
 
-/// Encodes a part of a valid command, given as arguments, in its logged form.
+/// Encodes a one-key command, into which a valid command was split, for the log.
 fn part_of(args: &[&[u8]]) -> Vec<u8> {
     let (args, mut logged) = (ArgsBuf::from_iter(args), Vec::new());
     find(args.as_args())
@@ -186,7 +186,7 @@ fn part_of(args: &[&[u8]]) -> Vec<u8> {
     logged
 }
 
-/// Runs a part of a command that has passed the memory check, and returns its stored reply.
+/// Runs one of the one-key commands into which a command was split, without a new memory check.
 fn run_part(keyspace: &mut Keyspace, logged: &[u8]) -> Vec<u8> {
     let (part, mut reply) = (Command::decode(logged), Vec::new());
     keyspace.as_one(|keyspace| {
@@ -309,9 +309,9 @@ fn read_streams(
 }
 
 impl Command<'_> {
-    /// Returns the commands for the first trial on each key in `names`, as far as the arguments reveal them.
-    /// It omits keys whose values must be transferred, and commands that use the clock: the first run pins
-    /// the time.
+    /// Returns the commands to send at first to the shard of each key in `names`, as far as the arguments
+    /// reveal them. It omits keys whose values must be fetched, and commands that use the clock, since the
+    /// request gets its timestamp only when it first runs.
     pub fn first_trial(&self, names: impl Iterator<Item = Name>) -> BTreeMap<Name, Vec<Vec<u8>>> {
         let mut trial: BTreeMap<Name, Vec<Vec<u8>>> =
             names.map(|name| (name, Vec::new())).collect();

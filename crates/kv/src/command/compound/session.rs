@@ -35,7 +35,6 @@ const SESSION: u16 = 160;
 const ONCE: u16 = 161;
 const VERSIONS: u16 = 162;
 
-/// The position of the wrapped command in a request.
 const WRAPPED_AT: usize = 3;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -103,12 +102,10 @@ fn resolve_once(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 #[derive(Clone, Copy, Debug)]
 pub struct Session {
     pub token: Token,
-    /// The command's sequence number in the session.
     pub sequence: u64,
 }
 
 impl Session {
-    /// Parses a request of KVORUM.ONCE.
     pub(crate) fn unwrap(args: Args<'_>) -> Result<Operation<'_>, Refusal> {
         let token = Token::parse(args.get(1)).ok_or_else(wrong_token)?;
         let sequence = parse_integer(args.get(2)).ok_or(NOT_AN_INTEGER)?;
@@ -225,7 +222,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         return run(inner, keyspace, inner_args, replies);
     }
     match keyspace.judge(once) {
-        // Record nothing: the command did not run, and may be retried.
+        // Store no reply in the session: the command did not run, and may be retried.
         Ok(()) if keyspace.is_full() && takes_memory(keyspace, inner, inner_args) => {
             OUT_OF_MEMORY.reply(replies);
         }
@@ -238,7 +235,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
             if !run_stored(inner, keyspace, inner_args, &mut stored) {
                 return void(replies);
             }
-            // The first attempt gets the whole reply: removed elements exist nowhere else.
+            // The first attempt gets the whole reply, even if too long to store: popped elements are gone.
             replay(&stored, replies);
             keyspace.meter().add(stored.len() as u64);
             if stored.starts_with(b"-OOM ") && hash_if_full == Some(keyspace.state_hash()) {
@@ -263,7 +260,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     }
 }
 
-/// Runs a command and stores its whole reply. Returns false if the reply was too long and stopped the step.
+/// Runs a command and stores its whole reply. Returns false, and aborts the request, if that is too long.
 fn run_stored(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, stored: &mut Vec<u8>) -> bool {
     let room = keyspace.reply_room(2);
     let room = room.filter(|_| keyspace.follows(Rule::Headroom));

@@ -108,7 +108,7 @@ const fn transaction(spec: Spec) -> Spec {
 pub enum Part<'a> {
     /// A command's name and arguments.
     Command(Args<'a>),
-    /// A reply that is already known, in the stored form.
+    /// A reply that is already known, encoded so that it can be sent in either RESP version.
     Answered(&'a [u8]),
 }
 
@@ -140,7 +140,7 @@ impl<'a> Transaction<'a> {
         find(args).or_else(|refusal| table::of_request(args).filter(is_signed).ok_or(refusal))
     }
 
-    /// Refuses commands about all keys: for a cluster client, and before [`Rule::Loans`].
+    /// Refuses commands about all keys, such as KEYS: for a cluster client, and before [`Rule::Loans`].
     pub fn check_keyed(&self) -> Result<(), Refusal> {
         let mut specs = self.commands().filter_map(table::of_request);
         specs
@@ -181,7 +181,6 @@ impl<'a> Transaction<'a> {
         Ok(Self { versions, parts })
     }
 
-    /// Encodes the transaction as a request of KVORUM.EXEC.
     #[must_use]
     pub fn args(&self) -> ArgsBuf {
         let mut args: ArgsBuf = [Self::spec().name, &self.versions.len().to_string()]
@@ -294,7 +293,7 @@ pub(crate) fn each_logged(args: Args<'_>, mut each: impl FnMut(&Spec, Args<'_>))
     }
 }
 
-/// Returns true if a queued command runs on a shard, rather than in the front end.
+/// Returns true if a queued command runs on a shard, rather than where the client is connected.
 fn is_keyed(spec: &Spec) -> bool {
     spec.may_be_queued() && spec.is_of_shards()
 }
@@ -303,7 +302,7 @@ fn not_queued(spec: &Spec) -> Refusal {
     Refusal::new(format!("ERR '{}' cannot be in a transaction", spec.name))
 }
 
-/// Whether a logged command needs memory. A session's command is checked once it is known not to be a retry.
+/// Returns true if a logged command needs memory. False in a session, until it is known not to be a retry.
 pub(crate) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     let takes = |command| match Logged::of(command) {
         Logged::Command(spec, decoded) => takes_memory(keyspace, spec, decoded.args()),
@@ -318,7 +317,6 @@ pub(crate) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> 
     }
 }
 
-/// Returns the commands of a logged transaction.
 pub(crate) fn commands_of(args: Args<'_>) -> Args<'_> {
     args.skip(1 + 2 * number(args.get(0)) as usize)
 }
@@ -406,7 +404,6 @@ pub(super) fn put_answer(reply: &[u8], keys: &[&[u8]], out: &mut Vec<u8>) {
     }
 }
 
-/// A command in a logged transaction.
 pub(crate) enum Logged<'a> {
     Command(&'static Spec, Decoded<'a>),
     Answered(Decoded<'a>),

@@ -17,7 +17,7 @@ use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_UNITS_MAX};
 use crate::spec::{Group, Keys};
 use crate::state::Keyspace;
 
-/// Runs a trial's commands and returns their replies; empty if they exceed the work or size limit.
+/// Runs commands for another shard's request, and returns their replies; empty at a work or size limit.
 pub fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
     if let Some(commands) = trial_of_burst(trial) {
         return burst::run_trial(keyspace, commands);
@@ -50,7 +50,7 @@ impl Command<'_> {
         }
     }
 
-    /// Returns a transaction's commands on the key `name` as a trial, if none of them uses another key.
+    /// Encodes a transaction's commands on the key `name` for that key's shard, if none uses another key.
     #[must_use]
     pub fn trial_for(&self, name: &[u8]) -> Option<Vec<u8>> {
         let mut trial = Vec::new();
@@ -60,7 +60,7 @@ impl Command<'_> {
             };
             let keys = || keys_of_applied(spec, decoded.args());
             if keys().any(|key| key == name) {
-                // Versions and fences can change under a lock.
+                // KVORUM commands use key versions and fencing tokens, which can change even under a lock.
                 let is_alone = keys().all(|key| key == name) && spec.group != Group::Kvorum;
                 is_alone.then(|| put_block(&mut trial, part))?;
             }
@@ -68,7 +68,7 @@ impl Command<'_> {
         (!trial.is_empty()).then_some(trial)
     }
 
-    /// Replaces the tried commands of a transaction by their replies, given by key.
+    /// Replaces the commands of a transaction that other shards have run by their replies, given by key.
     #[must_use]
     pub fn with_replies(&self, mut replies: Vec<(&[u8], Reader<'_>)>) -> Option<Vec<u8>> {
         let (args, parts, mut out) = (self.decoded.args(), self.parts()?, Vec::new());

@@ -35,7 +35,7 @@ const ORDER: u8 = 4;
 /// The cursor after all keys.
 pub(crate) const END: u64 = u64::MAX;
 
-/// The key limit that lists all keys, within the limits of a long step.
+/// The key limit that means all keys, as far as the configured limits of a request allow.
 pub(crate) const ALL: u64 = u64::MAX;
 
 const TOO_MANY: &str =
@@ -98,7 +98,7 @@ impl Listing<'_> {
         Box::new(table.keys_by_cursor(database, ranges.map(|(slot, _)| slot), from))
     }
 
-    /// Returns the keys of this shard, except keys lent by name.
+    /// Returns the matching keys of this shard, except those in `lent`, which the borrowing shard lists.
     pub(crate) fn here<'k>(self, keyspace: &'k Keyspace, lent: &Wants) -> Page<'k> {
         let mut page = Page {
             keys: Vec::new(),
@@ -132,7 +132,7 @@ impl Listing<'_> {
         page
     }
 
-    /// Returns the keys of the other shards, except borrowed keys.
+    /// Returns the matching keys of the other shards, except those that this shard has borrowed.
     fn elsewhere(self, keyspace: &Keyspace) -> Page<'_> {
         let mut page = Page {
             keys: Vec::new(),
@@ -196,7 +196,7 @@ impl Listing<'_> {
     }
 }
 
-/// Returns a lending shard's answer to a query about all its keys. `lent` has the keys that it lends by name.
+/// Answers another shard's query about all keys here, leaving out the keys `lent`, which that shard has.
 #[must_use]
 pub fn answer_question(keyspace: &Keyspace, lent: &Wants, question: &[u8]) -> Vec<u8> {
     answer(keyspace, lent, &mut Reader::new(question)).unwrap_or_default()
@@ -210,7 +210,7 @@ fn answer(
     let (mut out, served) = (Vec::new(), keyspace.served());
     match (question.u8("question")?, question.u8("database")?) {
         (COUNT, database) => {
-            // A lent key that has expired is still counted by its shard until it is returned.
+            // Subtract lent keys even if they have expired: this shard counts them until they come back.
             let is_counted =
                 |name: &[u8]| database_of(name) == database && keyspace.is_stored(name);
             let lent = lent.keys.keys().filter(|name| is_counted(name)).count();
@@ -245,7 +245,7 @@ fn answer(
     Ok(out)
 }
 
-/// Returns the query that is sent to all other shards when a database is made ordered.
+/// Returns the query that is sent to all other shards when a database is switched to key ranges.
 pub(crate) fn order_query(database: u8) -> [u8; 2] {
     [ORDER, database]
 }
@@ -259,7 +259,7 @@ pub(crate) fn count(keyspace: &Keyspace, database: u8) -> u64 {
     counts.sum::<u64>() + keyspace.borrowed_keys(database, |_| true).len() as u64
 }
 
-/// Flushes one database, or all, in the other shards. Returns false, and does nothing, if one step cannot.
+/// Flushes one database, or all, in the other shards. Returns false, doing nothing, if that takes too long.
 pub(crate) fn flush(keyspace: &mut Keyspace, database: Option<u8>) -> bool {
     let answers =
         keyspace.query_others(database.unwrap_or(0), &[FLUSH, database.unwrap_or(u8::MAX)]);

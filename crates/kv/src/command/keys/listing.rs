@@ -80,7 +80,7 @@ pub(crate) struct Matching {
     trial: Trial,
     /// The slots to scan, among the slots served at the start.
     slots: Arc<SlotSet>,
-    /// The slots that a sweep named, and their coverage checksum (seam). The reply reports both.
+    /// The slots that the request named, and the checksum of their key ranges. The reply reports both.
     named: Option<(SlotSet, Option<u64>)>,
     /// Keys that had expired at this time are left out.
     clock: UnixMillis,
@@ -91,8 +91,8 @@ pub(crate) struct Matching {
     /// The matching keys, already encoded for the reply.
     found: Vec<u8>,
     count: usize,
-    /// The error to return, if any. The rest of the view is still released in steps: it holds an old copy of
-    /// everything written meanwhile, and freeing that at once would stall the node.
+    /// The error to return, if any. The rest of the snapshot is still released in steps: it holds an old copy
+    /// of everything written meanwhile, and freeing that at once would stall the node.
     refusal: Option<&'static str>,
     /// Upper bound of the work.
     units: u64,
@@ -203,7 +203,7 @@ pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Re
         return everywhere::keys(keyspace, args.get(1), replies);
     }
     let mut matching = Matching::new(keyspace, args.get(1), None);
-    // One more than the guard allows, so that it stops the step.
+    // Allow one unit more than the request's work limit, so that exceeding the limit aborts the request.
     let units = keyspace
         .units_left()
         .map_or(SCRIPT_UNITS_MAX, |left| left + 1);
@@ -288,7 +288,7 @@ fn randomkey(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// Parses the random number that was added to a request.
+/// Parses the random number that the receiving node has added to a RANDOMKEY request.
 pub(crate) fn chance_of(text: &[u8]) -> Result<u64, Refusal> {
     let digits = std::str::from_utf8(text).ok();
     let chance = digits.and_then(|digits| digits.parse().ok());

@@ -97,7 +97,6 @@ fn resolve_move(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     encode(args.get(1), &target, mode, out)
 }
 
-/// Parses the number of a database.
 pub(crate) fn parse_database(text: &[u8]) -> Result<u8, Refusal> {
     let number = parse_integer(text).ok_or(NOT_AN_INTEGER)?;
     let number = u8::try_from(number).ok();
@@ -142,7 +141,7 @@ fn apply_rename(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         && keyspace.current_step().reach().is_none()
         && !keyspace.serves(to.key())
     {
-        // Only a cluster client's script gets here: its arguments do not reveal the other database's key.
+        // Only a cluster client's script gets here: its KEYS do not reveal the key in the other database.
         return replies
             .error("ERR the other key is in another shard: send this script to a one-Redis port");
     }

@@ -45,7 +45,6 @@ pub(crate) const SPECS: &[Spec] = &[Spec::shard_read(SCAN, "scan", -2, scan)
     .summary("Scans the keys with a cursor.")
     .complexity("O(COUNT) for a call")];
 
-/// The arguments of SCAN.
 pub(crate) struct Request<'a> {
     pub(crate) from: Position,
     /// The database whose keys are to match the pattern.
@@ -95,7 +94,7 @@ pub fn scan_within(args: Args<'_>, cursor: u64, last: Slot, beyond: u64) -> Args
     let is_bounded = args.len() >= 5 && args.get(2).eq_ignore_ascii_case(WITHIN);
     let options = if is_bounded { 5 } else { 2 };
     let (cursor, last, beyond) = (cursor.to_string(), last.to_string(), beyond.to_string());
-    // Before the other options, so that an incomplete last option stays incomplete.
+    // Put it before the client's options, so that an incomplete last option stays an error.
     let bound = [WITHIN, last.as_bytes(), beyond.as_bytes()];
     let mut bounded = vec![args.get(0), cursor.as_bytes()];
     bounded.extend(bound.into_iter().chain(args.iter().skip(options)));
@@ -103,7 +102,6 @@ pub fn scan_within(args: Args<'_>, cursor: u64, last: Slot, beyond: u64) -> Args
 }
 
 impl<'a> Request<'a> {
-    /// Parses the cursor and the options that follow it.
     pub(crate) fn parse(args: Args<'a>) -> Result<Self, Refusal> {
         let mut request = Self::from(Position::of_cursor(parse_cursor(args.get(0))?));
         let mut rest = args.cursor_from(1);

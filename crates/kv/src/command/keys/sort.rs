@@ -137,7 +137,6 @@ impl<'a> Pattern<'a> {
     }
 }
 
-/// A GET option of SORT.
 #[derive(Clone, Copy, Debug)]
 enum Get<'a> {
     Itself,
@@ -161,7 +160,6 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Parses the key and the options.
     fn parse(args: Args<'a>, may_store: bool, any_slot: bool) -> Result<Self, Refusal> {
         let slot = (!any_slot).then(|| slot_of(args.get(0)));
         let mut request = Self {
@@ -193,7 +191,7 @@ impl<'a> Request<'a> {
 
     fn sort_by(&mut self, pattern: &'a [u8], slot: Option<Slot>) -> Result<(), Refusal> {
         match Pattern::parse(pattern) {
-            // A later BY does not undo this, as in Redis.
+            // A BY without a star turns sorting off, and a later BY does not undo that, as in Redis.
             None => self.is_unsorted = true,
             Some(pattern) if slot.is_none_or(|slot| pattern.is_in(slot)) => self.by = Some(pattern),
             Some(_) => return Err(BY_ELSEWHERE),
@@ -242,7 +240,6 @@ struct Looker<'k> {
     examined: (u64, usize),
     /// The database of the sorted key, and of all keys that patterns name.
     database: u8,
-    /// A reusable buffer for key names.
     key: Vec<u8>,
 }
 
@@ -299,7 +296,6 @@ impl<'k> Looker<'k> {
         Ok(found)
     }
 
-    /// Returns the result of a GET option for an element.
     fn get(
         &mut self,
         get: Get<'_>,
@@ -393,7 +389,6 @@ fn unsorted<'k>(
     Ok(elements)
 }
 
-/// Returns the requested elements, sorted.
 fn sorted<'k>(
     request: &Request<'_>,
     source: CollectionRef<'k>,
@@ -511,7 +506,7 @@ fn sort_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn resolve_sort(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    // Only the step that runs the command knows which keys it may use.
+    // Whether patterns may name keys of other slots is known only when the command is applied.
     Request::parse(args.skip(1), true, out.follows(Rule::Loans))?;
     as_it_is::<SORT>(args, out)
 }
@@ -599,7 +594,7 @@ mod tests {
         }
     }
 
-    /// A command is admitted to the slot of the key that it will write.
+    /// The destination key by which a SORT is routed is the one that it will write.
     #[test]
     fn the_key_that_is_found_is_the_one_that_is_meant() {
         let argv = [

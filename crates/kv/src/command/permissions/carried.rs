@@ -146,7 +146,7 @@ fn put_list<'a>(
     }
 }
 
-/// A decoded list; `None` stands for all.
+/// A decoded list of patterns or arguments, each with a number; `None` allows everything.
 struct List(Option<Vec<(u16, Vec<u8>)>>);
 
 fn read_list(reader: &mut Reader<'_>) -> Option<List> {

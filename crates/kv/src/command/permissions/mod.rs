@@ -33,7 +33,6 @@ const STEPS_MAX: u64 = 8 << 20;
 /// The prefix of a denial's text inside a script.
 pub const IN_SCRIPT: &[u8] = b"ERR ACL failure in script: ";
 
-/// The ACL permissions of one user.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Permissions {
     /// The user's name, for the texts of errors.
@@ -89,7 +88,6 @@ impl Denial<'static> {
 }
 
 impl Permissions {
-    /// Returns true if the user may do everything.
     #[must_use]
     pub fn allows_all(&self) -> bool {
         self.selectors.iter().any(Selector::allows_all)
@@ -101,7 +99,7 @@ impl Permissions {
         self.selectors.iter().any(Selector::is_admin)
     }
 
-    /// Checks a request whose keys include their database. A wrapper is judged by the commands inside it.
+    /// Checks a request whose keys include their database. A transaction is judged by its commands.
     pub fn check<'a>(&self, spec: &'static Spec, args: Args<'a>) -> Result<(), Denial<'a>> {
         self.check_within(spec, args, &mut { STEPS_MAX })
     }
@@ -175,7 +173,6 @@ impl Permissions {
         })
     }
 
-    /// Returns true if the user may read a key.
     #[must_use]
     pub fn may_read(&self, key: &[u8]) -> bool {
         self.selectors
@@ -275,12 +272,12 @@ fn reaches_all_keys(spec: &Spec) -> bool {
     spec.group == Group::Kvorum && spec.keys == Keys::None && !spec.has(Traits::UNPRIVILEGED)
 }
 
-/// Returns true if the front end removes the keys that the user may not read from a command's reply.
+/// Returns true if the keys that the user may not read are removed from a command's reply.
 fn is_filtered(spec: &Spec) -> bool {
     matches!(spec.run, Run::Node(NodeCommand::HotKeys))
 }
 
-/// Returns true if only tools and front ends send this command. No category grants such a command.
+/// Returns true if only kvorum's own tools and nodes send this command. No ACL category grants it.
 fn is_of_tools(spec: &Spec) -> bool {
     reaches_all_keys(spec) && !spec.is(NodeCommand::Range)
 }

@@ -37,7 +37,6 @@ pub struct Selector {
     pub(super) channels: Option<Vec<Vec<u8>>>,
 }
 
-/// A selector that allows nothing.
 impl Default for Selector {
     fn default() -> Self {
         Self {

@@ -221,7 +221,7 @@ fn eval_to_read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) 
     eval_outside_log(keyspace, None, args, replies);
 }
 
-/// Runs EVAL_RO outside the log, or EVAL in a speculative run.
+/// Runs EVAL_RO outside the log, or EVAL optimistically, in case it only reads.
 pub(crate) fn eval_outside_log(
     keyspace: &Keyspace,
     reader: Option<&Reader<'_>>,

@@ -17,7 +17,7 @@ use kvorum_keyspace::catalog::Catalog;
 
 use super::rows;
 
-/// A front end's request to a shard.
+/// The search request that the node which serves the client sends to one shard.
 #[derive(Clone, Copy, Debug)]
 pub struct Question<'a> {
     version: u64,
@@ -32,9 +32,9 @@ pub struct Question<'a> {
 pub enum Verdict<'a> {
     /// The result for its slots.
     Partial(&'a [u8]),
-    /// The front end must adopt this newer catalog, and restart the search.
+    /// The shard has these newer index definitions. The sender must adopt them, and restart the search.
     Catalog(&'a [u8]),
-    /// The shard needs the front end's catalog first.
+    /// The shard's index definitions are older than the sender's, which it needs first.
     Behind,
 }
 
@@ -74,7 +74,7 @@ impl<'a> Question<'a> {
         })
     }
 
-    /// Returns the reply of a shard with this catalog, or `None` if the shard must run the search.
+    /// Returns the reply of a shard whose index definition differs, or `None` if the shard must search.
     pub(super) fn early_verdict<'c>(&self, catalog: &'c Catalog) -> Option<Verdict<'c>> {
         match self.request {
             [_, ..] if self.row_hash == row_hash(catalog, self.name) => None,
@@ -98,7 +98,6 @@ impl<'a> Verdict<'a> {
         }
     }
 
-    /// Decodes a shard's answer, or returns `None` if the bytes are malformed.
     #[must_use]
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         match bytes {

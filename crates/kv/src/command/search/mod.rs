@@ -114,7 +114,7 @@ const fn read(name: &'static str, arity: i32, command: Is) -> Spec {
         .complexity("O(N) in the number of matches")
 }
 
-/// Whether this is the request of a front end to a shard.
+/// Returns true for the internal request that runs a search in one shard.
 #[must_use]
 #[inline]
 pub fn is_shard_search(spec: &Spec) -> bool {

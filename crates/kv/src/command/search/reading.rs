@@ -34,9 +34,9 @@ struct Reading {
     slots: SlotSet,
     seam: Option<u64>,
     keys: KeysAt,
-    /// The passes that are not finished. A verified search has a second one without an index.
+    /// The unfinished runs of the search. One that is to be verified runs a second time, without the index.
     passes: Vec<Pass>,
-    /// The encoded verdict; empty before the first pass ends.
+    /// The shard's encoded answer; empty until the first run of the search ends.
     verdict: Result<Vec<u8>, Refusal>,
     begin_units: u64,
 }
@@ -133,7 +133,7 @@ impl Pass {
         let room = (keyspace.own_headroom().step_bytes / 2).max(HEADROOM_BYTES_MIN);
         search.limit_memory(usize::try_from(room).unwrap_or(usize::MAX));
         search.set_building(!unindexed.is_empty());
-        // The rule came with the release that reads JSON numbers as numbers.
+        // Before this feature level, searches read JSON numbers as text, and all shards must agree.
         if !keyspace.follows(Rule::IndexFilters) {
             search.keep_json_as_text();
         }
@@ -220,7 +220,6 @@ impl Work for Reading {
     }
 }
 
-/// See [`bugs::SEARCH_PANICS`].
 #[derive(Debug)]
 struct Panics;
 

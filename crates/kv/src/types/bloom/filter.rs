@@ -35,7 +35,7 @@ pub(super) fn new_header(
     growth: u32,
     is_fixed: bool,
 ) -> Result<Header, Refusal> {
-    // A scaling filter starts at half the rate, so that the rates of all layers sum to the wanted one.
+    // A scaling filter starts at half the error rate, so that its layers' rates sum to the wanted one.
     let (scaling, error_rate) = if is_fixed || growth == 0 {
         (NO_SCALING, error_rate)
     } else {

@@ -79,7 +79,6 @@ fn settle<'a>(keyspace: &mut KeyAccess, key: &'a [u8]) -> Done<(Located<'a>, Opt
     Ok((at, header_of(typed(keyspace.settled(at), Kind::Bloom)?)))
 }
 
-/// Looks up a filter that must exist.
 fn look_up<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<(CollectionRef<'a>, Header)> {
     let stored = typed(keyspace.get(key), Kind::Bloom)?;
     Ok((stored, header_of(stored).ok_or(NOT_FOUND)?))
@@ -152,8 +151,8 @@ fn add_items(
     Ok(added)
 }
 
-/// Applies BF.LOADCHUNK. Unlike in Redis, a matching header updates an existing filter's counts, for the
-/// journal.
+/// Applies BF.LOADCHUNK. Unlike in Redis, a matching header updates an existing filter's counts, so that a
+/// backup's change log can be replayed.
 fn loadchunk(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (cursor, chunk) = (at_least(args.get(1), 0, BAD_CURSOR)?, args.get(2));
     let (at, old) = settle(keyspace, args.get(0))?;
@@ -220,7 +219,7 @@ fn info(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done
             "Capacity",
             Some(header.layers.iter().map(|layer| layer.capacity).sum()),
         ),
-        // Includes the overhead that Redis counts.
+        // The size includes the overhead that Redis counts.
         ("SIZE", "Size", Some(header.bytes() + 32 + 64 * layers)),
         ("FILTERS", "Number of filters", Some(layers)),
         ("ITEMS", "Number of items inserted", Some(header.items)),

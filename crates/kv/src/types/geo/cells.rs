@@ -20,14 +20,12 @@ const MAP_METERS: f64 = 20_037_726.37;
 const RADIUS_METERS: f64 = 6_372_797.560_856;
 const RADIANS: f64 = PI / 180.0;
 
-/// A location in degrees.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Coordinates {
     pub(super) longitude: f64,
     pub(super) latitude: f64,
 }
 
-/// A numeric interval.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Span {
     pub(super) least: f64,
@@ -105,7 +103,6 @@ pub(super) struct Cell {
 }
 
 impl Cell {
-    /// Returns the cell that contains a location.
     pub(super) fn of(point: Coordinates, map: Map, cuts: u32) -> Self {
         let parts = 1 << cuts;
         // At the upper edges the index is one past the last cell, as in Redis.
@@ -233,7 +230,7 @@ impl Shape {
     /// Returns the distance of `point` from `middle` in meters, if it is inside the shape.
     pub(super) fn meters_within(self, middle: Coordinates, point: Coordinates) -> Option<f64> {
         match self {
-            // The cheap bound has a margin for rounding.
+            // The north-south distance alone rules the point out, with a margin for rounding.
             Self::Circle { radius }
                 if meters_north(point.latitude, middle.latitude) > radius * 1.01 + 1.0 =>
             {

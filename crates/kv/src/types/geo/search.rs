@@ -41,7 +41,7 @@ const _: () = assert!(COMBINED_ELEMENTS_MAX == 2_000_000, "the text says so");
 /// The syntax of a search command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
-    /// GEORADIUS: around a place that is named first.
+    /// GEORADIUS: around the coordinates that follow the key.
     Radius,
     /// GEORADIUSBYMEMBER: around a member.
     RadiusByMember,
@@ -143,7 +143,6 @@ const fn behind(arg: &'static str, from: i32) -> KeyHint {
     }
 }
 
-/// The arguments of a search, with all defaults filled in.
 #[derive(Default)]
 struct Request {
     middle: Option<Coordinates>,
@@ -166,7 +165,6 @@ struct Request {
     stores_distance: bool,
 }
 
-/// A member in the area.
 struct Found<'a> {
     member: WordBytes<'a>,
     score: f64,
@@ -174,7 +172,6 @@ struct Found<'a> {
     meters: f64,
 }
 
-/// How a command searches.
 #[derive(Clone, Copy)]
 struct Way<'a> {
     form: Form,
@@ -308,7 +305,6 @@ impl Request {
         Ok(())
     }
 
-    /// Refuses options that do not go together.
     fn check(&self, asked: SearchArgs<'_, '_>) -> Result<(), Refusal> {
         let is_search = asked.way.form == Form::Search;
         if self.stores && (self.with_distance || self.with_score || self.with_point) {
@@ -449,7 +445,6 @@ fn search<'k>(
     searched.map_err(|refusal| refusal.reply(replies)).ok()
 }
 
-/// Runs a search and replies its results.
 fn read(keyspace: &KeyAccess, args: Args<'_>, form: Form, name: &[u8], replies: &mut Replies<'_>) {
     let way = Way {
         form,
@@ -471,7 +466,7 @@ fn georadiusbymember_ro(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Repl
 
 fn geosearch(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let name: &[u8] = match args.get(0) {
-        // A logged command has no name.
+        // A read that runs from the log has an empty command name.
         b"" => b"geosearch",
         name => name,
     };
@@ -502,7 +497,7 @@ fn apply(
     replies.integer(count as i64);
 }
 
-/// GEORADIUS and GEORADIUSBYMEMBER, which name the other key by an option.
+/// Applies GEORADIUS or GEORADIUSBYMEMBER, whose option STORE or STOREDIST names the destination key.
 fn apply_old(keyspace: &mut KeyAccess, form: Form, args: Args<'_>, replies: &mut Replies<'_>) {
     let (key, target) = (args.get(0), stored_key(OLD_TARGET, args));
     let way = Way {

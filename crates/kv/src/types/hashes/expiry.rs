@@ -129,7 +129,7 @@ fn begin<'a, R>(
     Some((at, request.ok()?))
 }
 
-/// Applies `change` to each field. It writes the field's reply, and returns its event after a change.
+/// Calls `change` for each field. It writes the field's reply, and returns any keyspace event.
 fn change_each(
     keyspace: &mut KeyAccess,
     at: Located<'_>,

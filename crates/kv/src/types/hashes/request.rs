@@ -43,7 +43,6 @@ pub(super) fn only_fields(args: Args<'_>) -> Result<Args<'_>, Refusal> {
     }
 }
 
-/// The arguments of HEXPIRE and its relatives.
 pub(super) struct Expire<'a> {
     pub(super) expiry: LoggedExpiry,
     pub(super) conditions: u8,
@@ -74,7 +73,6 @@ impl<'a> Expire<'a> {
     }
 }
 
-/// The arguments of HGETEX or HSETEX.
 pub(super) struct Change<'a> {
     /// `None` without an expiry option.
     pub(super) expiry: Option<LoggedExpiry>,

@@ -39,7 +39,6 @@ const EQUALS_MAX: usize = 4;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Corrupt;
 
-/// A borrowed HyperLogLog.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Registers<'a> {
     text: &'a [u8],

@@ -17,7 +17,6 @@ use crate::types::collections::typed;
 pub(super) const NO_KEY: Refusal =
     fixed("ERR could not perform this operation on a key that doesn't exist");
 
-/// A key and a path in it.
 pub(super) struct Target<'a> {
     pub(super) key: &'a [u8],
     pub(super) path: Path,
@@ -50,7 +49,7 @@ impl Results<u64> {
     }
 }
 
-/// Counts work before it is done, and fails if the step is stopped for it.
+/// Counts work before it is done, and fails if that exceeds the request's work limit.
 fn spend(keyspace: &KeyAccess, units: u64) -> Done {
     keyspace
         .affords(units)
@@ -92,7 +91,7 @@ pub(super) fn inspect_beside<T>(
     spend(keyspace, document.spent()).and(result)
 }
 
-/// Applies the planned changes to the document, if the step can afford them.
+/// Applies the planned changes to the document, if the request's work limit allows them.
 pub(super) fn apply(keyspace: &mut KeyAccess, at: Located<'_>, plan: Plan<'_>) -> Done {
     if !keyspace.affords(plan.units()) {
         return Err(STOPPED);
@@ -106,7 +105,7 @@ pub(super) fn apply(keyspace: &mut KeyAccess, at: Located<'_>, plan: Plan<'_>) -
 impl<'a> Target<'a> {
     pub(super) fn new(keyspace: &KeyAccess, key: &'a [u8], spelled: &'a [u8]) -> Done<Self> {
         let path = Path::parse(spelled);
-        // An invalid path may have had valid regular expressions before its error.
+        // Count work for an invalid path too: regular expressions before its error were compiled.
         spend(
             keyspace,
             path.as_ref()
@@ -154,7 +153,6 @@ impl<'a> Target<'a> {
         Ok((keyspace, at, typed(keyspace.found(at), Kind::Json)?))
     }
 
-    /// Changes an existing document.
     pub(super) fn change<'t, T>(
         &self,
         keyspace: &mut KeyAccess,

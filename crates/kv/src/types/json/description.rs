@@ -75,8 +75,8 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
     Some(vec![vec![text[start..end].to_owned()]])
 }
 
-/// Writes a document's diff in one step: it depends on this replica's shared blocks, so no other could resume
-/// it.
+/// Writes a document's whole diff in one page: the diff depends on which blocks this replica's two versions
+/// share, so no other replica could resume it.
 fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
     let Versions { old, new } = versions;
     steps.run(|_| {

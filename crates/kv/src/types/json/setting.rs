@@ -87,7 +87,7 @@ pub(super) fn mset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repli
         let Some(planned) = plan(keyspace, args, text, Mode::Always, &mut held_bytes)? else {
             return Err(Target::of(keyspace, args, usize::MAX)?.missing());
         };
-        // The value that a later plan replaces may be gone by then, so count no freed bytes.
+        // An earlier path of this command may already have replaced the value, so count no freed bytes.
         let (own, sum) = (
             planned.plan.added_bytes(),
             added.entry(args.get(0)).or_insert(0),

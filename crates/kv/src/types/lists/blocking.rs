@@ -103,7 +103,7 @@ fn resolve_brpoplpush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refus
     encode_move(args, [TAIL, !TAIL], out)
 }
 
-/// Resolves BLMPOP. As in Redis, an error in the other arguments takes precedence over one in the timeout.
+/// Encodes BLMPOP for the log. As in Redis, errors in other arguments come before one in the timeout.
 fn resolve_blmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let checked = check_timeout(args.get(1), out);
     resolve_lmpop(args.skip(1), out)?;

@@ -10,9 +10,10 @@ use kvorum_keyspace::collection::{Row, Splice, splices_within};
 
 use crate::types::changes::{Changes, Flow, Steps, Stop, Versions, digits};
 
-/// The most LINSERTs at one index, since each searches the list. Beyond that the list's rest is pushed again.
+/// The most LINSERTs that a diff emits at one index, since each searches the list. Then it pushes the rest
+/// anew.
 const INSERTS_MAX: u64 = 64;
-/// The most elements compared per changed range. It is small, since each page computes the splices again.
+/// The most elements compared per changed range. It is small, since each page computes the diff again.
 const COMPARED_MAX: usize = 1024;
 /// The longest list that is searched for a shift (pushes at one end and pops at the other).
 const SHIFTED_LEN_MAX: u64 = 1024;
@@ -24,7 +25,8 @@ struct Edit<'a, 'c> {
     new: Row<'a>,
     steps: &'a mut Steps,
     out: &'a mut Changes<'c>,
-    /// The number of markers for removed elements. They stay until the end, and shift all later indexes.
+    /// The number of removed elements that the diff has overwritten with a marker. The markers stay until the
+    /// diff's end, and shift all later indexes.
     marked: u64,
 }
 
@@ -172,7 +174,7 @@ impl Edit<'_, '_> {
         )
     }
 
-    /// Runs a step that calls `put` for the new list's elements at the indexes `indexes`.
+    /// Runs a stage of the diff that calls `put` for the new list's elements at `indexes`.
     fn each(&mut self, indexes: Range<u64>, put: impl Fn(&mut Changes<'_>, u64, &[u8])) -> Flow {
         self.steps.run(|(done, _)| {
             for one in self

@@ -447,7 +447,6 @@ fn lrange(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// The options of LPOS.
 struct Wanted {
     /// RANK: the first match to return, counting from 1; from the end if negative.
     rank: i64,

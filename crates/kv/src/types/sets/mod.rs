@@ -364,7 +364,7 @@ fn combined<'a>(
         }
     };
     if keeps_order(&found) {
-        // As if added one by one: integers are sorted by value until the first other member.
+        // Order them as Redis would: integers by value, until the first member that is no integer.
         let integers = found.iter().map_while(|key| parse_integer(&key.1)).count();
         found[..integers].sort_by_cached_key(|key| parse_integer(&key.1));
     }

@@ -67,7 +67,7 @@ fn apply_pop<const IS_MAX: bool>(
     replies.null_array();
 }
 
-/// Resolves BZMPOP. As in Redis, an error in the other arguments takes precedence over one in the timeout.
+/// Encodes BZMPOP for the log. As in Redis, errors in other arguments come before one in the timeout.
 fn resolve_bzmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let checked = check_timeout(args.get(1), out);
     resolve_zmpop(args.skip(1), out)?;

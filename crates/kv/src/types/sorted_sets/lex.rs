@@ -66,7 +66,7 @@ pub(super) fn scores_differ(row: Row<'_>) -> bool {
 }
 
 /// Returns the start and exclusive end of a lexicographic range in a set with several scores. The first
-/// `offset` members in the direction of iteration belong to it, whatever they are.
+/// `offset` members in the direction of iteration count as inside it without being compared.
 pub(super) fn over_scores(
     row: Row<'_>,
     low: Bytes<'_>,

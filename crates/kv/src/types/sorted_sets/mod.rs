@@ -232,7 +232,6 @@ fn encode_zadd(args: Args<'_>, mut flags: u8, out: &mut Encoder<'_>) -> Result<(
     Ok(())
 }
 
-/// The outcome of a ZADD.
 #[derive(Default)]
 struct Done {
     added: i64,
@@ -332,7 +331,6 @@ fn reply_pairs<M: AsRef<[u8]>>(pairs: &[(M, f64)], replies: &mut Replies<'_>) {
     }
 }
 
-/// Pops members from one end.
 fn pop(
     keyspace: &mut KeyAccess,
     key: &[u8],

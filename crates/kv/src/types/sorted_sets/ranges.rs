@@ -224,7 +224,6 @@ impl<'a> Ends<'a> {
     }
 }
 
-/// The arguments of ZRANGE and its relatives.
 struct Request<'a> {
     ends: Ends<'a>,
     is_falling: bool,

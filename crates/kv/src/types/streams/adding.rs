@@ -47,7 +47,6 @@ enum Kept {
     From(Id),
 }
 
-/// The options of XADD and XTRIM.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Options<'a> {
     pub(super) id: Option<Wanted>,
@@ -155,7 +154,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// The options of a logged command, as they apply at the level of the keyspace.
+    /// Parses the options of a logged command, as they apply at the shard's feature level.
     pub(super) fn logged(keyspace: &KeyAccess, args: Args<'a>, is_adding: bool) -> Self {
         Self {
             trims_by_size: keyspace.follows(Rule::TrimBySize),

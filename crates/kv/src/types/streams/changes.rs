@@ -96,7 +96,7 @@ impl<'a> Edit<'a, '_> {
         })
     }
 
-    /// Runs a step that calls `put` for each new entry or pending id above `after`, in order.
+    /// Runs a stage of the diff that calls `put` for each new entry or pending id above `after`, in order.
     fn each_new_id(
         &mut self,
         after: Id,
@@ -253,8 +253,8 @@ impl<'a> Edit<'a, '_> {
         })
     }
 
-    /// Replays the new idempotent XADDs. No command removes one; the consumer drops expired or displaced ones
-    /// itself.
+    /// Replays the new idempotent XADDs. No command removes one; the receiving server drops expired or
+    /// displaced ones itself.
     fn record_requests(&mut self) -> Flow {
         let (mut old, new, retention) = (self.old, self.new, self.new.retention());
         if old.extension().or(new.extension()).is_none() {
@@ -309,7 +309,8 @@ impl<'a> Edit<'a, '_> {
         if old.first_id() < first && (!old.is_empty() || may_have_placeholders) {
             self.command("XTRIM", &[b"MINID", &text(first)])?;
         }
-        // Trimming with ACKED leaves holes too, and XSETID cannot reset the largest deleted id to zero.
+        // Use XDEL only if the source has: trimming with ACKED leaves gaps too, and XSETID cannot reset the
+        // largest deleted id to zero.
         let keeps_counter = self.head.deleted > Id::MIN;
         let (olds, news) = (
             old.indexes(first, Id::MAX),

@@ -120,7 +120,6 @@ struct Range<'a> {
 }
 
 impl<'a> Range<'a> {
-    /// Parses the arguments after the group.
     fn parse(mut args: Args<'a>) -> Result<Self, Refusal> {
         if !(3..=6).contains(&args.len()) {
             return Err(SYNTAX);
@@ -275,7 +274,6 @@ fn find_of_consumer(
         .collect()
 }
 
-/// The arguments of XCLAIM after the consumer.
 #[derive(Default)]
 struct Claim {
     idle_ms: u64,
@@ -424,7 +422,6 @@ fn reply_claimed(
     }
 }
 
-/// The arguments of XAUTOCLAIM after the consumer.
 struct AutoClaim {
     claim: Claim,
     from: Id,

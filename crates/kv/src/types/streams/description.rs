@@ -103,7 +103,7 @@ fn save(
     })
 }
 
-/// Saves a group, whose steps begin at `first`.
+/// Saves a consumer group as RDB parts. `first` is the number of its first part, for resuming.
 fn save_group(
     stream: StreamRef<'_>,
     name: &[u8],
@@ -149,7 +149,7 @@ fn save_group(
     Some(())
 }
 
-/// Saves the idempotency settings in step `first`, and then the remembered XADDs that have not expired.
+/// Saves the idempotency settings as part number `first`, then the remembered XADDs that have not expired.
 fn save_requests(
     stream: StreamRef<'_>,
     extension: Extension,

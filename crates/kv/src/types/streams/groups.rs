@@ -76,7 +76,6 @@ const fn group<const OPERATION: u16>(name: &'static str, arity: i32, apply: Appl
     Spec::write(OPERATION, name, arity, resolve, apply).clock(Clock::Used)
 }
 
-/// The options of XGROUP CREATE and SETID.
 #[derive(Clone, Copy, Default)]
 struct Options {
     makes_stream: bool,

@@ -12,8 +12,8 @@ use super::reading::Request;
 use super::{Room, edit, stream_of};
 use crate::limits::{LOOKUP_UNITS, RELEASED_WAKES_MAX, STREAM_ENTRIES_AT_ONCE};
 
-/// Returns the entries that a request claims in one stream, in their old state. Released ones come first, and
-/// then the longest idle.
+/// Returns the entries that XREADGROUP with CLAIM takes in one stream, in their old state. Those that XNACK
+/// has released come first, and then the longest idle.
 pub(super) fn find_claimed(
     keyspace: &mut KeyAccess,
     key: &[u8],
@@ -65,7 +65,7 @@ pub(super) fn find_claimed(
     claimed
 }
 
-/// Returns true if a request might claim an entry now, or has yet to build the idle index that would show it.
+/// Returns true if XREADGROUP might claim an entry now, or must first build the index by idle time.
 pub(super) fn may_claim(
     keyspace: &KeyAccess,
     stream: StreamRef<'_>,
@@ -99,7 +99,7 @@ fn among_lowest_ids<'a>(
         .filter(|(_, pending)| !pending.is_released() && pending.is_idle_for(idle_ms, now_ms))
         .map(|(id, pending)| Reverse((pending.delivered_ms, id)))
         .collect();
-    // A client that was woken for one of the last released entries must find it.
+    // A blocked client that was woken for an entry that XNACK released last must find that entry.
     let older = (stream.released_len(group)).saturating_sub(RELEASED_WAKES_MAX);
     let first = stream.released(group, 0).take(looks.min(older) as usize);
     let released = first.chain(stream.released(group, older));

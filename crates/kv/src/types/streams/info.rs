@@ -59,7 +59,6 @@ const fn info(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec
     Spec::read(operation, name, arity, run).keys(SECOND_KEY, READ_ACCESS)
 }
 
-/// Looks up a subcommand's stream, which must exist.
 fn look_up<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<StreamRef<'a>> {
     let stream = stream_or_empty(keyspace, key)?;
     stream.has_head().then_some(stream).ok_or(NO_SUCH_KEY)
@@ -163,7 +162,6 @@ fn reply_producers(
     number("iids-duplicates", extension.duplicates, replies);
 }
 
-/// A stream that XINFO STREAM FULL describes.
 struct FullInfo<'a> {
     keyspace: &'a KeyAccess,
     key: &'a [u8],

@@ -69,7 +69,7 @@ const BELOW_LAST: Refusal =
 const ADDED_TOO_FEW: Refusal =
     fixed("ERR The entries_added specified in XSETID is smaller than the target stream length");
 
-/// One in this many plain XADDs also removes idle producers, seldom enough to cost other streams nothing.
+/// One in this many plain XADDs also forgets idle producers of idempotent XADDs; seldom enough to be free.
 const ADDS_PER_SWEEP: u64 = 64;
 
 const READ_ACCESS: &[&str] = &["RO", "access"];
@@ -321,7 +321,6 @@ fn apply_xtrim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
     Ok(())
 }
 
-/// The arguments of XSETID.
 struct Marks {
     last: Id,
     added: Option<u64>,
@@ -329,7 +328,6 @@ struct Marks {
 }
 
 impl Marks {
-    /// Parses the arguments after the key.
     fn parse(args: Args<'_>) -> Result<Self, Refusal> {
         let mut marks = Self {
             last: parse_id(args.get(0))?,

@@ -52,7 +52,6 @@ pub(super) struct Sender<'a> {
 }
 
 impl<'a> Sender<'a> {
-    /// Parses the values of the option.
     pub(super) fn parse(args: &mut ArgCursor<'a>, has_name: bool) -> Result<Self, Refusal> {
         let option = if has_name { "IDMP" } else { "IDMPAUTO" };
         let mut next = |what: &str| match args.value()? {
@@ -120,8 +119,8 @@ fn apply_xcfgset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     Ok(())
 }
 
-/// Applies XIDMPRECORD. It accepts more than Redis does, since a standby follows its source without seeing
-/// every step: the entry may be trimmed by now, and a later entry replaces one whose request the source has
+/// Applies XIDMPRECORD. It accepts more than Redis does, since a standby cluster sees only periodic diffs of
+/// its source: the entry may be trimmed by now, and a later entry replaces one whose XADD the source has
 /// forgotten.
 fn apply_xidmprecord(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (producer, name, id) = (args.get(1), args.get(2), parse_id(args.get(3))?);

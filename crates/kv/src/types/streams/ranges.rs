@@ -72,7 +72,6 @@ struct Request {
 }
 
 impl Request {
-    /// Parses the arguments after the key.
     fn parse(args: Args<'_>, is_reverse: bool) -> Result<Self, Refusal> {
         let (first, second) = (args.get(0), args.get(1));
         let (from, to) = if is_reverse {

@@ -51,7 +51,7 @@ const LAST_OF_GROUP: Refusal = fixed(
      result set.",
 );
 
-/// The internal form of BLOCK for a blocked client whose `$` must be resolved to ids.
+/// The internal option that replaces BLOCK, so that an XREAD that finds nothing returns the ids for `$`.
 pub(super) const PINNING: &[u8] = b"KVORUM.BLOCK";
 
 const PER_ENTRY: &str = "O(log N + M) for each stream, of whose N entries M are told";
@@ -120,12 +120,11 @@ pub(super) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Parses the arguments after the command name.
     pub(super) fn parse(args: Args<'a>, is_group: bool) -> Result<Self, Refusal> {
         Self::parse_with(args, is_group, true)
     }
 
-    /// Parses a request at a level that may not know CLAIM.
+    /// Parses a request at a feature level that may not support CLAIM.
     fn parse_with(args: Args<'a>, is_group: bool, knows_claim: bool) -> Result<Self, Refusal> {
         let (mut reader, mut count, mut is_noack) = (None, u64::MAX, false);
         let (mut wait_ms, mut is_pinning, mut idle_ms) = (None, false, None);
@@ -355,7 +354,7 @@ fn reply_share(keyspace: &KeyAccess, share: &Share<'_>, replies: &mut Replies<'_
     }
 }
 
-/// The consumer to which XREADGROUP delivers entries, with the clock and the level of the command.
+/// The consumer to which XREADGROUP delivers entries, with the clock and the feature level of the command.
 #[derive(Clone, Copy)]
 struct Delivery<'a> {
     group: &'a [u8],

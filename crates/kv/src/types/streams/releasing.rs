@@ -39,7 +39,6 @@ enum Times {
     Set(u64),
 }
 
-/// The arguments of XNACK after the group.
 struct Release {
     times: Times,
     ids: Vec<Id>,

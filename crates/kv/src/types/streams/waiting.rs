@@ -46,7 +46,6 @@ fn request_of(blocked: Blocked<'_>) -> Request<'_> {
     Request::parse(blocked.args.skip(1), blocked.spec.is_write()).expect("checked before it waited")
 }
 
-/// See [`Blocked::demands`].
 pub(crate) fn demands(blocked: Blocked<'_>) -> Vec<Demand> {
     let request = request_of(blocked);
     let demand = |(_, id)| match request.reader {
@@ -57,7 +56,6 @@ pub(crate) fn demands(blocked: Blocked<'_>) -> Vec<Demand> {
     request.streams().map(demand).collect()
 }
 
-/// See [`Blocked::count`].
 pub(crate) fn count(blocked: Blocked<'_>) -> u64 {
     request_of(blocked).count.min(STREAM_ENTRIES_AT_ONCE)
 }
@@ -77,11 +75,11 @@ pub(crate) fn unread(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     indexes.map_or(u64::MAX, |indexes| indexes.end - indexes.start)
 }
 
-/// Counts the entries for [`Demand::ClaimableBy`]: the unread ones, and recently released ones.
+/// Counts the entries that XREADGROUP with CLAIM could take: unread ones, and the latest that XNACK released.
 pub(crate) fn claimable(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     let released = stream_at(keyspace, key).and_then(|stream| {
         let group = stream.group(group)?.number;
-        // Skip the oldest released entries: they may be trimmed, and then stay pending for ever.
+        // Skip the oldest entries that XNACK released: they may be trimmed, and then stay pending for ever.
         let older = (stream.released_len(group)).saturating_sub(RELEASED_WAKES_MAX);
         Some(
             (stream.released(group, older))
@@ -104,7 +102,6 @@ fn consumer_at(
     Some((group, stream.consumer(group, name)?))
 }
 
-/// See [`Blocked::preview`].
 pub(crate) fn preview(blocked: Blocked<'_>, keyspace: &KeyAccess) -> Preview {
     let (request, mut preview) = (request_of(blocked), Preview::default());
     let recent_ms = keyspace
@@ -139,7 +136,6 @@ pub(crate) fn preview(blocked: Blocked<'_>, keyspace: &KeyAccess) -> Preview {
     preview
 }
 
-/// See [`Blocked::note_poll`].
 pub(crate) fn note_poll(blocked: Blocked<'_>, keyspace: &KeyAccess) {
     let request = request_of(blocked);
     for key in request.keys.iter() {
@@ -152,7 +148,7 @@ pub(crate) fn note_poll(blocked: Blocked<'_>, keyspace: &KeyAccess) {
     }
 }
 
-/// Rewrites a blocking request for its first attempt; `None` if it needs no change.
+/// Rewrites a blocking XREAD so that its first attempt resolves `$` and `+`; `None` if it has neither.
 #[must_use]
 pub fn begin_waiting(args: Args<'_>) -> Option<ArgsBuf> {
     let ids = ids_at(args)?;
@@ -160,7 +156,7 @@ pub fn begin_waiting(args: Args<'_>) -> Option<ArgsBuf> {
     is_open.then(|| renamed(args, BLOCK, PINNING).collect())
 }
 
-/// Rewrites a request for its retries, if the reply contains resolved ids.
+/// Rewrites a blocking XREAD for its retries, with the ids that the first reply gave for `$` and `+`.
 #[must_use]
 pub fn go_on_waiting(args: Args<'_>, stored_reply: &[u8]) -> Option<ArgsBuf> {
     let ids = ids_at(args)?;
@@ -182,7 +178,7 @@ fn renamed<'a>(
     option: &'static [u8],
     new: &'static [u8],
 ) -> impl Iterator<Item = &'a [u8]> {
-    // Only before STREAMS: after it come keys, which may have any name.
+    // Replace only before STREAMS: after it come keys, which may have any name.
     let options = keys_at(1, args.len(), &|at| args.get(at)).start;
     let argv = args.iter().enumerate();
     argv.map(move |(at, arg)| match at < options {

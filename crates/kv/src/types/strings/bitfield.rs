@@ -104,14 +104,14 @@ impl Step {
         }
     }
 
-    /// Returns the half-open range of bytes that the step touches.
+    /// Returns the half-open range of bytes that the operation touches.
     fn bytes(self) -> (usize, usize) {
         let last = self.offset as usize + usize::from(self.width) - 1;
         (self.offset as usize / 8, last / 8 + 1)
     }
 
-    /// Runs the step on `text`, which starts at byte `begin` and is treated as zero-padded. Returns `None` on
-    /// overflow with FAIL.
+    /// Runs the operation on `text`, which starts at byte `begin` and is treated as zero-padded. Returns
+    /// `None` on overflow with FAIL.
     fn run(self, text: &mut [u8], begin: usize) -> Option<i64> {
         let offset = self.offset as usize - begin * 8;
         let old = self.signed(read(text, offset, self.width));
@@ -272,7 +272,7 @@ fn apply_bitfield(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replie
     }
 }
 
-/// Runs steps as one change of a string.
+/// Runs BITFIELD operations as one change of a string.
 fn run_together(keyspace: &mut KeyAccess, at: Located<'_>, steps: &[Step]) -> Vec<Option<i64>> {
     let (reach, old) = (
         reach(steps),
@@ -295,7 +295,7 @@ fn run_together(keyspace: &mut KeyAccess, at: Located<'_>, steps: &[Step]) -> Ve
     results
 }
 
-/// Returns the bytes from the first to the last that any step touches.
+/// Returns the bytes from the first to the last that any operation touches.
 fn reach(steps: &[Step]) -> Range<usize> {
     let begin = steps.iter().map(|step| step.bytes().0).min().unwrap_or(0);
     let end = steps.iter().map(|step| step.bytes().1).max().unwrap_or(0);

@@ -320,7 +320,7 @@ impl Work for BitScan {
     }
 
     fn bytes(&self) -> u64 {
-        // The scan keeps only the chunks alive that are overwritten meanwhile.
+        // Of a chunked string, the scan holds extra memory only for chunks overwritten meanwhile.
         self.string.text().len().min(VALUE_BYTES_MAX) as u64
     }
 }

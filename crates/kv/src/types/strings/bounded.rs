@@ -29,7 +29,6 @@ pub(super) const SPECS: &[Spec] = &[Spec::write(INCREX, "increx", -2, resolve, r
     .summary("Increments a key's number within bounds, and sets its expiry.")
     .needs(Rule::CommandsOf88)];
 
-/// An integer or a float.
 trait Number: Clone + Ord {
     const ZERO: Self;
     const EVENT: &str;
@@ -41,7 +40,6 @@ trait Number: Clone + Ord {
     fn parse(text: &[u8]) -> Option<Self>;
     /// Parses the number that a key holds.
     fn stored(text: Text<'_>) -> Result<Self, Refusal>;
-    /// Returns the smallest and the largest number.
     fn limits() -> (Self, Self);
     fn add(&self, other: &Self) -> Option<Self>;
     fn subtract(&self, other: &Self) -> Option<Self>;

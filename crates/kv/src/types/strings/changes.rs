@@ -11,7 +11,7 @@ use crate::types::changes::{Changes, Steps, Stop, digits};
 const CHUNK_BYTES: usize = 64 << 10;
 /// The granularity of a change within a chunk.
 const BLOCK_BYTES: usize = 128;
-/// The longest string that is ever sent whole with SET, since the consumer's transaction has a limited size.
+/// The longest string that is ever sent whole with SET, since the receiver's transaction has a limited size.
 const WHOLE_BYTES_MAX: usize = 8 << 20;
 
 type Expiry = Option<UnixMillis>;

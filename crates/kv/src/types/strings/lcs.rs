@@ -133,7 +133,6 @@ impl Table {
         })
     }
 
-    /// Returns how many pairs of bytes there are.
     fn pairs(&self) -> usize {
         self.texts[0].len() * self.texts[1].len()
     }

@@ -331,11 +331,10 @@ fn encode_set(
 pub(crate) enum Taker {
     Getex,
     Msetex,
-    /// SET, and whether the level supports its comparison options.
+    /// SET, and whether the feature level supports its comparison options.
     Set(bool),
 }
 
-/// The options of SET, MSETEX and GETEX.
 #[derive(Default)]
 pub(crate) struct Options<'a> {
     flags: u8,

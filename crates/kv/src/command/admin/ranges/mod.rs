@@ -42,7 +42,7 @@ const PAGE: u16 = 499;
 pub const NOT_IN_RANGES: &str =
     "TRYAGAIN the range of this key is in another shard; nothing was done";
 
-/// The error code for a client that looks for the keys of an ordered database by slot.
+/// The error code for a client that asks by slot for the keys of a database that is sharded by key range.
 pub const ORDERED: &str = "ORDERED";
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -113,12 +113,11 @@ pub enum Step {
     Split,
     /// Join the two ranges that meet at the given key.
     Join,
-    /// Move up to this many keys out of the range that contains the given key.
+    /// Continue a split or join: move up to this many keys out of the range that contains the given key.
     Walk(u64),
 }
 
 impl Step {
-    /// Appends the step as a logged command.
     pub fn encode(self, position: KeyPosition<'_>, out: &mut Vec<u8>) {
         let (operation, keys) = match self {
             Self::Split => (SPLIT, 1),
@@ -129,13 +128,13 @@ impl Step {
     }
 }
 
-/// Returns true for KVORUM.RANGES ORDER, which needs all shards.
+/// Returns true for KVORUM.RANGES ORDER, which switches a database to key ranges in all shards.
 #[inline]
 pub(crate) fn is_order(spec: &Spec) -> bool {
     spec.operation == ORDER
 }
 
-/// Returns true if a command reads the keys of a range without naming them.
+/// Returns true for one shard's part of KVORUM.RANGE, which reads keys without naming them.
 #[inline]
 pub(crate) fn is_part(spec: &Spec) -> bool {
     spec.operation == PART
@@ -148,7 +147,7 @@ pub fn moves_boundary(spec: &Spec) -> bool {
     (SPLIT..=WALK).contains(&spec.operation)
 }
 
-/// Returns true if the front end routes this command to its shard itself, whichever port received it.
+/// Returns true if the receiving node forwards this command to its shard, even for a cluster client.
 #[inline]
 #[must_use]
 pub fn is_routed(spec: &Spec) -> bool {
@@ -208,7 +207,7 @@ fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Resul
     Ok(())
 }
 
-/// Encodes the place, whether an operator asked, and the maximum number of keys to move.
+/// Logs a range split or join: its key, whether an operator asked for it, and the most keys to move.
 fn encode(
     operation: u16,
     position: KeyPosition<'_>,

@@ -39,14 +39,12 @@ use crate::types::collections::at_least;
 /// Describes where the slot arguments of KVORUM.RANGES PAGE are.
 pub(crate) const PAGING: Sweeping = of_slots(PAGE, 6, usize::MAX);
 
-/// The arguments of KVORUM.RANGE.
 #[derive(Clone, Copy, Debug)]
 pub struct Query<'a> {
     /// The inclusive lower bound.
     pub from: &'a [u8],
     /// The exclusive upper bound; empty if unbounded.
     pub to: &'a [u8],
-    /// Whether the last key comes first.
     pub is_reversed: bool,
     /// LIMIT: the most keys to return.
     pub limit: u64,
@@ -55,7 +53,6 @@ pub struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Parses the two bounds and the options that follow them.
     pub fn parse(args: Args<'a>) -> Result<Self, Refusal> {
         let mut query = Self {
             from: args.get(0),
@@ -91,7 +88,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Returns the rest of the query, after a part that returned `keys` keys up to `reached`.
+    /// Returns the rest of the query, after a shard has returned `keys` keys up to the key `reached`.
     #[must_use]
     pub fn behind(self, keys: u64, reached: &'a [u8]) -> Self {
         let (from, to) = match self.is_reversed {
@@ -133,7 +130,7 @@ struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    /// Takes keys of a range until the part is full, then returns where the next part begins.
+    /// Adds a range's keys until this shard's reply is full, then returns where the next request begins.
     fn take(
         &mut self,
         keyspace: &'a Keyspace,
@@ -231,7 +228,7 @@ pub(super) fn part(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     }
 }
 
-/// The database of a SCAN, and the matching PAGE request up to its slots; `None` if the SCAN is invalid.
+/// Turns a SCAN into its database and a KVORUM.RANGES PAGE request without slots; `None` if it is invalid.
 #[must_use]
 pub fn scan_of_ranges(args: Args<'_>) -> Option<(u8, ArgsBuf)> {
     let request = Request::parse(args.skip(1)).ok()?;
@@ -344,7 +341,7 @@ pub(super) fn page(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         Err(refusal) => return refusal.reply(replies),
     };
     if seam.is_none() {
-        // The front end learnt that the database is ordered before this shard applied that.
+        // The sender knows that the database has key ranges; this shard has not applied that yet.
         return replies.error(NOT_IN_RANGES);
     }
     sweep::covers_ranges(&slots, seam, replies);
@@ -357,7 +354,6 @@ pub(super) fn page(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     }
 }
 
-/// Answers SCAN in a shard that has all ranges.
 pub(crate) fn scan_here(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
     match page_of(keyspace, request, keyspace.served()) {
         Ok((keys, next)) => {

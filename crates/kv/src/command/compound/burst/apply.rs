@@ -24,20 +24,21 @@ use crate::refusal::Refusal;
 use crate::spec::{Keys, Spec};
 use crate::state::Keyspace;
 
-/// A placeholder in a logged burst, stored like a known reply: a byte that starts no reply, and a `u32`.
+/// An instruction among the commands of a logged pipelined batch, mostly for assembling a reply. It is stored
+/// like a known reply: a byte that starts no reply, and a `u32`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Marker {
-    /// The next reply of the trial with this number.
+    /// Use the next reply from the other shard with this number, which ran its commands tentatively.
     Tried = 1,
-    /// The replies of the next `count` members form one array.
+    /// The replies of the next `count` commands form one array.
     List = 2,
-    /// The next `count` members each reply with a one-element array, and these are concatenated.
+    /// The next `count` commands each reply with a one-element array, and these are concatenated.
     Elements = 3,
-    /// The integer replies of the next `count` members are summed.
+    /// The integer replies of the next `count` commands are summed.
     Sum = 4,
-    /// The next `count` members share one reply, OK.
+    /// The next `count` commands share one reply, OK.
     Ok = 5,
-    /// In a trial: the trial is valid only until the first expiry time of the next command's keys.
+    /// These tentative replies are valid only until the first expiry time of the next command's keys.
     Expiries = 6,
 }
 
@@ -48,7 +49,7 @@ impl Marker {
         put_answer(&bytes, &[], out);
     }
 
-    /// Appends [`Self::Expiries`] to a trial.
+    /// Appends [`Self::Expiries`] to the commands that another shard is to run tentatively.
     pub(super) fn put_expiries(trial: &mut Vec<u8>) {
         let mut marker = Vec::new();
         Self::Expiries.put(0, &mut marker);
@@ -87,7 +88,7 @@ pub(crate) fn logged_members(args: Args<'_>) -> impl ExactSizeIterator<Item = &[
     args.iter().take(args.len() - 1)
 }
 
-/// Calls `each` for the commands of a logged burst.
+/// Calls `each` for the commands of a logged batch of pipelined commands.
 pub(crate) fn each_logged(args: Args<'_>, mut each: impl FnMut(&Spec, Args<'_>)) {
     for member in logged_members(args) {
         if let Logged::Command(spec, decoded) = Logged::of(member) {
@@ -165,9 +166,9 @@ pub(super) fn commands_in(trial: &[u8]) -> impl Iterator<Item = Logged<'_>> {
     std::iter::from_fn(move || reader.block("command").ok().map(Logged::of))
 }
 
-/// Runs a lender's part of a burst. The first, tentative run returns the last time at which it is valid (8
-/// bytes) and the replies, or nothing if the part is too large for one step. The final run, at the loan's
-/// return, has no limit: the home shard has answered the client by then.
+/// Runs this shard's part of a pipelined batch that another shard coordinates. The first, tentative run
+/// returns the last time at which it is valid (8 bytes) and the replies, or nothing if the part is too large.
+/// The final run, at commit, has no limit: the coordinator has answered the client by then.
 pub(crate) fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
     if keyspace.is_undoable() {
         return foresee(trial, keyspace.guard().room_for_trial(), |_| true)
@@ -187,8 +188,8 @@ pub(super) fn run_for_good(keyspace: &mut Keyspace, trial: &[u8]) {
     }
 }
 
-/// Predicts a trial's result without running it, if its replies are known, it surely fits, and its keys are
-/// usable.
+/// Predicts the result of running commands tentatively, without running them. That is possible if their
+/// replies are known, they surely fit into `room`, and their keys are usable.
 pub(super) fn foresee(
     trial: &[u8],
     room: u64,
@@ -218,7 +219,7 @@ pub(super) fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> 
                 continue;
             }
         };
-        // Only the home shard runs this under a memory limit. An OOM error could leave half of an MSET.
+        // Only the coordinating shard has a memory limit here. An OOM error could leave half of an MSET.
         if keyspace.is_full() && takes_memory(keyspace, spec, decoded.args()) {
             return None;
         }
@@ -238,7 +239,7 @@ pub(super) fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> 
     Some([&until.to_le_bytes(), &all[..]].concat())
 }
 
-/// Runs the home shard's part of a burst, whose other parts the lenders have run as trials.
+/// Runs the coordinating shard's part of a pipelined batch, using the other shards' tentative replies.
 struct AtHome<'a, Rest> {
     members: Ahead<'a, Rest>,
     trials: Vec<Reader<'a>>,
@@ -246,11 +247,11 @@ struct AtHome<'a, Rest> {
 }
 
 impl<'a, Rest: Iterator<Item = Logged<'a>>> AtHome<'a, Rest> {
-    /// Runs the next member and writes its reply. Returns `None` if the burst cannot run to its end.
+    /// Runs the next command and writes its reply. Returns `None` if the batch cannot run to its end.
     fn run_next(&mut self, keyspace: &mut Keyspace, replies: &mut Replies<'_>) -> Option<()> {
         match self.members.next(keyspace)? {
             _ if self.budget.is_spent(keyspace, replies.size()) => return None,
-            // An out-of-memory error could leave half of an MSET.
+            // Abandon the batch instead: an out-of-memory error could leave half of an MSET.
             Logged::Command(spec, decoded)
                 if keyspace.is_full() && takes_memory(keyspace, spec, decoded.args()) =>
             {
@@ -318,7 +319,6 @@ impl Command<'_> {
         self.decoded.operation == OPERATION
     }
 
-    /// Returns the number of client commands that this command stands for.
     #[must_use]
     #[inline]
     pub fn count(&self) -> u64 {
@@ -328,14 +328,14 @@ impl Command<'_> {
         }
     }
 
-    /// Calls `each` with the keys of every member of a burst.
+    /// Calls `each` with the keys of every command in a pipelined batch.
     pub fn each_member(&self, mut each: impl FnMut(KeysOf<'_>)) {
         each_logged(self.decoded.args(), |spec, args| {
             each(keys_of_applied(spec, args));
         });
     }
 
-    /// Applies [`super::Plan::at_home`] in a step, with the replies of its trials.
+    /// Applies the coordinating shard's part of a pipelined batch. `trials` has the other shards' replies.
     pub fn apply_with_trials(
         &self,
         keyspace: &mut Keyspace,

@@ -35,8 +35,8 @@ use crate::state::Keyspace;
 /// The argument index of the first per-shard part.
 const FIRST_PART: usize = 3;
 
-/// The spec of a burst for an epoch. It is logged only inside its epoch's step. A home shard that is out of
-/// memory refuses it.
+/// The spec of a pipelined batch that one shard joins with those of all other nodes (an epoch). It is logged
+/// only as part of the joined batch, and is refused if that shard is out of memory.
 pub static EPOCH: Spec = Spec::shard_write(
     0,
     "kvorum.epoch",
@@ -46,21 +46,21 @@ pub static EPOCH: Spec = Spec::shard_write(
 )
 .flags(Flags::DENYOOM);
 
-/// Which share of a command a piece is, when the command is split by shard.
+/// Which share of a command a fragment is, when the command is split by shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fragment {
     /// The whole command.
     Whole = 0,
-    /// The command for its keys in the first shard. This piece counts as the client's request.
+    /// The command for its keys in the first shard. This fragment counts as the client's request.
     First = 1,
     /// The command for its keys in a further shard.
     Further = 2,
 }
 
-/// The pieces (whole or split commands) of a burst that go to one shard.
+/// The commands of a pipelined batch, whole or split by key, that go to one shard.
 #[derive(Clone, Copy, Debug)]
 pub struct Part<'a> {
-    /// A slot that the front end believes the shard to serve.
+    /// A slot that the sending node believes the shard to serve.
     pub slot: Slot,
     /// The encoded commands. Those of several parts may be concatenated.
     pub fragments: &'a [u8],
@@ -72,8 +72,8 @@ pub fn is_epoch(spec: &Spec) -> bool {
     std::ptr::eq(spec, &raw const EPOCH)
 }
 
-/// Returns true if a request may join an epoch, provided that one shard has its keys or it splits by key.
-/// Versions can change under a lock, so a trial that reads them could give another result in its final run.
+/// Returns true if a request may be batched with those of other nodes, if one shard has its keys or it splits
+/// by key. Not if it reads key versions, which can change between the tentative and the final run.
 #[must_use]
 pub fn may_join(spec: &Spec, args: Args<'_>, role: Role) -> bool {
     let is_plain = matches!(role, Role::Read | Role::Write) && spec.group != Group::Kvorum;
@@ -82,19 +82,19 @@ pub fn may_join(spec: &Spec, args: Args<'_>, role: Role) -> bool {
             (Some(Split::Each(_)), Keys::Range { step, .. }) => {
                 (args.len() - 1).is_multiple_of(step as usize)
             }
-            // All replies of a shard must fit one trial.
+            // A read must be short, since all of a shard's replies travel in one message.
             _ if role == Role::Read && may_be_long(spec, args) => false,
             _ => keys_of(spec, args).next().is_some(),
         }
 }
 
-/// Begins a part for the shard of this slot.
+/// Begins the list of commands for the shard that serves `slot`.
 #[must_use]
 pub fn begin_part(slot: Slot) -> Vec<u8> {
     slot.get().to_le_bytes().to_vec()
 }
 
-/// Appends one whole or split command (a piece) to a shard's part.
+/// Appends a command, or its share for one shard, to that shard's list of commands.
 pub fn put_fragment(part: &mut Vec<u8>, fragment: Fragment, spec: &Spec, args: Args<'_>) {
     let start = part.len();
     part.extend_from_slice(&[0, 0, 0, 0, fragment as u8]);
@@ -104,7 +104,7 @@ pub fn put_fragment(part: &mut Vec<u8>, fragment: Fragment, spec: &Spec, args: A
     part[start..start + 4].copy_from_slice(&len.to_le_bytes());
 }
 
-/// Builds the arguments of an epoch request to the home shard that serves `slot`.
+/// Builds the request that sends a pipelined batch to the coordinating shard, which serves `slot`.
 #[must_use]
 pub fn request(slot: Slot, parts: &[Vec<u8>], meetings: &[u8]) -> ArgsBuf {
     let head: [&[u8]; FIRST_PART] = [b"KVORUM.LINK", b"EPOCH", &slot.get().to_le_bytes()];
@@ -115,7 +115,7 @@ pub fn request(slot: Slot, parts: &[Vec<u8>], meetings: &[u8]) -> ArgsBuf {
     request
 }
 
-/// Validates the slots and framing of an epoch request from a link. All other functions assume this check.
+/// Validates the slots and framing of a batch from another node. All other functions assume this check.
 #[must_use]
 pub fn is_well_formed(args: Args<'_>) -> bool {
     let has_slot =
@@ -133,13 +133,13 @@ fn slot_in(arg: &[u8]) -> Slot {
     Slot(u16::from_le_bytes([arg[0], arg[1]]) % SLOT_COUNT)
 }
 
-/// Returns the slot that selects the request's home shard.
+/// Returns a slot of the shard that is to coordinate the batch.
 #[must_use]
 pub fn home_of(args: Args<'_>) -> Slot {
     slot_in(args.get(FIRST_PART - 1))
 }
 
-/// Iterates over the per-shard parts of an epoch request.
+/// Iterates over the lists of commands in a batch, one for each shard.
 pub fn parts(args: Args<'_>) -> impl Iterator<Item = Part<'_>> {
     (FIRST_PART..args.len() - 1).map(move |at| Part {
         slot: slot_in(args.get(at)),
@@ -147,13 +147,13 @@ pub fn parts(args: Args<'_>) -> impl Iterator<Item = Part<'_>> {
     })
 }
 
-/// Iterates over the burst's multi-key commands, yielding the slots of each.
+/// Iterates over the batch's multi-key commands, yielding the slots of each.
 pub fn meetings(args: Args<'_>) -> impl Iterator<Item = impl Iterator<Item = Slot>> {
     let mut reader = Reader::new(args.get(args.len() - 1));
     std::iter::from_fn(move || Some(reader.block("slots").ok()?.chunks_exact(2).map(slot_in)))
 }
 
-/// Iterates over the pieces of a shard's part, yielding each one's kind and encoded command.
+/// Iterates over one shard's commands, yielding each one's [`Fragment`] number and its encoding.
 fn fragments_in(mut fragments: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let (len, rest) = fragments.split_first_chunk()?;
@@ -165,21 +165,21 @@ fn fragments_in(mut fragments: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
 }
 
 impl Part<'_> {
-    /// Returns the number of the part's pieces, which is also its number of replies.
+    /// Returns the number of this shard's commands, which is also its number of replies.
     #[must_use]
     pub fn count(self) -> usize {
         fragments_in(self.fragments).count()
     }
 }
 
-/// Iterates over the specs of the clients' requests in a burst, once per request even if it is split.
+/// Iterates over the specs of the clients' requests in a batch, once per request even if it is split.
 pub fn specs(args: Args<'_>) -> impl Iterator<Item = &'static Spec> {
     let fragments = parts(args).flat_map(|part| fragments_in(part.fragments));
     let requests = fragments.filter(|(kind, _)| *kind != Fragment::Further as u8);
     requests.filter_map(|(_, member)| spec_of(member))
 }
 
-/// Iterates over the valid commands in all parts of an epoch request.
+/// Iterates over the valid commands of a batch, for all shards.
 pub fn members(args: Args<'_>) -> impl Iterator<Item = Member<'_>> {
     let fragments = parts(args).flat_map(|part| fragments_in(part.fragments));
     let members = fragments.filter_map(|(_, member)| checked(member));
@@ -193,8 +193,8 @@ fn checked(member: &[u8]) -> Option<Member<'_>> {
     Some(Member { spec, decoded })
 }
 
-/// Builds a lender's trial from `fragments`, and lists its keys. `count` is called for each client request.
-/// Returns `None` if a piece is invalid, or if refusing it would leave half of a command.
+/// Encodes `fragments` for this shard to run tentatively, and lists their keys. Calls `count` for each client
+/// request. Returns `None` if one is invalid, or if refusing it would leave half of a command.
 pub fn resolve(
     fragments: &[u8],
     keyspace: &Keyspace,
@@ -227,14 +227,14 @@ pub fn resolve(
     Some(wants)
 }
 
-/// Returns the number of commands and markers in a burst's trial.
+/// Returns the number of commands and reply-assembly markers in one shard's part of a pipelined batch.
 #[must_use]
 pub fn len_of_trial(trial: &[u8]) -> u64 {
     let mut reader = Reader::new(trial_of_burst(trial).unwrap_or_default());
     std::iter::from_fn(|| reader.block("command").ok()).count() as u64
 }
 
-/// Returns the keys of a burst's trial in their order, with repetitions.
+/// Returns the keys of one shard's part of a pipelined batch, in their order and with repetitions.
 #[must_use]
 pub fn keys_of_trial(trial: &[u8]) -> Vec<&[u8]> {
     let mut keys = Vec::new();
@@ -246,7 +246,7 @@ pub fn keys_of_trial(trial: &[u8]) -> Vec<&[u8]> {
     keys
 }
 
-/// Runs the home shard's own part permanently, all or nothing. Returns its result as a lender would send it.
+/// Commits the coordinating shard's own commands, all or none. Encodes the result as other shards do.
 pub fn run_at_home(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
     let commands = trial_of_burst(trial)?;
     let is_trusting = keyspace.has_planted(bugs::EPOCH_TRUSTS_SPLIT);

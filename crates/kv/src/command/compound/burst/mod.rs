@@ -52,38 +52,38 @@ pub use reads::{Flag, Wish, is_shared, may_return_time, runs_members, versions};
 
 const OPERATION: u16 = 164;
 
-/// The argument index of the key that selects the burst's home shard. The member commands follow it.
+/// The argument index of the key that selects the shard that runs the batch. The commands follow it.
 const HOME: usize = 2;
 
-/// The number of earlier scripts of a burst that are searched for a duplicate text.
+/// The number of earlier scripts of a batch that are searched for a duplicate text.
 const SCRIPTS_COMPARED: usize = 16;
 
-/// The initial capacity of a [`Builder`]: its number of members, and the bytes of each.
+/// The initial capacity of a [`Builder`]: its number of commands, and the bytes of each.
 const MEMBERS_FEW: usize = 16;
 const MEMBER_BYTES_FEW: usize = 32;
-/// The number of commands that still counts as few: see [`Role::Transaction`].
+/// A transaction with at most this many commands counts as short: see [`Role::Transaction`].
 const COMMANDS_FEW: usize = 4;
 
-/// The spec of a burst that goes through the log. Clients cannot send it by name.
+/// The spec of a batch of pipelined commands that goes through the log. Clients cannot send it by name.
 pub static LOGGED: Spec =
     Spec::shard_write(OPERATION, "kvorum.burst", -5, apply::resolve, apply::apply)
         .keys(Keys::Burst, &[])
         .clock(Clock::Unused)
         .needs(Rule::Bursts);
 
-/// The spec of a burst of reads that are all for one shard.
+/// The spec of a batch of pipelined reads that are all for one shard.
 pub static READS: Spec = Spec::shard_read(0, "kvorum.reads", -5, reads::read)
     .keys(Keys::Burst, &[])
     .cost(|_| Cost::Reply);
 
-/// The spec of a burst that may turn out to only read. A front end runs it speculatively, a shard never.
+/// The spec of a batch that may turn out to only read. It runs optimistically, and is never logged.
 pub static TRIED: Spec = Spec::shard_read(0, "kvorum.try", -5, |_, _, replies| {
     reply_answers(&[], &[], replies);
 })
 .keys(Keys::Burst, &[])
 .cost(|_| Cost::Reply);
 
-/// How a member of a burst uses its keys.
+/// How a command in a pipelined batch uses its keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
     /// Reads the keys that it names.
@@ -92,8 +92,9 @@ pub enum Role {
     Write,
     /// A transaction of reads and writes that name their keys.
     Transaction {
-        /// True to send the commands to their keys' shards. A few strings are better borrowed: a home shard
-        /// keeps the loan of a hot counter, and then needs only one commit.
+        /// True to send the commands to their keys' shards. For a few strings it is better to fetch the
+        /// values: the shard that runs the transaction can then keep a hot counter, and needs only one
+        /// commit.
         splits: bool,
     },
     /// May use keys that it does not name, as a script does.
@@ -101,15 +102,15 @@ pub enum Role {
 }
 
 impl Role {
-    /// Returns the role of a request; `None` if it cannot be a member. Sessions and fences belong to the
-    /// shard of their key, and a long read needs more than one event-loop turn.
+    /// Returns how a request uses its keys; `None` if it cannot be batched. Requests with a session or a
+    /// fencing token must run at their key's shard, and a long read needs several event-loop iterations.
     #[must_use]
     pub fn of(spec: &Spec, args: Args<'_>) -> Option<Self> {
         match (spec.keys, spec.run) {
             (Keys::None | Keys::Wrapped { .. } | Keys::Burst, _) => None,
             (Keys::Transaction, _) => Self::of_transaction(&Transaction::parse(args).ok()?),
             _ if Fence::guards(spec) || queries_usage(spec) => None,
-            // A node of an earlier release would treat such a member as malformed.
+            // A node of an earlier release would treat a batch with such a command as malformed.
             _ if has_overlong_data(spec, args) => None,
             _ if finds_keys(spec) => {
                 (args.get(1).len() <= SCRIPT_TEXT_BYTES_MAX).then_some(Self::Finding)
@@ -136,7 +137,7 @@ impl Role {
     }
 }
 
-/// Builds the request for a burst of pipelined commands.
+/// Builds the request for a burst: a batch of pipelined commands.
 #[derive(Clone, Debug)]
 pub struct Builder {
     args: ArgsBuf,
@@ -148,7 +149,7 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Starts a burst. `spec` is one of [`LOGGED`], [`READS`] or [`TRIED`].
+    /// Starts a batch for the shard of the key `home`. `spec` is [`LOGGED`], [`READS`] or [`TRIED`].
     #[must_use]
     pub fn new(spec: &Spec, home: &[u8]) -> Self {
         let kind: &[u8] = match spec.is_write() {
@@ -169,7 +170,6 @@ impl Builder {
         }
     }
 
-    /// Adds a request that has a [`Role`].
     pub fn push(&mut self, spec: &Spec, args: Args<'_>) {
         let offset = has_text(spec).then(|| self.offset_of(args.get(1)));
         self.member.clear();
@@ -195,21 +195,21 @@ impl Builder {
         offset
     }
 
-    /// Finishes a [`LOGGED`] or [`TRIED`] burst, and returns its arguments.
+    /// Finishes a [`LOGGED`] or [`TRIED`] batch, and returns its arguments.
     #[must_use]
     pub fn into_logged(mut self) -> ArgsBuf {
         self.args.push(&self.scripts);
         self.args
     }
 
-    /// Finishes a burst of reads, and returns its arguments.
+    /// Finishes a batch of reads, and returns its arguments. `wish` asks for replies, key versions, or both.
     #[must_use]
     pub fn into_reads(mut self, wish: Wish) -> ArgsBuf {
         self.args.push(&wish.encode(self.flags));
         self.args
     }
 
-    /// Finishes a burst of reads whose reply is for [`speculation::Fetched`], and returns its arguments.
+    /// Finishes a batch of reads that an optimistic run needs from another node, and returns its arguments.
     #[must_use]
     pub fn into_fetch(mut self) -> ArgsBuf {
         self.flags |= reads::WISHES_TIMES;
@@ -217,17 +217,17 @@ impl Builder {
     }
 }
 
-/// The parsed reply to a burst.
+/// The parsed reply to a batch of pipelined commands.
 #[derive(Default, Debug)]
 pub struct Answers<'a> {
-    /// The replies of the members that have run, which are the first ones.
+    /// The replies of the commands that have run, which are the first ones.
     pub replies: Vec<&'a [u8]>,
-    /// The answer to a [`Wish`] about the members' keys.
+    /// What the request asked for besides replies: the versions of the keys, or whether they have changed.
     pub versions: &'a [u8],
 }
 
 impl<'a> Answers<'a> {
-    /// Parses the reply to a burst. Returns `None` if it is an error.
+    /// Parses the reply to a batch. Returns `None` if it is an error.
     #[must_use]
     pub fn parse(reply: &'a [u8]) -> Option<Self> {
         let mut elements = Elements::new(reply);
@@ -251,14 +251,14 @@ pub fn reply_answers(answered: &[Vec<u8>], versions: &[u8], replies: &mut Replie
     end_reply(replies, answered.len(), answered.len(), versions);
 }
 
-/// Ends a burst's reply in which `ran` of `places` members have run, with nulls for the others.
+/// Ends the reply to a batch in which `ran` of `places` commands have run, with nulls for the others.
 fn end_reply(replies: &mut Replies<'_>, ran: usize, places: usize, versions: &[u8]) {
     (ran..places).for_each(|_| replies.null());
     replies.integer(ran as i64);
     replies.bulk(versions);
 }
 
-/// Returns true for a burst of any kind. It is tried only once, and its members' errors are inside its reply.
+/// Returns true for any batch of pipelined commands. It is never retried; its reply contains the errors.
 #[must_use]
 pub fn is_any(spec: &Spec) -> bool {
     spec.keys == Keys::Burst || epoch::is_epoch(spec)
@@ -270,13 +270,13 @@ pub fn has_text(spec: &Spec) -> bool {
     spec.script == Some(Script::Text)
 }
 
-/// Returns true if a command only removes its keys. Front ends before 0.6.0 put it into bursts of reads,
-/// where it counts them instead.
+/// Returns true if a command only removes its keys, as DEL does. Nodes before 0.6.0 send it in batches of
+/// reads, where it only counts the keys that exist.
 fn only_removes(spec: &Spec) -> bool {
     spec.has(Traits::ONLY_REMOVES)
 }
 
-/// Returns the script text at a member's offset.
+/// Returns the script text at `offset` in a batch, which stores each text only once.
 fn text_at<'a>(args: Args<'a>, offset: &[u8]) -> Option<&'a [u8]> {
     let offset = usize::try_from(u64::from_le_bytes(offset.try_into().ok()?)).ok()?;
     Reader::new(args.get(args.len() - 1).get(offset..)?)
@@ -284,7 +284,7 @@ fn text_at<'a>(args: Args<'a>, offset: &[u8]) -> Option<&'a [u8]> {
         .ok()
 }
 
-/// Validates a burst from a link and returns its spec, or `None`. All other functions assume this check.
+/// Validates a batch from another node, and returns its spec. All other functions assume this check.
 #[must_use]
 pub fn checked(args: Args<'_>) -> Option<&'static Spec> {
     let burst = match args.iter().nth(1).filter(|_| LOGGED.takes(args.len()))? {
@@ -315,7 +315,7 @@ fn encoded_members(args: Args<'_>) -> impl ExactSizeIterator<Item = &[u8]> {
     args.skip(HOME + 1).iter().take(args.len() - HOME - 2)
 }
 
-/// One request in a burst.
+/// One request in a batch of pipelined commands.
 #[derive(Debug)]
 pub struct Member<'a> {
     pub spec: &'static Spec,
@@ -323,13 +323,13 @@ pub struct Member<'a> {
 }
 
 impl Member<'_> {
-    /// Returns the member's arguments, without a script's text.
+    /// Returns the command's arguments, with an offset in place of a script's text.
     #[must_use]
     pub fn args(&self) -> Args<'_> {
         self.decoded.args()
     }
 
-    /// Returns the member's arguments as its client sent them.
+    /// Returns the command's arguments as its client sent them.
     #[must_use]
     pub fn spelled_out(&self, burst: Args<'_>) -> ArgsBuf {
         match has_text(self.spec) {
@@ -339,7 +339,7 @@ impl Member<'_> {
     }
 }
 
-/// Returns a member's arguments, with the script offset at index `position` replaced by the script's text.
+/// Returns a command's arguments, with the script offset at index `position` replaced by the script's text.
 fn with_text(burst: Args<'_>, member: Args<'_>, position: usize) -> ArgsBuf {
     let text = text_at(burst, member.get(position)).expect("the text of a script");
     let args = member.iter().enumerate();
@@ -347,7 +347,7 @@ fn with_text(burst: Args<'_>, member: Args<'_>, position: usize) -> ArgsBuf {
         .collect()
 }
 
-/// Returns the members of a burst's request.
+/// Returns the commands in a batch of pipelined commands.
 ///
 /// # Panics
 /// If the request is neither [`checked`] nor from a [`Builder`].
@@ -361,13 +361,13 @@ pub fn members(args: Args<'_>) -> impl ExactSizeIterator<Item = Member<'_>> {
     })
 }
 
-/// Returns the key that selects the shard that runs the burst.
+/// Returns the key that selects the shard that runs the batch.
 #[must_use]
 pub fn home_of(args: Args<'_>) -> &[u8] {
     args.get(HOME)
 }
 
-/// Returns the commands of a burst's members. Most need no decoding.
+/// Returns the spec of each command in a batch. Most need no decoding.
 pub fn specs(args: Args<'_>) -> impl Iterator<Item = &'static Spec> {
     encoded_members(args).filter_map(spec_of)
 }
@@ -379,7 +379,7 @@ fn spec_of(member: &[u8]) -> Option<&'static Spec> {
     })
 }
 
-/// Returns the key that selects the home shard, then the keys of all members.
+/// Returns the key that selects the shard that runs a batch, then the keys of all its commands.
 pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     let mut keys = Vec::with_capacity(args.len());
     keys.push(home_of(args));
@@ -389,7 +389,7 @@ pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     keys
 }
 
-/// Returns the scripts of a burst, in a request or in the log.
+/// Returns the script texts of a pipelined batch, in a request or in the log.
 pub(crate) fn scripts(args: Args<'_>) -> impl Iterator<Item = &[u8]> {
     let mut scripts = Reader::new(args.get(args.len() - 1));
     std::iter::from_fn(move || scripts.block("script").ok())
@@ -402,7 +402,7 @@ pub(crate) fn names_all_keys(args: Args<'_>) -> bool {
         })
 }
 
-/// Decides when a burst has done enough work for one step. Every replica counts the same.
+/// Decides when a pipelined batch has done enough work and ends early. Every replica counts the same.
 struct Budget {
     units_max: u64,
 }

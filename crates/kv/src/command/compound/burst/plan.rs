@@ -27,26 +27,26 @@ use crate::command::compound::transaction::{Logged, commands_of, put_answer};
 use crate::encode::{Encoder, number};
 use crate::spec::{Group, Keys, Merge, Spec, Split};
 
-/// How a burst runs over several shards.
+/// How a batch of pipelined commands runs over several shards.
 #[derive(Debug)]
 pub struct Plan {
-    /// The burst for the home's log.
+    /// The batch as the coordinating shard logs it.
     pub at_home: Vec<u8>,
-    /// The request to each lender, in the order in which the home's burst numbers the trials.
+    /// The commands for each other shard to run tentatively, in the order in which `at_home` numbers them.
     pub trials: Vec<(GroupId, Wants)>,
 }
 
-/// The members of a burst, split into single commands and the markers that reassemble their replies.
+/// A pipelined batch, split into single commands and the markers that reassemble their replies.
 #[derive(Default)]
 struct Parts {
     all: ArgsBuf,
-    /// For each part, whether it belongs to a member that was split by key.
+    /// For each part, whether it belongs to a command that was split by key.
     are_shared: Vec<bool>,
     next: Vec<u8>,
 }
 
 impl Parts {
-    /// Splits a logged burst into parts, whose replies together form the burst's whole reply.
+    /// Splits a logged batch into single commands, whose replies together form the batch's whole reply.
     fn of(burst: Args<'_>) -> Self {
         let (mut parts, count) = (Self::default(), logged_members(burst).len());
         parts.push(|out| Marker::List.put(count + 2, out));
@@ -83,7 +83,7 @@ impl Parts {
                     .iter()
                     .for_each(|command| self.add(command));
             }
-            // Versions can change under a lock, so no lender tries them.
+            // These stay at this shard: they read key versions, which can change even under a lock.
             _ if spec.group == Group::Kvorum => self.all.push(member),
             Some(Split::Each(Merge::Ok)) => self.split(spec, args, Marker::Ok, 2),
             Some(Split::Each(Merge::Sum)) => self.split(spec, args, Marker::Sum, 1),
@@ -122,7 +122,7 @@ fn may_split(transaction: Args<'_>) -> bool {
     number(transaction.get(0)) == 0 && !are_several(timed.iter().flat_map(keys_of_member))
 }
 
-/// Returns the lender that tries each part, or `None` for a part that runs at the home shard.
+/// Returns the other shard that runs each command, or `None` for one that the coordinating shard runs.
 fn lenders(
     parts: &[Logged<'_>],
     lender_of: &dyn Fn(&[u8]) -> Option<GroupId>,
@@ -131,7 +131,7 @@ fn lenders(
     for part in parts {
         let mut owners = keys_of_member(part).map(lender_of);
         let first = owners.next().flatten();
-        // Versions can change under a lock.
+        // KVORUM commands stay here: they read key versions, which can change even under a lock.
         let is_plain = matches!(part, Logged::Command(spec, _) if spec.group != Group::Kvorum);
         let has_one_owner = is_plain && owners.all(|owner| owner == first);
         if !has_one_owner {
@@ -142,8 +142,8 @@ fn lenders(
     if travelling.is_empty() {
         return lenders;
     }
-    // A part that shares a key with a borrowed one makes its other keys borrowed too. Following such chains
-    // would take quadratic time, so then all parts with several keys run at the home.
+    // If one key of a command is fetched to this shard, its other keys must be fetched too. Following such
+    // chains would take quadratic time, so then all commands with several keys run here.
     let several = parts.iter().zip(&lenders);
     let several =
         several.filter(|(part, lender)| lender.is_some() && keys_of_member(part).nth(1).is_some());
@@ -158,8 +158,8 @@ fn lenders(
 }
 
 impl Command<'_> {
-    /// Plans a burst that names all of its keys; `None` if no lender has anything to try. `lender_of` returns
-    /// `None` for a key that the home shard has or will get.
+    /// Decides which shard runs each command of a batch; `None` if no other shard gets any. `lender_of`
+    /// returns a key's shard, or `None` for a key that this shard has or will fetch.
     #[must_use]
     pub fn plan(&self, lender_of: &dyn Fn(&[u8]) -> Option<GroupId>) -> Option<Plan> {
         let Parts {

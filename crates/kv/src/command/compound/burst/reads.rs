@@ -22,34 +22,34 @@ const WISHES_REPLIES: u8 = 1;
 const WISHES_VERSIONS: u8 = 2;
 const HAS_LONG_READS: u8 = 4;
 pub(super) const WISHES_TIMES: u8 = 8;
-/// This bit and the next are ignored by nodes before level 6.
+/// This bit and the next are ignored by nodes before feature level 6.
 const IS_SHARED: u8 = 16;
 const RETURNS_TIME: u8 = 32;
 
-/// What a burst of reads asks the shard to return: replies, key versions, or both.
+/// What a batch of reads asks the shard to return: replies, key versions, or both.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
-    /// The members' replies, with a [`Flag`] for each if the burst is shared or has a point.
+    /// The reads' replies, with a [`Flag`] for each if `is_shared` or `since` is set.
     Replies {
-        /// True if the members belong to several clients, so that none may wait for a lock.
+        /// True if the reads belong to several clients, so that none may wait for a lock.
         is_shared: bool,
         /// The log position after which key changes are flagged. Needs [`kvorum_keyspace::Rule::Points`].
         since: Option<Point>,
     },
-    /// Only the versions of the members' keys. No member runs.
+    /// Only the versions of the reads' keys. No read runs.
     Versions,
     /// Replies and versions, from the same state.
     Both,
 }
 
-/// A shard's verdict on the keys of one read in a burst. A higher flag is worse.
+/// A shard's verdict on the keys of one read in a batch. A higher flag is worse.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Flag {
-    /// No key has changed since the log position (point) that the request gave.
+    /// No key has changed since the log position that the request gave.
     Unchanged = 0,
-    /// A key may have changed since the log position (point) that the request gave.
+    /// A key may have changed since the log position that the request gave.
     Changed = 1,
-    /// A key is locked or not served here, and the member has not run.
+    /// A key is locked or not served here, and the read has not run.
     Unavailable = 2,
 }
 
@@ -76,7 +76,6 @@ impl Wish {
 }
 
 impl Flag {
-    /// Returns the flag that a byte of an answer stands for.
     #[must_use]
     pub fn of(byte: u8) -> Self {
         match byte {
@@ -87,7 +86,7 @@ impl Flag {
     }
 }
 
-/// Returns the bits that a member adds to the wish byte: whether it may be long, or may report a time.
+/// Returns the flags that a read sets in its batch: whether it may be long, and may report a time.
 pub(super) fn flags_of(spec: &Spec, args: Args<'_>) -> u8 {
     let is_long = spec.is_read() && may_be_long(spec, args);
     let tells_time = spec.returns_time() || finds_keys(spec);
@@ -102,26 +101,26 @@ pub(crate) fn has_long_reads(args: Args<'_>) -> bool {
     has(args, HAS_LONG_READS)
 }
 
-/// Returns true if a member of a burst of reads may report a TTL or an idle time.
+/// Returns true if any read in a batch may report a TTL or an idle time.
 #[must_use]
 pub fn may_return_time(args: Args<'_>) -> bool {
     has(args, RETURNS_TIME)
 }
 
-/// Returns true for a burst of several clients' reads, which itself checks for moved and locked keys.
+/// Returns true for a batch of several clients' reads, which itself checks for moved and locked keys.
 #[must_use]
 #[inline]
 pub fn is_shared(spec: &Spec, args: Args<'_>) -> bool {
     std::ptr::eq(spec, &raw const super::READS) && has(args, IS_SHARED)
 }
 
-/// Returns true if the members of a burst run, and so count as requests.
+/// Returns true if a batch's commands run, and so count as requests; false if it only asks for versions.
 #[must_use]
 pub fn runs_members(spec: &Spec, args: Args<'_>) -> bool {
     spec.is_write() || has(args, WISHES_REPLIES)
 }
 
-/// Returns the versions of keys, encoded for a burst of reads; `None` if the shard does not serve all.
+/// Returns the versions of keys, encoded for a batch of reads; `None` if the shard does not serve all.
 #[must_use]
 pub fn versions(keyspace: &Keyspace, names: &[&[u8]]) -> Option<Vec<u8>> {
     let mut versions = Vec::with_capacity(names.len() * size_of::<u64>());
@@ -186,7 +185,7 @@ fn is_available(keyspace: &Keyspace, name: &[u8]) -> bool {
     keyspace.serves(name) && (is_free() || keyspace.has_planted(bugs::SHARED_READ_PASSES_LOCK))
 }
 
-/// Runs one read of a burst. A removal such as DEL, which old front ends send here, only counts its keys.
+/// Runs one read of a batch. A DEL or the like, which old nodes send here, only counts its keys.
 fn read_member(keyspace: &Keyspace, member: &Member<'_>, replies: &mut Replies<'_>) {
     if member.spec.is_read() {
         return crate::command::read(member.spec, member.args(), keyspace, replies);

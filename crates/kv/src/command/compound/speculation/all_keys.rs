@@ -107,7 +107,7 @@ fn each_shard<'a>(
     while slot.get() < SLOT_COUNT && Position::first_of(slot).cursor() < end {
         let replica = reader.replica_at(slot)?;
         if replica.is_away {
-            // Another thread has the keys. A run off the event loop waits for them.
+            // Another thread is using the replica's keys. Leave the event loop, to be able to wait for them.
             reader.stop(Stop::Long);
             return None;
         }
@@ -130,7 +130,7 @@ fn list<'a>(reader: &Reader<'a>, listing: Listing<'_>) -> Option<Page<'a>> {
         reader,
         listing.from,
         |replica @ Replica { keyspace, .. }| {
-            // The cursors of an ordered database do not follow the slots.
+            // Give up: in a database that is sharded by key range, cursors are not in slot order.
             if keyspace.ranges().is_ordered(listing.database) {
                 return None;
             }

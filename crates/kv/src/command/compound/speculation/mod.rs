@@ -38,7 +38,7 @@ pub(crate) use read_set::Times;
 pub use read_set::{Fetch, Fetched, LocalReads, ReadSet};
 pub(crate) use reader::Reader;
 
-/// A no-op read. Once it has proved a replica current, the front end validates a speculative run there.
+/// A linearizable no-op read. It proves a replica up to date, so an optimistic run can be validated there.
 pub static CONFIRM: Spec =
     Spec::read(0, "kvorum.confirm", 1, |_, _, replies| replies.null()).flags(Flags::FAST);
 
@@ -46,19 +46,19 @@ pub static CONFIRM: Spec =
 #[derive(Clone, Copy, Debug)]
 pub struct Replica<'a> {
     pub group: GroupId,
-    /// The replica's state. While `is_away` is set, only its level, catalog and slots are valid.
+    /// The replica's state. While `is_away` is set, only its feature level, settings and slots are valid.
     pub keyspace: &'a Keyspace,
     /// The index of the last log entry that the replica has applied.
     pub applied: Index,
     /// True for a primary. Only a primary reports the time, so that it never goes back between two requests.
     pub is_primary: bool,
-    /// True while another thread has the replica's keys.
+    /// True while another thread is applying a long command to the replica's keys.
     pub is_away: bool,
-    /// The earliest expiry time, if the state is a view, which has no expiry index.
+    /// The earliest expiry time, if the state is a snapshot, which has no expiry index.
     pub expiry_of_view: Option<UnixMillis>,
 }
 
-/// The replicas in this process that a speculative run may read.
+/// The replicas in this process that an optimistic read-only run of a request may read.
 pub trait Replicas {
     /// Returns the slot of a key, to the best of this process's knowledge.
     fn slot_of(&self, name: &[u8]) -> Slot;
@@ -72,7 +72,7 @@ pub trait Replicas {
     }
 }
 
-/// The requests of one client that run together in a speculation.
+/// One client's requests that run together optimistically, outside the log, as long as they only read.
 #[derive(Clone, Default, Debug)]
 pub struct Requests {
     /// Each is a [candidate](is_candidate) or a [plain read](is_plain_read).
@@ -91,7 +91,7 @@ pub struct Requests {
     pub may_grow: bool,
 }
 
-/// Why a speculative run has no reply to a request.
+/// Why an optimistic read-only run has no reply to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stop {
     /// The request writes or publishes, or needs something else that only the log offers.
@@ -102,7 +102,7 @@ pub enum Stop {
     Long,
 }
 
-/// The result of one speculative run of some requests.
+/// The result of running some requests optimistically, outside the log. It has yet to be validated.
 #[derive(Debug)]
 pub struct Run {
     /// The replies to the first requests. There is at least one, unless the run has a `stop`.
@@ -115,7 +115,7 @@ pub struct Run {
     pub units: u64,
 }
 
-/// Returns true if a request normally needs the log or a loan, but may turn out to only read.
+/// Returns true if a request normally needs the log or locks in other shards, but may only read after all.
 #[must_use]
 #[inline]
 pub fn is_candidate(spec: &Spec, args: Args<'_>) -> bool {
@@ -197,7 +197,7 @@ impl Requests {
             });
             stop = match (reader.take_stop(), result) {
                 (None, Ok(())) => (is_cut || out.len() > room).then_some(Stop::NeedsLog),
-                // The logged path copies no keys, so it may stay within the limit.
+                // Retry through the log: that path copies no keys, so it may stay within the limit.
                 (None, Err(TakenBack::Limit(_))) if reader.has_copied() => Some(Stop::NeedsLog),
                 (None, Err(TakenBack::Limit(limit))) => {
                     out = OutBuf::new();
@@ -225,7 +225,7 @@ impl Requests {
         }
     }
 
-    /// Returns true if a shard's level and catalog let the requests run.
+    /// Returns true if the shard is open to clients, and its feature level supports the requests.
     fn suit(&self, home: &Keyspace) -> bool {
         let is_known = |(spec, args): &(&'static Spec, ArgsBuf)| {
             let operation = Operation::parse(spec, args.as_args());
@@ -286,7 +286,7 @@ impl Reader<'_> {
             let mut elements = Elements::new(&reply);
             is_untouched &= elements.array().and_then(|_| elements.integer()) == Some(*version);
         }
-        // After a miss (a read that needs another node) the run continues only to find more.
+        // After a read that needs another node, the run goes on regardless, to find more such reads.
         if !is_untouched && self.misses() == 0 {
             return replies.null_array();
         }

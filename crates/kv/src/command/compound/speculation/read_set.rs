@@ -14,7 +14,7 @@ use crate::command::keys_of;
 use crate::spec::Spec;
 use crate::state::Keyspace;
 
-/// Everything that the replies of a speculative run depend on.
+/// Everything that the replies of an optimistic read-only run depend on, for validating them afterwards.
 #[derive(Default, Debug)]
 pub struct ReadSet {
     /// The reads at each replica in this process.
@@ -30,11 +30,11 @@ pub struct ReadSet {
     pub(super) times: Times,
     /// The time that TIME has returned, if it was called.
     pub(super) returned_time: Option<UnixMillis>,
-    /// True if a command on all keys has met a locked key.
+    /// True if a command on all keys, such as SCAN, has met a key that is locked for another shard.
     pub(super) has_met_lock: bool,
 }
 
-/// The reads of a speculative run at one replica in this process.
+/// The reads of an optimistic run at one replica in this process.
 #[derive(Debug)]
 pub struct LocalReads {
     pub group: GroupId,
@@ -44,7 +44,7 @@ pub struct LocalReads {
     versions: Vec<u64>,
     /// The slots whose keys were listed or counted, and the sum of their versions. Versions only grow.
     slots: Option<(Box<SlotSet>, u64)>,
-    /// The feature level and the catalog version that the run used.
+    /// The feature level, and the version of the cluster-wide metadata, that the run used.
     rules: (u32, u64),
     /// The run's keyspace hits and misses. They are counted only if its replies are used.
     pub(super) lookups: (u64, u64),
@@ -58,22 +58,21 @@ pub(crate) struct Times {
     expiry: UnixMillis,
 }
 
-/// A read that a speculative run must fetch from another node.
+/// A read that an optimistic run of a request must fetch from another node.
 #[derive(Clone, Debug)]
 pub struct Fetch {
     /// The RESP version of the reply.
     pub version: Version,
-    /// The spec of the command in `args`.
     pub spec: &'static Spec,
     /// The command's arguments, with full names (database and key) in place of keys.
     pub args: ArgsBuf,
 }
 
-/// The replies of one round of requests to other nodes.
+/// The replies that an optimistic run has fetched from other nodes, with one set of parallel requests.
 #[derive(Default, Debug)]
 pub struct Fetched {
     replies: BTreeMap<Fetch, FetchedReply>,
-    /// The clocks and the earliest expiry time that each request of the round returned.
+    /// The clocks and the earliest expiry time that each of those requests returned.
     times: Vec<Times>,
 }
 
@@ -208,7 +207,7 @@ impl LocalReads {
         !has_lock && self.has_rules_of(keyspace) && self.is_unchanged_in(keyspace)
     }
 
-    /// Returns true if `keyspace` is not closed, and its level and catalog are no newer than the run's.
+    /// Returns true if the shard is open to clients, and its feature level and metadata are as in the run.
     #[must_use]
     pub fn has_rules_of(&self, keyspace: &Keyspace) -> bool {
         keyspace.level() <= self.rules.0
@@ -317,7 +316,6 @@ impl Fetch {
         }
     }
 
-    /// Returns the names of the read's keys.
     pub fn names(&self) -> impl Iterator<Item = &[u8]> {
         keys_of(self.spec, self.args.as_args())
     }
@@ -345,8 +343,8 @@ impl PartialEq for Fetch {
 impl Eq for Fetch {}
 
 impl Fetched {
-    /// Adds a shard's reply to a burst of `fetches`. Returns `None` if it lacks a reply, a version or the
-    /// times, which nodes before level 5 do not send.
+    /// Adds a shard's reply to a batch of `fetches`. Returns `None` if it lacks a reply, a version or the
+    /// clocks, which nodes before feature level 5 do not send.
     pub fn add(&mut self, fetches: Vec<Fetch>, reply: &[u8]) -> Option<()> {
         let Answers {
             replies,
@@ -374,7 +372,7 @@ impl Fetched {
         self.replies.contains_key(fetch)
     }
 
-    /// Returns true if all keys of this round had the same versions in an earlier one.
+    /// Returns true if all fetched keys had the same versions when they were fetched `earlier`.
     #[must_use]
     pub fn agrees_with(&self, earlier: &Self) -> bool {
         self.replies.iter().all(|(fetch, now)| {

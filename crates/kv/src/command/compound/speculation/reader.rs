@@ -26,7 +26,7 @@ use crate::types::streams;
 /// The memory overhead that is counted for each recorded key or fetched argument, beyond its bytes.
 const NOTED_ARG_BYTES: usize = 32;
 
-/// The state of one speculative run: routes its commands to replicas, and records its read set.
+/// The state of one optimistic read-only run: routes its commands to replicas, and records what they read.
 pub(crate) struct Reader<'a> {
     blank: &'a Keyspace,
     replicas: &'a dyn Replicas,
@@ -40,12 +40,12 @@ pub(crate) struct Reader<'a> {
     /// Whether the running script was sent as one that may write.
     may_write: Cell<bool>,
     calls_function: Cell<bool>,
-    /// The value of the work meter at the first miss (a command that needs another node).
+    /// The work counter when the run first needed a reply that must be fetched from another node.
     missed_at: Cell<Option<u64>>,
     draws: Cell<u64>,
     noted_bytes: Cell<usize>,
     fetched_bytes: Cell<usize>,
-    /// The size of the copies of remote keys that the run has made.
+    /// The size of the keys that the run has copied from other nodes.
     pub(super) copied_bytes: Cell<u64>,
 }
 
@@ -112,7 +112,7 @@ impl<'a> Reader<'a> {
         self.stop.take()
     }
 
-    /// Returns the read set. A run that depends only on the catalog is validated at its first key's shard.
+    /// Returns the read set. A run that read only cluster metadata is validated at its first key's shard.
     pub(super) fn into_reads(self) -> ReadSet {
         let mut reads = self.reads.into_inner();
         if reads.local.is_empty() && (reads.remote.is_empty() || self.calls_function.get()) {
@@ -188,7 +188,7 @@ impl<'a> Reader<'a> {
         if !is_whole && let Some(Split::Each(merge)) = spec.split {
             return self.read_each(merge, spec, args, version, replies);
         }
-        // Prefer a fetched reply, since its key may be lent again by now.
+        // Prefer a reply fetched from the primary, since its key may be locked again by now.
         if !self.fetched.is_empty() && self.replay(Fetch::new(version, spec, args), replies) {
             return;
         }
@@ -226,18 +226,18 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns true if the logged path would also run this poll (a pop that may find nothing). It may refuse
-    /// one for memory, or because a cluster client's destination key is in another shard.
+    /// Returns true if this pop, which may find nothing, would also be accepted if it went through the log.
+    /// There it may be refused for memory, or because a cluster client's destination key is in another shard.
     fn may_poll(&self, spec: &Spec, args: Args<'_>) -> bool {
         let is_here = |name| self.replica_for(spec, name).is_some();
         (self.requests.may_grow || !spec.flags.has(Flags::DENYOOM))
             && (!self.has_one_shard() || keys_of(spec, args).all(is_here))
     }
 
-    /// Returns true if a poll's source key is missing, and records that as read. Counts no keyspace miss.
+    /// Returns true if the key of a pop is missing, and records that as read. Counts no keyspace miss.
     fn lacks(&self, spec: &Spec, name: &[u8]) -> bool {
         let args = [b"EXISTS", name];
-        // Prefer a fetched reply, as for a read.
+        // Prefer a reply fetched from the primary, since the key may be locked again by now.
         let is_fetched = || !self.fetched.is_empty() && self.fetched.has(&fetch_of(&args));
         let here = self.replica_for(spec, name).filter(|_| !is_fetched());
         let Some((replica @ Replica { keyspace, .. }, slot)) = here else {
@@ -275,7 +275,6 @@ impl<'a> Reader<'a> {
         cost::void(replies);
     }
 
-    /// Runs a command and returns its reply, encoded in the RESP `version`.
     pub(super) fn reply_to(
         &self,
         spec: &'static Spec,
@@ -317,7 +316,8 @@ impl<'a> Reader<'a> {
         Some((replica?, slot))
     }
 
-    /// Returns true if the requests should move to the primary, which would otherwise be asked for a TTL.
+    /// Returns true if the requests should run at the primary of `name`, since only a primary may report a
+    /// TTL.
     fn is_better_at_primary(&self, name: &[u8]) -> bool {
         let (home, _) = self.home;
         self.requests.may_move && !home.is_primary && home.keyspace.serves(name)
@@ -332,7 +332,7 @@ impl<'a> Reader<'a> {
             && (self.fetched.is_empty() || self.reads.borrow().returned_time.is_none())
     }
 
-    /// Returns true if the run may continue with a command. After a miss it might never end by itself.
+    /// Returns true if the run may go on. With made-up replies for other nodes' keys it might never end.
     fn may_begin(&self, args: Args<'_>) -> bool {
         let now = self.blank.meter().certain();
         if (self.missed_at.get()).is_some_and(|at| now - at > UNITS_AFTER_MISS_MAX) {

@@ -103,7 +103,7 @@ impl Reader<'_> {
     }
 
     /// Copies a key from another node; `None` if the run lacks the memory. Its size is fetched first, in a
-    /// separate round, so that a large key is not dumped in vain.
+    /// separate request, so that a large key is not dumped in vain.
     fn fetch_copy(&self, name: &[u8], copies: &mut Keyspace) -> Option<()> {
         let size = self.query(&[b"MEMORY", b"USAGE", name]);
         let Some(bytes) = Elements::new(&size).integer() else {

@@ -33,7 +33,7 @@ const SCORE_BYTES: usize = 8;
 /// The most bytes per element that a payload saves: it omits the hash, the expiry time and some lengths.
 const OMITTED_BYTES_MAX: u64 = 16;
 
-/// Bytes of a payload besides its value.
+/// The bytes of a DUMP payload besides its value: marker, version, type and checksum.
 pub(super) const AROUND_BYTES: usize = MARK.len() + 2 + CRC_BYTES;
 
 const OF_REDIS: Refusal = fixed(
@@ -95,7 +95,7 @@ fn bytes_of(kind: Kind, encoded: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Returns the collection of a type number; `None` for a string, and for a type that the first level lacks.
+/// Returns the collection type with this number; `None` for a string, or a type above feature level 1.
 fn collection_of(kind: u8) -> Option<Kind> {
     Kind::of_number(kind.checked_sub(1)?).filter(|kind| ValueType::stored_as(*kind).rule.is_none())
 }
@@ -243,7 +243,7 @@ mod tests {
             b"\x01a\x01b",
             b"\x01b\0\0\0\0\0\0\xf0\x3f\x02ba\0\0\0\0\0\0\0\0",
             b"\0\x01v\x01b\x00",
-            // The entry 5-0 with the field a, and the head.
+            // A stream with the entry 5-0, which has the field `a`, and the element with its counters.
             b"\x04\0\x01\x05\0\x04\x01\x01ab\x01\x01\x08\x01\x05\0\0\0\x01\x01\0",
         ];
         for (value, kind) in values.into_iter().zip(1..) {

@@ -57,15 +57,14 @@ pub(crate) const SPECS: &[Spec] = &[
         .complexity("O(N) in the size of the value"),
 ];
 
-/// The value in a payload.
 enum Restored<'a> {
     String(Cow<'a, [u8]>),
     /// The elements, in leaf encoding.
     Collection(Kind, Vec<u8>),
 }
 
-/// Returns the largest value that DUMP or RESTORE accepts, or `None` if the step was stopped. A value that
-/// may be large needs a guard, and scratch memory.
+/// Returns the largest value that DUMP or RESTORE accepts, or `None` if the request was aborted. A large
+/// value is allowed only under a work limit, and if there is temporary memory for its copies.
 fn bytes_max_of(keyspace: &KeyAccess, is_small: bool) -> Option<usize> {
     if is_small || !keyspace.follows(Rule::LargeValues) || !keyspace.guard().is_on() {
         return Some(VALUE_BYTES_MAX);

@@ -135,8 +135,8 @@ pub(super) fn restored(
     restored
 }
 
-/// Passes a stream's part to `take` at a level without XNACK and idempotent XADD. A released entry goes to
-/// the consumer with the empty name; `has_nameless` says whether the last group has that consumer.
+/// Passes a stream's part to `take` at a feature level without XNACK and idempotent XADD. An entry that XNACK
+/// released goes to the consumer named ""; `has_nameless` says whether the last group has that consumer.
 fn take_simplified(mut part: Part<'_>, has_nameless: &mut bool, take: Sink<'_>) -> Option<()> {
     match &mut part {
         Part::Retention(..) | Part::Request(..) | Part::RequestCounters(..) => return Some(()),

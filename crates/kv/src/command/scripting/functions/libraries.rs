@@ -16,12 +16,10 @@ fn row_name(kind: u8, name: &[u8]) -> Bytes {
     [&[kind], name].concat().into()
 }
 
-/// Returns the names and texts of all libraries.
 pub(super) fn all(rows: &Rows) -> impl Iterator<Item = (&[u8], &[u8])> {
     rows_of(rows, LIBRARY_ROW)
 }
 
-/// Returns the text of a library.
 pub(super) fn text<'a>(rows: &'a Rows, library: &[u8]) -> Option<&'a [u8]> {
     rows.get(&row_name(LIBRARY_ROW, library))
         .map(|text| &text[..])
@@ -64,7 +62,7 @@ pub(super) fn clear(rows: &mut Rows) {
     rows.retain(|name, _| !matches!(name.first(), Some(&(LIBRARY_ROW | FUNCTION_ROW))));
 }
 
-/// Runs a library and adds it with its functions. After an error `rows` must be discarded.
+/// Runs a library, and adds it and its functions to `rows`. After an error `rows` must be discarded.
 pub(super) fn add(keyspace: &Keyspace, rows: &mut Rows, text: &[u8]) -> Result<(), Vec<u8>> {
     let name = library::name_of(text)?;
     if rows

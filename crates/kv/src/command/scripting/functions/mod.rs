@@ -117,7 +117,7 @@ const fn changing(name: &'static str, arity: i32) -> Spec {
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
 }
 
-/// Applies FUNCTION LOAD, DELETE, FLUSH or RESTORE to the authoritative catalog, all or nothing.
+/// Applies FUNCTION LOAD, DELETE, FLUSH or RESTORE to the original cluster metadata, all or nothing.
 pub(crate) fn change(
     keyspace: &mut Keyspace,
     args: Args<'_>,
@@ -253,7 +253,7 @@ fn fcall_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     call_outside_log(keyspace, None, args, replies);
 }
 
-/// Runs FCALL_RO outside the log, or FCALL in a speculative run.
+/// Runs FCALL_RO outside the log, or FCALL optimistically, in case it only reads.
 pub(crate) fn call_outside_log(
     keyspace: &Keyspace,
     reader: Option<&Reader<'_>>,
@@ -290,7 +290,7 @@ fn call(
     if asked.forbids_writes(&access) && !function.only_reads() {
         return replies.error("ERR Can not execute a script with write flag using *_ro command.");
     }
-    // The text is hashed and compared, though it is not in the request.
+    // Count the work for the library's text, which is hashed and compared though not in the request.
     access.keyspace().meter().on_bytes(4 * text.len());
     let function = Some(&function);
     let asked = ScriptRequest {

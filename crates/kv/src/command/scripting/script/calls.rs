@@ -120,17 +120,17 @@ pub(super) struct Calls<'a> {
     named: BTreeSet<&'a [u8]>,
     /// The work of the script's commands so far.
     spent: u64,
-    /// The work budget at the script's start, if it is guarded.
+    /// The work budget at the script's start, if it runs under a work limit.
     units_max: Option<u64>,
     /// The microseconds that TIME adds to the logged millisecond. They differ between scripts on one slot,
     /// since applications derive unique names from the time.
     us: u64,
-    /// Guessed replies, if the request was rolled back several times, has remote keys, or is speculative.
+    /// Guesses replies for keys of other shards, so that one run finds many such keys. Set for an optimistic
+    /// run, and for a request that sends commands to other shards or was rolled back several times.
     guesses: Option<Guesses>,
 }
 
 impl<'a> Calls<'a> {
-    /// Creates the state for a script whose keys are in `slot`.
     pub(super) fn new(
         access: Access<'a>,
         asked: &ScriptRequest<'a>,
@@ -238,7 +238,6 @@ impl<'a> Calls<'a> {
         }
     }
 
-    /// Implements `redis.call`.
     fn call_command(
         &mut self,
         arguments: &[Value],
@@ -254,7 +253,7 @@ impl<'a> Calls<'a> {
         if self.keyspace().guard().is_stopped() {
             by_command = BEYOND_ANY_LIMIT;
         } else if self.reader.is_some_and(|reader| reader.misses() > 0) {
-            // The script may now loop for ever without another command, so it forfeits most of its budget.
+            // With made-up replies for other nodes' keys the script may loop for ever, so cut its budget.
             let left = self.units_max.unwrap_or(0).saturating_sub(*spent);
             by_command = by_command.max(left.saturating_sub(UNITS_AFTER_MISS_MAX));
         }
@@ -268,7 +267,7 @@ impl<'a> Calls<'a> {
         }
     }
 
-    /// Runs a command and returns its stored reply.
+    /// Runs a command and returns its reply, in the encoding that serves both RESP versions.
     fn run(&mut self, arguments: &[Value], heap: &mut Heap) -> Result<Vec<u8>, Vec<u8>> {
         let is_of_72 = self.keyspace().follows(Rule::ScriptsOf72);
         let args = args_of(self.keyspace(), arguments, is_of_72)?;
@@ -291,7 +290,6 @@ impl<'a> Calls<'a> {
         reply
     }
 
-    /// Checks that the caller's ACL permissions allow a command.
     fn check_permissions(&self, spec: &'static Spec, args: Args<'_>) -> Result<(), Vec<u8>> {
         let Some(permissions) = &self.permissions else {
             return Ok(());
@@ -326,7 +324,7 @@ impl<'a> Calls<'a> {
         Ok(is_allowed.into())
     }
 
-    /// Runs a command that this script may call, and returns its stored reply.
+    /// Runs a command that this script may call, and returns its encoded reply.
     fn run_admitted(
         &mut self,
         spec: &'static Spec,
@@ -355,7 +353,7 @@ impl<'a> Calls<'a> {
                 b"ERR it was done, and its reply is longer than the 32 MiB that a script is told";
             return Err(text.to_vec());
         }
-        // The script gets a copy, in which each element takes far more than its few bytes here.
+        // The script gets the reply as Lua values, which take more memory than these encoded bytes.
         if !self
             .keyspace()
             .has_room_for_reply(2 * replies.size() as u64)
@@ -378,7 +376,6 @@ impl<'a> Calls<'a> {
         (self.reader).map_or_else(|| self.keyspace().current_step().lacks(), Reader::misses)
     }
 
-    /// Runs a command that works on the shard's keys.
     fn run_command(
         &mut self,
         spec: &'static Spec,
@@ -402,7 +399,7 @@ impl<'a> Calls<'a> {
                 let unnamed: Vec<Name> = unnamed.map(Name::from).collect();
                 (unnamed.iter()).for_each(|key| keyspace.guard().keep(key.len()));
                 keyspace.effects_mut().side_effects.touched.extend(unnamed);
-                // Keyspace events are derived from the logged command, not the requested one.
+                // Apply the logged form of the command, since keyspace events are derived from that.
                 let was_full = keyspace.is_full();
                 command::apply(keyspace, &encoded, replies);
                 // As in Redis, only the first write can be refused for memory.
@@ -549,7 +546,7 @@ fn admitted(args: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8
     let level = keyspace.level();
     let refuse = |text: &str| Err(text.as_bytes().to_vec());
     let is_of_72 = Rule::ScriptsOf72.holds_at(level);
-    // The first release already answers these two, so every level knows them.
+    // kvorum's first release already answers these two subcommands, so every feature level allows them.
     let is_known = |spec: &&Spec| {
         spec.is_known_at(level) || matches!(spec.name, "function|list" | "function|stats")
     };
@@ -582,7 +579,7 @@ pub(crate) fn may_call(spec: &Spec) -> bool {
                 )
         }
         Run::Container => false,
-        // Other pure commands describe the binary, and replicas may run different versions.
+        // Other commands that need no keys describe the binary, and replicas may run different versions.
         Run::Pure(_) => spec.has(Traits::SAME_IN_ALL_RELEASES),
         _ => spec.group != Group::Kvorum,
     };

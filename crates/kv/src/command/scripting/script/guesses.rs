@@ -18,7 +18,7 @@ pub(super) struct Guesses {
 }
 
 impl Guesses {
-    /// Records a command's stored reply. If the command `lacks` a key, may return a guessed reply instead.
+    /// Records a command's reply. If the command `lacks` a key of another shard, may return a guess instead.
     pub(super) fn instead_of(
         &mut self,
         name: &'static str,

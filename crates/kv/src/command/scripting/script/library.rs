@@ -59,7 +59,7 @@ impl Registry {
                 .register(call.arguments, call.heap)
                 .map_err(str::to_owned),
         };
-        // Names and descriptions are copied.
+        // Count the work of copying the function's name and description.
         let texts = |value: &Value| value.to_text().map_or(0, |text| text.len());
         let bytes: usize = match call.arguments {
             [Value::Table(id)] => call

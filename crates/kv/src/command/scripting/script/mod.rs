@@ -52,7 +52,7 @@ use crate::state::{Interpreter, Kept, Keyspace};
 pub(crate) use crate::command::scripting::script::calls::may_call;
 
 /// The Redis version that HELLO, INFO and scripts report: the latest whose data commands are all supported,
-/// since clients choose their commands by it. Scripts can store it, so a change needs a level.
+/// since clients choose their commands by it. Scripts can store it, so a change needs a feature level.
 pub const REDIS_VERSION: &str = "8.4.0";
 
 /// The cost of finding an element of a reply, writing it and reading it again.
@@ -77,7 +77,6 @@ impl Form {
     }
 }
 
-/// A client's request to run a script.
 pub(crate) struct ScriptRequest<'a> {
     pub(crate) text: &'a [u8],
     /// The caller's encoded ACL permissions; `None` if the caller is unrestricted.
@@ -88,18 +87,17 @@ pub(crate) struct ScriptRequest<'a> {
     pub(crate) names: Vec<&'a [u8]>,
     pub(crate) arguments: Vec<&'a [u8]>,
     pub(crate) database: u8,
-    /// The reader that answers the script's commands, if it runs speculatively outside the log.
+    /// Answers the script's commands from local replicas, if the script runs optimistically outside the log.
     pub(crate) reader: Option<&'a Reader<'a>>,
 }
 
 impl ScriptRequest<'_> {
-    /// Returns true if a write is an error. In a speculation it may instead end the run.
+    /// Returns true if a write is an error. In an optimistic run it may instead send the script to the log.
     pub(crate) fn forbids_writes(&self, access: &Access<'_>) -> bool {
         matches!(access, Access::Reads(_)) && !self.reader.is_some_and(Reader::may_write)
     }
 }
 
-/// A script's access to the keyspace.
 pub(crate) enum Access<'a> {
     Everything(&'a mut Keyspace),
     Reads(&'a Keyspace),
@@ -170,7 +168,6 @@ fn parse(text: &[u8]) -> Result<(Script, bool), String> {
     Ok((script, only_reads))
 }
 
-/// Checks the syntax of a script.
 pub fn check_script(text: &[u8]) -> Result<(), String> {
     if text.len() > SCRIPT_TEXT_BYTES_MAX {
         return Err(String::from_utf8_lossy(TOO_LONG.text()).into_owned());
@@ -239,7 +236,7 @@ pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &m
         }
     };
     let machine = interpreter.machine(access.keyspace(), form);
-    // A speculative run takes its random numbers and its time from its reader.
+    // An optimistic run outside the log gets its random numbers and its time from `reader`.
     let slot = (asked.names.iter())
         .find(|name| asked.reader.is_none() && !is_overlong(name))
         .map_or(Slot::default(), |name| access.keyspace().slot_of(name));
@@ -253,8 +250,8 @@ pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &m
     let mut calls = Calls::new(access, asked, only_reads, slot);
     let (reply, spent) = execute(machine, &kept.script, asked, limits, &mut calls);
     let (keyspace, by_commands) = (calls.keyspace(), calls.spent());
-    // The work of commands is counted already. Work that the script requested and was refused may be
-    // arbitrarily large.
+    // The commands' work is counted already. Cap the rest: an operation that the interpreter refused as too
+    // costly may have added any amount.
     keyspace
         .meter()
         .add(spent.saturating_sub(by_commands).min(limits.units + 1));

@@ -11,7 +11,7 @@ use kvorum_resp::{Replies, Version};
 use crate::limits::{SCRIPT_LINE_BYTES_MAX, SCRIPT_REPLY_DEPTH_MAX, SCRIPT_REPLY_ELEMENTS_MAX};
 use crate::refusal::is_of_nodes;
 
-/// Reads a stored reply ([`Replies::stored`]) as a script sees it.
+/// Converts a command's encoded reply ([`Replies::stored`]) to the Lua value that a script sees.
 pub(super) fn value(reply: &[u8], version: Version, heap: &mut Heap) -> Value {
     let mut reader = Reader {
         rest: reply,
@@ -78,7 +78,7 @@ impl<'a> Reader<'a> {
             (b'-', _) => self.heap.new_record("err", Value::text(line)),
             (b':', _) => (parse_integer(line).unwrap_or(0) as f64).into(),
             (b'_', _) => self.nothing(),
-            // Only in a reply that a speculation has fetched in RESP2.
+            // A RESP2 null occurs only in a reply that an optimistic run has fetched from another node.
             (b'$', _) if line == b"-1" => self.nothing(),
             (b'$' | b'=', _) => {
                 let text = self.cut(count().unwrap_or(0));
@@ -166,7 +166,7 @@ pub(super) enum Failed {
 }
 
 impl Failed {
-    /// Returns the error reply, which is used unless the step is rolled back.
+    /// Returns the error reply, which is used unless the whole request is rolled back.
     pub(super) fn text(self) -> Vec<u8> {
         match self {
             Self::Error(text) | Self::Limit(text) => text,
@@ -179,7 +179,7 @@ impl Failed {
     }
 }
 
-/// Appends a script's return value as a stored reply, and returns its number of elements.
+/// Appends a script's return value as an encoded reply, and returns its number of elements.
 ///
 /// # Errors
 /// If the value is too long or too deeply nested.
@@ -208,13 +208,11 @@ pub(super) fn reply(
 struct Writer<'a> {
     heap: &'a Heap,
     version: Version,
-    /// The number of elements written so far.
     elements: usize,
     elements_max: usize,
 }
 
 impl Writer<'_> {
-    /// Counts elements that are about to be written.
     fn count(&mut self, elements: usize, replies: &Replies<'_>) -> Result<(), Failed> {
         self.elements += elements;
         if self.elements > self.elements_max {
