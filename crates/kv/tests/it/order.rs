@@ -62,7 +62,7 @@ fn a_walk_tells_each_member_once_while_the_set_becomes_listed() {
     let first = strings(&mut keyspace, "SSCAN s 0 COUNT 100");
     run(&mut keyspace, &format!("SREM s {} {}", first[1], first[2]));
     run(&mut keyspace, &format!("SADD s {}", first[1]));
-    let rest = strings(&mut keyspace, &format!("SSCAN s {}", first[0]));
+    let rest = strings(&mut keyspace, &format!("SSCAN s {} COUNT 1000", first[0]));
     assert_eq!((&rest[0][..], first.len() + rest.len() - 2), ("0", 513));
     assert!(rest.iter().all(|member| !first.contains(member)));
 }

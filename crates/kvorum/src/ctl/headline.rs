@@ -253,7 +253,7 @@ mod tests {
         assert_eq!(
             said([old(), new(), old()]),
             "everything is where it should be\n  The upgrade to level 2 is unfinished: nodes 1, 3 are still \
-             running an older program."
+             running an older version."
         );
         assert!(said([new(), new(), Value::Null]).ends_with("node 3 is not back yet."));
         assert!(!said([new(), new(), new()]).contains("upgrade"));
