@@ -6,7 +6,7 @@ use kvorum_base::Planted;
 use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 
 use crate::limits::{
-    FULL_HEADROOM_BYTES_MAX, HEADROOM_STEP_BYTES, SUBSCRIPTION_BYTES_MIN,
+    FULL_HEADROOM_BYTES_MAX, HEADROOM_STEP_BYTES, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTION_BYTES_MIN,
     SUBSCRIPTION_MEMORY_DIVISOR,
 };
 use crate::staleness::Staleness;
@@ -57,7 +57,7 @@ impl Config {
     /// The most memory for the subscriptions of one client.
     pub(crate) fn subscription_limit(&self) -> usize {
         let share = self.memory_bytes.unwrap_or(u64::MAX) / SUBSCRIPTION_MEMORY_DIVISOR;
-        usize::try_from(share).map_or(usize::MAX, |share| share.max(SUBSCRIPTION_BYTES_MIN))
+        share.clamp(SUBSCRIPTION_BYTES_MIN, SUBSCRIPTION_BYTES_MAX) as usize
     }
 
     /// Returns the size limit of one buffer: `bytes_max`, or [`Self::buffer_bytes`] if that is less.

@@ -394,7 +394,13 @@ pub(crate) const MESSAGE_BACKLOG_BYTES_MAX: usize = 256 << 20;
 pub(crate) const SUBSCRIPTION_MEMORY_DIVISOR: u64 = 16;
 
 /// The subscriptions of one client may take this many bytes, however small the process is.
-pub(crate) const SUBSCRIPTION_BYTES_MIN: usize = 16 << 20;
+pub(crate) const SUBSCRIPTION_BYTES_MIN: u64 = 16 << 20;
+
+/// The most bytes of one client's subscriptions. They are all removed in one go when the client disconnects.
+pub(crate) const SUBSCRIPTION_BYTES_MAX: u64 = 48 << 20;
+
+/// Synonyms and dictionaries leave this many bytes of the catalog to users, settings, backups and standbys.
+pub(crate) const CATALOG_RESERVE_BYTES: usize = 256 << 10;
 
 /// The most bytes of channel names in one report of subscriber counts. More names go in further reports.
 pub(crate) const SUBSCRIBER_COUNTS_MESSAGE_BYTES: usize = 256 << 10;

@@ -84,7 +84,13 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Report> {
             Ok(report)
         });
     // Report the first failure, not that of the cleanup.
-    report.inspect_err(|_| drop(fs::remove_file(&unfinished)))
+    let mut report = report.inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
+    let catalog = match options.pattern.is_none() && report.no_moment.is_none() {
+        true => Nodes::find(runtime, connector)?.0.put_rows(&[])?,
+        false => Catalog::default(),
+    };
+    report.search_file = write_search(&catalog, &options.to)?;
+    Ok(report)
 }
 
 /// Reads a name such as `redis-7.4`.
@@ -141,13 +147,6 @@ fn write(
             nodes.let_go(&views);
             match written {
                 Err(why @ Error::ViewLost) => why,
-                Ok(report) if options.pattern.is_none() => {
-                    let search_file = write_search(&nodes.put_rows(&[])?, &options.to)?;
-                    return Ok(Report {
-                        search_file,
-                        ..report
-                    });
-                }
                 written => return written,
             }
         }
@@ -220,10 +219,12 @@ fn write_from(
 /// each release of Redis. Returns the path, unless there are none.
 fn write_search(catalog: &Catalog, rdb: &Path) -> Result<Option<PathBuf>> {
     let commands = indexes::commands_of(catalog);
+    let path = rdb.with_added_extension("search");
     if commands.is_empty() {
+        // The file of an earlier export would bring dropped indexes back.
+        drop(fs::remove_file(&path));
         return Ok(None);
     }
-    let path = rdb.with_added_extension("search");
     let (mut file, unfinished) = temporary(&path)?;
     let written = file
         .write_all(&commands)

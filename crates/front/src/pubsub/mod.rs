@@ -181,7 +181,7 @@ impl PubSub {
         // Routers are exempt from the limit, since each subscribes for many clients.
         if begins && !cx.clients.is_link(conn) && self.listeners.bytes_with(conn, args) > limit {
             let text = format!(
-                "ERR a client listens to at most {limit} bytes of names: use more connections or a pattern"
+                "ERR a client listens to at most {limit} bytes of names: subscribe to a pattern instead"
             );
             cx.clients.reply_error(call.request_id, text);
             return Ok(());

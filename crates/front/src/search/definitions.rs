@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 
 use kvorum_kv::catalog::{DICTIONARY_ROW, INDEX_ROW, rows_of};
-use kvorum_kv::limits::{DICTIONARIES_MAX, INDEXES_MAX};
+use kvorum_kv::limits::{CATALOG_BYTES_MAX, DICTIONARIES_MAX, INDEXES_MAX};
 use kvorum_kv::search::{DATABASE, Definition, Error, edit_dictionary, rows};
 use kvorum_kv::{Catalog, NodeCommand, Run, SearchCommand as Is, Spec};
 use kvorum_resp::Args;
 
 use crate::catalog::Change;
 use crate::connection::client::Client;
+use crate::limits::CATALOG_RESERVE_BYTES;
 
 /// A result whose error is the text of an error reply.
 pub(super) type Done<T = ()> = Result<T, Vec<u8>>;
@@ -64,6 +65,7 @@ pub(crate) fn change(catalog: &Catalog, client: &Client, request: Request<'_>) -
     match request.0.run {
         Run::Node(NodeCommand::Search(command @ (Is::DictAdd | Is::DictDel))) => {
             let done = change_dictionary(catalog, request.1, command == Is::DictAdd, &mut change);
+            let done = done.and_then(|count| check_reserve(catalog, &change).map(|()| count));
             return change.ended(done.map(Some));
         }
         Run::Node(_) => {}
@@ -77,11 +79,29 @@ pub(crate) fn change(catalog: &Catalog, client: &Client, request: Request<'_>) -
         request,
         rows: BTreeMap::new(),
     };
-    let done = draft.run();
+    let mut done = draft.run();
     for (name, after) in draft.rows {
         change.put(INDEX_ROW, name, rows::row_of(catalog, name), after);
     }
+    if matches!(request.0.run, Run::Node(NodeCommand::Search(Is::SynUpdate))) {
+        done = done.and_then(|()| check_reserve(catalog, &change));
+    }
     change.ended(done.map(|()| None))
+}
+
+/// Refuses a change that grows the catalog into the room that is kept for the cluster's own rows.
+fn check_reserve(catalog: &Catalog, change: &Change) -> Done {
+    let growth =
+        (change.rows.iter()).map(|[_, before, after]| after.len().saturating_sub(before.len()));
+    let (growth, limit) = (
+        growth.sum::<usize>(),
+        CATALOG_BYTES_MAX - CATALOG_RESERVE_BYTES,
+    );
+    if growth > 0 && catalog.encoded().len() + growth > limit {
+        let all = "dictionaries, synonyms, indexes, functions and users";
+        return Err(format!("ERR {all} would take more than {limit} bytes: delete some").into());
+    }
+    Ok(())
 }
 
 /// Runs FT.DICTADD or FT.DICTDEL, and returns the number of added or removed words.

@@ -34,13 +34,26 @@ impl<D> Keyspace<D> {
         database: u8,
         from: Position,
     ) -> Box<dyn Iterator<Item = StoredKey<'_>> + '_> {
-        let table = self.table();
-        // With fewer keys than slots, visiting all keys is quicker than skipping slot by slot.
-        let is_large = table.stored_len() > u64::from(SLOT_COUNT);
-        match is_large && !table.is_only(database) && self.follows(Rule::ListingSkipsSlots) {
-            true => Box::new(table.keys_in_slots_of(database, from)),
-            false => Box::new(table.keys_from(from)),
+        match self.skips_slots(database) {
+            true => Box::new(self.table().keys_in_slots_of(database, from)),
+            false => Box::new(self.table().keys_from(from)),
         }
+    }
+
+    /// Returns the number of all [`Self::candidates`].
+    pub fn candidates_len(&self, database: u8) -> u64 {
+        let table = self.table();
+        if !self.skips_slots(database) {
+            return table.stored_len();
+        }
+        let held = table.held_of(database, &SlotSet::all());
+        held.iter().map(|(slot, _)| table.slot_len(*slot)).sum()
+    }
+
+    fn skips_slots(&self, database: u8) -> bool {
+        // With fewer keys than slots, visiting all keys is quicker than skipping slot by slot.
+        let is_large = self.table().stored_len() > u64::from(SLOT_COUNT);
+        is_large && !self.table().is_only(database) && self.follows(Rule::ListingSkipsSlots)
     }
 
     /// Removes all keys of served slots in O(slots). Their memory is freed later.

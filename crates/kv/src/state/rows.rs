@@ -55,7 +55,8 @@ pub(crate) fn schema_in(row: &[u8]) -> &[u8] {
 }
 
 /// Returns the encoded synonyms in a row, which are empty if it has none.
-pub(crate) fn synonyms_in(row: &[u8]) -> &[u8] {
+#[must_use]
+pub fn synonyms_in(row: &[u8]) -> &[u8] {
     split(row).map_or(&[], |(synonyms, _)| synonyms)
 }
 

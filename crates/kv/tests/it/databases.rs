@@ -270,4 +270,5 @@ fn a_script_lists_a_small_database_without_walking_a_large_one() {
         "{small_units} beside {large_units}"
     );
     assert_eq!(count(2).0, ":0\r\n");
+    assert!((100..3000).contains(&keyspace.candidates_len(1)));
 }

@@ -196,7 +196,7 @@ impl Matching {
 /// every replica, whatever its bucket boundaries.
 pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     keyspace.need_all_here();
-    if !keyspace.affords(keyspace.table().stored_len() * UNITS_PER_KEY) {
+    if !keyspace.affords(keyspace.candidates_len(parts_of(args.get(1)).0) * UNITS_PER_KEY) {
         return crate::command::cost::void(replies);
     }
     if keyspace.reaches_others() {

@@ -12,17 +12,17 @@ use kvorum_keyspace::collection::stream::{Entry, StreamRef};
 pub(super) const NODE_ENTRIES_MAX: u64 = 100;
 /// An entry that would fill a node to this size begins the next node: Redis's `stream-node-max-bytes`.
 const NODE_BYTES_MAX: u64 = 4096;
-/// The most entries whose sizes one command adds up. A larger surplus is trimmed by hundreds.
-const MEASURED_ENTRIES_MAX: u64 = 10_000;
+/// The most fields whose sizes one command adds up: a millisecond of work. The rest is trimmed by hundreds.
+const MEASURED_FIELDS_MAX: usize = 20_000;
 
 /// Returns the number of entries in the whole nodes among the first `surplus` entries, which are not all.
 pub(super) fn in_whole_nodes(stream: StreamRef<'_>, surplus: u64) -> u64 {
     // Most commands end here, since their surplus is far from filling a node.
     let is_short = (surplus + 2) * (stream.bytes() / stream.len()) < NODE_BYTES_MAX;
-    if surplus > MEASURED_ENTRIES_MAX || is_short && surplus < NODE_ENTRIES_MAX {
-        return surplus - surplus % NODE_ENTRIES_MAX;
+    if is_short && surplus < NODE_ENTRIES_MAX {
+        return 0;
     }
-    let (mut start, mut first, mut bytes) = (0, None, 0);
+    let (mut start, mut first, mut bytes, mut measured) = (0, None, 0, 0);
     for (index, entry) in (0..).zip(stream.entries(0..surplus + 1)) {
         let text: u64 = fields(entry)
             .map(|(name, value)| len(name) + len(value))
@@ -33,6 +33,10 @@ pub(super) fn in_whole_nodes(stream: StreamRef<'_>, surplus: u64) -> u64 {
             (start, first, bytes) = (index, Some(entry), 15 + names);
         }
         bytes += stored_entry_len(entry, first.unwrap_or(entry));
+        measured += fields(entry).count();
+        if measured > MEASURED_FIELDS_MAX {
+            return surplus - (surplus - start) % NODE_ENTRIES_MAX;
+        }
     }
     start
 }

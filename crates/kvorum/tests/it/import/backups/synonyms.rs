@@ -106,6 +106,26 @@ fn an_export_has_indexes_synonyms_aliases_and_dictionaries_as_commands() {
     assert!(piped.status.success(), "{piped:?}");
     run(target, READS);
     run(target, "FT.GET a d1 -> [t boy]");
+    run(nodes, FLUSH);
+    orders(nodes, &["export", "--to", &path]);
+    assert!(File::open(format!("{path}.search")).is_err());
+}
+
+#[test]
+fn dictionaries_leave_room_for_users() {
+    let dir = TempDir::new();
+    let nodes = &one_node(&dir, 1);
+    wait_for_newest_level(nodes);
+    let words = Vec::from_iter((0..2000).map(|number| format!("{number:0240}"))).join(" ");
+    let adding = |name, reply| format!("FT.DICTADD {name} {words} -> {reply}\n");
+    run(
+        nodes,
+        &(["a", "b", "c"].map(|name| adding(name, "2000")).concat() + &adding("d", "delete some")),
+    );
+    run(
+        nodes,
+        &format!("ACL SETUSER ann on ~{} -> OK", "k".repeat(60_000)),
+    );
 }
 
 #[test]
