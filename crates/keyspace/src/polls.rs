@@ -11,7 +11,7 @@ use crate::position::Position;
 /// The position of a stream, and the numbers of a group and of its consumer.
 type Poller = (Position, u64, u64);
 
-/// The times of recent polls in two generations. The older one is dropped when the newer one is full.
+/// When each stream consumer last read nothing, in two generations. A full newer one replaces the older.
 #[derive(Default, Debug)]
 pub(crate) struct Polls {
     newer: BTreeMap<Poller, u64>,

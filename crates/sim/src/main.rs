@@ -29,7 +29,7 @@ const USAGE: &str = "\
 Runs clusters of kvorum in a simulated world, through faults of all kinds, and judges every history.
 
 kvorum-sim [--seeds N] [--first-seed S] [--jobs J]          N seeds, from S on or fresh random ones
-kvorum-sim --seed S [--trace]                               one seed, told as it goes
+kvorum-sim --seed S [--trace]                               one seed; --trace prints each event
 kvorum-sim --loans ...                                      either, with nearly all requests over shards
 kvorum-sim --marks ...                                      either, with marks for backups among transfers
 kvorum-sim --ranges ...                                     either, with ordered databases
@@ -43,7 +43,7 @@ kvorum-sim --local-reads ...                                either, with reads o
 kvorum-sim --workers ...                                    either, with blocked workers on many queues
 kvorum-sim --healing ...                                    either, with writers that never stop
 kvorum-sim --seed S --dangers-of NAME [--trace]             one seed as that bug is hunted, without the bug
-kvorum-sim --planted NAME|all [--first-seed S] [--jobs J]   is the judge any good? (feature `planted`)
+kvorum-sim --planted NAME|all [--first-seed S] [--jobs J]   must catch injected bugs (feature `planted`)
 
 Exits with an error if anything failed, and prints how to see it again.";
 

@@ -27,7 +27,7 @@ pub(crate) enum Clock {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cost {
     Nothing,
-    /// The command's reply, which is a part of its values.
+    /// The command's reply: its cost is at most the size of the stored values that it reads.
     Reply,
     /// The command's values. The command checks its work limit once it knows how much it needs.
     Values,

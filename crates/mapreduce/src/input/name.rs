@@ -20,7 +20,7 @@ pub(crate) fn shown(path: &Path) -> String {
     text
 }
 
-/// Returns true if folders and wildcards leave this name out.
+/// Returns true if a file of this name is skipped when an input folder or wildcard is expanded.
 pub(crate) fn is_hidden(name: &str) -> bool {
     name.starts_with(['_', '.'])
 }

@@ -24,7 +24,7 @@ pub struct ApplyJob {
     /// Two limits in work units: the total after which no further command begins, and the most for one
     /// command.
     pub bounds: (u64, u64),
-    /// The crash precautions with which the shard began to apply the entry.
+    /// The commands to record or skip because they may have crashed the node, as when the entry began.
     pub precautions: Arc<Precautions>,
 }
 
