@@ -27,10 +27,10 @@ use kvorum_kv::Change;
 
 /// The length of a window: request latencies are collected once per window.
 pub(crate) const WINDOW_TICKS: u64 = 10;
-/// The number of windows in one latency measurement.
+/// The number of `WINDOW_TICKS` periods over which request latency is averaged: one second in all.
 const MEASURE_WINDOWS: u64 = 10;
-/// How many seconds with little background work give the usual request latency. With more, a past overload
-/// would look normal and hide the next one.
+/// The usual request latency is the median over this many seconds that had little background work. With more
+/// seconds, a past overload would look normal and hide the next one.
 const MEASURES: usize = 9;
 /// Requests count as slowed if they take 1.5 times their usual latency plus this many microseconds.
 const TOLERATED_US: u64 = 250;
@@ -40,7 +40,7 @@ const SECOND_US: u64 = 1_000_000;
 /// While a replica catches up, slot moves and upkeep get only their guaranteed rate divided by this.
 const YIELDING_DIVISOR: u64 = 4;
 
-/// The cost of finding, storing and later freeing a key, as the number of bytes that take as long to move.
+/// The CPU cost of finding, storing and later freeing a key in a slot move, as an equivalent byte count.
 const KEY_BYTES: u64 = 512;
 /// Slot moves that the load balancer has started are charged this many times their cost, so they run slower.
 pub(crate) const BALANCING_FACTOR: u64 = 2;
@@ -69,7 +69,7 @@ pub(crate) enum Chore {
 impl Chore {
     const ALL: [Self; 4] = [Self::Move, Self::CatchUp, Self::Snapshot, Self::Upkeep];
 
-    /// Returns how many bytes or units of this work cost as much budget as one byte of a move.
+    /// Returns how many bytes (nanoseconds for `Upkeep`) of this work cost as much as a byte of a slot move.
     fn per_byte(self) -> u64 {
         match self {
             // Snapshot files are also written beyond the budget, as needed to keep pace with the log.
@@ -106,13 +106,13 @@ struct Account {
     active_ticks: u64,
 }
 
-/// The latency measurement of the current second.
+/// The request latencies summed over the current second, by which background work is throttled.
 #[derive(Clone, Copy, Default, Debug)]
 struct Measure {
     windows: u64,
     requests: u64,
     took_us: u64,
-    /// True if some background work used up its budget in a tick. Only then is a larger one worth trying.
+    /// True if some background work used up its budget in a tick. Only then may the budget be raised.
     is_used_up: bool,
 }
 
@@ -123,9 +123,9 @@ pub(crate) struct Background {
     is_cpu_full: bool,
     /// The total duration of the ticks since CPU time was last measured.
     ticked_ms: u64,
-    /// The extra cost of moves under a CPU quota, in percent.
+    /// The percentage added to the budget charge of slot moves while the process is under a CPU quota.
     surcharge_percent: u64,
-    /// The total units of upkeep work done so far.
+    /// The estimated CPU time spent so far on freeing memory and maintaining indexes, in nanoseconds.
     pub(crate) upkeep_units: u64,
     /// The current budget in bytes per second; `None` for unlimited.
     rate: Option<u64>,
@@ -135,7 +135,7 @@ pub(crate) struct Background {
     measure: Measure,
     /// The number of consecutive windows with almost no client requests.
     idle_windows: u64,
-    /// The number of consecutive windows with almost no writes.
+    /// The number of consecutive `WINDOW_TICKS` periods with almost no writes.
     unwritten_windows: u64,
     applied_before: u64,
 }
@@ -151,7 +151,8 @@ impl Background {
     pub(crate) fn follow_cpu(&mut self, time: CpuTime) {
         let available_us = time.elapsed_us * time.capacity_us / SECOND_US;
         self.is_cpu_full = 100 * time.used_us > FULL_PERCENT * available_us;
-        // Budget is granted per tick, and a CPU quota may already have made the node miss most ticks.
+        // Under a CPU quota slot moves cost extra, but only as far as the quota has not already made the node
+        // miss ticks, and with them the budget that each tick grants.
         let ticked_us = (1000 * std::mem::take(&mut self.ticked_ms)).min(time.elapsed_us);
         self.surcharge_percent = (100 * ticked_us / available_us.max(1)).saturating_sub(100);
     }
@@ -162,7 +163,8 @@ impl Background {
         }
     }
 
-    /// Adjusts the budget at the end of a window. `window.applied` counts from the start of the node.
+    /// Adjusts the budget for background work to the client load of the last `WINDOW_TICKS`. `window.applied`
+    /// is a total since the node's start.
     pub(crate) fn follow(&mut self, window: Foreground) {
         let applied = window.applied - std::mem::replace(&mut self.applied_before, window.applied);
         let is_idle = window.requests.max(applied) < WINDOW_TICKS;
@@ -187,7 +189,7 @@ impl Background {
         });
     }
 
-    /// Returns the rate for the next second.
+    /// Returns the next second's rate limit for background work, from the last second's request latency.
     fn end_measure(&mut self, rate: u64) -> u64 {
         let measure = std::mem::take(&mut self.measure);
         if measure.requests < MEASURE_WINDOWS * WINDOW_TICKS
@@ -234,7 +236,7 @@ impl Background {
         })
     }
 
-    /// Returns the bytes or units per second allowed for a kind of work; `None` for unlimited.
+    /// Returns the bytes (nanoseconds for `Upkeep`) per second allowed for `chore`; `None` for unlimited.
     pub(crate) fn rate_of(&self, chore: Chore) -> Option<u64> {
         Some(self.share_of(chore)?.saturating_mul(chore.per_byte()))
     }
@@ -243,7 +245,7 @@ impl Background {
         self.accounts[chore as usize].balance >= 0 || self.share_of(chore).is_none()
     }
 
-    /// Charges `amount` bytes or work units to the budget of `chore`, and marks that work as in progress.
+    /// Charges `amount` bytes (nanoseconds for `Upkeep`) to the budget of `chore`, and marks it as active.
     pub(crate) fn spend(&mut self, chore: Chore, mut amount: u64) {
         match chore {
             Chore::Move => amount += amount * self.surcharge_percent / 100,

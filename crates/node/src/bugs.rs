@@ -97,11 +97,11 @@ kvorum_base::bugs! {
     EPOCH_ORDER_DIFFERS = "epoch-order-differs",
     /// Pipelined writes join a merged cross-shard batch after the other shards were sent their parts of it.
     EPOCH_JOINED_LATE = "epoch-joined-late",
-    /// A merged cross-shard batch keeps the tentative results of writes that were refused and removed.
+    /// A cross-shard batch of pipelined writes keeps the tentative results of writes that were refused.
     EPOCH_KEEPS_REFUSED = "epoch-keeps-refused",
-    /// The replies of a merged cross-shard batch are cached for failover only at the replica that sends them.
+    /// Replies to cross-shard pipelined writes are cached for failover only at the replica that sends them.
     EPOCH_RECEIPTS_LATE = "epoch-receipts-late",
-    /// A merged cross-shard batch keeps its borrowed keys although an older request waits for them.
+    /// A cross-shard batch of pipelined writes keeps its borrowed keys although an older request needs them.
     EPOCH_IGNORES_RECALL = "epoch-ignores-recall",
     /// A node keeps running although it lacks a log batch that it has reported as synced.
     EVIDENCE_IGNORED = "evidence-ignored",

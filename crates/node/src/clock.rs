@@ -56,7 +56,8 @@ pub(crate) struct Clocks {
     disowned: Option<NodeId>,
 }
 
-/// A wall clock, as its offset from this node's monotonic clock. A less delayed reading is greater.
+/// A reading of a wall clock, stored as its offset from this node's monotonic clock. Network delay lowers the
+/// offset, so the greatest reading of a peer's clock is the most accurate.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Reading {
     offset_us: i128,
@@ -125,7 +126,7 @@ impl Clocks {
         (self.now_us, self.wall) = (now_us, wall);
     }
 
-    /// Returns this node's wall clock; zero until the shell has read it.
+    /// Returns this node's wall clock; zero until the I/O layer has first reported it.
     pub(crate) fn wall(&self) -> UnixMillis {
         self.wall
     }
@@ -150,9 +151,9 @@ impl Clocks {
         self.disowned = Some(node);
     }
 
-    /// Updates the time that this node trusts. `logged` is the latest timestamp in any local log. If only two
-    /// wall clocks are known and this node cannot tell which is right, returns their distance in
-    /// milliseconds.
+    /// Updates this node's trusted time, its best estimate from the nodes' wall clocks. `logged` is the
+    /// latest timestamp in any local log. If only two clocks are known and this node cannot tell which is
+    /// right, returns their distance in milliseconds.
     pub(crate) fn tick(
         &mut self,
         nodes: impl Iterator<Item = NodeId>,
@@ -218,8 +219,8 @@ impl Clocks {
         self.middle(nodes, now_tick).map(|(lower, _)| lower)
     }
 
-    /// Returns how far this node's clock is from the median. With an even number of clocks, any time between
-    /// the middle two has no skew, unless the trusted time decides between them.
+    /// Returns how far this node's clock is from the median of all clocks. With an even number, the median is
+    /// the span between the middle two, unless [`Self::trusted`] picks a point in it.
     pub(crate) fn skew_ms(
         &self,
         nodes: impl Iterator<Item = NodeId>,
@@ -257,7 +258,7 @@ impl Clocks {
         (known.len() * 2 > total).then(|| self.middle_of(known))
     }
 
-    /// Returns the lower and upper median. If the trusted time picks one of them, returns that one twice.
+    /// Returns the two middle clocks, or twice one time between them that [`Self::trusted`] supports.
     fn middle_of(&self, mut known: Vec<UnixMillis>) -> (UnixMillis, UnixMillis) {
         known.sort_unstable();
         let (lower, upper) = (known[(known.len() - 1) / 2], known[known.len() / 2]);

@@ -45,8 +45,8 @@ pub(crate) struct CoAccess {
     pairs: BTreeMap<Pair, u32>,
     /// The pairs of slots that many requests used together in the last window.
     often: BTreeSet<Pair>,
-    /// For each pair of slots: how often a large value was copied between them, and the windows until that
-    /// count is dropped.
+    /// For each pair of slots: how often a large value was copied between them, and the number of counting
+    /// windows left until that count is dropped.
     hauls: BTreeMap<Pair, (u32, u32)>,
     slots: Vec<Slot>,
     /// On the shard manager's primary: each node's last report of slots used together, and its arrival tick.

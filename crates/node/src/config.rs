@@ -70,7 +70,7 @@ pub struct Config {
     pub parallel_command_units_min: u64,
     /// How long a removed shard stays after its last slot has left, so that continuous backup can catch up.
     pub retirement_delay_ticks: u64,
-    /// The memory limit of the keyspace in logical bytes; `None` for none.
+    /// The limit on the memory of all local replicas' data (`maxmemory`), in bytes; `None` for no limit.
     pub memory_bytes_max: Option<u64>,
     /// How far this node's wall clock may be from the median before it refuses to lead, in
     /// milliseconds.
@@ -108,7 +108,7 @@ pub struct Config {
     pub meeting_ticks: u64,
     /// The requests per window that make two slots a frequent pair; see [`crate::limits::MEETINGS_MIN`].
     pub meetings_min: u32,
-    /// The thresholds for splitting and joining the key ranges of ordered databases.
+    /// The thresholds for splitting and joining key ranges, in databases that are sharded by key range.
     pub ranges: RangeLimits,
     /// The highest feature level that this node advertises: its binary's, or lower to imitate an old one.
     pub level_max: u16,

@@ -57,8 +57,8 @@ pub enum Effect {
     },
     /// An I/O request of the front end, on a connection from a client or to another node.
     Front(kvorum_front::Effect),
-    /// Write a snapshot file on the bulk thread, sync it and its directory, read it back, and answer
-    /// with `Event::SnapshotStored`.
+    /// Write a snapshot file on a background thread, sync it and its directory, read it back, and answer with
+    /// `Event::SnapshotStored`.
     StoreSnapshot {
         group: GroupId,
         /// The number in the snapshot file's name; never reused by this node.

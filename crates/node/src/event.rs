@@ -34,7 +34,7 @@ pub enum Event<'a> {
         /// The last durable batch.
         upto: BatchSeq,
     },
-    /// The disk is too full for a log batch. The shell retries the write until it can send `Event::Synced`.
+    /// The disk is too full for a log batch. The I/O layer retries until it can send `Event::Synced`.
     NoRoom { batch: BatchSeq },
     /// The free disk space available to this node, in bytes.
     DiskSpace(u64),

@@ -39,7 +39,8 @@ pub const BATCH_BYTES_EAGER: usize = 64 << 10;
 pub const UNCOMMITTED_BYTES_MAX: u64 = 128 << 20;
 
 /// The milliseconds past its expiry time during which a key or field may be read before a log entry expires
-/// it. Later reads wait for that entry. Without this margin, busy shards would look up each key twice.
+/// it. Later reads wait for that entry. Without this margin, each read on a busy shard would need an extra
+/// lookup of its keys to check their expiry.
 pub const EXPIRY_LATE_MS_MAX: u64 = 20;
 
 /// The milliseconds past a key's expiry time until which reads wait for the entry that expires it. After that
@@ -67,7 +68,7 @@ pub const LONG_READS_BYTES_MAX: u64 = 512 << 20;
 /// The work, in about nanoseconds, that a read does before it yields to others. Most reads finish within it.
 pub const READ_UNITS_AT_ONCE: u64 = kvorum_kv::limits::BEGIN_UNITS;
 
-/// A read of at most this many work units does not count as long: it costs no more than any other command.
+/// A read of at most this many estimated nanoseconds costs no more than other commands, and is not "long".
 pub const SHORT_READ_UNITS: u64 = 2_000;
 
 /// Ticks without an applied entry after which writes stop waiting for a replica to remove expired data.
@@ -77,10 +78,10 @@ pub(crate) const EXPIRY_STALL_TICKS: u64 = 100;
 /// memory wait this long after it has caught up, until the nodes have reported their free memory.
 pub(crate) const EXPIRY_REPORT_TICKS: u64 = 15;
 
-/// The budget of one turn for applying entries in all groups, in units of about a nanosecond: 20 ms. Reads
-/// get the same again. The rest waits for the next turn, split between two commands: a restart may find
-/// gigabytes to apply, and one entry may take minutes. A primary that applied it all in one turn would send
-/// no heartbeats meanwhile, and be deposed.
+/// The work budget of one event-loop turn for applying entries, in estimated nanoseconds: 20 ms. Reads get an
+/// equal budget. Remaining commands wait for the next turn, even in mid-entry: a restart may find gigabytes
+/// to apply, and one entry may take minutes. A primary that applied it all in one turn would send no
+/// heartbeats meanwhile, and be deposed.
 pub const TURN_UNITS: u64 = 20_000_000;
 
 /// The most times that one event-loop iteration visits all groups, to run the requests that earlier replies
@@ -88,7 +89,7 @@ pub const TURN_UNITS: u64 = 20_000_000;
 pub const PASSES_PER_TURN: u32 = 4;
 
 /// The most bytes of committed entries that a primary has not applied. Beyond it writes wait, or get TRYAGAIN
-/// if a proxy forwarded them. A few bytes can mean much work, and the entries behind it take memory.
+/// if a proxy forwarded them. Otherwise entries would pile up in memory behind one slow command.
 pub const UNAPPLIED_BYTES_MAX: u64 = 256 << 20;
 
 /// The bytes of changes in one chunk of a slot move. Each chunk is an entry in the target's log, so larger
@@ -106,7 +107,7 @@ pub const BACKGROUND_BYTES_MIN: u64 = 16 << 20;
 /// state is written quickly.
 pub const LARGE_STATE_BYTES: u64 = 32 << 20;
 
-/// A snapshot is incremental (a patch) if the state shares this percentage with the last full snapshot.
+/// A snapshot is incremental if at least this percentage of the data is unchanged since the last full one.
 pub const PATCH_OLD_PERCENT_MIN: u64 = 60;
 
 /// Steps of freeing memory or indexing keys in one tick of a group: a few milliseconds.
@@ -116,8 +117,8 @@ pub const UPKEEP_STEPS_PER_TICK: u32 = 8;
 /// are blocked for the final pass, which is then about as small.
 pub const MOVE_SEAL_BYTES: usize = 256 << 10;
 
-/// A slot move's second pass (the changes during the first) is rate-limited while it is smaller than the
-/// first by this factor.
+/// A slot move first sends all data, then the changes made meanwhile. That second pass is rate-limited only
+/// while it is at least this many times smaller than the first.
 pub const MOVE_SHRINKING: u64 = 8;
 
 /// After this many passes over changed data, a slot move delays writes to its slots so that it can finish.
@@ -152,8 +153,8 @@ pub const HOME_AT_BYTES: u64 = 32 << 10;
 /// commands to the collection's shard instead.
 pub const ROUND_TRIP_BYTES: u64 = 8 << 10;
 
-/// Commands may be sent to a value's shard, instead of copying the value, from [`ROUND_TRIP_BYTES`] divided
-/// by this factor on for a collection, and from that size times this factor on for a string.
+/// Sets the size from which commands may be sent to a value's shard, instead of copying the value: for a
+/// collection it is [`ROUND_TRIP_BYTES`] divided by this, and for a string multiplied by this.
 pub(crate) const ROUND_TRIP_VALUES_MAX: u64 = 4;
 
 /// The most requests of one shard that send commands to the same large key of another shard at a time: one
@@ -183,10 +184,12 @@ pub const KEPT_SHARED_TICKS: u64 = 2;
 /// Ticks after their last use for which a shard keeps borrowed keys of [`KEPT_LARGE_BYTES`] or more.
 pub const KEPT_LARGE_TICKS: u64 = 20;
 
-/// The size from which a shard keeps borrowed keys: copying them again costs more than being asked for them.
+/// The size from which a shard keeps keys borrowed from another shard after use. Copying them again would
+/// cost more than the round trip with which their owner asks for them back.
 pub const KEPT_LARGE_BYTES: u64 = 16 << 10;
 
-/// The most ticks for which a shard keeps borrowed keys, since their owner's followers cannot ask for them.
+/// The most ticks for which a shard keeps keys borrowed from another shard. The owner's followers cannot ask
+/// for them back, so their reads of these keys would otherwise stay blocked.
 pub const KEPT_TICKS_MAX: u64 = 100;
 
 /// Ticks for which a read waits for a lock at a follower. Then it is redirected to the primary.
@@ -230,7 +233,8 @@ pub const MEETING_TICKS: u64 = 100;
 /// cross-shard requests cost less than fragmenting the slot map.
 pub const MEETINGS_MIN: u32 = 10;
 
-/// Two slots are moved onto one shard only if 1/this of each one's cross-shard requests use the other.
+/// Two slots are moved onto one shard only if, for each of them, at least one in this many of its cross-shard
+/// requests also uses the other slot.
 pub const MEETING_SHARE_DIVISOR: u32 = 8;
 
 /// A request with more slots is bulk work on unrelated keys, and is no reason to put them on one shard.
@@ -282,7 +286,7 @@ pub(crate) const RECEIVER_IDLE_ELECTIONS: u64 = 5;
 /// hanging disk would stop its leader from freeing the log of all groups.
 pub const CATCH_UP_TIMEOUT_SECONDS: u64 = 60;
 
-/// Writes are throttled after this many consecutive seconds in which a lagging follower has not gained.
+/// Writes are throttled after this many consecutive seconds in which a follower's lag has not shrunk.
 pub(crate) const THROTTLE_AFTER_SECONDS: u64 = 3;
 
 /// The seconds for which writes stay throttled for a follower. Then their natural rate is measured again.
@@ -303,8 +307,8 @@ pub const HOME_ENTRIES_BEHIND_MAX: u64 = 64;
 /// forwarded them. A request with a script's hash is queued with the script's whole text.
 pub const READS_BYTES_MAX: usize = 256 << 20;
 
-/// An ordered leadership transfer is reported as failed after this many maximum election timeouts. It is
-/// tried only once, since the obstacle may persist.
+/// A leadership transfer that the shard manager has ordered is reported as failed after this many maximum
+/// election timeouts. It is tried only once, since the obstacle may persist.
 pub const HAND_OVER_ELECTIONS: u64 = 5;
 
 /// A group warns that its quorum may be lost after this many maximum election timeouts with neither a primary
@@ -376,7 +380,7 @@ pub(crate) const WALK_FACTOR_MAX: u64 = 16;
 /// middle keys share a longer prefix is not split.
 pub const BOUND_BYTES_MAX: usize = 1024;
 
-/// A command that takes more work units is rolled back, and runs again on another thread.
+/// A command that takes more estimated nanoseconds than this is rolled back, and rerun on another thread.
 pub const TIMEOUT_UNITS: u64 = 20_000_000;
 
 /// Request deadlines pause once a worker thread has applied one batch for this many ticks. On a machine that
@@ -389,7 +393,7 @@ pub(crate) const AWAY_MESSAGES_MAX: usize = 256;
 /// The apply work, in about nanoseconds, after which a snapshot is due, since a restart would repeat it.
 pub(crate) const SNAPSHOT_AFTER_UNITS: u64 = 5_000_000_000;
 
-/// A large state also needs this much apply work per byte before that work makes a snapshot due.
+/// For a large state, [`SNAPSHOT_AFTER_UNITS`] is raised to this many nanoseconds per byte of the state.
 pub(crate) const SNAPSHOT_AFTER_UNITS_PER_BYTE: u64 = 100;
 
 /// The consecutive seconds for which a wall clock must be skewed before it counts as wrong. A stall of any
@@ -434,7 +438,7 @@ pub const EVICTION_MARGIN_DIVISOR: u64 = 32;
 /// The cap on the free memory that eviction maintains. It need not exceed the writes that can be in flight.
 pub const EVICTION_MARGIN_BYTES_MAX: u64 = 64 << 20;
 
-/// The most logical bytes that a plain write adds to the keyspace per byte of the command.
+/// The most bytes of keys and values that a plain write adds to the keyspace per byte of the command.
 pub const WRITE_GROWTH_MAX: u64 = 32;
 
 /// Eviction picks its victims among this many coldest keys per thousand. Fewer would make the search longer.
@@ -454,7 +458,8 @@ pub const REPORTED_READS_PER_TICK: usize = 16_384;
 
 /// The least ticks between two reports of a node's shard sizes to a node that hosts only some of the shards.
 pub const HOLDINGS_TICKS: u64 = 3;
-/// How often an unchanged report of shard sizes is sent within its lifetime at the receiver. Two may be lost.
+/// How many times a node sends unchanged shard sizes in the time after which a receiver forgets them. Two of
+/// these reports may be lost.
 pub const HOLDINGS_REPEATS: u64 = 4;
 
 /// Ticks between two samples of the sizes of a replica's evictable keys.
@@ -486,12 +491,12 @@ pub(crate) const LAGGING_TICKS: u64 = 3;
 /// Ticks for which a follower that has lagged leaves proxied reads to the primary.
 pub(crate) const LAGGING_PAUSE_TICKS: u64 = 100;
 
-/// With several threads, an entry's commands run on another thread if they are expected to take more work
-/// units than this. That is several times the cost of the hand-over.
+/// With several threads, an entry's commands run on another thread if they are expected to take more
+/// nanoseconds than this. That is several times the cost of handing the shard to that thread.
 pub const PARALLEL_UNITS_MIN: u64 = 100_000;
 
-/// Commands of fewer work units stay on the event loop however many they are, unless the operator has set a
-/// number of threads. Moving a SET and its reply between two cores costs more than running it.
+/// Commands of fewer estimated nanoseconds stay on the event loop however many they are, unless the operator
+/// has set a number of threads. Moving a SET and its reply between two cores costs more than running it.
 pub const PARALLEL_COMMAND_UNITS_MIN: u64 = 10_000;
 
 /// Ticks after a client has listed keys during which they stay readable while a worker thread has the shard.
@@ -503,7 +508,8 @@ pub(crate) const RECENT_ROUNDS_MAX: usize = 32;
 /// Reads with bounded staleness renew their ReadIndex once its age is their staleness bound divided by this.
 pub(crate) const RENEWAL_DIVISOR: u64 = 3;
 
-/// Reads that skip ReadIndex (bounded staleness) get 1/this of a turn's work budget. Further reads use it.
+/// Reads that skip ReadIndex (bounded staleness) get a turn's work budget divided by this. Once that is
+/// spent, further reads go through ReadIndex.
 pub(crate) const LOCAL_READS_TURN_DIVISOR: u64 = 4;
 
 /// The work on search indexes per event-loop iteration while clients are active. It adds to their latency.
@@ -529,8 +535,8 @@ pub(crate) const CLOCKS_AGREE_MS: u64 = 100;
 /// milliseconds, and take up to another one in a local network.
 pub(crate) const CLOCK_ROUNDING_MS: u64 = 2;
 
-/// The window in which the least delayed reading of a peer's wall clock is chosen; it counts for up to two
-/// windows. Even an idle peer sends several frames in each.
+/// A node estimates a peer's wall clock from the least delayed frame of the last one or two windows of this
+/// many ticks. Even an idle peer sends several frames in each window.
 pub(crate) const CLOCK_WINDOW_TICKS: u64 = 100;
 
 /// The seconds for which a live node's client port must be unreachable before the node is notified. A
@@ -557,5 +563,5 @@ pub(crate) const HAND_OVER_DOUBLINGS_MAX: u32 = 5;
 /// writes of all front ends): some milliseconds of work. Further writes wait for the next epoch.
 pub(crate) const EPOCH_COST_MAX: usize = kvorum_front::limits::BURST_COST_MAX;
 
-/// The cost of one command in a merged cross-shard batch, beyond its bytes: its key is locked and looked up.
+/// The cost, beyond its bytes, of a pipelined command in a cross-shard batch: locking and finding its key.
 pub(crate) const EPOCH_FRAGMENT_COST: usize = 128;

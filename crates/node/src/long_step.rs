@@ -11,7 +11,7 @@ use kvorum_shard::{Applied, ApplyJob, Ran, Shard, pack, run_read};
 /// Work to do outside the event loop.
 #[derive(Debug)]
 pub enum LongStep {
-    /// The jobs of a shard.
+    /// A shard, moved to a worker thread together with the jobs to run on it.
     Shard(Box<ShardStep>),
     /// A read-only request that runs on copy-on-write snapshots, while the shards stay on the event loop.
     Speculation(Box<LongSpeculation>),

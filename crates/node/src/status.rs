@@ -40,7 +40,7 @@ pub struct Status {
     pub symptoms: Symptoms,
     /// Ticks for which the oldest sync has been outstanding.
     pub sync_outstanding_ticks: u64,
-    /// The memory limit in logical bytes.
+    /// The node's memory limit (`maxmemory`) in bytes.
     pub memory_bytes_max: Option<u64>,
     /// When the last snapshot was stored, in Unix milliseconds; 0 for never.
     pub last_snapshot_ms: u64,
@@ -64,12 +64,12 @@ pub struct Status {
     pub manager: Option<GroupStatus>,
     /// The shards that have a replica here.
     pub groups: Vec<GroupStatus>,
-    /// The key ranges of ordered databases in all shards, as last reported to this node.
+    /// The key ranges of range-sharded databases in all shards, as last reported to this node.
     pub ranges: Vec<RangeNote>,
     pub front: kvorum_front::Status,
 }
 
-/// The faults of a node that still answers.
+/// The faults of a node that is up but unhealthy: clock skew, an unreachable client port or slow fsyncs.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Symptoms {
     /// The distance of the node's wall clock from those of the others, if it is too large.
@@ -154,7 +154,7 @@ pub struct Counters {
     pub streams_anew: u64,
     /// The number of applied log entries that belong to slot moves.
     pub move_steps: u64,
-    /// Commands that were refused when they were applied, since their slot was not served any more.
+    /// Commands that were refused when they were applied, since their shard no longer owned their slot.
     pub refused_at_apply: u64,
     /// The number of times that primaries here lent keys to another shard for a cross-shard request.
     pub loans: u64,
@@ -168,7 +168,7 @@ pub struct Counters {
     pub epoch_refusals: u64,
     /// The number of times a shard's state moved to another thread for a long command.
     pub long_steps: u64,
-    /// The number of times a shard's state moved to another thread to use a further core.
+    /// The number of times a shard's entries were applied on another thread, to use more than one CPU core.
     pub parallel_steps: u64,
     /// The number of times an idle group's entries were copied to the newest log segment, to free old ones.
     pub carries: u64,
@@ -204,11 +204,11 @@ pub struct MoveStatus {
     pub attempt: u32,
     /// `sending` while the source still serves the slots, or `sealed` once it has stopped for the handover.
     pub phase: String,
-    /// Bytes sent in this stream.
+    /// The bytes sent in the current attempt of the slot move.
     pub sent_bytes: u64,
-    /// Logical bytes of the slots as they are now.
+    /// The current size of the keys and values in the moving slots, in bytes.
     pub bytes: u64,
-    /// For how long the stream has been running, in milliseconds.
+    /// For how long the current attempt of the slot move has been running, in milliseconds.
     pub since_ms: u64,
 }
 
@@ -334,7 +334,7 @@ pub struct CatchUpStatus {
     pub bytes_per_second: u64,
     /// The estimated time until the follower has caught up; `None` while its lag is not shrinking.
     pub left_ms: Option<u64>,
-    /// Whether the shard's writers are slowed so that this follower gains on them.
+    /// Whether the shard's writes are throttled so that this follower can catch up.
     pub slows_writers: bool,
 }
 

@@ -29,7 +29,7 @@ impl Budget {
         (self.apply_units, self.read_units) = (units, units);
     }
 
-    /// Returns whether both the budget for applying and that for reading have units left.
+    /// Returns whether this turn has work budget left both for applying entries and for reads.
     pub(crate) fn has_time(&self) -> bool {
         self.apply_units > 0 && self.read_units > 0
     }

@@ -47,7 +47,8 @@ struct Begun {
     work: Box<dyn Work>,
     /// The most memory that the read may hold.
     bytes: u64,
-    /// The order in which this read grew large. Over the memory limit, only the earliest one continues.
+    /// This read's position in the order in which reads grew large. While their memory is over the limit,
+    /// only the first one continues.
     growth_rank: Option<u64>,
 }
 
@@ -63,7 +64,7 @@ pub(crate) struct LongReads {
     growth_ranks: u64,
     /// The pipeline that runs first in the next turn.
     next: Pipeline,
-    /// Work units spent on beginning reads in this turn.
+    /// The work spent on beginning reads in this turn, in estimated nanoseconds.
     spent: u64,
     /// The expected work of all reads begun so far. A search has no estimate, and counts as one time slice.
     begun_units: u64,

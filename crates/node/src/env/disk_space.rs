@@ -123,7 +123,7 @@ impl Env {
         self.had_majority_with_space(raft, peers, 0)
     }
 
-    /// Returns whether a majority of the voters is reachable and has been short of space for at most `ticks`.
+    /// Like [`Self::has_majority_with_space`], but ignores shortages that began in the last `ticks`.
     fn had_majority_with_space(&self, raft: &Raft, peers: &Peers, ticks: u64) -> bool {
         let (space, members) = (&self.disk_space, raft.membership());
         let has_space = |node: &NodeId| match *node == self.config.node {

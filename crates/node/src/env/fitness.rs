@@ -144,7 +144,8 @@ impl Env {
         {
             let seconds = earlier.get(node).map_or(1, |seconds| seconds + 1);
             self.fitness.unreached.insert(*node, seconds);
-            // Wait for the feature level: an older shard manager would hand leaderships back to that node.
+            // Notify the unreachable node only once the feature level has this message. An older shard
+            // manager would keep giving the node back the leaderships that it hands over.
             if seconds >= UNREACHED_SECONDS_MIN
                 && peers.level_in_use >= level_of(&PeerMessage::PortUnreachable)
             {
@@ -182,7 +183,7 @@ impl Env {
         let (config, now_tick) = (&self.config, self.now_tick);
         let nodes = config.members.keys().copied();
         let (other, lag_ms) = self.clocks.only_other(nodes.clone(), now_tick)?;
-        // An older version never reports that it is unfit.
+        // Believe the other node's silence about faults only if its version is able to report them.
         let claims_fitness = || {
             self.is_fit(other) && peers.shares_level(other, level_of(&PeerMessage::Fitness(false)))
         };

@@ -44,7 +44,7 @@ pub(crate) struct Env {
     pub(crate) buffer_bytes: u64,
     pub(crate) clocks: Clocks,
     pub(crate) topology: Topology,
-    /// The key ranges of ordered databases in all shards, as their primaries have reported them.
+    /// The key ranges of range-sharded databases in all shards, as their primaries have reported them.
     pub(crate) ranges: Arc<kvorum_front::RangeTable>,
 }
 

@@ -13,13 +13,13 @@ use kvorum_kv::KeyHash;
 const PARTS: usize = 256;
 const BUCKETS_MIN: usize = 16;
 const RESIZED_BUCKETS_PER_TICK: usize = 8192;
-/// The number of cells in a bucket, which fits one cache line.
+/// The number of keys whose access statistics fit in one hash-table bucket, which is one cache line.
 const WAYS: usize = 7;
 /// Accesses are counted exactly up to here, then probabilistically: a count of 255 takes 300,000 accesses.
 const EXACT_COUNT_MAX: u8 = 16;
-/// A count falls by one for each minute without a use.
+/// A key's access count (for LFU) falls by one for each minute without an access.
 const DECAY_TICKS: u32 = 6000;
-/// The largest factor by which a repeatedly used key may stay idle longer than a key that was used once.
+/// When eviction ranks keys, it divides a key's idle time by its access count, but by at most this.
 const TIMEOUT_MAX: u8 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,7 +41,8 @@ impl Use {
     }
 }
 
-/// A cache line of cells, one per key. A cell with a count of 0 is free. Ticks wrap after 497 days.
+/// A hash-table bucket: a cache line with the access statistics of up to `WAYS` keys. A cell whose access
+/// count is 0 is free. Ticks wrap after 497 days.
 #[derive(Clone, Copy, Default, Debug)]
 #[repr(align(64))]
 struct Bucket {
@@ -104,7 +105,7 @@ impl Usage {
         (part, bucket_of(tag, self.parts[part].len()), tag)
     }
 
-    /// Prefetches the cells of these keys, so that their cache misses overlap.
+    /// Prefetches the access statistics of these keys, so that their CPU cache misses overlap.
     #[inline]
     pub(crate) fn warm(&self, hashes: impl Iterator<Item = KeyHash>) {
         let first_tags = hashes

@@ -15,7 +15,7 @@ use kvorum_base::{Malformed, Reader};
 
 use super::put_numbers;
 
-/// The size of the blocks by which the old state is matched. A shorter copy would save next to nothing.
+/// The size of the blocks that a delta looks up in the old state. Shorter matches would barely shrink it.
 const BLOCK_BYTES: usize = 16;
 
 /// Returns the delta from `old` to `new`; `None` if it would be no shorter than `new`, or if the state has
@@ -75,7 +75,7 @@ pub fn apply(old: &[u8], changes: &[u8]) -> Result<Vec<u8>, Malformed> {
     Ok(new)
 }
 
-/// Returns the size limit of the new state. Without it, a tiny delta could allocate gigabytes.
+/// Returns the largest state that a delta may produce from `old`, or a tiny one could allocate gigabytes.
 fn bytes_max(old: &[u8]) -> usize {
     2 * old.len()
 }

@@ -45,7 +45,8 @@ pub struct SyncReport {
 /// Each node's highest synced log position, persisted to detect a node that restarts with outdated data.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Evidence {
-    /// Added to this node's batch numbers in reports. Lifting a suspension raises it past all past reports.
+    /// Added to the log batch numbers that this node reports to its peers as synced. When the node is
+    /// readmitted after a suspension for outdated data, this rises so that new reports exceed all old ones.
     pub offset: u64,
     /// The highest log position that each node, including this one, has reported as synced.
     pub watermarks: BTreeMap<NodeId, Watermark>,

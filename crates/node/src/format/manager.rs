@@ -45,7 +45,7 @@ pub enum Answer {
 pub struct Led {
     pub group: GroupId,
     pub term: Term,
-    /// The group's size in logical bytes.
+    /// The bytes of the group's data that count against a node's memory limit.
     pub bytes: u64,
 }
 
@@ -58,8 +58,8 @@ pub struct Report {
     pub led: Vec<Led>,
     /// The members of the groups in `led` that do not answer, by node id, with their silence in milliseconds.
     pub silent: Vec<(NodeId, u64)>,
-    /// The sizes of slots in `led` that are so large that a few reach the size limit of one slot move. Only
-    /// slots that have to move, or are much larger than others, are listed.
+    /// The sizes of large slots of the groups in `led`: so large that a few would fill one slot move. Only
+    /// slots that have to move, or are much larger than the others, are listed.
     pub slots: Vec<(Slot, u64)>,
     /// The nodes that have reported to the sender that they lost acknowledged data, sorted by id.
     pub lost: Vec<NodeId>,

@@ -98,9 +98,9 @@ pub struct PeerHeader {
     /// Whether the sender keeps feature levels from rising, so that a downgrade stays possible.
     pub hold: Hold,
     pub wall: UnixMillis,
-    /// The sender's memory limit in logical bytes; 0 for no limit.
+    /// The sender's memory limit (`maxmemory`) in bytes; 0 for no limit.
     pub memory_limit: u64,
-    /// The logical bytes of all groups on the sender.
+    /// The bytes of the sender's data that count against its memory limit and cannot be evicted.
     pub memory_used: u64,
     /// The sender's start count, which distinguishes a restart from a broken link.
     pub incarnation: u64,
@@ -143,7 +143,7 @@ pub enum PeerMessage {
     Hash {
         group: GroupId,
         replica: ReplicaId,
-        /// The index of the checkpoint entry.
+        /// The index of the log entry at which every replica hashes its state.
         index: Index,
         hash: u64,
     },

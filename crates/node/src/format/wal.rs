@@ -107,7 +107,7 @@ pub struct Checkpoint {
 pub enum Record {
     /// The first record of a log segment.
     Head {
-        /// The start count of the node when it wrote the segment, from 1.
+        /// How many times the node had started when it wrote the segment, counting from 1.
         incarnation: u64,
         /// How many checkpoints follow, one for each group.
         groups: u32,
@@ -399,7 +399,7 @@ pub fn decode(content: &Bytes, seed: u32) -> Result<(Placed, usize), Malformed> 
     Ok((placed, end))
 }
 
-/// Returns a record's group and length from its header, without the checksum. Fails if longer than `room`.
+/// Returns a record's group and length, without verifying its checksum. Fails if it exceeds `room` bytes.
 pub(crate) fn peek(header: &[u8], room: usize) -> Result<(GroupId, usize), Malformed> {
     let mut reader = Reader::new(header);
     let counted = reader.u32("record length")? as usize;

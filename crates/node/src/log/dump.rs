@@ -24,7 +24,7 @@ pub enum DumpLine {
     },
     /// A record of the current batch.
     Record(Placed),
-    /// The last line.
+    /// The end of the segment's batches, which is the last line of its dump.
     End {
         /// The byte offset at which no further batch was found.
         offset: u32,

@@ -293,7 +293,7 @@ pub(crate) struct Stop {
 pub(crate) struct Proofs {
     /// The last batch that is proven to have been durable.
     pub(crate) synced: BatchSeq,
-    /// How far each segment was durable: the offset of its last batch that another one follows.
+    /// For each segment, the offset of its last batch that a later batch proves to have been durable.
     followed: BTreeMap<SegmentId, u32>,
 }
 
@@ -313,7 +313,8 @@ impl Proofs {
         }
     }
 
-    /// Returns whether the batch at this location was durable. A batch number would not do: it can be reused.
+    /// Returns whether the batch at this location is proven durable. Batches are identified by location
+    /// because a restart can reuse their numbers.
     pub(crate) fn cover(&self, segment: SegmentId, offset: u32) -> bool {
         self.followed
             .get(&segment)
@@ -384,7 +385,8 @@ impl<'a> SegmentReader<'a> {
         self.stop.as_ref().expect("the walk has ended")
     }
 
-    /// Reads the batch at the current offset. The error is the `begun` and `damage` of a [`Stop`].
+    /// Reads the batch at the current offset. On failure, returns whether anything was written from there on,
+    /// and the corruption found, if any: the fields `begun` and `damage` of a [`Stop`].
     fn read(&mut self) -> Result<Batch, (bool, Option<String>)> {
         let (bytes, at) = (self.bytes, (self.address.offset - self.origin) as usize);
         match sector_at(bytes, at, SECTOR_BYTES_MIN, self.address.segment) {

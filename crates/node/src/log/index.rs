@@ -47,7 +47,7 @@ pub(crate) struct EntryIndex {
 }
 
 impl EntryIndex {
-    /// Returns the index of a log that has no entries after `snapshot`.
+    /// Returns an empty entry index, for a log that has no entries after `snapshot`.
     pub(super) fn after(snapshot: SnapshotRef) -> Self {
         Self {
             base: snapshot.index,
@@ -152,7 +152,7 @@ impl EntryIndex {
         (self.base..self.last).contains(&found).then_some(found)
     }
 
-    /// Returns the terms of the entries from `first` on, each with its first index.
+    /// Returns each term that occurs from entry `first` on, with the index at which that term begins.
     pub(super) fn terms_from(&self, first: Index) -> Vec<(Index, Term)> {
         let begun = self.terms.partition_point(|(start, _)| *start <= first);
         self.terms
@@ -172,7 +172,7 @@ impl EntryIndex {
         self.end_position
     }
 
-    /// Returns the estimated byte position after entry `index`; `None` if its successor has been freed.
+    /// Estimates the total bytes of all entries up to `index`; `None` if the next entry has been freed.
     pub(crate) fn position_after(&self, index: Index) -> Option<u64> {
         (index >= self.base).then(|| {
             self.run_after(index).map_or(self.end_position, |run| {

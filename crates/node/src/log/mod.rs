@@ -114,7 +114,7 @@ pub struct LogOptions {
     pub checkpoint_bytes_max: u32,
     /// The log size above which idle groups must release their old segments ([`Log::blockers`]).
     pub target_bytes: u64,
-    /// Mixed into every checksum; drawn when the directory is made and kept in its manifest.
+    /// A random value mixed into every checksum, chosen when the data directory is created, and stored there.
     pub salt: u64,
     pub planted: Planted,
 }
@@ -205,7 +205,7 @@ const RECORD_OVERHEAD_BYTES: u32 = 64;
 /// The log's I/O requests. Each becomes the [`crate::Effect`] of the same name.
 #[derive(Debug)]
 pub enum LogEffect {
-    /// The segment, the offset in it, the batch and its bytes.
+    /// Write and fsync a batch. The fields are the segment, the offset, the batch's number and its bytes.
     Append(SegmentId, u32, BatchSeq, Bytes),
     /// Create this segment's file.
     PrepareSegment(SegmentId),

@@ -31,13 +31,13 @@ pub struct LogRead {
 }
 
 impl LogRead {
-    /// Returns the segment and the byte range that the shell must read.
+    /// Returns the segment and the byte range that the I/O layer must read.
     #[must_use]
     pub fn position(&self) -> (SegmentId, Range<u32>) {
         (self.segment, self.offsets.clone())
     }
 
-    /// Decodes the wanted entries from the bytes that the shell read, or stores the shell's error.
+    /// Decodes the entries that the follower needs from the bytes read from the disk, or stores the error.
     pub fn decode(&mut self, bytes: Result<&[u8], String>) {
         let entries = bytes.and_then(|bytes| {
             let entries = self.wanted_entries(bytes);
@@ -127,7 +127,7 @@ impl Log {
         }
     }
 
-    /// Returns the oldest of the newest segments that together take at most `bytes_max`.
+    /// Returns the oldest segment to keep if only the newest `bytes_max` bytes of the log are kept.
     pub(crate) fn oldest_segment_within(&self, bytes_max: u64) -> SegmentId {
         let count = (bytes_max / u64::from(self.options.segment_bytes)).max(1);
         let first = (self.segments.len() as u64).saturating_sub(count);

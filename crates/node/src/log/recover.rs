@@ -51,7 +51,7 @@ use super::{BatchSeq, LogOptions, SegmentId};
 use crate::bugs;
 use crate::format::wal::{Placed, Record, SnapshotRef};
 
-/// The error for a log that has lost or corrupted synced data. The node must not continue under its identity.
+/// The error for a log that has lost or corrupted synced data. The node must not rejoin under its old id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
     pub segment: Option<SegmentId>,

@@ -154,7 +154,7 @@ pub struct Log {
     pub(super) refused: bool,
     /// True if disk space is low, so that old segments should be freed as early as possible.
     is_tight: bool,
-    /// The segment of each read that is under way.
+    /// The segment of each disk read in progress for a follower. These segments must not be freed.
     pub(super) being_read: Vec<SegmentId>,
     pub(super) scratch: Vec<u8>,
 }
@@ -457,8 +457,8 @@ impl Log {
             .map(|mirror| mirror.snapshot())
     }
 
-    /// Returns a group as recovery would find it up to `applied`, with the terms of its entries instead of
-    /// the entries. `None` if the log lacks some of them.
+    /// Returns a group's Raft state as a restart would recover it, with `applied` as the commit index. Of its
+    /// entries only the terms are returned. `None` if the log lacks some of the entries.
     pub(crate) fn recovered_upto(
         &self,
         group: GroupId,

@@ -89,7 +89,7 @@ struct Sample {
     units: Units,
 }
 
-/// The interval between two of the shell's measurements of CPU time.
+/// The work recorded between two consecutive measurements of the process's CPU time.
 #[derive(Debug)]
 struct Span {
     time: CpuTime,
@@ -101,12 +101,12 @@ struct Span {
 
 #[derive(Debug)]
 pub(crate) struct Meter {
-    /// The work that is left before the next sample.
+    /// The work, in estimated nanoseconds, that is left until the next request is sampled.
     countdown: i64,
     quantum: u64,
     /// The mean work to read, parse and answer one request, in the last measured interval.
     front_units: u64,
-    /// The work units of all reads and writes executed on the keyspaces.
+    /// The work of all reads and writes executed on the keyspaces, in estimated nanoseconds.
     executed_units: u64,
     /// The number of reads that replicas here have served for clients that this node proxies.
     local_reads: u64,
@@ -149,7 +149,7 @@ impl Meter {
         }
     }
 
-    /// Counts a read, or a batch of pipelined reads, whose execution took `units` of work.
+    /// Counts a read, or a batch of pipelined reads, that took an estimated `units` nanoseconds.
     #[inline]
     pub(crate) fn count_read(
         &mut self,
@@ -240,7 +240,7 @@ impl Meter {
         self.countdown < 0
     }
 
-    /// Samples one key of a request. Of its `all` work units, `primary` arise only at the primary.
+    /// Samples one key of a request. `all` is its total work, and `primary` the part only the primary does.
     #[cold]
     fn sample<'a>(
         &mut self,
@@ -292,7 +292,7 @@ impl Meter {
             + activity.ticks * TICK_UNITS
     }
 
-    /// Ends the current interval, for which the shell has measured the CPU time `time`.
+    /// Ends the current measuring interval, in which the process has used the CPU time `time`.
     pub(crate) fn end_span(&mut self, time: CpuTime, now: Activity) {
         let units = self.work_units(&now);
         let (before, units_before) = std::mem::replace(&mut self.before, (now, units));
@@ -317,8 +317,8 @@ impl Meter {
         }
     }
 
-    /// Returns the load in the recent intervals; `None` before the first. `served` returns whether a local
-    /// replica still serves a slot, or for `None` whether the replica exists.
+    /// Returns the node's recent CPU load; `None` before the first measurement. `served` tells whether a
+    /// local replica still owns a slot or, given no slot, whether the replica still exists.
     pub(crate) fn load(&self, served: impl Fn(GroupId, Option<Slot>) -> bool) -> Option<NodeLoad> {
         report::load_of(&self.spans, served)
     }

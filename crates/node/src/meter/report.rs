@@ -18,7 +18,7 @@ const HOT_KEY_DIVISOR: u64 = 20;
 struct Scale {
     used_us: u64,
     units: u64,
-    /// The part of `units` that the samples cover.
+    /// The part of the total work `units` that is attributed to sampled requests.
     sampled_units: u64,
 }
 

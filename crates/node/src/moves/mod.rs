@@ -12,7 +12,7 @@ use kvorum_shard::moves::Moves;
 pub(crate) struct Moving {
     pub(crate) orders: order::MoveOrders,
     pub(crate) bandwidth: bandwidth::Bandwidth,
-    /// The replicated move state of each local replica, as of the last tick.
+    /// Each local replica's record of its slot moves, as its log has decided them, copied at the last tick.
     pub(crate) decided: Vec<std::sync::Arc<Moves>>,
     /// Move messages between two groups on this node.
     pub(crate) loopback: Vec<crate::format::moves::MoveMessage>,

@@ -41,7 +41,7 @@ impl Peers {
         }
     }
 
-    /// Queues the front end's pub/sub messages. A peer is alive if `is_recent` accepts its last frame's tick.
+    /// Queues pub/sub messages for peers. A peer counts as up if `is_recent` accepts its last frame's tick.
     pub(crate) fn forward_published(&mut self, front: &mut Front, is_recent: impl Fn(u64) -> bool) {
         let nodes = (self.peers.keys()).map(|node| self.describe(*node, &is_recent));
         for delivery in front.take_deliveries(nodes) {

@@ -42,7 +42,8 @@ use crate::config::Config;
 use crate::format::evidence::{Evidence, SyncReport, Watermark};
 use crate::log::BatchSeq;
 
-/// Lifting a suspension advances the node's reported log positions to a multiple of this, past any real log.
+/// When a node suspended for outdated data is readmitted, the log positions that it reports as synced jump to
+/// the next multiple of this, so that they exceed all that it has reported before.
 const PARDON_STEP: u64 = 1 << 48;
 
 #[derive(Default, Debug)]
@@ -58,7 +59,7 @@ pub(crate) struct Witness {
     /// For each member, the groups in which this process has voted since that member's last report. A report
     /// that exposes no lost data shows that the vote was sound, as far as that member knows.
     unchecked_votes: BTreeMap<NodeId, BTreeSet<GroupId>>,
-    /// True if this process has learned that its data is an old copy.
+    /// True if this process has learned that it was started on an outdated copy of its data directory.
     is_convicted: bool,
     planted: Planted,
 }
@@ -129,8 +130,8 @@ impl Witness {
         }
     }
 
-    /// Returns whether a node reports a lower synced log position than it did before. A delayed frame of an
-    /// earlier process looks the same, which is why only the node itself decides on its suspension.
+    /// Returns whether a node reports a lower synced log position than it did before. A delayed frame from
+    /// before its restart looks the same, so only the node itself decides whether to suspend itself.
     pub(crate) fn convicts(&self, node: NodeId, report: &SyncReport) -> bool {
         let known = self.watermark_of(node);
         known.position

@@ -42,8 +42,8 @@ impl Replica {
         env: &Env,
         shared: &mut Shared,
     ) -> Option<Effect> {
-        // Prefer entries to a snapshot up to the size of the log cache, even for a small shard: a new leader
-        // has few entries in memory, and a snapshot would wipe the follower's cached replies.
+        // Send entries instead of a snapshot if they fit the log cache, even if the shard is smaller: a new
+        // leader has few entries in memory, and a snapshot would wipe the follower's cached replies.
         let state_bytes = self.executor.logical_bytes().max(env.log_cache_bytes());
         let planted = env.config.planted;
         if planted.has(bugs::RECEIVER_OUTRUN) {

@@ -170,7 +170,7 @@ impl Applying<'_> {
             .filter(|to| to.is_awaited())
     }
 
-    /// Delivers the results of commands that ran on another thread. Returns the work units used.
+    /// Delivers the results of commands that ran on another thread. Returns the work, in about nanoseconds.
     fn take_results(&mut self, keyspace: &mut Keyspace, commands: &mut Commands<'_>) -> u64 {
         let Some(applied) = self.queue.take_applied() else {
             return 0;
@@ -193,7 +193,7 @@ impl Applying<'_> {
         applied.units
     }
 
-    /// Runs the next commands on the event loop. Returns the work units used.
+    /// Runs the next commands on the event loop. Returns their work in estimated nanoseconds.
     fn run_here(
         &mut self,
         keyspace: &mut Keyspace,

@@ -149,7 +149,7 @@ impl Replica {
         let reason = match result {
             Ok(loaded) if is_of(&loaded, index, term) => {
                 let (bytes, base) = (loaded.bytes, loaded.base);
-                // Ignore the effect: this feature level was persisted before the log referred to the file.
+                // No need to persist the feature level: that was done before the log referred to this file.
                 self.raft.raise_level(loaded.keyspace.level());
                 let shard = Shard::new(loaded.header, loaded.keyspace, env.config.planted);
                 self.replace_state(Some(shard));

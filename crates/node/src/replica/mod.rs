@@ -78,7 +78,7 @@ pub(crate) struct Replica {
     pub(crate) members: MemberDriver,
     /// True if the group was not overloaded when delayed requests were last retried, so it accepts them all.
     pub(crate) admits_held: bool,
-    /// A scratch buffer, reused between turns.
+    /// A buffer for Raft's effects, reused between turns to avoid allocations.
     raft_effects: Vec<raft::Effect>,
 }
 
@@ -280,7 +280,7 @@ impl Replica {
         self.run_reads(clients, env, shared);
         self.count_uses(true, env, shared);
         self.recall_awaited(&clients.front, env, shared);
-        // Returning lent keys may wake a blocked client (`BLPOP`), so propose a postponed return now.
+        // A deferred entry that brings lent keys back may wake a blocked client (`BLPOP`), so propose it now.
         let hurries = clients.front.has_waiters() && self.requests.batches.hurry();
         if self.mover(env, shared).drive_moves() | self.loans.end_reads() | hurries {
             self.drive_raft(effects, env, shared);
@@ -433,7 +433,7 @@ impl Replica {
         }
         match wish {
             Wish::ReadIndex => match ask.term {
-                // Ignore another term's request: the follower would take the index for one of its own term.
+                // Ignore a request from another term: the follower would commit the wrong entry at the index.
                 Some(term) if term != self.raft.term() => {}
                 Some(term) if let Some(index) = self.raft.read_index_for(ask.replica, term) => {
                     shared.peers.send_read_index(from, ask, index);

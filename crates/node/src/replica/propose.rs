@@ -36,8 +36,8 @@ impl Replica {
             return;
         }
         let turn = shared.out.counters.turns;
-        // An entry is already queued behind the one that another thread applies, so proposing the next batch
-        // now would only make it smaller.
+        // Another thread is applying an entry and one more is queued. Proposing the next batch now would not
+        // get it applied sooner, so let it collect more commands.
         let is_applying =
             self.executor.is_away() && self.raft.commit() > self.raft.applied().next();
         // Batches also wait during a leadership transfer, which ends soon, and at a primary that removes
@@ -162,8 +162,8 @@ impl Replica {
         Ok(None)
     }
 
-    /// Returns the limit on the keyspace's logical size that the next entry carries, chosen so that every
-    /// node with a replica can hold the data. `None` means no limit.
+    /// Returns the limit on the shard's bytes of keys and values that the next entry carries, chosen so that
+    /// every node with a replica can hold the data. `None` means no limit.
     ///
     /// A node's replicas share its free memory, and clients could claim all of it in each replica before any
     /// usage is reported. So each replica gets a share, and the next entry a share of the remainder.
@@ -208,7 +208,7 @@ impl Replica {
         if due.is_some_and(|expiry| expiry <= self.raft.entry_clock(env))
             || self.executor.has_parts() && self.raft.applied() == self.raft.commit()
         {
-            // A refusal means that other entries are being appended, which carry the time as well.
+            // If Raft refuses this entry, others are being appended, and they advance the clock too.
             let _ = self.propose(EntryBuilder::new(), env, shared);
         }
     }
@@ -265,7 +265,7 @@ impl Replica {
                 primary.drive();
             }
         }
-        // While a worker thread has the shard, requests that wait for locks are not served, so keep the flag.
+        // While a worker thread has the shard, lock waiters cannot run, so leave their next scan pending.
         if !self.executor.is_away() {
             self.loans.mark_served();
         }

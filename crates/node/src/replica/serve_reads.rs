@@ -225,8 +225,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Returns whether the shard serves the keys. A write tried as a read, such as `RPOP`, checks that
-    /// itself.
+    /// Returns whether this shard owns the slots of the command's keys. Always true for a non-blocking write
+    /// that is tried as a read, such as `RPOP`, which checks its slots itself.
     fn serves(&self, spec: &'static Spec, args: Args<'_>) -> bool {
         self.state.slot_not_served(spec, args).is_none() || spec.is_write() && spec.waits.is_none()
     }

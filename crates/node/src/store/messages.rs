@@ -158,7 +158,7 @@ impl Store {
         self.shared.out.counters.heartbeats_received += u64::from(is_heartbeat(&message));
         let entry_bytes_max = self.env.config.log.entry_bytes_max as usize;
         if message_entries(&message).any(|entry| entry.data.len() > entry_bytes_max) {
-            // The sender has a different log layout, and the entry does not fit the local log.
+            // An entry exceeds this node's size limit, since the sender's log has different options.
             self.shared.out.counters.frames_malformed += 1;
             return;
         }

@@ -93,7 +93,7 @@ pub(crate) struct Store {
     last_snapshot: LastSnapshot,
     /// The node's CPU and per-slot load, as last measured.
     load: Option<NodeLoad>,
-    /// A scratch buffer, reused between syncs.
+    /// A buffer for the log's durability notices, reused between syncs to avoid allocations.
     durable: Vec<Durable>,
 }
 

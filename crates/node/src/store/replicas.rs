@@ -193,7 +193,7 @@ impl Replicas {
         loaded.max(all.min(limit - limit / LOADING_ROOM_DIVISOR))
     }
 
-    /// Estimates the total size of snapshots of all replicas.
+    /// Estimates the total size that snapshots of all local replicas would have.
     pub(super) fn logical_bytes(&self) -> u64 {
         (self.iter().map(|group| group.executor.logical_bytes())).sum()
     }
@@ -227,7 +227,8 @@ impl Replicas {
 
     pub(super) fn elsewhere(&self, slot: Slot, env: &Env, peers: &Peers) -> Elsewhere {
         let known = (self.summaries()).filter_map(|state| state.moves().whereabouts(slot));
-        // Local logs miss later moves between other shards, so ignore them if the manager knows a newer one.
+        // A local replica does not see a slot's later moves between other shards. Ignore its record of the
+        // slot's owner if the shard manager knows of a newer move.
         let told = (env.cluster()).map_or(MoveId::ZERO, |cluster| cluster.brought_by(slot));
         let newest = known.max().filter(|(id, _)| *id >= told);
         let own = env.config.node;

@@ -80,7 +80,7 @@ impl Store {
         log.free(effects);
         let files = (groups.iter()).map(|group| group.snapshots.file_bytes(&group.executor));
         let snapshots_bytes = files.sum();
-        // Unpin old segments before retrying to allocate a new one, which fails on a full disk.
+        // Release old segments before the log retries creating a new one, which fails on a full disk.
         for blocker in log.blockers() {
             let Some(group) = groups.by_id_mut(blocker.group) else {
                 continue;

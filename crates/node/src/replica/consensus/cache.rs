@@ -79,7 +79,7 @@ impl Consensus {
             (bytes, upto) = (rest, entry.index);
         }
         self.cache.cached_bytes = bytes;
-        // If little could be dropped, recounting after every entry would be wasted work.
+        // Let the cache grow before the next trim, or an untrimmable one would be recounted for each entry.
         self.cache.trim_above = bytes + bytes.clamp(recent, limit) / 8;
         if upto > base {
             self.raft.compact(upto);

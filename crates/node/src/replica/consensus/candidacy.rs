@@ -149,8 +149,8 @@ impl Consensus {
         self.candidacy.disk_fit && env.fitness.has_good_clock() && env.fitness.is_reachable()
     }
 
-    /// Tries to transfer the leadership to a healthy node. Without one this replica keeps leading, unless its
-    /// disk is at fault: any other fault of a primary does less harm.
+    /// Tries to transfer the leadership to a healthy node. If there is none, this replica keeps leading,
+    /// unless its own disk is bad: that harms a primary more than any other fault.
     fn hand_over(&mut self, env: &Env) {
         let voters = self.raft.membership().voters.iter().copied();
         let is_fit = |voter: &ReplicaId| self.node_of(*voter).is_some_and(|node| env.is_fit(node));
@@ -166,7 +166,7 @@ impl Consensus {
         if env.now_tick < self.candidacy.next_hand_over_tick {
             return;
         }
-        // `None` leaves the choice to Raft.
+        // If all voters are healthy this is `None`, and Raft chooses the successor.
         let successor =
             (fit.into_iter()).find(|voter| !unfit.is_empty() && self.can_take_over(*voter, env));
         let candidacy = &mut self.candidacy;
@@ -176,7 +176,7 @@ impl Consensus {
         } else if (unfit.is_empty() || successor.is_some() || !candidacy.disk_fit)
             && self.raft.transfer(successor).is_ok()
         {
-            // Back off from the second failure on: the first may be due to one bad successor.
+            // Back off from the second failed transfer on: the first may be due to one bad successor.
             let doublings =
                 (candidacy.failed_hand_overs.saturating_sub(1)).min(HAND_OVER_DOUBLINGS_MAX);
             let pause_ticks = (10 * u64::from(env.config.election_ticks_max)) << doublings;
@@ -215,7 +215,8 @@ impl Consensus {
         })
     }
 
-    /// Returns whether a loading replica should campaign, only to replicate its log and then hand over.
+    /// Returns whether a replica that is still loading its state should campaign. It would lead only to
+    /// replicate its log, and then hand over the leadership.
     pub(crate) fn campaigns_to_pass_on(&self, executor: &Executor) -> bool {
         let is_able = self.candidacy.disk_fit && self.candidacy.is_willing();
         executor.is_loading() && self.raft.leader().is_none() && is_able
@@ -224,7 +225,7 @@ impl Consensus {
     /// Hands the leadership to `to`, or for `None` to each follower in turn, if the state is still loading.
     pub(crate) fn pass_on(&mut self, to: Option<ReplicaId>, executor: &Executor) {
         if executor.is_loading() && (to.is_some() || !self.raft.transferring()) {
-            // Refused unless this replica leads.
+            // Raft refuses the transfer unless this replica leads, which is harmless.
             let _ = self.raft.transfer(to);
         }
     }

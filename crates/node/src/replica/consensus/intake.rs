@@ -62,7 +62,8 @@ impl Intake {
         if queue.is_empty() && !(is_pressed && has_data) {
             return Some(message);
         }
-        // Drop an empty AppendEntries: it probes for lost ones, and the queued ones would look lost.
+        // Drop an empty AppendEntries. The leader sends it to detect lost entries, and if it overtook the
+        // queued ones, they would look lost.
         if has_data && queue.len() < INTAKE_MESSAGES_MAX {
             queue.push_back(Waiting {
                 from,

@@ -52,8 +52,8 @@ impl Consensus {
         if !self.leading(executor) || self.has_proposed_level(executor) || !log.writable() {
             return;
         }
-        // Once any group has a feature level, no downgrade is possible, and a new shard gets no slots until
-        // it has that level too. So it waits only for members whose binary is known to lack the level.
+        // Once any group has reached a feature level, no downgrade is possible, and a new shard gets no slots
+        // until it has that level too. So adopt it unless a member's binary is known to lack it.
         let (members, in_use) = (&self.raft.membership().nodes, peers.level_in_use);
         let follows = members.values().all(|node| peers.can_apply(*node, in_use));
         let common = env

@@ -46,7 +46,7 @@ pub(crate) struct Consensus {
     strangers: BTreeMap<ReplicaId, NodeId>,
     /// The node of the last known leader. Used only for redirects, never for a decision.
     primary_hint: Option<NodeId>,
-    /// The highest feature level in the state or the log. Older binaries get no entries or snapshots.
+    /// The highest feature level in the state or the log. Nodes below it are sent no entries or snapshots.
     level: u32,
     /// The term and index of this replica's last proposal to raise the feature level.
     level_proposed: Option<(Term, Index)>,
@@ -150,7 +150,7 @@ impl Consensus {
 
     /// Records which node a message's sender is on. Returns false if the membership names another node.
     pub(crate) fn record_sender(&mut self, replica: ReplicaId, node: NodeId) -> bool {
-        /// Only the newest unknown senders get replies. The others retry.
+        /// The most non-members whose nodes are remembered, so that they get replies. Others must retry.
         const STRANGERS_MAX: usize = 16;
         if let Some(lives) = self.raft.membership().nodes.get(&replica) {
             return *lives == node;
@@ -200,9 +200,9 @@ impl Consensus {
         }
     }
 
-    /// Returns whether this follower may delay AppendEntries to save memory. It may not if the leader runs an
-    /// older version, which would react with a whole snapshot, unless memory is exhausted. It also may not
-    /// while it lacks its state, which can take minutes, and the quorum needs it.
+    /// Returns whether this follower may delay AppendEntries to save memory. It always may if memory is
+    /// exhausted. Otherwise it may not if the leader runs an older version, which would react with a whole
+    /// snapshot, or if the quorum needs this follower while it lacks its state, which can take minutes.
     pub(crate) fn may_hold_leader_up(&self, executor: &Executor, env: &Env, peers: &Peers) -> bool {
         let members = self.raft.membership();
         let others = (members.voters.iter()).filter(|voter| **voter != self.raft.id());
@@ -282,7 +282,7 @@ impl Consensus {
             None => drop(peers.local_primaries.remove(&self.group)),
         }
         if executor.is_loading() {
-            // Update at once, or two loading replicas could pass the leadership back and forth.
+            // Decide now whether to campaign, or two loading replicas could pass the leadership to and fro.
             self.raft
                 .set_can_campaign(self.campaigns_to_pass_on(executor));
         }

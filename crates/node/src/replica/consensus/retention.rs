@@ -61,8 +61,8 @@ impl Retention {
         self.floor = floor;
     }
 
-    /// Returns the index after which to keep entries for a member whose match index is unknown: all that it
-    /// may lack, as long as they are smaller than a snapshot of `state_bytes`.
+    /// Returns the index after which to keep entries for a member whose match index is unknown. All entries
+    /// that it may lack are kept, up to `state_bytes`, the size of a snapshot.
     pub(crate) fn for_unknown(
         &self,
         index: &EntryIndex,

@@ -87,7 +87,8 @@ pub(crate) struct Executor {
     has_expiry_backlog: bool,
     /// The log positions of commands before which apply must stop. The replica has not begun their entries.
     pub(crate) pauses: BTreeSet<LogPosition>,
-    /// The applied index at which an operator's pause unloaded the state, unless it had other shards' keys.
+    /// The applied index at which an operator's pause unloaded the state; `None` if the shard then held keys
+    /// borrowed from other shards.
     pub(crate) unborrowed_at: Option<Index>,
 }
 
@@ -185,7 +186,7 @@ impl Executor {
         self.summary().map_or(0, Summary::memory_bytes)
     }
 
-    /// Returns the logical size of the state, or an estimate while it loads.
+    /// Returns the size of the shard's keys and values in bytes, or an estimate while it loads.
     pub(crate) fn logical_bytes(&self) -> u64 {
         let loading = || self.loading().map_or(0, |loading| loading.bytes);
         self.summary().map_or_else(loading, Summary::logical_bytes)

@@ -32,11 +32,11 @@ pub(crate) struct Follower {
 pub(crate) struct Transfer {
     pub(crate) index: Index,
     pub(crate) sent_bytes: u64,
-    /// True once the last chunk is sent. The follower then verifies its file, with no visible progress.
+    /// True once the last chunk is sent. The follower then verifies the snapshot, and reports no progress.
     pub(crate) is_sent: bool,
 }
 
-/// The leader's own log positions, sampled together with its followers.
+/// The state of the leader's own log at the moment when its followers' progress is measured.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderLog<'a> {
     pub(crate) index: &'a EntryIndex,
@@ -64,7 +64,7 @@ impl Rate {
     }
 }
 
-/// The progress of one follower that is behind or receiving.
+/// The progress of a follower that is behind, or is being sent a snapshot or entries from the disk.
 #[derive(Default, Debug)]
 struct Lag {
     seconds: u64,
@@ -77,7 +77,7 @@ struct Lag {
     position: Option<u64>,
     snapshot_bytes: u64,
     is_in_transfer: bool,
-    /// Duration of the last snapshot transfer. Reading the file back may take as long again.
+    /// The duration of the last snapshot transfer. The follower may need as long again to verify the file.
     transfer_seconds: u64,
     done_bytes: u64,
     left_bytes: u64,
@@ -95,7 +95,7 @@ pub(crate) struct CatchUps {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Throughput {
     pub(crate) written_bytes: u64,
-    /// Bytes received by the slowest follower that makes progress with entries from the disk.
+    /// The bytes received in this second by the slowest follower that is being sent entries from the disk.
     pub(crate) slowest_bytes: Option<u64>,
 }
 
@@ -164,7 +164,8 @@ impl CatchUps {
         let lag = self.lags.entry(to).or_default();
         let position = index.position_after(after);
         let is_cheaper = position.is_some_and(|at| index.end_position() - at <= state_bytes);
-        // A new leader only guesses where the follower's log ends. If it lacks more, decide again.
+        // A new leader only guesses where the follower's log ends. If the follower lacks more entries than
+        // guessed, choose again between entries and a snapshot.
         let was_guessed = lag.fed_after.is_some_and(|first| after < first);
         if was_guessed || !lag.is_receiving() {
             lag.timeout_seconds = if is_cheaper {
@@ -201,7 +202,7 @@ impl CatchUps {
             let received = lag.advance(follower, log);
             let needs_disk = follower.matched < log.cached_after;
             lag.is_behind = lag.is_in_transfer || follower.matched < commit_before;
-            // Count a follower that is under a second behind too, or throttling would end too early.
+            // Include followers that lag by less than a second, or writes would be unthrottled too early.
             if lag.is_receiving() && needs_disk && !lag.is_in_transfer && received > 0 {
                 let slowest = rates.slowest_bytes.get_or_insert(received);
                 *slowest = received.min(*slowest);
@@ -253,8 +254,8 @@ impl CatchUps {
             .lags
             .get(&id)
             .filter(|lag| lag.is_behind || is_throttled)?;
-        // During a snapshot transfer, estimate without the writers: the later entries usually travel faster
-        // than the snapshot, at a rate that is not known yet.
+        // During a snapshot transfer, ignore new writes when estimating the time left: their entries usually
+        // travel faster than the snapshot, at a rate that is not known yet.
         let gain = match lag.is_in_transfer {
             true => lag.rate.get(),
             false => lag.rate.get().saturating_sub(self.write_rate.get()),

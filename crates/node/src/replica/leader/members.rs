@@ -104,7 +104,7 @@ impl MemberDriver {
         shard.is_some_and(|shard| shard.floor >= raft.membership().floor)
     }
 
-    /// Returns whether all order and membership entries are applied, and the configuration is not joint.
+    /// Returns whether no membership change, and no decision on a shard manager's order, is in progress.
     fn is_settled(&self, raft: &Consensus) -> bool {
         let members = raft.membership();
         let applied = raft.applied();
@@ -156,7 +156,7 @@ impl MemberDriver {
     ) {
         let taken = Taken { order, refused };
         let entry = |term, index, clock| encode_order(term, index, clock, taken);
-        // A refused proposal is retried later, since only the primary may log this decision.
+        // If Raft refuses the proposal, it is retried later: only the primary may log this decision.
         if let Ok(index) = raft.propose_entry(entry, executor, env) {
             self.said = index;
         }
@@ -312,7 +312,7 @@ impl MemberDriver {
         let expected = order.task.expected()?;
         let state = executor.summary()?.header();
         if state.taken.order != number {
-            // The order is not accepted yet, or it is finished and its sender is out of date.
+            // The group has not accepted this order yet, or has since moved on to a later one.
             return None;
         }
         if state.taken.refused {

@@ -78,7 +78,8 @@ impl Load {
         keys.sort_unstable();
         let middle = *keys.get(keys.len() / 2)?;
         let below = keys.partition_point(|key| *key < middle);
-        // Detect mostly ascending keys: those of several clients arrive slightly out of order.
+        // Do not split if keys mostly ascend: new requests would all go to the upper half. The test is loose,
+        // because the keys of several clients arrive slightly out of order.
         let only_grows = rises >= keys.len() * 7 / 8;
         (keys.len() == RANGE_SAMPLES && below >= keys.len() / 4 && !only_grows).then_some(middle)
     }
@@ -249,12 +250,13 @@ impl RangeDriver {
         if let Some((slot, command)) = step {
             let write = |bytes: &mut Vec<u8>| bytes.extend(command);
             self.proposed = batches.push(ReplyTo::nobody(), env.now_tick, write);
-            // The statistics were for the old bounds.
+            // The range's bounds are changing, so discard its load statistics.
             self.loads
                 .entry(slot)
                 .and_modify(|load| (load.busy_seconds, load.samples) = (0, Vec::new()));
         }
-        // Each step of a split or join moves a bound, but only within this shard. Report just start and end.
+        // A split or join shifts a range's bound in many steps, all within this shard. This checksum omits
+        // the bounds, so that only the start and the end trigger a report to the other nodes.
         let ranges = keyspace.ranges().in_order();
         let sum = ranges.fold(0u64, |sum, (slot, range)| {
             sum.wrapping_mul(65_599)

@@ -53,7 +53,7 @@ pub(crate) struct PendingBatch {
 }
 
 impl PendingBatch {
-    /// Removes the clients of the first `commands` commands, which a partly applied entry has answered.
+    /// Removes the clients of the batch's first `commands` commands, which are applied and answered.
     pub(crate) fn answered(&mut self, commands: usize) {
         self.replies.drain(..commands.min(self.replies.len()));
     }
@@ -310,7 +310,7 @@ impl Batches {
         self.take_where(|batch| batch.index == index && batch.term == term)
     }
 
-    /// Removes a batch that can no longer commit, because the applied entry has its index or a later term.
+    /// Removes a batch that can no longer commit: the entry just applied took its index, or has a later term.
     pub(crate) fn take_replaced(&mut self, index: Index, term: Term) -> Option<PendingBatch> {
         self.take_where(|batch| batch.index == index || batch.index > index && batch.term < term)
     }

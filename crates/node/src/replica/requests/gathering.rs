@@ -11,12 +11,12 @@
 //! A ReadIndex round waits in the same way, since it costs a follower a wake-up. Its reads count as a batch's
 //! commands here. They stay linearizable: the round still begins after all of its reads have arrived.
 
-/// A batch is not delayed to grow if it and the previous one have more commands: batching gains no more.
+/// A batch is delayed to collect more commands only if it and the previous batch have at most this many.
 const COMMANDS_MAX: usize = 320;
-/// Delaying a batch is worthwhile if it gains one command per this many replies sent meanwhile.
+/// Delaying a batch pays off if it collects one more command per this many replies sent during the delay.
 const REPLIES_PER_COMMAND: usize = 8;
-/// The cap, in replies, on the credit that useful batch delays build up. Without such credit one useless
-/// delay would stop batches from waiting, although a single measurement is noisy.
+/// Batch delays that collect many commands earn credit, which later useless delays spend. This is its cap, in
+/// replies. Without credit, a single noisy measurement would switch the delays off.
 const CREDIT_MAX: usize = 512;
 /// The number of batches that are proposed without delay after a delay has gained too few commands.
 const PAUSE_BATCHES: u32 = 15;

@@ -43,7 +43,7 @@ pub(crate) struct Requests {
     /// The undelivered replies of the last applied epoch (the merged pipelined writes of many front ends).
     pub(super) epoch_replies: VecDeque<Result<Draft, RequestRefusal>>,
     read_index: ReadIndexRequests,
-    /// The work counter before this turn's first read without ReadIndex, to limit the time for such reads.
+    /// The total work done before this turn's first read that skips ReadIndex, to limit such reads' time.
     pub(super) units_before_local_reads: Option<u64>,
     /// True if scripts that run speculatively, outside the log, may have read keys in this turn.
     pub(super) has_speculations: bool,

@@ -53,9 +53,9 @@ pub(crate) enum Size {
 /// The party that confirms the read index of a round of reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum By {
-    /// A quorum, by answering the heartbeat of this replica as the primary.
+    /// This replica is the primary, and a quorum confirms the index by answering its heartbeat.
     Majority,
-    /// The primary, by answering the request of this replica as a follower.
+    /// This replica is a follower, and the primary confirms the index by answering its request.
     Primary,
 }
 
@@ -238,9 +238,9 @@ impl Reads {
         }
     }
 
-    /// Returns whether to start a ReadIndex round now: no other round is unconfirmed, or rounds overlap, or
-    /// the reads have waited for a tick. The last condition does not apply at a follower: its primary may be
-    /// unreachable, and one request per tick would pile up.
+    /// Returns whether to start a ReadIndex round now: if no other is unconfirmed, if rounds are slow enough
+    /// to run concurrently, or if the reads have waited for a tick. The last condition does not apply at a
+    /// follower: its primary may be unreachable, and one request per tick would pile up.
     pub(crate) fn round_due(&self, now: Now) -> bool {
         !self.open.is_empty()
             && (self.requested.is_empty()

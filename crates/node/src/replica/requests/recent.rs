@@ -26,7 +26,7 @@ pub(crate) struct RecentRounds {
 /// Returns a ReadIndex round's age as the maximum by three clocks: ticks, monotonic time and wall time. A
 /// stopped process misses its ticks, and a suspended machine its monotonic time.
 fn age_us(began: Now, read: &LocalRead<'_>, env: &Env) -> u64 {
-    // The first tick may have come a moment after the round began.
+    // Subtract one tick, since the first may have come only a moment after the round began.
     let by_ticks = (env.now_tick - began.tick).saturating_sub(1) * env.config.tick_ms * 1000;
     if env.config.planted.has(bugs::ROUND_AGES_BY_TICKS) {
         return by_ticks;
@@ -59,7 +59,7 @@ impl RecentRounds {
         })
     }
 
-    /// Returns whether to start a ReadIndex round early, before the last one is too stale for such reads.
+    /// Returns whether to start a ReadIndex round early, before the last exceeds `read`'s staleness bound.
     #[inline]
     pub(crate) fn need_renewal(&self, read: &LocalRead<'_>, env: &Env) -> bool {
         age_us(self.newest, read, env) * RENEWAL_DIVISOR >= u64::from(read.age_ms_max) * 1000

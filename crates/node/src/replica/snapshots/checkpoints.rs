@@ -123,7 +123,7 @@ impl Checkpoints {
             return;
         }
         self.next_tick = now + env.config.checkpoint_ticks;
-        // If the proposal is refused, the next checkpoint takes its place.
+        // If Raft refuses the proposal, this comparison of state hashes is skipped until the next interval.
         let _ = raft.propose_entry(encode_checkpoint, executor, env);
     }
 

@@ -27,7 +27,7 @@ struct Base {
     content: Content,
 }
 
-/// The key versions and the logical size of the data in a full snapshot file.
+/// A summary of a full snapshot file: each slot's write version at that time, and the data's size in bytes.
 #[derive(Debug)]
 pub(super) struct Content {
     versions: Versions,

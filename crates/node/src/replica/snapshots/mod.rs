@@ -51,7 +51,7 @@ struct Storing {
     form: Form,
     /// Set when the file is a state received from the leader.
     install: Option<Install>,
-    /// The size of the file once it is durable; it then waits for the local log to reach its index.
+    /// The file's size, once it is durable. The snapshot then waits for the local log to reach its index.
     bytes: Option<u64>,
 }
 

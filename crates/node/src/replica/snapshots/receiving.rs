@@ -261,7 +261,7 @@ impl Snapshots {
         log: &mut Log,
     ) {
         if self.installing.take().is_some() {
-            // The log already matched the snapshot and is kept. Only record the new file in it.
+            // Raft has kept its log, which matches the snapshot. Only record the new snapshot file.
             let snapshot = SnapshotRef {
                 number,
                 index: id.index,

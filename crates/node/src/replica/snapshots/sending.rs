@@ -97,7 +97,7 @@ impl Snapshots {
         env: &Env,
         schedule: &mut Schedule,
     ) -> bool {
-        // Send no snapshot from before a command that the operator skips: its receiver would run the command.
+        // If an operator has ordered a later command skipped, send no snapshot: the follower would run it.
         let precautions = &env.config.precautions;
         if executor.summary().is_none_or(|state| {
             precautions.skips_after(self.group, state.applied(), state.header().term)
@@ -114,7 +114,7 @@ impl Snapshots {
         if env.config.planted.has(bugs::SNAPSHOT_NEWEST_MEMBERSHIP) {
             header.membership = Arc::clone(raft.membership());
         }
-        // File numbers are never used twice, so one of them makes the id unique over restarts too.
+        // Take a new snapshot file number: these are never reused, so the id is unique across restarts too.
         let number = schedule.new_number();
         let (index, term) = (header.index, header.term);
         let id = SnapshotId {

@@ -27,12 +27,14 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::shared::Schedule;
 
-/// The urgency, in percent, at which a snapshot is due, and at which it stops waiting for other replicas.
+/// A snapshot's urgency is the log's growth as a percentage of its threshold. At `DUE` a snapshot is written
+/// once no other replica writes one; at `OVERDUE` it is written regardless.
 const DUE: u64 = 100;
 const OVERDUE: u64 = 125;
-/// Added to `OVERDUE` per position in the replicas' order, so that they do not all snapshot at once.
+/// Added to `OVERDUE` once per replica ahead of this one, so that they do not all snapshot at the same time.
 const OVERDUE_PER_RANK: u64 = 15;
-/// While slots move to this node, and for `MOVE_TICKS` after, a snapshot's urgency is scaled to this percent.
+/// While slots move to this node, and for `MOVE_TICKS` after, only this percentage of the log's growth counts
+/// towards the next snapshot.
 const BESIDE_MOVE: u64 = 66;
 const MOVE_TICKS: u64 = 500;
 /// The ticks between notices to peers that a snapshot is being written. Replicas also start this far apart.
@@ -51,10 +53,11 @@ pub(super) struct Timing {
     crowding: u64,
     /// Until this tick another replica counts as writing a snapshot.
     others_until_tick: u64,
-    /// The tick since which a snapshot is due and no other replica writes one. Replicas wait different times.
+    /// The tick since which a snapshot is due and no other replica writes one. Each replica then waits for a
+    /// different time, so that they do not start together.
     free_since_tick: Option<u64>,
     next_announce_tick: u64,
-    /// The work units of the entries applied since the last snapshot, which a restart would have to repeat.
+    /// The estimated nanoseconds of apply work since the last snapshot, which a restart would repeat.
     units: u64,
     /// The state's peak size since the last snapshot that was taken to free disk space.
     peak_bytes: u64,
@@ -68,7 +71,7 @@ impl Timing {
         };
     }
 
-    /// Records a failed write. The file may have been meant to free space, so that is tried again.
+    /// Records that writing a snapshot failed, so that one meant to free disk space is tried again.
     pub(super) fn failed(&mut self) {
         self.peak_bytes = u64::MAX;
     }
@@ -146,7 +149,7 @@ impl Snapshots {
         if background.unwritten_ticks() >= UNWRITTEN_TICKS {
             enough /= PART;
         }
-        // Replicas write snapshots in turn. Rotate their order by group, so each node starts with another.
+        // Replicas take turns at snapshots. Rotate their order per group, so that no node is always first.
         let replicas = &raft.membership().nodes;
         let rank = (replicas.range(..raft.id()).count() as u64 + self.group.get())
             % replicas.len().max(1) as u64;

@@ -131,7 +131,7 @@ impl Store {
         }
     }
 
-    /// Admits the request for a ReadIndex round that validates a script run speculatively, outside the log.
+    /// Admits a ReadIndex request that checks whether a script, run outside the log, has read current data.
     pub(super) fn admit_round(&mut self, request: &Request<'_>) -> Admission {
         let (slot, env) = (request.home.unwrap_or_default(), &self.env);
         let at = self.groups.position_of(slot).filter(|_| self.serving());
@@ -179,7 +179,7 @@ impl Store {
         let way = way_of(group, request, has_many_slots, env, peers);
         let is_logged = is_write || matches!(way, Ok(Way::Gathering));
         let is_wrong_port = is_logged && request.mode == PortMode::Replica;
-        // A follower cannot order a read behind a pending write, and only the primary queues blocked clients.
+        // Only the primary can order a read after its connection's pending write, or queue a blocked client.
         let may_follow =
             request.reads_at_replicas && !is_logged && !request.waits && !is_behind_write;
         if is_wrong_port || !(group.leading() || may_follow && group.follows(own)) {
@@ -242,7 +242,7 @@ impl Store {
         if request.home.is_some() || !state.is_ordered(database_of(name)) {
             return None;
         }
-        // The range table is stale: the key's range has changed and moved. The next report corrects it.
+        // The key's range has left this shard. Retry once the next report has updated the range table.
         if !state.serves(name) {
             return Some(Admission::Later(NOT_IN_RANGES, 0));
         }
@@ -270,7 +270,7 @@ impl Store {
         }
     }
 
-    /// Queues pipelined writes for the next epoch, which merges those of all front ends into one step.
+    /// Queues a front end's pipelined writes, to be merged with those of all front ends and run as one step.
     fn take_for_epoch(&mut self, request: &Request<'_>, at: usize, slot: Slot) -> Admission {
         for slots in epoch::meetings(request.operation.args) {
             self.shared.co_access.count_slots(slots, None);

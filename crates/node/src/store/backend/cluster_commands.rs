@@ -397,7 +397,7 @@ pub(crate) struct EncodedMaps {
 
 impl EncodedMaps {
     fn reply(&mut self, facts: &Facts<'_>, command: Is, replies: &mut Replies<'_>) {
-        // Neither reply includes the applied index.
+        // Zero the applied index, which neither reply shows, so that it does not invalidate the cache.
         let mut made_of = facts.shards.to_vec();
         made_of.iter_mut().for_each(|shard| shard.applied = 0);
         if made_of != self.made_of || facts.failed != self.failed {

@@ -63,8 +63,8 @@ pub(super) fn way_of(
         };
     }
     if std::ptr::eq(operation.spec, &raw const PROBE) {
-        // The check whether a blocked client's keys have an element borrows nothing: its reply lists the keys
-        // that are in other shards.
+        // A blocking command's check for available elements borrows no keys from other shards. Its reply
+        // lists the keys that are elsewhere.
         return Ok(Way::Plain);
     }
     let level = group.summary().map(Summary::level);
@@ -76,7 +76,8 @@ pub(super) fn way_of(
         // With sharding by key range, the same key name in two databases may lie in two shards.
         let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
         let is_guarded = || operation.is_write() && group.loans.requests.guards(operation);
-        // A script that uses only declared keys is never rolled back, so no replica needs an undo log.
+        // A script that uses only its declared keys cannot find that it needs another shard. So it is never
+        // rolled back for that, and no replica needs an undo log.
         let may_leave = || {
             has_ranges
                 || operation.transaction.is_some()
@@ -211,7 +212,7 @@ pub(super) fn refusal_by_order(request: &Request<'_>, env: &Env) -> Option<Admis
     )))
 }
 
-/// Returns the feature level to which a group is being raised, or may be once the other nodes have reported.
+/// Returns the feature level to which a group is being raised, or could be once all peers' levels are known.
 fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
     let level = env.common_level(&group.raft.membership().nodes, peers);
     let level = level.or(env.has_just_begun().then_some(env.config.level_max));

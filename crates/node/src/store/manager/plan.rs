@@ -51,7 +51,8 @@ pub(crate) struct Planner {
     hand_overs: BTreeMap<GroupId, HandOver>,
 }
 
-/// The backoff for a failing leadership transfer. An older target node does not report that it is unhealthy.
+/// The backoff for a leadership transfer that keeps failing, as to an unhealthy node whose version is too old
+/// to report that.
 #[derive(Debug)]
 struct HandOver {
     to: ReplicaId,
@@ -86,7 +87,7 @@ impl Planner {
             return Some(vec![Command::BeginTogether]);
         }
         let are_complete = reports.are_complete(cluster, since, now);
-        // Turn on the balancer's state. An upgraded cluster first waits for reports of its key ranges.
+        // Initialize load balancing. An upgraded cluster first waits for its nodes to report key ranges.
         if cluster.balancing().mode == BalanceMode::NotBegun
             && (are_complete || env.config.balances)
             && (primary.summary()).is_some_and(|state| state.level() >= LEVEL_BALANCING)

@@ -22,7 +22,7 @@ use crate::replica::Replica;
 use crate::shared::Shared;
 use crate::store::replicas::Replicas;
 
-/// The slot size above which a move reaches its byte limit before its slot limit.
+/// The slot size in bytes above which a slot move hits `MOVE_BYTES_MAX` before `MOVE_SLOTS_MAX`.
 const LARGE: u64 = MOVE_BYTES_MAX / MOVE_SLOTS_MAX as u64;
 
 /// The number of ticks for which a node's load report stays valid.
@@ -310,8 +310,8 @@ fn large_slots(groups: &Replicas, cluster: &State) -> Vec<(Slot, u64)> {
     BTreeMap::from_iter(large).into_iter().collect()
 }
 
-/// Returns the large slots with over twice their shard's mean size, the largest first. To put two slots on
-/// one shard, the smaller should move to such a slot. A full node gives these slots away first.
+/// Returns the large slots with over twice their shard's mean size, the largest first. The shard manager
+/// avoids moving such a slot to co-locate it with another, but moves it first off a full node.
 fn heavy_slots(groups: &Replicas) -> Vec<(Slot, u64)> {
     let mut heavy = Vec::new();
     for group in groups.leaders() {

@@ -18,7 +18,7 @@ use crate::store::replicas::Replicas;
 pub(crate) enum Who {
     /// No answer is needed: the request is repeated until the state reflects it.
     Nobody,
-    /// This primary's planner.
+    /// The shard manager's own planner on this node, which decides on moves and repairs.
     Planner,
     /// An operator on this node, with the token that identifies the request.
     Operator(u64),

@@ -13,7 +13,8 @@ use kvorum_kv::KeyHash;
 
 use crate::format::eviction::UsageCell;
 
-/// The number of cells in the sketch (128 KiB). With 2,000 keys in use, about 1% of idle keys look used.
+/// The size of the table of last-use times (128 KiB). With 2,000 keys in use, hash collisions make about 1%
+/// of idle keys look used.
 const CELLS: usize = 1 << 15;
 /// A read this soon after the key's last use is not recorded. `OBJECT IDLETIME` reports whole seconds.
 const RESOLUTION_TICKS: u32 = 50;
@@ -32,7 +33,8 @@ pub(crate) struct IdleTimes {
     slots: Option<Arc<SlotSet>>,
     since_tick: u32,
     unreported: Vec<UsageCell>,
-    /// The end of the current interval, and the number of reads reported in it.
+    /// The tick at which reads are next reported to the other replicas, and the number already reported since
+    /// the last such tick.
     next_report_tick: u64,
     reported_count: usize,
 }

@@ -51,7 +51,7 @@ pub(crate) struct Evictor {
     stall: Option<(u64, u64)>,
     /// The memory use of the group's fullest node. Set on a primary while eviction can free memory.
     room: Option<pressure::Room>,
-    /// The term in which this replica last measured `room` as primary.
+    /// The term in which this replica, as primary, last measured the free memory of the group's nodes.
     measured_term: Term,
     plan: victims::Plan,
     /// The CLOCK hand: the position at which the search for victims resumes.

@@ -37,7 +37,7 @@ pub(crate) struct Load {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
     load: Load,
-    /// True if a node's process is nearly out of memory, regardless of the logical size of its data.
+    /// True if a node's process is nearly out of memory, even if its data is below the memory limit.
     is_blocked: bool,
 }
 
@@ -51,7 +51,8 @@ impl Load {
         (self.limit / EVICTION_MARGIN_DIVISOR).min(EVICTION_MARGIN_BYTES_MAX)
     }
 
-    /// Bytes above the eviction threshold. Writes in flight count only up to a cap: they may replace data.
+    /// Returns the bytes above the eviction threshold. Writes in flight count only up to a cap, since they
+    /// may overwrite data instead of adding to it.
     fn excess(self) -> i128 {
         i128::from(self.used) + i128::from(self.coming.min(2 * self.margin()) + self.margin())
             - i128::from(self.limit)
@@ -85,7 +86,7 @@ impl Evictor {
         self.measured_term == raft.term()
     }
 
-    /// Updates `room` from the nodes' memory loads. Returns the fullest node if this primary should evict.
+    /// Records the memory use of the group's fullest node. Returns that node if this primary should evict.
     pub(crate) fn measure(
         &mut self,
         loads: &BTreeMap<NodeId, Load>,

@@ -135,7 +135,7 @@ impl Evictor {
         wanted: u64,
         names_max: usize,
     ) -> (Victims<'a>, u64) {
-        /// Encoded size of a name's length and a version.
+        /// The encoded size of a key's name length and version number.
         const NUMBERS_BYTES: usize = 13;
         let mut victims = Victims {
             catalog_version: eviction.catalog_version(),

@@ -65,7 +65,7 @@ struct Epoch {
     age: Age,
     bursts: Vec<Burst>,
     layouts: Vec<EpochBurst>,
-    /// The keys and commands of this shard, which coordinates the merged batch.
+    /// The keys and commands of this shard, which coordinates the merged pipelined writes of all front ends.
     own: Arc<Wants>,
     /// For each other shard, the keys to lock there and the commands to run on them.
     requests: Vec<(GroupId, Arc<Wants>)>,
@@ -105,13 +105,13 @@ impl Epochs {
         self.waiting.push_back(burst);
     }
 
-    /// Returns the lock priority of the merged batch in progress; `None` if there is none or it is proposed.
+    /// Returns the lock priority of the merged pipelined writes in progress; `None` if none await proposal.
     pub(super) fn age(&self) -> Option<Age> {
         let running = self.running.as_ref();
         (running.filter(|epoch| epoch.batch.is_none())).map(|epoch| epoch.age)
     }
 
-    /// Ends the merged batch in progress once its log entry is applied or lost. Returns whether it did.
+    /// Ends the run of merged pipelined writes once its entry is applied or lost. Returns whether it ended.
     pub(super) fn settle(&mut self, resolved: BatchNumber) -> bool {
         let is_over = |epoch: &mut Epoch| epoch.batch.is_some_and(|batch| batch <= resolved);
         self.running.take_if(is_over).is_some()
@@ -151,9 +151,8 @@ fn dissolve(bursts: impl IntoIterator<Item = ReplyTo>, why: &RequestRefusal, out
 }
 
 impl Primary<'_> {
-    /// Merges the waiting batches of writes, unless a merged batch is in progress. First refuses each batch
-    /// whose front end has already queried its outcome after a lost reply, since it could otherwise run
-    /// twice.
+    /// Merges the front ends' waiting batches of writes, unless an earlier merge is still running. First
+    /// refuses each batch whose outcome was already queried after a lost reply, since it could run twice.
     pub(super) fn prepare_epoch(&mut self) {
         let (epochs, refusals) = (&mut self.work.requests.epochs, self.refusals);
         if epochs.is_empty() {
@@ -177,7 +176,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Injects a bug for the simulator: adds writes to a merged batch after the other shards got their parts.
+    /// Injects a test bug: adds to the merged pipelined writes after the other shards have got their parts.
     fn join_late(&mut self, old: Epoch) {
         let waiting = &mut self.work.requests.epochs.waiting;
         (old.bursts.into_iter().rev()).for_each(|burst| waiting.push_front(burst));
@@ -221,7 +220,7 @@ impl Primary<'_> {
                 shares[at].cost += cost_of(count, fragments);
                 layout.push((at as u64, count as u64));
             }
-            // This shard's log entry also needs a few bytes for each merged batch and each of its parts.
+            // This shard's log entry also needs a few bytes to describe this front end's batch and its parts.
             shares[0].cost += EPOCH_FRAGMENT_COST + 4 * layout.len();
             layouts.push(EpochBurst {
                 id: burst.id,
@@ -265,7 +264,8 @@ impl Primary<'_> {
         Some(parts)
     }
 
-    /// Validates and encodes this shard's part of a merged batch, lists its keys, and counts the requests.
+    /// Validates and encodes this shard's share of the writes merged from all front ends' pipelines, lists
+    /// their keys, and counts them as requests.
     pub(super) fn resolve_parts(&mut self, wants: &Wants) -> Option<Wants> {
         let fragments = (wants.parts()).filter(|_| self.keyspace.follows(Rule::Epochs))?;
         epoch::resolve(fragments, self.keyspace, |spec| {
@@ -273,8 +273,8 @@ impl Primary<'_> {
         })
     }
 
-    /// Proposes a merged batch that has all its keys, or refuses it. If it waits, returns the keys to
-    /// reserve.
+    /// Proposes the merged pipelined writes of all front ends once they have all their keys, or refuses them.
+    /// If they must wait, returns the keys to reserve for them.
     pub(super) fn serve_epoch<'r>(
         &mut self,
         requests: &'r mut WaitingRequests,
@@ -283,7 +283,7 @@ impl Primary<'_> {
             .is_some_and(|epoch| requests.guards_any_of(&epoch.own));
         let epochs = &mut requests.epochs;
         let epoch = epochs.running.as_mut()?;
-        // A backup or a slot move needs this shard without borrowed keys. Return them and wait briefly.
+        // A backup or slot move needs this shard to hold no keys of other shards. Return the keys and wait.
         if self.is_leaving() {
             epoch.loans.clear();
             return None;
@@ -306,8 +306,8 @@ impl Primary<'_> {
         None
     }
 
-    /// Asks the other shards to lock their keys for a merged batch, and asks for local keys that are lent
-    /// out. Returns whether the batch can be proposed; `Err` if it would wait long or in vain.
+    /// Asks the other shards to lock their keys for the merged pipelined writes, and asks for lent-out local
+    /// keys back. Returns whether the writes can be proposed; `Err` if they would wait long or in vain.
     fn gather_epoch(&mut self, epoch: &mut Epoch) -> Result<bool, RequestRefusal> {
         let is_first_pass = epoch.loans.is_empty();
         for (at, (lender, wants)) in epoch.requests.iter().enumerate() {
@@ -323,7 +323,8 @@ impl Primary<'_> {
             }
         }
         let has_loans = self.borrow_all(&epoch.loans).or(Err(NOT_NOW))?.is_none();
-        // Skip the lock check: the first attempt asked for the lent local keys, which stay reserved.
+        // While other shards' keys are missing, skip the local lock check: the first attempt has asked for
+        // the lent-out local keys back, and they stay reserved for these writes.
         if !has_loans && !is_first_pass {
             return Ok(false);
         }

@@ -79,7 +79,8 @@ pub(super) struct Home {
     /// For each borrowed key that several requests may share, the loan under which it was borrowed.
     by_key: ByName<LoanId>,
     closing: BTreeSet<LoanId>,
-    /// The loans of keys that their own shard has confirmed as returned, and when `Forget` was proposed.
+    /// The borrowed keys whose owner has confirmed their return, by loan, with the tick at which this shard
+    /// proposed to drop its record of the loan.
     returned: BTreeMap<LoanId, Option<u64>>,
 }
 
@@ -148,8 +149,8 @@ impl Home {
             .is_some_and(|loan| loan.wants.has_remote_trial())
     }
 
-    /// Returns whether the keys were refused as too large to borrow, and were requested for the request of
-    /// this `age`. Other requests that wanted to share them retry with only their own keys.
+    /// Returns whether loan `id` was refused as too large, and was made for the request with priority `age`.
+    /// Other requests that wanted to share the loan retry with only their own keys.
     pub(super) fn is_too_large(&self, id: LoanId, age: Age) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.stage == Stage::TooLarge && loan.made_for == age)
@@ -277,8 +278,8 @@ impl Primary<'_> {
                     .requested
                     .is_some_and(|(_, tick)| now_tick < tick + LOAN_CHECK_TICKS),
                 (Stage::TooLarge | Stage::Large, _) => false,
-                // The keys' shard may want them back. The older request wins (wound-wait); at equal age it is
-                // the same request, which needs to borrow more keys.
+                // The shard that lent the keys may want them back. The older request wins (wound-wait); at
+                // equal age it is the same request, which needs to borrow more keys.
                 (_, Some(age)) => loan.recalled.is_none_or(|other| age < other),
                 (_, None) => loan.recalled.is_none() && loan.is_worth_keeping(now_tick),
             };
@@ -298,7 +299,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Handles a chunk of data from the shard that lends keys. The message also asks what became of the keys.
+    /// Handles a chunk of keys lent by another shard. If they are no longer wanted, returns them unchanged.
     pub(super) fn offered(
         &mut self,
         id: LoanId,

@@ -150,7 +150,7 @@ impl Primary<'_> {
         wants.filter(|(_, wants)| !wants.trial.is_empty() && !wants.has_remote_trial())
     }
 
-    /// Returns whether the replies to all commands that other shards ran for this request are applied here.
+    /// Returns whether this shard has applied the replies of the request's commands that ran in other shards.
     pub(super) fn has_trials_applied(&self, request: &Request) -> bool {
         let mut loans = self.trials_of(request).map(|(id, _)| self.borrowed(id));
         loans.all(|loan| loan.is_some_and(|loan| loan.phase != Phase::Arriving))

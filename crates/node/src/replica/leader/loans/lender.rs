@@ -28,11 +28,11 @@ struct LoanRequest {
     knows_sizes: bool,
     wants: Arc<Wants>,
     contact_tick: u64,
-    /// The locks that blocked this request at the last check, if it reserved its keys then.
+    /// The locks that blocked this request at its last check; `None` if it did not reserve its keys then.
     met: Option<BTreeSet<LoanId>>,
     /// True once this request from another shard has let this shard's own requests go first.
     has_yielded: bool,
-    /// True if the keys are for a merged batch that the pipelined writes of all front ends wait for.
+    /// True if the keys are for the merged pipelined writes of all front ends, so that many clients wait.
     is_of_epoch: bool,
 }
 
@@ -295,7 +295,8 @@ impl Primary<'_> {
         match self.lock(id) {
             Some(lock) if lock.since == since && chunk.follows(lock.received()) => {
                 self.work.lender.returning.insert(id, chunk.is_last);
-                // Another shard that borrows keys here will soon ask again. Share a log entry with that.
+                // If a third shard also borrows keys here, its next request will come soon. Delay this
+                // return, so that both share one log entry.
                 let is_of_other_home = |other: &LoanId| {
                     other.home != id.home
                         && self.is_standing(*other)

@@ -45,7 +45,7 @@ pub(super) struct Parcel {
     to: GroupId,
     since: LockedAt,
     bytes: Bytes,
-    /// The offset of the chunk that the receiver expects next.
+    /// The byte offset of the chunk that the receiving shard expects next.
     offset: usize,
     sent_tick: u64,
 }
@@ -159,7 +159,7 @@ impl<'a> Primary<'a> {
         self.work.proposed.push_back((batch, kind, id));
     }
 
-    /// Like [`Self::propose`], but adds no entry of its own: waits for the next write, or for the next tick.
+    /// Like [`Self::propose`], but the step shares the log entry of the next write, or waits for a tick.
     pub(super) fn defer(&mut self, kind: Proposed, id: LoanId, step: &LoanStep<'_>) {
         let batch = (self.batches).push_deferred(self.env.now_tick, |out| put_step(out, step));
         self.work.proposed.push_back((batch, kind, id));

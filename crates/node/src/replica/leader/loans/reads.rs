@@ -82,7 +82,7 @@ impl LockedRead {
             ..Wants::default()
         };
         keys_of(spec, args).for_each(|name| wants.add(name, true));
-        // Include the next entry's locks: that entry may be partly applied already.
+        // Wait for locks up to the next entry too, since that entry may be partly applied already.
         let upto = wants.all_here.then_some(applied.next());
         Self {
             age,
@@ -129,7 +129,7 @@ impl LoanDriver {
         std::mem::swap(&mut self.reads.now, &mut self.reads.before);
     }
 
-    /// Forgets the reads that no longer wait. Returns whether the queue has changed.
+    /// Forgets the reads that no longer wait for a lock. Returns whether the lock waiters need another scan.
     #[inline]
     pub(crate) fn end_reads(&mut self) -> bool {
         if !self.reads.before.is_empty() {
@@ -153,7 +153,8 @@ impl LoanDriver {
         let (spec, args) = (request.spec, request.args);
         let (keyspace, loans) = (at.state.keyspace(), at.state.keyspace().loans());
         if burst::is_shared(spec, args) {
-            // Reads of several clients, batched together, report locked keys themselves. Split a slow batch.
+            // A batch of several clients' reads checks for locked keys itself, so let it run. If it may be
+            // slow, have the front end resend its reads one by one.
             if !is_step(keyspace, spec, args, clients) {
                 return Checked::Free;
             }

@@ -31,7 +31,7 @@ pub(super) struct RoundTrips {
     trial: RemoteTrial,
     /// The encoded size of `trial`, cached because each scan of the waiting requests needs it.
     trial_bytes: usize,
-    /// The logical bytes of each key of `trial`.
+    /// The size in bytes of each key that the commands in `trial` use, with its value.
     sizes: BTreeMap<Name, u64>,
     /// Before the request's first run: how many older requests here need the same large key of another shard.
     rivals: u64,
@@ -63,7 +63,7 @@ impl RoundTrips {
         self.rivals = count.filter(|_| self.runs == 0).map_or(0, |count| *count);
     }
 
-    /// Adds this request to the count for its largest key in another shard.
+    /// Counts this request in `counts`, under the largest of the keys that it uses in other shards.
     pub(super) fn count_as_rival(&self, counts: &mut BTreeMap<Name, u64>) {
         if let Some(largest) = self.largest() {
             *counts.entry(largest.clone()).or_default() += 1;
@@ -85,8 +85,8 @@ impl Primary<'_> {
         large.retain(|name, _| !request.trips.has(name) && !request.large.contains_key(name));
         let (command, trips) = (Command::decode(&request.command), &mut request.trips);
         if trips.is_empty() {
-            // Fix the random seed for all reruns. Its last three digits are also the microseconds of `TIME`,
-            // to which each script of a pipelined batch adds one.
+            // Fix the random seed for all reruns of the request. The seed's last three decimal digits also
+            // serve as the microseconds of `TIME`, plus one for each script of a pipelined batch.
             let numbers = [
                 self.keyspace.clock().get(),
                 self.group.get(),
@@ -104,7 +104,7 @@ impl Primary<'_> {
         self.let_travel(request, |name| large.contains_key(name));
     }
 
-    /// Prepares the next round trip from the commands that a rolled-back run wanted to run in other shards.
+    /// Collects the commands that a rolled-back run wanted to run in other shards, to send them there next.
     pub(super) fn end_trip(&self, request: &mut Request, wants: &Wants) {
         if let Some(mut next) = RemoteTrial::of(wants) {
             request.trips.trial.fixed = next.fixed;

@@ -88,7 +88,7 @@ pub(super) struct Request {
     pub(super) deadline_tick: u64,
     pub(super) wants: Arc<Wants>,
     pub(super) large: LargeKeys,
-    /// The logical bytes of the values in `large`.
+    /// The total size in bytes of the values in `large`.
     pub(super) travelling_bytes: u64,
     pub(super) trips: RoundTrips,
     /// The slot of a very large value that was copied here. The shard manager may move that slot and the
@@ -118,7 +118,8 @@ pub(crate) struct WaitingRequests {
     pub(crate) unfinished: Vec<Unfinished>,
     pub(super) epochs: Epochs,
     guarded: Guarded,
-    /// For each large key of another shard, the requests seen so far in this scan whose largest key it is.
+    /// For each large key of another shard, how many requests in this scan of the queue have it as their
+    /// largest key. It limits how many use the key at a time.
     rivals: BTreeMap<Name, u64>,
     bytes: usize,
 }
@@ -244,9 +245,9 @@ impl WaitingRequests {
         self.epochs.refuse_overdue(env.now_tick, out);
     }
 
-    /// Starts a scan of the waiting requests, and returns the ages of those to visit. They include proposed
-    /// scripts, which may need their borrowed keys again, and proposed requests that still block younger
-    /// ones.
+    /// Starts a scan of the waiting requests, and returns the ages (queue positions) of those to visit. They
+    /// include proposed scripts, which may need their borrowed keys again, and proposed requests that still
+    /// block younger ones.
     pub(super) fn begin_pass(&mut self) -> impl Iterator<Item = Age> {
         self.guarded = Guarded::default();
         self.rivals.clear();
@@ -305,7 +306,8 @@ impl Primary<'_> {
             wants,
         } in std::mem::take(&mut requests.unfinished)
         {
-            // A cluster client may exceed the queue limit: it has at most one such request. Proxies retry.
+            // Requeue a rolled-back request only if the queue has room; a proxy retries otherwise. A cluster
+            // client is always queued, since it has at most one such request.
             let has_room = to.origin == Origin::Client || requests.len() < WAITING_REQUESTS_MAX / 2;
             let age = match (ages.get(&to.key()), command) {
                 (Some(age), _) => *age,
@@ -337,7 +339,8 @@ impl Primary<'_> {
         (self.work.requests, self.work.needs_pass) = (requests, true);
     }
 
-    /// Proposes a waiting request if it has all its keys, or refuses it. Returns the keys to reserve for it.
+    /// Proposes a waiting request if it has all its keys, or refuses it. Returns the keys that younger
+    /// requests must not take from it.
     pub(super) fn serve_request<'r>(
         &mut self,
         requests: &'r mut WaitingRequests,
@@ -421,7 +424,7 @@ impl Primary<'_> {
     }
 
     /// Asks to borrow a request's keys from other shards, and asks for its lent-out local keys back. Returns
-    /// what it still waits for, if anything. `Err` means a long wait, during which it must hold no keys.
+    /// any remaining obstacle. `Err` means a long wait, during which the request must hold no keys.
     fn gather(&mut self, request: &mut Request, age: Age) -> Result<Option<Obstacle>, Obstacle> {
         if self.is_leaving() || self.env.now_tick < request.not_before_tick {
             return Err(Obstacle::Move);
@@ -469,7 +472,8 @@ impl Primary<'_> {
             None => (&*request.wants, Vec::new()),
         };
         let (keys, questions) = (&wanted.keys, &wanted.questions);
-        // Borrow values known to be large separately, so that their shard still warns of other large values.
+        // Request values known to be large in a separate loan. That loan switches off the owner's warning
+        // about large values, which the other keys still need.
         let (mut missing, mut remote) = (BTreeMap::<(GroupId, bool), Vec<_>>::new(), Vec::new());
         for (name, needs_value) in keys {
             if self.keyspace.serves(name) {
@@ -540,7 +544,8 @@ impl Primary<'_> {
         id
     }
 
-    /// Adds a request to the next log entry. If its commands failed at another shard, borrows the values.
+    /// Adds a request to the next log entry. If the commands that it sent to another shard have failed,
+    /// returns `None`, and the request borrows their values instead.
     fn run(&mut self, request: &mut Request, age: Age) -> Option<BatchNumber> {
         let (mut trials, tried) = if let Some(planned) = request.planned.take() {
             (planned.trials, Some(Some(planned.command)))

@@ -96,9 +96,9 @@ impl OutgoingStream {
         is_late && self.is_reachable(now_tick) && self.slots.contains(slot)
     }
 
-    /// Returns whether the next chunk is rate-limited as background work. The first pass (all data) is. So is
-    /// the second (the changes since) while it is far smaller, or it would be a load spike. Later passes are
-    /// not, or they would never shrink.
+    /// Returns whether the move's next chunk is rate-limited. The first pass, which sends all data, is. The
+    /// second, which sends the changes made meanwhile, is limited only while it is far smaller than the
+    /// first, to avoid a load spike. Later passes are never limited, or they would not shrink.
     fn yields(&self) -> bool {
         let before = self.sent_bytes.saturating_sub(self.pass_bytes as u64);
         let has_time = MOVE_SEAL_BYTES as u64..before / MOVE_SHRINKING;
@@ -136,9 +136,10 @@ impl OutgoingStream {
     fn may_seal(&self, now_tick: u64) -> bool {
         let is_small = self.pass_bytes <= MOVE_SEAL_BYTES
             && self.unconfirmed.len() * MOVE_CHUNK_BYTES <= MOVE_SEAL_BYTES;
-        // The changes must have been taken recently, or many more may have accumulated since.
+        // The last pass over changed keys must be recent, or many more changes may have accumulated since.
         let is_fresh = now_tick - self.pass_tick <= MOVE_CONTACT_TICKS;
-        // Require an acknowledged chunk of this feature level: a target below it answers but stores nothing.
+        // The target must have acknowledged a chunk of the current feature level. A target with a lower level
+        // answers messages, but stores no chunks.
         let is_staging = self.next - self.unconfirmed.len() as u64 > self.level_from;
         let is_there = is_staging && self.is_reachable(now_tick);
         self.passes > 0 && self.is_pass_over() && is_small && is_fresh && is_there
@@ -354,7 +355,7 @@ impl Mover<'_> {
         let (mut room, level) = (0, keyspace.level());
         for (slot, bytes) in keyspace.memory_by_slot(&out.slots) {
             room += bytes;
-            // Guess whether an element is huge: the mean key size is large, or the move was restarted.
+            // Guess whether the slot has a huge element: its mean key size is large, or the move restarted.
             source.may_stall |= bytes > VALUE_BYTES_MAX as u64
                 && (out.attempt > 1
                     || bytes / keyspace.table().slot_len(slot).max(1) > VALUE_BYTES_MAX as u64 / 8);
@@ -383,7 +384,8 @@ impl Mover<'_> {
             && (somebody_waits || self.moving.bandwidth.has_room() && source.fits(self.background))
         {
             if source.is_pass_over() {
-                // Send newer changes only once the previous ones are acknowledged, and too many to finish.
+                // Start another pass over changed keys only if the last one is acknowledged, and the move
+                // cannot enter its final phase yet.
                 let has_arrived =
                     source.unconfirmed.is_empty() && source.is_reachable(self.env.now_tick);
                 let is_worth_it = has_arrived && !source.may_seal(self.env.now_tick);
