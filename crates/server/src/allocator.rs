@@ -41,11 +41,11 @@ const PURGE_DELAY: mi_option_t = 15;
 const PURGE_DELAY_MS: c_long = 86_400_000;
 /// The mimalloc option `mi_option_arena_max_object_size`, which the bindings do not name.
 const ARENA_OBJECT_MAX: mi_option_t = 45;
-/// Larger blocks get their own mapping, which returns to the system when they are freed. So a long reply that
-/// reserves more than it fills does not pin freed memory.
+/// Allocations above this size get their own memory mapping, which returns to the system when they are freed.
+/// So a long reply that reserves more memory than it fills does not keep freed memory resident.
 const ARENA_OBJECT_KIB_MAX: c_long = 64 << 10;
-/// The memory overhead (resident bytes that are not data) is its minimum over the last one or two periods of
-/// this length, which hides short peaks.
+/// The memory overhead (resident bytes that are not data) is reported as its minimum over the last one or two
+/// periods of this many seconds, so that short peaks do not count.
 const OVERHEAD_SECONDS: u32 = 5;
 /// Added to the measured memory overhead, to cover the binary's code, the kernel's buffers, and freed memory
 /// that has not been returned to the system yet.
@@ -59,7 +59,8 @@ const BUSY_COMMANDS: u64 = 100;
 /// A node counts as idle after this many quiet seconds. The kernel takes minutes to rebuild huge pages, so a
 /// shorter pause between two bursts of writes must not count.
 const REST_SECONDS: u32 = 300;
-/// After this many quiet seconds, the process keeps only its data plus an eighth, plus `PAUSE_SLACK_BYTES`.
+/// After this many seconds of little traffic, free memory is returned to the system if the process is larger
+/// than its data plus an eighth, plus `PAUSE_SLACK_BYTES`.
 const PAUSE_SECONDS: u32 = 2;
 const PAUSE_SLACK_BYTES: u64 = 24 << 20;
 /// At this percentage of the available memory, the process returns all free memory to the system. At
@@ -68,7 +69,7 @@ const TIGHT_PERCENT: u64 = 75;
 const EXHAUSTED_PERCENT: u64 = 88;
 /// An upper bound on the rate at which a process's memory grows.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
-/// How much a process can grow before the memory thread gets to run on a busy core.
+/// How much the process can grow while the thread that watches its memory waits for a busy core (250 ms).
 const OUTRUN_BYTES: u64 = 250 * GROWTH_BYTES_PER_MS;
 
 /// The event loop's latest report of its activity and its data size.
@@ -129,8 +130,8 @@ impl Allocator {
             let mut overhead = Overhead::default();
             while let Some(told) = told.upgrade() {
                 let demand = *lock(&told);
-                // Reading the usage allocates, which matters: mimalloc ignores a thread that has never
-                // allocated.
+                // `usage::now` allocates, and this thread must have allocated before it calls `collect`:
+                // mimalloc otherwise ignores the call.
                 if policy.gives_back(demand, usage::now().memory_bytes) {
                     collect(true);
                 }
@@ -185,7 +186,7 @@ impl Allocator {
     }
 }
 
-/// Turns huge pages off in a small process, unless the operator has chosen. Call it before any thread starts.
+/// Disables huge pages if memory is small and `MIMALLOC_ALLOW_THP` is unset. Call it before threads start.
 pub(crate) fn choose_page_size(nodes_here: u32) {
     if memory::of_process(nodes_here) < HUGE_PAGES_BYTES_MIN
         && std::env::var_os("MIMALLOC_ALLOW_THP").is_none()
@@ -257,7 +258,7 @@ impl Overhead {
         self.current = Some(self.current.map_or(bytes, |least| least.min(bytes)));
     }
 
-    /// Closes the current second's measurement, and returns the resident bytes that are not data.
+    /// Returns the recent minimum of the resident bytes that are not data. Call it once a second.
     fn end_second(&mut self) -> u64 {
         let least = self.before.into_iter().chain(self.current).min();
         self.seconds += 1;

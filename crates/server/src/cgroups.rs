@@ -45,7 +45,7 @@ fn number(text: &str) -> Option<u64> {
     text.trim().parse().ok()
 }
 
-/// The lowest `limit` among the directories of the process's groups for a controller, and their parents.
+/// Returns the lowest `limit` among this process's cgroups for `controller`, and all their ancestors.
 fn narrowest(
     controller: &str,
     read: Read<'_>,

@@ -67,7 +67,7 @@ pub struct Settings {
     pub password: Option<String>,
     /// The secret of the cluster, if the operator chose it.
     pub secret: Option<Secret>,
-    /// Whether a router must prove the secret.
+    /// True if routers must authenticate with the cluster's secret, and the password is not enough.
     pub links_need_secret: bool,
     /// The file from which the secret was read.
     pub secret_file: Option<PathBuf>,
@@ -85,7 +85,7 @@ pub struct Settings {
     pub threads_on_demand: bool,
     /// The memory limit for data, in bytes; `None` for no limit.
     pub max_memory: Option<u64>,
-    /// Which keys are evicted at that limit.
+    /// The eviction policies, which decide which keys are evicted when `max_memory` is reached.
     pub policies: kvorum_front::policy::Policies,
     /// For each database with local reads, how stale those reads may be.
     pub staleness: kvorum_front::Staleness,

@@ -57,7 +57,8 @@ impl Cpu {
     }
 }
 
-/// Computes capacity and usage. `cores` is as `std` reports it: the quota's whole cores at most, 1 at least.
+/// Computes the CPU time that the event loop may use, and how much it has used. `cores` comes from
+/// `available_parallelism`, which rounds a cgroup quota down to whole cores, but not below 1.
 fn time_of(
     elapsed: Duration,
     loop_us: u64,

@@ -60,7 +60,7 @@ pub(crate) async fn require_login(request: Request, next: Next) -> Response {
     (StatusCode::UNAUTHORIZED, CHALLENGE, NEEDS_LOGIN).into_response()
 }
 
-/// Whether the caller of a page may see parts of keys and values.
+/// Whether the sender of an HTTP request may see data from keys and values in the response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Caller {
     /// The caller has logged in or proved the secret, or no password is set.

@@ -130,8 +130,8 @@ pub fn run(parts: Parts) -> io::Result<End> {
         let end = run_driver(async move { driven.drive().await }).await?;
         io::Result::Ok((end, event_loop))
     });
-    // Dropping the tasks closes their sockets. Do it only now, so that no peer sees a close before this
-    // process knows how the loop has ended.
+    // Dropping the runtime's tasks closes their sockets. Do it only after the loop has returned its result,
+    // so that no peer sees a connection close before this process knows why it is exiting.
     runtime.shutdown_background();
     let (end, event_loop) = end?;
     let core = &mut *event_loop.core();
@@ -295,7 +295,7 @@ impl Core {
         while let Ok(mail) = self.mail.try_recv() {
             self.take(mail);
             if self.end.is_some() {
-                // After a failed sync, no pending output may be sent, even if it looks harmless.
+                // Return without sending the pending output: after a failed fsync, nothing may be sent.
                 return self.end.take();
             }
         }
@@ -416,7 +416,7 @@ impl Core {
     /// Performs the I/O that the node has requested, in order. Returns true if that caused new events, after
     /// which the node needs another `EndOfTurn` event.
     fn carry_out_all(&mut self, event_loop: &Rc<EventLoop>) -> bool {
-        // Writes are answered only after a sync, so any reply in an iteration without one is for a read.
+        // Writes are answered only after a log sync, so replies in an iteration without one are for reads.
         let answers = self
             .sockets
             .effects

@@ -60,20 +60,20 @@ pub struct Plan {
     /// logs keep the original's id, `cluster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<u64>,
-    /// The key of the keyspace's hash, in hexadecimal digits.
+    /// The secret key of the hash function for the keyspace's hash tables, in hexadecimal digits.
     pub hash_key: String,
     pub members: Vec<PlannedNode>,
     pub manager: Vec<PlannedReplica>,
-    /// Its shards; each is one group.
+    /// The cluster's initial shards. Each is one Raft group.
     pub shards: Vec<PlannedShard>,
     /// True if the cluster was created with `--shards auto`. The shard manager has the current setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub grows: bool,
-    /// True if the limits on concurrent slot moves and new replicas initially count per node, as from 0.4.0
-    /// on. This is recorded because a shard manager replica may replay its log from the initial settings.
+    /// True if the limits on concurrent slot moves and new replicas initially count per node, as in clusters
+    /// created by 0.4.0 or later. A shard manager replica needs the initial settings to replay its log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub limits_per_node: bool,
-    /// Whether it balances by load from the start, as from 0.5.0 on.
+    /// True if load balancing is on from the cluster's creation, as in clusters created by 0.5.0 or later.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub balances: bool,
 }
@@ -181,7 +181,7 @@ impl Shape {
 /// The nodes of a new cluster, in an order in which neighbours have different zones and hosts.
 type Ring<'a> = [(u64, &'a founding::Addresses)];
 
-/// Places `count` replicas on the nodes from position `place` of the ring on, with ascending ids.
+/// Places `count` replicas on the nodes in `ring`, starting at index `place`. Their ids begin at `first_id`.
 fn replicas_from(
     ring: &Ring<'_>,
     place: usize,
@@ -212,8 +212,8 @@ impl Plan {
             .map(|node| node.to_cluster().unwrap_or_default())
             .collect();
         let ring = founding::far_apart((1..).zip(&places).collect(), places.len());
-        // All first nodes must begin with the same state. A node without a host name may run a version before
-        // 0.5.0, which would drop all host names from the plan. So omit them: nodes report theirs later.
+        // All founding nodes must start from the same plan. A node without a host name may run a version
+        // before 0.5.0, which drops all host names from the plan. So omit them: nodes report theirs later.
         if nodes.iter().any(|node| node.host.is_none()) {
             for node in &mut nodes {
                 node.host = None;
@@ -385,7 +385,7 @@ pub struct Manifest {
     pub log_begun: bool,
     /// This node's id in the plan.
     pub node: u64,
-    /// Mixed into the log's checksums, so that another directory's segments are not mistaken for its own.
+    /// A salt for the log's checksums, so that log segments from another data directory fail the check.
     pub log_salt: u64,
     /// The cluster's secret, 64 hexadecimal digits.
     pub secret: String,

@@ -36,8 +36,8 @@ impl std::fmt::Debug for Line {
 }
 
 impl Logs {
-    /// Starts the thread and makes it the process's destination for `tracing`. To be called once;
-    /// a second call leaves the first in place.
+    /// Starts the thread that writes log lines, and sends all `tracing` output of the process to it. Call it
+    /// once: a second call leaves the first thread in use.
     ///
     /// # Errors
     /// If no thread can be started.

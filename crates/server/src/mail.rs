@@ -17,16 +17,16 @@ const MAILBOX_LEN: usize = 4096;
 #[derive(Debug)]
 pub enum Mail {
     Disk(DiskReport),
-    /// Commands that another thread has finished applying, with that thread's number if it takes more work.
+    /// A batch of commands that another thread has applied, with that thread's index if it can be reused.
     LongStep(Box<kvorum_node::LongStep>, Option<usize>),
     Control(Control),
     /// Publish the status now instead of at the next second.
     Publish,
-    /// See [`kvorum_node::Event::MemoryExhausted`].
+    /// True if the process has used nearly all the memory that the system allows it.
     MemoryExhausted(bool),
-    /// See [`kvorum_node::Event::Compact`].
+    /// The process's memory is fragmented, so the node should compact its data.
     Compact,
-    /// See [`kvorum_node::Event::MemoryOverhead`].
+    /// The bytes of memory that the process needs besides its data, not counting short peaks.
     MemoryOverhead(u64),
     /// Redis commands that the control thread wants run.
     Pipeline(Pipeline),
@@ -45,22 +45,22 @@ impl std::fmt::Debug for Inspection {
 /// A disk thread's report of finished or failed work.
 #[derive(Debug)]
 pub enum DiskReport {
-    /// Every batch up to this one is durable.
+    /// Every log batch up to this one is durable.
     Synced(BatchSeq),
-    /// The disk is too full for this batch; `Synced` follows once there is space.
+    /// The disk is too full for this log batch; `Synced` follows once there is space.
     NoRoom(BatchSeq),
     /// The free disk space for this node, in bytes.
     Space(u64),
-    /// The segment's file is there and durable.
+    /// The file of this log segment has been created and is durable.
     SegmentReady(SegmentId),
-    /// There is no room for the segment's file.
+    /// The disk has no room for the file of this log segment.
     SegmentRefused(SegmentId),
     /// A snapshot file is durable and verified, or has failed.
     SnapshotStored {
         group: GroupId,
         /// The snapshot's number in its group.
         number: u64,
-        /// The file's size in bytes.
+        /// The size of the snapshot file in bytes, or why it could not be stored.
         result: Result<u64, String>,
     },
     /// A chunk of an incoming snapshot file is written, and its buffer is freed.
@@ -71,7 +71,7 @@ pub enum DiskReport {
     },
     /// A read of old log entries has finished or failed.
     LogRead(Box<kvorum_node::log::LogRead>),
-    /// The cache files of an index were read.
+    /// The cache files of a search index have been read from the disk.
     GraphsLoaded(Box<kvorum_node::graph_files::LoadedGraphs>),
     /// The load of a shard's state has finished or failed.
     StateLoaded {

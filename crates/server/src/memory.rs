@@ -27,14 +27,14 @@ pub(crate) fn share(nodes_here: u32) -> Option<u64> {
     Some(part(available()?, nodes_here))
 }
 
-/// Returns the memory for one whole process, if `nodes_here` nodes share the machine. Each gets a minimum.
+/// Returns one process's equal share of the machine's memory among `nodes_here` nodes, with a lower bound.
 pub(crate) fn of_process(nodes_here: u32) -> u64 {
     available().map_or(u64::MAX, |bytes| {
         (bytes / u64::from(nodes_here)).max(bytes.min(2 * BASE_BYTES))
     })
 }
 
-/// See [`kvorum_node::Config::buffer_bytes`].
+/// Returns a node's byte limit for each kind of buffer: see [`kvorum_node::Config::buffer_bytes`].
 pub(crate) fn buffer_bytes(nodes_here: u32) -> u64 {
     available().map_or(u64::MAX, |bytes| {
         bytes / u64::from(nodes_here) / BUFFER_DIVISOR

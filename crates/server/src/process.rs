@@ -179,7 +179,7 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
         let (dir, http) = (shared.dir.display(), shared.settings.http);
         tracing::info!("{dir} is a new node: waiting for `kvorum ctl init --nodes {http},...`");
     }
-    // The sender lives as long as `shared`, which the control thread keeps.
+    // Wait until this node is a member of a cluster. `shared` holds the sender, so the channel stays open.
     let member = starts
         .recv()
         .map_err(|_| "the control thread has ended".to_owned())?;
@@ -221,8 +221,8 @@ impl Ports {
     }
 }
 
-/// Installs the process's secret, and checks it against the directory. Refuses to listen beyond loopback
-/// without one: anyone who reaches the peer port and knows the secret counts as a peer.
+/// Installs the cluster's secret, and checks `--secret-file` against the data directory. Without a secret,
+/// refuses to listen beyond loopback: only the secret keeps strangers from posing as peers.
 fn check_secret(settings: &Settings, manifest: Option<&Manifest>) -> Result<(), String> {
     let own = manifest
         .map(|manifest| Secrets::load(&settings.dir, manifest))
@@ -417,7 +417,7 @@ fn sentinel_config(
     })
 }
 
-/// Reads the directory, and starts the threads that write it.
+/// Recovers the node's state from its data directory, and starts the disk threads.
 fn recover(
     shared: &Shared,
     manifest: &Manifest,

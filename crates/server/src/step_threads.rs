@@ -23,7 +23,7 @@ pub(crate) struct StepThreads {
     /// The batches of commands that wait for a thread: at most one for each shard.
     waiting: VecDeque<Box<LongStep>>,
     mailbox: Mailbox,
-    /// The memory that the process may have.
+    /// The bytes of memory that the whole process may use.
     available_bytes: u64,
 }
 
@@ -60,8 +60,8 @@ impl StepThreads {
         self.maybe_hand_out();
     }
 
-    /// Replaces the idle threads, to free their memory. A thread owns pages of the allocator, and releases
-    /// those that others have emptied only when it allocates or ends.
+    /// Replaces the idle threads by new ones, to free their memory. Each thread has its own mimalloc pages,
+    /// and releases those whose blocks other threads have freed only when it allocates or exits.
     pub(crate) fn replace_idle(&mut self) {
         for &number in &self.idle {
             // If no thread can be started, the old one stays.

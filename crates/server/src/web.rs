@@ -149,12 +149,12 @@ async fn make_room(visits: &mut Vec<Visit>) {
     if let Some((_, at)) = waiting.min() {
         let visit = visits.swap_remove(at);
         visit.task.abort();
-        // The descriptor is free when the task has ended.
+        // Wait for the aborted task, since only then is its socket's file descriptor closed.
         let _ = visit.task.await;
     }
 }
 
-/// The state of a connection that its requests need.
+/// The state of one HTTP connection that the handlers of its requests need.
 #[derive(Clone)]
 struct Visitor {
     from: SocketAddr,
@@ -249,7 +249,7 @@ impl Drop for Work {
     }
 }
 
-/// A response body that keeps its request in progress until it is dropped.
+/// A response body. Until it is dropped, its request counts against the limit on concurrent requests.
 struct Answer {
     body: Body,
     _work: Work,

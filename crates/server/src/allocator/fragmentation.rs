@@ -33,7 +33,7 @@ pub(super) struct Sample {
 pub(super) struct Fragmentation {
     /// The memory figures at the start of the running compaction.
     began: Option<Sample>,
-    /// The excess memory that compaction is known not to reduce.
+    /// The excess resident memory that the last compaction failed to free. It does not trigger another one.
     futile_bytes: u64,
     /// For how many seconds in a row the process has been too large.
     excess_seconds: u32,
@@ -97,7 +97,7 @@ impl Fragmentation {
 
     fn end_pass(&mut self, began: Sample, now: Sample) {
         self.began = None;
-        // If the compaction skipped data shared with a snapshot, that snapshot may explain the excess.
+        // Record the size only after a full compaction. A partial one skipped data that a snapshot shares.
         if !now.compactions.was_partial {
             self.spread_bytes = self.spread_bytes.max(began.resident_bytes);
         }
@@ -106,7 +106,7 @@ impl Fragmentation {
         } else if now.compactions.was_partial {
             self.retries += 1;
         } else {
-            // Use the excess at the start: keys deleted during the compaction may have left new holes.
+            // Record the excess from before the compaction: deletions during it may have added fragmentation.
             self.futile_bytes = began.excess_bytes();
         }
     }

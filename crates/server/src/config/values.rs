@@ -209,7 +209,7 @@ macro_rules! words {
 words!(
     /// Which thread syncs the log.
     SyncMode {
-        /// The node chooses for each batch.
+        /// The node chooses for each log batch between the event loop and the helper thread.
         Auto = "auto",
         /// Always on the helper thread.
         Helper = "helper",

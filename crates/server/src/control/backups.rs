@@ -56,7 +56,7 @@ pub struct Schedule {
     pub every: Duration,
     /// Which old backups are retained.
     pub keep: Retention,
-    /// The interval at which the journal takes a mark and writes a batch, if there is a journal.
+    /// The interval at which the journal (the backup change log) stores new changes; `None` if it is off.
     pub journal_every: Option<Duration>,
 }
 
@@ -79,7 +79,7 @@ impl Backups {
     #[must_use]
     pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
         let (mut record, schedule) = (Record::of(catalog), shared.settings.backups.as_ref());
-        // A backup that could not reach the cluster could not record its failure there.
+        // Add this node's own last failure: if the cluster was unreachable, the failure is not in `record`.
         let good_ms = record.last.as_ref().map(|last| last.moment_ms);
         let good_ms = good_ms.filter(|ms| !is_in_future(*ms, unix_ms()));
         let own = lock(&shared.backup_failure).clone();
@@ -148,7 +148,7 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
 }
 
 fn follow(shared: &Shared, schedule: &Schedule) {
-    // The cluster may never record a backup's outcome, so this node also times the pauses itself.
+    // Time the pauses between backups locally too, in case the cluster fails to record a backup's outcome.
     let (mut scheduled_pause, mut repair_pause) = (Duration::ZERO, Duration::ZERO);
     let (mut ended, mut audit_due) = (Instant::now(), Instant::now() + AUDIT_PAUSE_MIN);
     let mut has_loss = false;

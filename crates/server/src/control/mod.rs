@@ -98,7 +98,7 @@ pub struct Shared {
     readers: Permits,
     orders: Mutex<Orders>,
     started: Sender<Manifest>,
-    /// The shutdown state: the first request wins.
+    /// Whether a shutdown has been requested, and the mailbox through which the event loop is told.
     stop: Mutex<StopState>,
 }
 
@@ -297,7 +297,7 @@ impl Shared {
 enum Asked {
     /// The event loop will transfer its primaries and exit.
     Passed,
-    /// No event loop runs, so there are no primaries to transfer.
+    /// No event loop runs, so the node leads no shard, and has no leadership to hand over before it exits.
     NothingRuns,
     Again,
 }

@@ -22,8 +22,8 @@ use super::{Shared, lock};
 
 /// How long a standby pauses its replication after `kvorum ctl` has taken control of it.
 const YIELD: Duration = Duration::from_secs(3);
-/// The pause between two test writes to the backup location doubles up to this; a sixth of it while they
-/// fail.
+/// The longest pause between a standby's test writes to its backup location. The pause doubles up to this, or
+/// up to a sixth of this while the writes fail.
 const TEST_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The key under which `CONFIG SET maxmemory` is stored in the cluster's replicated settings.
 const MAX_MEMORY_ROW: &[u8] = b"smaxmemory";
@@ -57,7 +57,7 @@ pub(crate) enum Role {
 #[derive(Default, Debug)]
 pub(crate) struct Observed {
     pub(crate) role: Role,
-    /// The catalog's `first_session` when the role began. Only used to detect a promotion, which raises it.
+    /// The lowest valid client session number when the role began. A rise shows that a standby was promoted.
     first_session: u64,
     is_paused: bool,
     backup_failure: Option<String>,
@@ -74,7 +74,7 @@ impl Standby {
         let row = catalog.rows().get(MAX_MEMORY_ROW);
         let set_bytes = row.and_then(|row| str::from_utf8(row).ok()?.parse().ok());
         Some(Self {
-            // The source's clock may be ahead, so the lag is at least the time since the last progress.
+            // Report at least the time since replication last advanced: the source's clock may be ahead.
             lag_ms: age_of(follower.moment_ms).map(|ms| ms.max(shared.follower.unchanged_ms())),
             follower,
             memory_max_bytes: Some(set_bytes.or(shared.settings.max_memory).unwrap_or(0)),

@@ -39,8 +39,8 @@ use notes::{LastNote, Notes};
 /// The file of a data directory with its [`Record`]s, as a JSON array. Most directories have none.
 const FILE: &str = "crashes.json";
 
-/// The crash detection also records the commands of this many entries after the end of the recovered log: an
-/// entry can crash a node before the node has logged it.
+/// After a start, each command is noted in a file before it runs, to find one that crashes the node. This
+/// goes on for this many entries past the recovered log's end: an entry can crash a node before it is logged.
 const ENTRIES_BEYOND: u64 = 64;
 
 /// A Redis command during which a node has crashed.
@@ -50,7 +50,7 @@ pub struct Crash {
     /// The index of the command's log entry.
     pub entry: u64,
     pub term: u64,
-    /// The command's offset in the entry's payload.
+    /// The command's byte offset in the payload of its log entry.
     pub offset: u32,
     /// The command's name and first keys, as printable text.
     pub command: String,
@@ -78,7 +78,7 @@ pub enum Stage {
 pub struct Record {
     #[serde(flatten)]
     pub crash: Crash,
-    /// The replica that decided. A later replica of the same shard on this node is not paused.
+    /// The replica that this record applies to. A later replica of the shard on this node is not paused.
     pub replica: u64,
     pub stage: Stage,
     /// The time of the decision, in RFC 3339.
@@ -173,8 +173,8 @@ impl Records {
                 _ if crash.shard != group.get() => true,
                 _ if *replica != found.replica.get() => false,
                 Stage::Suspect => *note == LastNote::Replaying || found.commit.get() < crash.entry,
-                // Keep a promise even if a snapshot covers the entry: the log may not have synced that
-                // snapshot yet.
+                // Keep a promise to skip the command even if a snapshot covers its entry: the log's reference
+                // to that snapshot may not be durable yet.
                 Stage::Promised => true,
                 Stage::Paused => found.snapshot.index.get() < crash.entry,
             },
@@ -196,8 +196,8 @@ pub(crate) fn begin(
     for (group, found) in recovered.iter().flat_map(|recovered| &recovered.groups) {
         let note = notes::read(dir, *group);
         records.follow(*group, found, &note);
-        // Note only commands after the commit index, unless the replay crashed: noting all would slow
-        // restarts.
+        // To find a command that crashes, each is noted in a file before it runs. That is slow, so leave
+        // committed entries out, unless the last crash was during their replay.
         let first = if note == LastNote::Replaying {
             Index::ZERO
         } else {

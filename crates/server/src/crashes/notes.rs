@@ -130,7 +130,7 @@ impl Recorder for Notes {
             command: "an unknown command".to_owned(),
             ..Crash::default()
         };
-        // Write the note first: decoding the command may itself crash.
+        // Note the command's log position before decoding its name and keys, which may itself crash.
         self.write(position.group, Some(&crash));
         if self.suspects.contains(&position) {
             let description = Description::of(logged);

@@ -65,7 +65,7 @@ pub struct Bulk {
     /// The channels of the incoming files. A thread whose channel closes before the last chunk removes its
     /// file.
     arriving: BTreeMap<(GroupId, u64), Sender<Chunk>>,
-    /// The number of each group's newest local snapshot, and the token that keeps its job running.
+    /// For each group, the number of its newest local snapshot, and an `Arc` whose drop cancels the write.
     wanted: BTreeMap<GroupId, (u64, Arc<()>)>,
     worker: Worker,
 }
@@ -118,8 +118,8 @@ impl Bulk {
         self.worker.writing.load(Ordering::Relaxed) > 0
     }
 
-    /// Limits snapshot files to `rate` bytes a second; `None` for no limit. `bandwidth` replaces the
-    /// bandwidth of the settings.
+    /// Sets the write rate limits in bytes a second. `rate` is the disk bandwidth that clients leave unused,
+    /// or `None` for no limit. `bandwidth`, if given, overrides `--snapshot-bandwidth`.
     pub(crate) fn grant(&self, rate: Option<u64>, bandwidth: Option<u64>) {
         self.worker.limits.grant(rate, bandwidth);
     }
@@ -186,10 +186,10 @@ fn start_removals(
         for (group, number) in queue {
             let path = path_of(&dir, group, number);
             let bytes = path.metadata().map_or(0, |metadata| metadata.len());
-            // A file that cannot be removed takes room and does no harm.
+            // A failure is only logged: a leftover snapshot file wastes disk space, but does no harm.
             match remover.remove(&path) {
                 Ok(()) => faults.give_room(bytes),
-                // An unwanted snapshot is dropped whether or not it could be written.
+                // The file may not exist: removal is also requested for snapshots whose write failed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => tracing::warn!("cannot remove {}: {error}", path.display()),
             }
@@ -391,7 +391,8 @@ impl Worker {
         loop {
             let asked = Instant::now();
             let Some(chunk) = chunks()? else { break };
-            // Time spent encoding a chunk counts as work; time spent waiting for the primary does not.
+            // The pauses depend on the time spent working. Encoding a chunk of a local snapshot counts as
+            // work; waiting for a chunk from the primary does not.
             let begin = if self.yields { asked } else { Instant::now() };
             if chunk.is_empty() {
                 pace.give_way(READ_BYTES as u64 / READ_PER_WRITTEN, begin.elapsed());
@@ -417,7 +418,7 @@ impl Worker {
         pace.give_way(unsynced, took);
         file.set_len(bytes)?;
         file.sync_all()?;
-        // Otherwise the read-back could find the last page in the cache, and not check it on the disk.
+        // Evict the file from the page cache, so that `read_back` checks even its last page on the disk.
         uncache(&file, bytes.next_multiple_of(PAGE_BYTES as u64));
         Ok((bytes, crc))
     }
@@ -429,7 +430,7 @@ impl Worker {
 
 /// Reads the file back from the disk, bypassing the page cache, and checks its length and CRC.
 fn read_back(path: &Path, bytes: u64, crc: u32, mut pace: Pace<'_>) -> io::Result<()> {
-    // If the file system serves the read from memory anyway, the check is weaker but not wrong.
+    // Some file systems cannot bypass their cache. The check then misses faults of the disk itself.
     let (mut file, mut buffer) = (Reading::open(path)?, Aligned::default());
     let (mut read, mut read_crc) = (0, crc32c(b""));
     loop {

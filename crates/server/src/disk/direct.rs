@@ -82,7 +82,7 @@ impl Reading {
     fn read(&mut self, pages: &mut [u8]) -> io::Result<usize> {
         let mut read = |file| retry_on_intr(|| pread(file, &mut *pages, self.offset));
         let len = match self.direct.as_ref().map(&mut read) {
-            // Direct I/O also fails after a read that ended within a page.
+            // Fall back to a normal read. Direct I/O also gives EINVAL if the offset is not page-aligned.
             None | Some(Err(Errno::INVAL)) => read(&self.file)?,
             Some(len) => len?,
         };
@@ -115,7 +115,7 @@ pub(super) fn read_range<'a>(
     Ok(pages.get(start..end.min(len)).unwrap_or_default())
 }
 
-/// Advises the system to drop the first bytes of a file from its cache.
+/// Advises the kernel to drop the first `bytes` bytes of a file from the page cache.
 #[cfg(target_os = "linux")]
 pub(super) fn uncache(file: &File, bytes: u64) {
     use rustix::fs::{Advice, fadvise};

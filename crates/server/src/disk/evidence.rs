@@ -15,7 +15,7 @@ use super::replace_file;
 
 const EVIDENCE_FILE: &str = "EVIDENCE";
 
-/// How long an exiting process waits for the last write of the file. The disk may hang.
+/// How long an exiting process waits for the last write of the file `EVIDENCE`, in case the disk hangs.
 const LAST_WRITE: Duration = Duration::from_secs(2);
 
 pub(super) fn load(dir: &Path) -> Evidence {
@@ -30,11 +30,11 @@ pub(super) fn load(dir: &Path) -> Evidence {
     Evidence::default()
 }
 
-/// Writes the file on a thread of its own.
+/// The handle on the thread that writes the file `EVIDENCE`: how far each node has synced its log.
 #[derive(Debug)]
 pub(crate) struct Keeper {
     files: Option<Sender<Bytes>>,
-    /// Closes when the thread ends.
+    /// A channel that disconnects when the writing thread exits.
     ended: Receiver<()>,
 }
 
@@ -63,7 +63,7 @@ impl Keeper {
         }
     }
 
-    /// Waits until the last file is written.
+    /// Waits, for at most `LAST_WRITE`, until the last queued version of the file `EVIDENCE` is written.
     pub(crate) fn finish(&mut self) {
         self.files = None;
         let _ = self.ended.recv_timeout(LAST_WRITE);

@@ -21,7 +21,7 @@ const IS_ENABLED: bool = cfg!(any(test, debug_assertions));
 #[derive(Clone, Default, Debug)]
 pub struct Faults {
     file: Option<Arc<PathBuf>>,
-    /// The simulated free space. It is negative while the fault file's `more-disk-bytes` is in use.
+    /// The simulated free disk space. It can go negative if a test grants extra space by `more-disk-bytes`.
     room: Option<Arc<AtomicI64>>,
 }
 

@@ -16,8 +16,8 @@ use super::startup::{is_unneeded, load_snapshots};
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::threads::spawn;
 
-/// The loading thread's nice value, which gives it a quarter of a CPU beside a busy thread. With less, the
-/// entries that arrive meanwhile would fill the memory.
+/// The nice value of the thread that loads shards in the background: a quarter of a CPU if it competes with a
+/// busy thread. With less, the log entries that arrive during the load would fill the memory.
 const NICENESS: i32 = 5;
 
 /// The shard states to load in the background.
@@ -28,7 +28,7 @@ pub struct LateLoad {
     /// The log's segments at the time when the load was requested.
     segments: Vec<(SegmentId, PathBuf)>,
     snapshot_dir: PathBuf,
-    /// Older snapshot files of these groups. Only loading shows whether an incremental snapshot needs one.
+    /// The shards' older snapshot files. Only loading shows if one is the base of an incremental snapshot.
     stale_snapshots: Vec<(GroupId, u64)>,
 }
 

@@ -92,7 +92,7 @@ pub struct Disk {
     files: Arc<SegmentFiles>,
     snapshot_dir: PathBuf,
     mailbox: Mailbox,
-    /// The batches that the log thread has been given, and has not reported as durable yet.
+    /// The number of log batches that were passed to the log thread, and are not yet reported as durable.
     outstanding: u64,
 }
 
@@ -207,8 +207,9 @@ impl Disk {
         }
     }
 
-    /// Has the manifest record this feature level durably before the next log batch is written. A snapshot of
-    /// that level may be stored earlier: no binary reads it before the log refers to it.
+    /// Has the log writer store this feature level in the manifest before the next log batch, so that older
+    /// binaries refuse the directory. A snapshot may use the level earlier: it is not read until the log
+    /// names it.
     pub fn raise_level(&self, level: u32) {
         self.writer.raise_level(level);
     }
@@ -217,12 +218,12 @@ impl Disk {
         let _ = self.graphs.send(job);
     }
 
-    /// Notes that clients were answered without waiting for the disk.
+    /// Tells the sync policy that this loop iteration answered reads, which an inline fsync would delay.
     pub fn saw_reads(&mut self) {
         self.policy.saw_reads();
     }
 
-    /// Notes that the log thread reported one batch.
+    /// Records that the log thread has reported one more log batch as durable.
     pub fn reported(&mut self) {
         self.outstanding -= 1;
         self.observe();
@@ -234,17 +235,17 @@ impl Disk {
         }
     }
 
-    /// Has the segment's file created. A `DiskReport` follows.
+    /// Asks a background thread to create the file of a log segment. A `DiskReport` follows.
     pub fn prepare(&self, segment: SegmentId) {
         let _ = self.segments.send(SegmentJob::Make(segment));
     }
 
-    /// Has the segment's file recycled or removed.
+    /// Asks a background thread to recycle or remove the file of a log segment.
     pub fn free(&self, segment: SegmentId) {
         let _ = self.segments.send(SegmentJob::Free(segment));
     }
 
-    /// Has old log entries read. A `DiskReport` follows.
+    /// Asks a background thread to read old log entries from the disk. A `DiskReport` follows.
     pub fn read_log(&self, read: Box<LogRead>) {
         let _ = self.reads.send(read);
     }

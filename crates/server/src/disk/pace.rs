@@ -26,7 +26,7 @@ pub(super) struct Limits {
     bandwidth: AtomicU64,
     /// The bandwidth from `--snapshot-bandwidth`, which applies unless it is overridden.
     bandwidth_given: u64,
-    /// The bandwidth that clients leave unused.
+    /// The disk bandwidth that clients leave for snapshots, in bytes a second; `u64::MAX` for no limit.
     granted: AtomicU64,
     /// The time until which earlier writes have used up the bandwidth.
     used_until: Mutex<Instant>,
@@ -50,7 +50,7 @@ impl Limits {
             .store(rate.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Charges `bytes` to the bandwidth, and returns when the next write may begin.
+    /// Counts `bytes` against the rate limit for snapshot files, and returns when the next write may begin.
     fn spend(&self, bytes: u64, began: Instant) -> Instant {
         let bandwidth = self.bandwidth.load(Ordering::Relaxed).max(1);
         let mut used_until = self

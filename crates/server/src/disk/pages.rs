@@ -23,24 +23,24 @@ use super::segments::SegmentFiles;
 
 /// The maximum bytes of one direct write.
 const WRITE_BYTES: usize = 2 << 20;
-/// The maximum bytes of one write through the page cache. The cache holds them as one unit, and a later small
-/// batch costs more the larger its unit is: 50% more with 1 MiB.
+/// The maximum bytes of one write through the page cache. The kernel caches each write as one block of pages,
+/// and a later small write into that block costs more the larger the block is: 50% more with 1 MiB.
 const CACHED_WRITE_BYTES: usize = 32 << 10;
-/// The zeros that a small batch writes after itself, so that later syncs need no metadata update.
+/// The bytes of zeros written after a small log batch, so that later fsyncs there need no metadata update.
 const AHEAD_BYTES: u64 = 256 << 10;
-/// The largest batch that also zeroes the blocks after it. For larger ones, writing blocks twice costs more
-/// than the file system's metadata updates.
+/// The largest log batch after which the following blocks of the file are zeroed in advance. For larger
+/// batches, writing blocks twice costs more than the file system's metadata updates that it avoids.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]
 pub(super) struct Pages {
     file: Arc<File>,
     file_bytes: u64,
-    /// The offset from which blocks are preallocated but unwritten. A wrong guess costs only time.
+    /// The offset from which the file is preallocated but never written. A wrong value only slows writes.
     reserved_from: u64,
     direct: Direct,
     buffer: Aligned,
-    /// Where the last batch ended.
+    /// The file offset at which the last write ended.
     end: u64,
     /// The file's content from the start of the last written page up to `end`.
     tail: Vec<u8>,
@@ -68,7 +68,7 @@ impl Pages {
         }
     }
 
-    /// Writes a batch, and returns true if it also wrote zeros ahead. May be retried after an error.
+    /// Writes `frame` at `offset`, and returns true if it also zeroed the blocks after it. Safe to retry.
     pub(super) fn write(&mut self, frame: &[u8], offset: u64) -> io::Result<bool> {
         let start = offset - offset % PAGE_BYTES as u64;
         if offset != self.end {

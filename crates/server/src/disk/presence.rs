@@ -80,7 +80,7 @@ impl Presence {
     }
 }
 
-/// Finds a segment whose path no longer leads to the open file, or that is shorter than when first seen.
+/// Returns the path of a log segment whose file was deleted, replaced or truncated while it is in use.
 fn damaged_segment(
     files: &SegmentFiles,
     lengths: &mut BTreeMap<SegmentId, u64>,

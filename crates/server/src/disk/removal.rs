@@ -36,7 +36,7 @@ pub(super) struct Remover {
     unfreed_bytes: Arc<AtomicU64>,
 }
 
-/// An unlinked file that is still open. Its bytes count as unfreed until it is dropped.
+/// An unlinked file that is still open. Its size is part of `unfreed_bytes` until this is dropped.
 struct Removed {
     file: File,
     bytes: u64,
@@ -95,7 +95,7 @@ impl Remover {
 
 fn run(files: &Receiver<Removed>, room_bytes_min: u64) {
     for file in files {
-        // Closing the file frees the rest, also after a failure.
+        // Even if shrinking fails, closing the unlinked file frees all its remaining blocks.
         let _ = shrink(file, room_bytes_min);
     }
 }

@@ -34,8 +34,8 @@ use super::{FILE_MODE, ROOM_PAUSE, make_dir, private_file, sync_dir};
 
 /// The maximum number of log segments kept for reuse. A busy shard's snapshot frees five or six together.
 const FREE_FILES_MAX: usize = 8;
-/// The zeros written per sync if the file system cannot preallocate. Filling a whole segment in one go would
-/// delay every other sync of the disk.
+/// The bytes of zeros written between two fsyncs when a log segment is filled because the file system cannot
+/// preallocate. Filling a whole segment in one go would delay every other fsync on the disk.
 const FILL_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ pub struct SegmentFiles {
 struct State {
     /// Open files of segments in use. Every segment here has a durable name.
     open: BTreeMap<SegmentId, Arc<File>>,
-    /// Segments whose files are kept for another use.
+    /// The obsolete log segments whose files are kept, to be reused for new segments.
     free: Vec<SegmentId>,
 }
 
@@ -89,7 +89,7 @@ impl SegmentFiles {
                     state.open.insert(number, Arc::new(file));
                     let _ = faults.take_room(segment_bytes);
                 }
-                // A file of another size, from another configuration, is of no use.
+                // Reuse a spare segment file only if it has the segment size that is configured now.
                 "free" if entry.metadata()?.len() == segment_bytes => {
                     state.free.push(number);
                     let _ = faults.take_room(segment_bytes);
@@ -203,7 +203,7 @@ impl SegmentFiles {
             }
             std::thread::sleep(ROOM_PAUSE);
         }
-        // Segments must also disappear from the disk oldest first, so sync each change of a name.
+        // Sync the directory, or a crash could bring back this segment while a newer one stays removed.
         sync_dir(&self.dir)
     }
 
@@ -226,7 +226,7 @@ impl SegmentFiles {
 
     /// Deletes one of the files that are kept for reuse, if there is any, to free disk space.
     pub fn remove_a_free_file(&self) {
-        // The log thread needs the lock, so it is not held meanwhile.
+        // Release the lock before removing the file, since the log thread needs it for each batch.
         let old = self.lock().free.pop();
         if old.is_some_and(|old| std::fs::remove_file(self.path("free", old)).is_ok()) {
             self.faults.give_room(self.segment_bytes);

@@ -29,7 +29,7 @@ const QUICK_POLL: Duration = Duration::from_millis(25);
 /// The time allowed for a finished snapshot to replace the older one, which takes a sync of the log.
 const REPLACEMENT: Duration = Duration::from_millis(200);
 
-/// Tracks the bytes of a finished snapshot while the file that it replaces still exists.
+/// Tracks the extra disk space in use while a new snapshot and the old one that it replaces both exist.
 #[derive(Default)]
 struct Overlap {
     /// The bytes of all finished snapshots, at the last check.
@@ -77,7 +77,7 @@ impl Watch {
         }
     }
 
-    /// Reports the free space until the process ends. A disk that hides it is assumed to have enough.
+    /// Reports the free disk space whenever it changes. If it cannot be read, the node assumes enough.
     pub(super) fn run(mut self, mailbox: &Mailbox) {
         let mut told = None;
         loop {
@@ -91,9 +91,9 @@ impl Watch {
         }
     }
 
-    /// Returns the free disk bytes, and the delay until the next check. A snapshot that replaces another
-    /// counts as free space, since the disk's reserve exists for that: first the new file until the old one
-    /// is removed, then the old one until its blocks are freed.
+    /// Returns the free disk bytes, and the delay until the next check. While a snapshot replaces another,
+    /// the extra file counts as free space, since the node keeps a reserve for it. That is the new file until
+    /// the old one is removed, and then the old one until its blocks are freed.
     fn check(&mut self) -> io::Result<(u64, Duration)> {
         let (mut stored, mut unfinished) = (0, 0);
         for entry in std::fs::read_dir(&self.snapshots)?.flatten() {

@@ -98,7 +98,7 @@ pub fn start(
     config.incarnation = incarnation;
     let mut stale_snapshots = stale_snapshots(&snapshots_of(recovered.as_ref()), snapshot_dir)?;
     let (crashes, precautions) = crashes::begin(&settings.dir, recovered.as_ref())?;
-    // Keep the old snapshots of a group paused by a crash: an incremental snapshot may need one of them.
+    // If a crashing command has paused a group, keep its old snapshots: one may be an incremental one's base.
     stale_snapshots.retain(|(group, _)| precautions.paused_in(*group).is_empty());
     config.precautions = Arc::new(precautions);
     let late = recovered.as_mut().and_then(|found| {
@@ -227,8 +227,8 @@ fn snapshots_of(recovered: Option<&Recovered>) -> BTreeMap<GroupId, u64> {
         .collect()
 }
 
-/// Returns the snapshots that the log does not refer to. Removes any that is newer than the log's: its
-/// process died before it could be logged, so no log can refer to it.
+/// Returns the snapshots that the log does not refer to. Deletes any that is newer than the one named in the
+/// log: the process that wrote it died before logging it.
 fn stale_snapshots(
     wanted: &BTreeMap<GroupId, u64>,
     dir: &Path,

@@ -14,8 +14,8 @@ const QUIET_TURNS: u32 = 8;
 const INLINE_BYTES_MAX: usize = 64 << 10;
 /// The number of recent syncs whose speed is remembered.
 const WINDOW: usize = 128;
-/// The event loop syncs the log itself only if at most this many recent syncs were slow. With two, the 99th
-/// percentile would be slow.
+/// The event loop syncs the log itself only if at most this many of the last `WINDOW` syncs were slow. Two
+/// slow ones would already raise the 99th percentile of the latency.
 const SLOW_MAX: u32 = 1;
 /// A sync counts as slow from half a millisecond on.
 const SLOW_NANOS: u64 = 500_000;
@@ -33,9 +33,9 @@ pub struct Turn {
     pub peers: bool,
     /// Whether other threads depend on the event loop for work, and would idle while it syncs.
     pub has_threads: bool,
-    /// Size of the batch; filled in by the disk.
+    /// The size of the log batch in bytes. `Disk::begin` sets it.
     pub frame_bytes: usize,
-    /// Whether a snapshot is being written; filled in by the disk.
+    /// True if a snapshot file is being written. `Disk::begin` sets it.
     pub bulk_writing: bool,
 }
 

@@ -29,7 +29,7 @@ use crate::metrics::Metrics;
 pub(super) enum Unwritten {
     /// The disk is full. The same batch may be retried.
     NoRoom(String),
-    /// The process must end.
+    /// The write or the fsync failed for another reason than a full disk. The process must exit.
     Failed(String),
 }
 
@@ -38,16 +38,16 @@ pub(super) enum Unwritten {
 pub(super) struct LogWriter {
     files: Arc<SegmentFiles>,
     pub(super) manifest: Arc<Mutex<KeptManifest>>,
-    /// The page writer of the segment that got the last batch.
+    /// The log segment to which the last batch was written, and the writer of its file.
     pages: Mutex<Option<(SegmentId, Pages)>>,
     /// The feature level that the manifest must record before the next batch is written. It is outside the
     /// manifest's mutex, so that the event loop never waits for a sync that hangs.
     level: AtomicU32,
     faults: Faults,
     pub(super) metrics: Arc<Metrics>,
-    /// How long the last batch took; 0 if it also zeroed the blocks after it, which makes its time untypical.
+    /// How long the last log batch took to write and sync; 0 if it also zeroed blocks, which takes longer.
     usual_nanos: AtomicU64,
-    /// Set by the first failure; asserted before each write.
+    /// True once a write or a sync of the log has failed. Any further write then panics.
     failed: AtomicBool,
 }
 
@@ -105,7 +105,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Returns how long the last batch took, if that tells how fast the disk is for a batch of its size.
+    /// Returns how long the last log batch took to write and sync; `None` if it also had to zero blocks.
     pub(super) fn usual_nanos(&self) -> Option<u64> {
         Some(self.usual_nanos.load(Ordering::Relaxed)).filter(|nanos| *nanos > 0)
     }

@@ -16,8 +16,8 @@ const FAULTS_MAX: usize = 256;
 const WINDOW: Duration = Duration::from_secs(10);
 /// This many link failures in a window are a fault. A restart of the peer ends only two links.
 const ENDS_MAX: u32 = 10;
-/// If a peer reconnects over a live connection this often in one window, two processes have its id. A
-/// rebooted machine does so only twice.
+/// If a peer replaces its live connection this often within `WINDOW`, two processes run with its node id. A
+/// rebooted machine does so only twice, once for each of its links.
 const REPLACEMENTS_MAX: u32 = 5;
 
 /// Why a link ends when its node connects again.
@@ -26,7 +26,7 @@ pub(super) const REPLACED: &str = "replaced by a new connection";
 /// The faults that were logged lately.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    /// When each fault last occurred, by the node that was dialled, if any, and its text.
+    /// When each handshake error last occurred, keyed by the dialled node (if any) and the error's text.
     faults: BTreeMap<(Option<NodeId>, String), Instant>,
     ends: BTreeMap<NodeId, Ends>,
 }

@@ -44,10 +44,10 @@ pub(crate) struct LinkOut {
     serial: u64,
     /// The secret that both ends proved in the handshake.
     secret: Secret,
-    /// True if a link with a new secret replaces this one. Its end then does not mean that the peer is down.
+    /// True if this link is being replaced after a secret rotation, so its closing does not mean a dead peer.
     is_renewed: bool,
     reader: AbortHandle,
-    /// Dropped with the link, which wakes the task that dialled it.
+    /// Dropping this sender tells the task that dialled the link that the link has closed.
     _ended: oneshot::Sender<()>,
     queue: VecDeque<Bytes>,
     queue_bytes: usize,
@@ -355,7 +355,8 @@ async fn read_link(
     event_loop.core().link_down(node, link, serial, &reason);
 }
 
-/// Reads all available bytes, so that one sync covers them. Tokio's task budget limits a flood.
+/// Reads all bytes that a peer has sent, so that one fsync covers all its entries. Tokio's cooperative budget
+/// keeps a flood from starving other tasks.
 fn poll_read(
     core: &mut Core,
     node: NodeId,

@@ -148,7 +148,7 @@ pub struct RouterSettings {
     pub tls: Tls,
     /// How long a request may take, in milliseconds.
     pub deadline_ms: u64,
-    /// Whether `--split-transactions` was given.
+    /// True if `--split-transactions` was given. That flag has no effect on transactions.
     pub splits_transactions: bool,
     /// The maximum number of client connections; at least 1.
     pub max_clients: u32,

@@ -29,7 +29,7 @@ pub(super) const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 pub(super) struct Caller {
     pub(super) address: SocketAddr,
     mode: PortMode,
-    /// The I/O thread that is to serve it.
+    /// The index of the I/O thread for this client's socket; `None` for the event loop.
     thread: Option<usize>,
 }
 
@@ -55,7 +55,7 @@ pub fn bind(address: SocketAddr, name: &'static str) -> Result<Bound, String> {
             Type::STREAM,
             Some(Protocol::TCP),
         )?;
-        // A restart must not wait for old connections to be forgotten.
+        // Let a restarted process bind the port while its old connections are still in TIME_WAIT.
         socket.set_reuse_address(true)?;
         socket.set_nonblocking(true)?;
         socket.bind(&address.into())?;

@@ -48,7 +48,7 @@ async fn connect(target: &str, last_seen: Option<SocketAddr>) -> Result<Stream, 
 fn connected(keeper: &Rc<impl Keeper>, link: LinkId, address: String, stream: Stream) {
     let mut sockets = keeper.sockets();
     if sockets.host.front().link_output(link).is_none() {
-        // The connection is no longer wanted.
+        // The state machine has dropped this link while it was being dialled, so close the socket.
         return;
     }
     let Stream { reader, writer } = stream;

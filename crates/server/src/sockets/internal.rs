@@ -24,7 +24,7 @@ pub struct Pipeline {
     pub(crate) reply_to: oneshot::Sender<Vec<u8>>,
 }
 
-/// The replies so far.
+/// The replies that an in-process client has received so far, and the channel that will deliver them.
 pub(super) struct Collected {
     replies: Vec<u8>,
     reply_to: oneshot::Sender<Vec<u8>>,
@@ -87,7 +87,7 @@ impl<H: Host> Sockets<H> {
             return false;
         };
         self.table.release(conn);
-        // The caller may have gone.
+        // Sending fails if the requester has stopped waiting, which is harmless.
         let _ = reply_to.send(replies);
         true
     }

@@ -196,7 +196,7 @@ impl Connections {
                     unreported_bytes: 0,
                 }));
             }
-            // The socket was returned to the event loop, which sent this instruction before it knew.
+            // Ignore an instruction for a socket that this thread has meanwhile returned to the event loop.
             _ if !matches!(self.open.get(at), Some(Some(open)) if open.conn == conn) => {}
             Order::Recall if self.get(at).writing.is_some() => {
                 self.report(at, Report::Recalled(None));

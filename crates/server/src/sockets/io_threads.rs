@@ -68,7 +68,7 @@ impl IoThreads {
         self.last
     }
 
-    /// Chooses the thread of a new client, which watches its socket from now on.
+    /// Chooses an I/O thread for a new client, if any are in use, and moves the socket to its runtime.
     pub(super) fn assign(&mut self, socket: TcpStream) -> io::Result<(TcpStream, Option<usize>)> {
         if !self.is_on() {
             return Ok((socket, None));
@@ -219,7 +219,7 @@ impl<H: Host> Sockets<H> {
 
     fn take_reports(&mut self, keeper: &Rc<impl Keeper>, batch: Reports) {
         if !batch.bytes.is_empty() {
-            // All of the batch's sockets have been read, so one clock reading serves them all.
+            // The I/O thread has already read all bytes in `batch`, so one timestamp is enough for them.
             self.report_clocks();
         }
         let mut bytes = &batch.bytes[..];

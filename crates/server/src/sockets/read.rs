@@ -93,8 +93,8 @@ impl<H: Host> Sockets<H> {
             return;
         };
         socket.paused = true;
-        // The pause was requested because of output that may have been written since. If all of it was, no
-        // later write would report the buffer as drained, and the pause would never end.
+        // The client is paused because it had too much unsent output, which may have been written since. If
+        // all of it was, no later write would report the buffer as drained, and the pause would never end.
         let output = self.host.front().output(conn);
         if !socket.blocked && output.is_none_or(|output| output.is_empty()) {
             self.drained.push(conn);

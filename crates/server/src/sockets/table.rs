@@ -43,11 +43,11 @@ pub(crate) struct Own {
     /// The reading half; `None` until the reading task has begun.
     pub(super) reader: Option<Reader>,
     _reading: Task,
-    /// The reading task, waiting for the end of a pause.
+    /// The waker of the reading task, while backpressure keeps that task from reading the socket.
     pub(super) paused_reader: Option<Waker>,
 }
 
-/// A socket of an I/O thread.
+/// The event loop's record of a client socket that an I/O thread reads and writes.
 #[derive(Default, Debug)]
 pub(crate) struct Handed {
     pub(super) conn: ConnId,
@@ -59,7 +59,7 @@ pub(crate) struct Handed {
     /// The input that arrived during a pause, and whether it included the end of input.
     pub(super) unread: Vec<u8>,
     pub(super) has_ended: bool,
-    /// The thread was asked to give the socket back, and gets no output until it answers.
+    /// True if the I/O thread was asked to return the socket. No output is passed to it until it answers.
     pub(super) is_recalled: bool,
 }
 

@@ -19,7 +19,7 @@ pub const TICK: Duration = Duration::from_millis(10);
 pub(super) struct Clocks {
     /// The origin of the monotonic clock.
     began: Instant,
-    /// True if the state machine was already told when the current loop iteration began.
+    /// True if the start time of the current loop iteration has been reported to the state machine.
     is_awake: bool,
     tick_due: bool,
 }

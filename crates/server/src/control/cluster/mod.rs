@@ -55,7 +55,7 @@ pub enum Order {
         /// The shard's name or number.
         shard: String,
     },
-    /// Assign slots to a shard, until the next change of the shards.
+    /// Move slots to a shard. They stay there until the next change to the set of shards.
     MoveSlots {
         /// The slots to move, as inclusive ranges.
         slots: Vec<(u16, u16)>,
@@ -66,7 +66,7 @@ pub enum Order {
     Rebalance,
     /// Enable or disable moving slots that requests often use together onto one shard.
     SetTogether {
-        /// Whether bundling is enabled.
+        /// True to move slots that are used together onto one shard.
         on: bool,
     },
     /// Forget which slots are kept together on one shard, so that they can move apart again.
@@ -106,7 +106,7 @@ pub enum Order {
         /// The highest term that was seen at any replica.
         term: u64,
     },
-    /// Set the concurrency limits.
+    /// Set how many slot moves and replica changes may run concurrently.
     Configure {
         /// Maximum number of concurrent moves.
         moves: Option<u32>,
@@ -423,7 +423,7 @@ impl Shared {
     /// Delivers the shard manager's answer to the HTTP request that waits under `token`.
     pub fn managed(&self, token: u64, answer: Answer) {
         if let Some(waiting) = lock(&self.orders).waiting.remove(&token) {
-            // The requester may be gone.
+            // Sending fails if the HTTP client has disconnected, which is harmless.
             let _ = waiting.send(answer);
         }
     }
@@ -449,7 +449,7 @@ fn text_of(reply: &Reply) -> String {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterLayout {
-    /// The applied index of this state.
+    /// The index of the last entry of the shard manager's log that this layout reflects.
     pub applied: u64,
     /// The version of the topology that clients see.
     pub epoch: u64,
@@ -481,7 +481,7 @@ pub struct RecoveryInfo {
     pub shard: u64,
     /// The node of the replica.
     pub node: u64,
-    /// The log index from which the replica was the only voter.
+    /// The log index at which the recovered replica became its group's only voter.
     pub at: u64,
 }
 
@@ -497,7 +497,7 @@ pub struct NodeInfo {
     /// The number of its replicas, not counting one of the shard manager.
     pub replicas: usize,
     pub zone: Option<String>,
-    /// Its `--host`, or else the host of its address for peers. Nodes before 0.5.0 do not report it.
+    /// The node's `--host`, or else the host in its peer address. Nodes before 0.5.0 do not report it.
     pub host: Option<String>,
 }
 
@@ -507,7 +507,7 @@ pub struct ShardInfo {
     pub name: String,
     /// `founding`, `serving`, `leaving` or `retired`.
     pub state: String,
-    /// How many slots it has.
+    /// The number of slots that the shard owns.
     pub slots: u32,
     /// The shard's slots, as inclusive ranges.
     pub runs: Vec<(u16, u16)>,
@@ -515,7 +515,7 @@ pub struct ShardInfo {
     pub slots_wanted: u32,
     /// How many replicas it should have.
     pub replicas_wanted: u8,
-    /// The nodes of its replicas.
+    /// The nodes that have a replica of the shard.
     pub nodes: Vec<u64>,
     /// The preferred node for the primary.
     pub preferred: Option<u64>,

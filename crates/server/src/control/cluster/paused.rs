@@ -37,7 +37,7 @@ pub enum Step {
     Skip,
 }
 
-/// A node's answer.
+/// A node's reply to a request about a command that crashes it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
     /// The commands that have crashed this node, and before which a replica now waits or which it skips.
@@ -98,7 +98,7 @@ impl Shared {
             (Step::Check, _) => return self.check_skip(&crash, records).await,
             (Step::Promise, _) => {
                 self.check_skip(&crash, records).await?;
-                // The replica may keep applying entries until it receives this request.
+                // Pause the replica before the command, then check that it has not applied it meanwhile.
                 self.send_control(Control::Pause(position))
                     .then_some(())
                     .ok_or_else(not_running)?;
@@ -160,8 +160,8 @@ impl Shared {
         Err(Failure::Refused(reason.to_owned()))
     }
 
-    /// Marks the manifest so that older versions refuse the directory. They do not know the promise to skip a
-    /// command, and would run it.
+    /// Raises the manifest's feature level, so that older versions refuse this data directory. They would
+    /// ignore this node's promise to skip a crashing command, and run it.
     fn shut_out_older_binaries(&self) -> Result<(), Failure> {
         let manifest = self.manifest.get().ok_or_else(not_running)?;
         let mut manifest = manifest.lock().unwrap_or_else(PoisonError::into_inner);

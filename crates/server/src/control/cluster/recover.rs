@@ -30,7 +30,7 @@ pub const PARDON_PATH: &str = "/api/v1/admin/pardon";
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Pardon {
     pub node: u64,
-    /// The number of times that the node has started.
+    /// The node's start count, so that the request is refused if the node has restarted since.
     pub incarnation: u64,
 }
 

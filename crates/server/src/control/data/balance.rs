@@ -40,7 +40,7 @@ pub struct Balance {
     pub hot_keys: Vec<HotKey>,
     /// The slots with the most work, the hottest first.
     pub hot_slots: Vec<HotSlot>,
-    /// The work of all other slots, summed in equal ranges of slots that start at slot 0.
+    /// The CPU time of the slots that are not in `hot_slots`, summed over equal slot ranges from slot 0 on.
     pub buckets_us: Vec<u64>,
 }
 
@@ -78,7 +78,7 @@ pub struct HotKey {
     pub slot: u16,
     /// The percentage of the node's CPU capacity that the key's slot takes.
     pub percent: u8,
-    /// `None` if the caller may not see the key.
+    /// The key's name; `None` if the caller may not see it.
     pub name: Option<KeyName>,
     #[serde(skip)]
     stored_name: Option<Vec<u8>>,

@@ -15,7 +15,7 @@ pub(super) struct Index {
     documents: u64,
     /// The index's size, counting one replica of each shard.
     bytes: u64,
-    /// The fraction of the documents that is indexed. Searches scan the rest.
+    /// The fraction of the documents that is indexed so far. Searches scan the other documents one by one.
     indexed: f64,
     unlinked_vectors: u64,
     failures: u64,

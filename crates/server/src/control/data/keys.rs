@@ -55,7 +55,7 @@ pub(super) struct Keys {
 pub(super) struct Value {
     #[serde(flatten)]
     key: Key,
-    /// Bytes of a string, or elements of a collection.
+    /// The length of the value: the bytes of a string, or the number of elements of a collection.
     length: i64,
     rows: Vec<Vec<String>>,
     next: Option<String>,

@@ -35,7 +35,7 @@ const SAMPLED_MAX: u64 = 50_000;
 const EXACT_KEYS: u64 = 5000;
 /// The maximum number of prefixes that a node reports; it keeps the largest.
 const PREFIXES_MAX: usize = 1000;
-/// Maximum bytes searched for the end of a prefix.
+/// The maximum number of bytes of a key that are searched for the separator (such as `:`) that ends a prefix.
 const SEGMENT_BYTES_MAX: usize = 64;
 
 #[derive(Deserialize)]
@@ -43,11 +43,11 @@ pub(super) struct Wanted {
     /// Comma-separated shard numbers.
     shards: String,
     prefix: String,
-    /// The name of the user whose permissions apply, in hexadecimal.
+    /// The hex-encoded name of the ACL user. Only keys that this user may read are measured.
     user: Option<String>,
 }
 
-/// Selects the keys with a prefix that the user may read.
+/// A filter for the keys that begin with `prefix` and that the user may read.
 #[derive(Clone)]
 pub(super) struct Filter {
     pub(super) prefix: String,
@@ -229,7 +229,7 @@ impl Tally {
     }
 }
 
-/// Returns `key` up to its first separator after `known` bytes. Colons and slashes take precedence.
+/// Returns `key` up to the first `:` or `/` after its first `known` bytes, or else the first of `-_.|`.
 fn prefix_of(key: &[u8], known: usize) -> &[u8] {
     let end = |separators: &[u8]| {
         (known + 1..key.len())

@@ -35,9 +35,9 @@ pub struct Top {
     pub largest: Vec<LargeKey>,
     /// The prefixes with the most bytes.
     pub prefixes: Vec<Prefix>,
-    /// The estimated bytes of all prefixes, listed or not.
+    /// The estimated total bytes of the keys under all prefixes, including prefixes that are not listed.
     pub bytes: u64,
-    /// The keys of the measured shards.
+    /// The total number of keys in the shards that were measured.
     pub keys: u64,
     /// The number of keys whose sizes were read.
     pub examined: u64,
@@ -54,7 +54,7 @@ pub struct HotKey {
     pub requests: u64,
 }
 
-/// A key with its accounted size.
+/// One of the largest keys, with its size.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LargeKey {
     pub database: u8,

@@ -53,7 +53,7 @@ pub(crate) async fn query_all<T: DeserializeOwned + Send + 'static>(
     }
     let mut answers = Vec::new();
     while let Some(asked) = asking.join_next().await {
-        // A task that panics ends the process.
+        // This drops a `JoinError`, but none occurs: a panic in a task aborts the process.
         answers.extend(asked);
     }
     answers.sort_by(|(a, _), (b, _)| a.cmp(b));

@@ -112,8 +112,8 @@ impl Answer {
 pub fn entrances(named: &[String]) -> Result<Vec<String>, String> {
     let answers = query_named(named);
     let cluster = answers.iter().find_map(Answer::cluster);
-    // A node that serves shards surely belongs to the cluster. If one answered, query no others: they may
-    // hang.
+    // If any named node is ready, it surely is a member, so use the ready ones. Do not query the rest of the
+    // cluster then: some nodes may hang.
     let serving = answers.iter().filter(|answer| {
         answer.cluster() == cluster && answer.status.as_ref().is_some_and(|status| status.ready)
     });

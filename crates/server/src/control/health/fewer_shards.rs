@@ -20,7 +20,7 @@ use crate::control::cluster::ShardInfo;
 use crate::control::status::NodeStatus;
 use crate::control::status::recent::{RecentLoad, WINDOW_MS};
 
-/// The percentage that counts as nearly all: of the time, of the requests, or of the work.
+/// The percentage that counts as "nearly all", as in "nearly all work is done by one shard".
 const NEARLY_ALL_PERCENT: u64 = 80;
 /// Below this request rate, a busy node is busy with something else, such as a backup or an index.
 const REQUESTS_PER_SECOND_MIN: u64 = 100;

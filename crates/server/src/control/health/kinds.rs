@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Clients are served, but that may end.
+    /// Clients still get answers, but may not for long.
     Warning,
     /// Clients get errors, or data is at risk.
     Critical,

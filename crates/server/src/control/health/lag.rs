@@ -32,7 +32,7 @@ pub struct Milestones(BTreeMap<(u64, u64), u64>);
 pub(crate) struct MilestoneHistory(VecDeque<(Instant, Milestones)>);
 
 impl Milestones {
-    /// Forgets the target indexes that the node's replicas have applied by now.
+    /// Drops the milestones (log indexes to be reached) that the node's replicas have applied by now.
     pub fn remove_reached(&mut self, status: &NodeStatus) {
         for replica in status.replicas() {
             let key = (status.node, replica.group);
@@ -46,7 +46,7 @@ impl Milestones {
         }
     }
 
-    /// Returns the nodes with a replica that has not applied its target index.
+    /// Returns the nodes with a replica that has not yet applied up to its milestone (a recorded log index).
     #[must_use]
     pub fn nodes(&self) -> BTreeSet<u64> {
         self.0.keys().map(|(node, _)| *node).collect()
@@ -59,7 +59,7 @@ impl MilestoneHistory {
         self.0.push_back((now, milestones));
     }
 
-    /// Returns the newest recorded indexes that are so old that replicas must have applied them by `now`.
+    /// Returns the primaries' applied indexes from the newest poll that is at least `LAG_MAX` old.
     pub(crate) fn due(&mut self, now: Instant) -> Milestones {
         let count = self.0.partition_point(|(noted, _)| *noted + LAG_MAX <= now);
         let Some(newest) = count.checked_sub(1) else {
@@ -96,8 +96,8 @@ impl Facts<'_> {
                     format!("has waited {} s for its disk", sync.as_secs())
                 }
                 None => {
-                    // A forced recovery can lose entries, and leave the primary itself below the recorded
-                    // index.
+                    // Cap the index that the replica must have reached: after a forced recovery, which can
+                    // lose entries, the primary itself may be below it.
                     let due = primary
                         .applied
                         .min(*self.due.0.get(&(node, primary.group))?);

@@ -18,8 +18,8 @@ const CERTIFICATE_WARNING_S: u64 = 14 * 86_400;
 
 impl Facts<'_> {
     pub(super) fn memory(&self) -> [Option<Fault>; 2] {
-        // A node divides its free room among its replicas, so large writes are refused well below the limit.
-        // The node that refuses them need not be the one that lacks room.
+        // A node divides its free memory among its replicas, so it refuses large writes well below its limit.
+        // The node that replies OOM need not be the one that lacks memory, so look for the fullest node.
         let fullest = self
             .statuses()
             .filter_map(memory_percent)

@@ -32,7 +32,7 @@ impl Facts<'_> {
     /// Describes the nodes of a standby cluster that would evict keys or refuse writes after its promotion.
     #[must_use]
     pub fn memory_shortage(&self) -> Option<String> {
-        // Compare with the level at which eviction begins: the memory limit minus the eviction margin.
+        // Eviction begins `margin` bytes below the memory limit, so compare the data size with that.
         let nodes = self.statuses().filter_map(|status| {
             let why = self.shortage_at(status.node, |limit, margin| limit - margin)?;
             Some(format!("at node {}, {why}", status.node))
@@ -44,8 +44,8 @@ impl Facts<'_> {
     #[must_use]
     pub fn unfit_standby(&self) -> [Option<Fault>; 2] {
         let backup_failure = |node| self.status(node)?.standby.as_ref()?.backup_failure.clone();
-        // Allow some excess: a cache is meant to be full, and the cluster that this standby copies may exceed
-        // the same memory limit by twice the eviction margin.
+        // Report a shortage only well above the limit: a cache is meant to be full, and the source cluster
+        // may itself exceed the same limit by twice `margin` before eviction catches up.
         let shortage =
             |node| self.shortage_at(node, |limit, margin| limit.saturating_add(3 * margin));
         [

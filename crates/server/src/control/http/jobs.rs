@@ -17,7 +17,8 @@ use crate::credentials::Caller;
 /// does not answer. The function runs on a separate thread and may block.
 pub type ReadJobs = dyn Fn(Option<&str>) -> Result<Option<String>, String> + Send + Sync;
 
-/// Maximum concurrent requests. They run one at a time, and each waits a second if the cluster is down.
+/// The maximum number of pending HTTP requests about MapReduce jobs. They run one at a time, and each takes a
+/// second if the cluster is down.
 const QUESTIONS_MAX: usize = 8;
 
 /// The reader of jobs, and its concurrency limit.

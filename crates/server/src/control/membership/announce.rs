@@ -120,7 +120,7 @@ impl Shared {
             }
             let others = state.nodes().iter().filter(|(id, _)| **id != node);
             let others = others.map(|(_, known)| known.addresses.http.to_string());
-            // Send it to this node's own HTTP port first, and then to the other nodes.
+            // Send the announcement to this node's own HTTP port first, and then to the other nodes.
             let asked: Vec<String> = [said.addresses.http.clone()]
                 .into_iter()
                 .chain(others)
@@ -151,7 +151,7 @@ impl Shared {
     }
 }
 
-/// Returns the capacity of a node with this data limit; 0 for no limit.
+/// Converts a node's memory limit for data (0 for no limit) to the shard manager's format.
 pub(crate) fn capacity(memory_bytes: u64) -> Capacity {
     Capacity {
         memory_bytes,

@@ -54,7 +54,7 @@ impl Shared {
             ));
         }
         let refuse_twin = || match process_at(&known.http, manifest) {
-            // The old address may lead to this very process, which has no status yet. That is no duplicate.
+            // The node's old address may lead to this very process, still starting. That is no duplicate.
             Some(other)
                 if other.node() == Some(manifest.node)
                     && (other.addresses != *own || other.status.is_some()) =>
@@ -105,7 +105,7 @@ impl Shared {
         lock(&self.moved).0.contains_key(&node)
     }
 
-    /// Returns `state` with the operator's new addresses, so that tools and this node never use the old ones.
+    /// Returns `state` with the node addresses replaced by those that `kvorum ctl readdress` has set.
     pub(crate) fn with_moved(&self, state: &Arc<State>) -> Arc<State> {
         let moved = lock(&self.moved);
         match moved.0.is_empty() {

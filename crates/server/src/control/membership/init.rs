@@ -20,10 +20,10 @@ use crate::identity::{Manifest, Plan, State};
 /// A node's initialisation state, as reported to `kvorum ctl init`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct InitState {
-    /// `uninitialised`, `prepared` or `started`.
+    /// The node's phase in the creation of a cluster: `uninitialised`, `prepared` or `started`.
     pub state: String,
     pub addresses: Advertised,
-    /// Whether the operator gave it the cluster's secret.
+    /// True if the operator started the node with the cluster's secret.
     pub has_secret: bool,
     /// The node's id in the plan for a new cluster, if it has agreed to one.
     pub node: Option<u64>,

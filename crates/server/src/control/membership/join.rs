@@ -263,7 +263,7 @@ fn each_address(nodes: &[String]) -> Vec<String> {
             all.extend(found.map(|address| address.to_string()));
         }
     }
-    // Name servers shuffle their answers, and the same failures in another order would be logged again.
+    // DNS shuffles its answers. Sort them, or the same join error would look new and be logged again.
     all[nodes.len()..].sort();
     all
 }

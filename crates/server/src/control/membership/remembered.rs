@@ -82,7 +82,7 @@ pub fn recall(dir: &Path, cluster: ClusterId) -> Option<Arc<State>> {
 pub(crate) struct Memory {
     /// The topology version of the last state that was passed to the writer thread.
     epoch: AtomicU64,
-    /// The version of the last catalog.
+    /// The version of the last catalog (users, settings) that was passed to the writer thread.
     version: AtomicU64,
     news: Sender<News>,
 }

@@ -17,7 +17,7 @@ use crate::identity::Manifest;
 
 /// This process's membership status.
 pub(crate) enum Standing {
-    /// This process is the node, as far as it knows.
+    /// As far as this process knows, its node is a member of the cluster, and no other process runs as it.
     Member,
     /// The node was removed.
     Removed,
@@ -52,9 +52,9 @@ impl Shared {
         duplicate.map_or(Standing::Member, Standing::Duplicate)
     }
 
-    /// Determines the membership of a node that no shard manager state has listed yet. Such a state may
-    /// predate its joining or follow its removal, so the node believes only a primary that has applied its
-    /// whole log.
+    /// Determines whether this node is a member, if it has seen no shard manager state that lists it. A state
+    /// without it may be from before it joined or from after its removal, so the node believes only a shard
+    /// manager primary that has applied its whole log.
     fn standing_of_newcomer(&self, manifest: &Manifest) -> Standing {
         if self.metrics.peer_links.get() > 0 {
             return Standing::Member;
@@ -76,7 +76,7 @@ impl Shared {
     fn maybe_query_others(&self, state: &State, manifest: &Manifest) -> Option<ClusterLayout> {
         let nodes = state.nodes().iter();
         let mut others = nodes.filter(|(node, _)| node.get() != manifest.node);
-        // Each peer has two connections, so this holds if at least half of the peers are connected.
+        // Skip the query if at least half of the peers are connected. Each connected peer has two links.
         if self.metrics.peer_links.get() >= others.clone().count() as u64 {
             return None;
         }

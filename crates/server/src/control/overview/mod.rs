@@ -74,7 +74,7 @@ pub struct Overview {
 #[serde(default)]
 pub struct RouterView {
     pub http: String,
-    /// The port that clients reach it on; 0 if it does not answer.
+    /// The router's client port; 0 if the router does not answer.
     pub port: u16,
     pub ready: bool,
     pub reason: Option<String>,
@@ -103,14 +103,14 @@ pub struct NodeView {
     pub client: String,
     /// The node's HTTP address, which also serves the dashboard.
     pub http: String,
-    /// Its `--host`, or else the host of its address for peers.
+    /// The node's `--host`, or else the host in its peer address.
     pub host: String,
     pub pid: u32,
     /// Milliseconds since its start.
     pub uptime_ms: u64,
     /// The number of connected clients, not counting connections from routers and other nodes.
     pub clients: u64,
-    /// Commands in its last full second.
+    /// The number of commands that the node handled in the last full second.
     pub commands_per_second: u64,
     /// The node's memory, disk and CPU usage, if it answers.
     pub resources: Option<Resources>,
@@ -150,7 +150,7 @@ impl From<&NodeStatus> for Resources {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupView {
-    /// The node of its primary, if one is known.
+    /// The node of the group's primary, if one is known.
     pub primary: Option<u64>,
     /// The group's level (the feature version by which it applies entries), if a replica answers.
     pub level: Option<u32>,
@@ -168,13 +168,13 @@ pub struct ReplicaView {
     pub node: u64,
     /// `primary`, `replica`, or `joining`.
     pub role: String,
-    /// Whether its node answers.
+    /// True if the replica's node answers status requests.
     pub answers: bool,
-    /// How many entries it is behind its primary, if that is known.
+    /// The number of log entries by which the replica is behind its primary, if that is known.
     pub behind: Option<u64>,
     /// The milliseconds since the primary last received a message from this replica, if known.
     pub silent_ms: Option<u64>,
-    /// Its progress, while it is behind and its node answers.
+    /// The replica's progress in catching up with its primary, while it is behind and its node answers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<CatchUpStatus>,
 }
@@ -222,7 +222,7 @@ pub struct MoveView {
     pub sent_bytes: u64,
     /// The size of the moving slots' data.
     pub bytes: u64,
-    /// Bytes sent in a second, as a mean since the stream began.
+    /// The mean transfer rate since the source shard began to send the slots' data.
     pub bytes_per_second: u64,
     /// The estimated seconds until all data is sent, not counting keys that change meanwhile.
     pub left_s: Option<u64>,
@@ -383,7 +383,7 @@ pub fn address_taken(by: &ProcessStatus, cluster: Option<&str>) -> String {
 /// The nodes' reports, indexed by node, group and move: there may be a thousand shards.
 #[derive(Debug, Default)]
 struct Said<'a> {
-    /// Statuses by node id. Another process at a node's old address is another node.
+    /// The statuses by the node id that each process reports, since an address may pass to another node.
     nodes: BTreeMap<u64, &'a ProcessStatus>,
     /// The nodes for which two processes answer.
     twice: Vec<u64>,
@@ -445,7 +445,7 @@ impl<'a> Said<'a> {
                 .max_by_key(|(_, group)| (group.term, group.primary));
             last.and_then(|(_, group)| group.primary)
         };
-        // A replica that is still loading serves no clients: it leads only to transfer its leadership.
+        // Do not show a loading replica as primary: if elected, it serves no clients and only hands over.
         let serves = |node: &u64| {
             !reports
                 .iter()

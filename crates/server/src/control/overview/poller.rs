@@ -29,8 +29,8 @@ use crate::router::http::RouterReport;
 
 /// How long the result of a poll is cached.
 const AGE: Duration = Duration::from_millis(450);
-/// After a longer gap between polls, forget how long processes have been silent: they may have been up
-/// meanwhile.
+/// If two polls of the cluster are further apart than this, the times for which processes have been silent
+/// are reset: they may have been up in between.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
 const OF_NODES: Question<'static> = Question {
@@ -117,8 +117,8 @@ impl Shared {
         let (overview, milestones) = sources.overview(due);
         seen.milestones.push(Instant::now(), milestones);
         let poll = Arc::new(CachedOverview::new(overview, Balance::of(&sources)));
-        // The age counts from the end of the poll. With a silent process a poll takes longer than `AGE`, and
-        // every waiting caller would otherwise poll again in turn.
+        // Stamp the cached result with the end of the poll. If a process hangs, a poll takes longer than the
+        // cache's lifetime `AGE`, and every waiting caller would otherwise poll again in turn.
         seen.last = Some((Instant::now(), poll.clone()));
         poll
     }

@@ -53,7 +53,7 @@ pub(crate) struct Event {
 pub(crate) struct Notes {
     since_ms: Option<u64>,
     events: VecDeque<Event>,
-    /// The last term in which each group here had a primary.
+    /// For each Raft group with a replica on this node, the last term in which it had a known primary.
     #[serde(skip)]
     terms: BTreeMap<u64, u64>,
     #[serde(skip)]
@@ -111,7 +111,7 @@ impl Notes {
                     .or(known)
                     .map(|term| (group.group, term)),
             );
-            // Report a group's first known primary only if it is this node: another may be long in office.
+            // If no earlier term is known, report only this node's own election: another's may be long past.
             let is_new =
                 |primary: &u64| known.map_or(*primary == status.node, |known| known < term);
             if let Some(primary) = group.primary.filter(is_new) {
@@ -232,7 +232,8 @@ impl Shared {
 }
 
 fn merge(mut all: Vec<Notes>) -> Vec<Event> {
-    // Every node sees all slot moves, but groups them differently. So use only the longest history.
+    // Every node records all slot moves, but batches them into different events. To avoid duplicates, keep
+    // only the moves from the node with the longest history.
     all.sort_by_key(|notes| notes.since_ms.unwrap_or(u64::MAX));
     for notes in all.iter_mut().skip(1) {
         notes.events.retain(|event| event.kind != Kind::Move);

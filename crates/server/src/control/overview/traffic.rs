@@ -20,7 +20,7 @@ use crate::control::{Shared, http, lock};
 pub(crate) const SAMPLES_PATH: &str = "/api/v1/traffic/samples";
 /// The interval between a node's samples, and between the points of the traffic chart.
 const STEP: Duration = Duration::from_secs(2);
-/// The minimum time between samples. The status comes about every second, so every other one is sampled.
+/// The minimum time between two traffic samples. A node publishes its status every second, so half are used.
 const STEP_LEAST: Duration = Duration::from_millis(1500);
 /// How many samples are kept: ten minutes.
 const SAMPLES_MAX: usize = 300;
@@ -28,9 +28,9 @@ const SAMPLES_MAX: usize = 300;
 const PAST_MS: u64 = SAMPLES_MAX as u64 * STEP.as_millis() as u64;
 /// The size limit of a response: enough for all samples of one node.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
-/// How long the sum is cached. However many callers ask, nodes are polled at most twice in this time.
+/// How long the cluster's summed traffic is cached. Nodes are polled at most twice in this time.
 const AGE: Duration = Duration::from_secs(1);
-/// A node whose newest sample is older than this counts as stuck, and the cluster's sum does not wait for it.
+/// A node whose newest traffic sample is older than this counts as stuck: the chart advances without it.
 const LATE_MAX_MS: u64 = 6000;
 
 /// Monotonic counters: reads, writes, replicated commands, latencies, and error replies.
@@ -62,7 +62,7 @@ pub struct Since {
 
 #[derive(Clone, Copy, Default, Debug, Deserialize)]
 pub struct Ages {
-    /// Selects the samples up to this age, and the one before them.
+    /// Selects the traffic samples that are at most this old, plus the next older one.
     pub age_ms: Option<u64>,
 }
 
@@ -234,7 +234,7 @@ impl AddedUp {
         if now.saturating_duration_since(self.when) >= AGE {
             Err(after_ms)
         } else if after_ms < self.after_ms {
-            // Recompute everything, so that the cache can serve any later caller.
+            // The caller wants older points than are cached. Recompute all, for later callers too.
             Err(0)
         } else {
             Ok(self.traffic.behind(after_ms))
@@ -330,7 +330,7 @@ fn percentiles(buckets: &[f64]) -> Option<Percentiles> {
     })
 }
 
-/// Returns the latency at rank `wanted`, assuming a uniform distribution within each bucket.
+/// Estimates the `wanted`-th smallest latency from a histogram, by interpolating within its bucket.
 fn percentile(buckets: &[f64], wanted: f64) -> u64 {
     let mut below = 0.0;
     for (bucket, count) in buckets.iter().enumerate() {

@@ -50,7 +50,7 @@ pub struct NodeStatus {
     pub disk_total_bytes: u64,
     /// The free space below which the node refuses writes that add data. Reads and deletions keep working.
     pub disk_reserve_bytes: u64,
-    /// At the shard manager's primary: why moves are waiting, if no node has room for them.
+    /// Why slot moves wait, if no node has room for the data. Only the shard manager's primary sets it.
     pub waits_for_room: Option<String>,
     /// At the shard manager's primary: why the balancer is not moving any load now.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -61,7 +61,7 @@ pub struct NodeStatus {
     /// Its load over the last minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recent: Option<RecentLoad>,
-    /// For how long slots have been due to move without any progress that this node has seen.
+    /// For how long this node has seen no progress in slot moves, although some slots should move.
     pub moves_stalled_ms: u64,
     /// True if the process is so close to the system's memory limit that it refuses more data.
     pub memory_exhausted: bool,
@@ -73,7 +73,7 @@ pub struct NodeStatus {
     pub certificate_expiry_s: Option<u64>,
     /// For how long the oldest sync has been outstanding, in milliseconds.
     pub sync_outstanding_ms: u64,
-    /// The duration of its last sync, if several in a row were slow.
+    /// The duration of the node's last fsync of its log, if several in a row were slow.
     pub slow_sync_ms: Option<u64>,
     /// How far the node's wall clock is from the other nodes' clocks, if that exceeds the limit.
     pub clock_skew_ms: Option<u64>,
@@ -111,7 +111,7 @@ pub struct NodeStatus {
     /// Present if the cluster is a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<Standby>,
-    /// Present if the cluster is closed to its clients.
+    /// Set while the cluster refuses its clients, as during a switchover to a standby cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<String>,
     /// The highest level (feature version) that the node's binary can apply.
@@ -168,7 +168,7 @@ pub struct Queues {
     pub held_requests: u64,
     /// Requests that wait for keys (BLPOP and the like), including those of routers' clients.
     pub blocked_requests: u64,
-    /// Reads that wait for a majority.
+    /// The number of reads that wait for their ReadIndex round, or for log entries to be applied.
     pub waiting_reads: u64,
     /// Bytes of writes that a majority does not have yet.
     pub uncommitted_bytes: u64,
@@ -416,7 +416,7 @@ impl ProcessStatus {
         }
     }
 
-    /// Returns this process's node id. While it loads, that is the newest known node with its addresses.
+    /// Returns this process's node id. While it is starting, that is the highest id with the same addresses.
     #[must_use]
     pub fn node(&self) -> Option<u64> {
         let members = self.members.iter();

@@ -13,7 +13,7 @@ const LABEL_CHARS_MAX: usize = 24;
 #[serde(default)]
 pub struct RangeInfo {
     pub database: u8,
-    /// A short name for readers: `i-p`, or `user:1..user:5`.
+    /// A short name of the key range for display, such as `i-p` or `user:1..user:5`.
     pub label: String,
     /// The inclusive lower bound, with unprintable bytes escaped.
     pub from: String,
@@ -21,7 +21,7 @@ pub struct RangeInfo {
     pub to: String,
     /// The first key in hexadecimal digits, which compare as keys do.
     pub from_hex: String,
-    /// The slot that holds its keys.
+    /// The slot that holds the keys of this range.
     pub slot: u16,
     /// The shard that has the slot.
     pub shard: u64,
@@ -42,8 +42,8 @@ pub struct RangeInfo {
 impl RangeInfo {
     /// Withholds the bounds, which are prefixes of keys.
     pub(crate) fn redact(&mut self) {
-        // The placeholder sorts after all hexadecimal digits, so a tool that looks a key up finds no range
-        // instead of a wrong one.
+        // This sorts after all hexadecimal digits, so a tool that looks up a key's range by `from_hex` finds
+        // no range instead of a wrong one.
         const PLACEHOLDER: &str = "redacted";
         self.from_hex = PLACEHOLDER.to_owned();
         for bound in [&mut self.from, &mut self.to] {

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeStatus;
 
-/// The period over which load is totalled. A shorter load does not justify moving all data to one shard.
+/// The period over which a node's load is summed. A shorter burst of load is no reason to advise merging all
+/// shards into one.
 pub const WINDOW_MS: u64 = 300_000;
 
 /// Totals of the last [`WINDOW_MS`], or of the node's whole uptime if that is shorter.
@@ -15,14 +16,14 @@ pub const WINDOW_MS: u64 = 300_000;
 #[serde(default)]
 pub struct RecentLoad {
     pub elapsed_ms: u64,
-    /// The part of that time in which the node was busy, as the balancer defines it.
+    /// The part of `elapsed_ms` in which the node's CPU usage was at least the balancer's `BUSY_PERCENT`.
     pub busy_ms: u64,
     /// Reads and writes that replicas here have admitted.
     pub requests: u64,
     /// Requests at the port that acts as a single Redis: all writes, and the reads that local replicas
     /// served.
     pub one_redis_requests: u64,
-    /// Batches that other threads than the event loop applied.
+    /// The number of command batches that were applied on other threads than the event loop's.
     pub parallel_steps: u64,
 }
 
@@ -31,7 +32,7 @@ pub struct RecentLoad {
 pub(super) struct Window(VecDeque<RecentLoad>);
 
 impl Window {
-    /// Adds a sample, and returns the totals of the last [`WINDOW_MS`] up to it.
+    /// Records the counters in `status`, and returns by how much they grew over the last [`WINDOW_MS`].
     pub(super) fn follow(&mut self, status: &NodeStatus) -> RecentLoad {
         let counter = |name: &str| status.counters.get(name).copied().unwrap_or(0);
         let is_busy = (status.load.as_ref()).is_some_and(|load| load.busy_percent >= BUSY_PERCENT);

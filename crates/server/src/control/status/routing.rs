@@ -30,7 +30,7 @@ pub struct NodeReport {
     pub address: String,
     /// The number of open connections to the node.
     pub links: usize,
-    /// The requests on those connections that have no reply yet.
+    /// The number of requests that were forwarded to the node and have no reply yet.
     pub unanswered: usize,
 }
 

@@ -54,7 +54,7 @@ pub struct CommandStatistics {
     pub ok: u64,
     /// Refused calls, which had no effect.
     pub refused: u64,
-    /// Calls with an unknown outcome.
+    /// The number of calls that may or may not have taken effect.
     pub unknown: u64,
     /// The latencies of completed calls, in microseconds.
     pub latency_us: Spread,

@@ -26,8 +26,8 @@ pub(crate) struct Vitals {
     cpu_percent: u64,
     oom_replies: u64,
     refuses_until_ms: u64,
-    /// The peak of the bytes sent by this node's moves since a slot last arrived. A move that fails and
-    /// restarts does not exceed it, and so shows no progress.
+    /// The most bytes that this node's slot moves have reported as sent since a slot last finished moving.
+    /// Only a new peak counts as progress, so a move that keeps failing and restarting counts as stalled.
     sent_bytes_peak: u64,
     progress_ms: u64,
     moves_stalled_ms: u64,
@@ -36,7 +36,7 @@ pub(crate) struct Vitals {
 
 impl Vitals {
     pub(crate) fn add_to(self, status: &mut NodeStatus) {
-        // A node that has not measured its free space yet must not look full.
+        // Report the disk's size only once its free space is measured, or 0 free bytes would look full.
         if status.disk_free_bytes > 0 || status.disk_full {
             status.disk_total_bytes = self.disk_total_bytes;
         }
