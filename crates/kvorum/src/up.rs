@@ -260,7 +260,8 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
     for number in 1..=options.nodes + 1 {
         let dir = node_dir(&options.dir, number);
         if number > options.nodes {
-            // If the existing cluster has the requested size, an extra directory is a node that joined later.
+            // If the cluster was created with this many nodes, a further directory is a node that joined
+            // later.
             if !is_made && dir.join(kvorum_server::identity::MANIFEST_FILE).exists() {
                 return Err(format!(
                     "{} holds a cluster of more than {}: start it with its own --nodes",
@@ -479,7 +480,7 @@ impl Cluster {
     async fn wait_for_answers(&mut self) -> Result<(), String> {
         let begin = Instant::now();
         for place in 0..self.nodes.len() {
-            // An answer from an unrelated process that was left over on the same ports does not count.
+            // `status` ignores answers from any leftover process on the same ports that is not our child.
             while self.nodes[place].status().is_none() {
                 if begin.elapsed() > ANSWER_TIMEOUT {
                     return Err(format!("node {} does not answer", self.nodes[place].number));
@@ -571,7 +572,7 @@ impl Cluster {
             .iter()
             .any(|node| node.dir.join(SECRET_FILE).exists())
         {
-            // The secret may have been rotated. A failed copy is retried at the next poll.
+            // Copy the nodes' secret to the router, in case it was rotated. A failure is retried later.
             let running = self.nodes.iter().filter(|node| node.child.is_some());
             let _ = router.copy_secret(running.map(|node| &*node.dir));
         }

@@ -87,7 +87,7 @@ impl Client {
         self.source = Source::Open { next: first, step };
     }
 
-    /// Sends requests until the run ends, or until a filling client has written all its keys.
+    /// Sends requests until the run ends or, if this client preloads keys, until it has written its share.
     pub(crate) async fn work(mut self) {
         loop {
             self.draw().await;
@@ -160,7 +160,7 @@ impl Client {
         if self.queue.is_empty() && next > now {
             sleep_until(next.min(self.shared.end.get()).into()).await;
             now = Instant::now();
-            // The client was idle, so the timer's own delay does not count as the server's latency.
+            // The client slept until this request was due. Do not count the timer's lateness as latency.
             if now >= next {
                 let due = now.min(next + TIMER_GRAIN);
                 let job = self.job(due);
@@ -192,7 +192,7 @@ impl Client {
         let mut key = shared.keys.draw(&mut self.prng);
         if shared.options.keeps_to_one {
             let own = shared.routes.borrow().seed(self.seed);
-            // Limit the draws: this client's node may have lost all its slots, and then redirects.
+            // Draw random keys until one is on this client's node. Limit the tries: it may have no slots.
             for _ in 0..DRAWS_MAX {
                 if self.server_of(key) == own {
                     break;
@@ -354,7 +354,7 @@ fn put_request(shared: &Shared, job: Job, prng: &mut Prng, out: &mut Vec<u8>) {
 fn is_miss(request: Request, reply: &[u8]) -> bool {
     match request {
         Request::Get => reply == NULL,
-        // The search for one byte is much faster, and the benchmark's own values have no minus sign.
+        // Look for the `-` of a null reply first: that is fast, and the benchmark's values contain none.
         Request::Mget(_) => {
             reply.contains(&b'-') && reply.windows(NULL.len()).any(|part| part == NULL)
         }

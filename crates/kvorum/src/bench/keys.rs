@@ -128,7 +128,7 @@ impl Zipf {
         } else {
             (self.count as f64 * (self.eta * uniform - self.eta + 1.0).powf(self.alpha)) as u64
         };
-        // A multiplication by an odd number scatters; the remainder keeps it in range.
+        // Map the popularity rank to a pseudo-random key number, so that hot keys are not neighbours.
         (rank.min(self.count - 1).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 1) % self.count
     }
 }

@@ -43,7 +43,7 @@ impl Request {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Load {
     pub(crate) request: Request,
-    /// Overrides `--pipeline`.
+    /// The pipeline depth of this workload, if it overrides `--pipeline`.
     pub(crate) pipeline: Option<u32>,
 }
 

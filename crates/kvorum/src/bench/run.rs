@@ -33,7 +33,7 @@ pub(crate) struct Shared {
     pub(crate) options: RunOptions,
     pub(crate) keys: Keys,
     pub(crate) value: Vec<u8>,
-    /// The hash by which the servers know the script; empty for other loads.
+    /// The SHA-1 by which EVALSHA calls the benchmark's Lua script; empty if the workload uses no script.
     pub(crate) script_sha: Vec<u8>,
     pub(crate) routes: RefCell<Routes>,
     pub(crate) tally: RefCell<Tally>,

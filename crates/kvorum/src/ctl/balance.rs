@@ -37,7 +37,7 @@ pub(super) fn run(nodes: &[String], command: &Command, access: &Access) -> Resul
     }
 }
 
-/// Changes a load balancing setting. Explains the error of a 0.4.0 node, which has no such settings.
+/// Changes a load balancing setting. If that fails because an upgrade from 0.4.0 is unfinished, says so.
 pub(super) fn set(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
     give(nodes, order, access).map_err(|error| match layout(nodes) {
         Ok(layout) if layout.balancing.mode == Mode::Unavailable => NOT_BEGUN.to_owned(),

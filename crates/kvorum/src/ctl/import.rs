@@ -196,7 +196,7 @@ fn follow(
     };
     let mut shown: Option<(Instant, Status)> = None;
     let mut tell = |status: Status| {
-        // A line that says "lag 0" must not stay on the screen when that is no longer so.
+        // Print the status at intervals, but immediately if the import falls behind its source again.
         let is_due = |(at, last): (Instant, Status)| {
             at.elapsed() >= STATUS_PAUSE || is_even(last) && !is_even(status)
         };

@@ -97,7 +97,7 @@ fn order(
 enum Decision {
     /// All nodes have already started with this plan.
     Done(Plan),
-    /// A new plan, or the one that an earlier attempt left unfinished.
+    /// Create the cluster with this plan: a new one, or the one that an interrupted attempt left behind.
     GoOn(Plan),
 }
 

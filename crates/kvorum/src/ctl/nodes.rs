@@ -95,7 +95,7 @@ fn remove(
 ) -> Result<(), String> {
     note_shared_address(survey, node);
     let running = survey.member(node).filter(|member| member.status.is_some());
-    // Send the request to another node: once removed, a node would not even receive the reply.
+    // Do not send the request through the node that is being removed: it would never receive the reply.
     if let Some(running) = running.filter(|_| entrances.len() > 1) {
         entrances.retain(|http| *http != running.http);
     }

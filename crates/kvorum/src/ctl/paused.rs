@@ -56,7 +56,7 @@ struct Nodes<'a> {
     secret: Option<Secret>,
     /// The HTTP address and the crash records of each node that answers.
     answering: BTreeMap<u64, (String, Vec<Record>)>,
-    /// The running nodes that cannot take part: their release is older, or they refuse this tool.
+    /// The running nodes that cannot retry or skip a crashing command: they are too old, or refuse this tool.
     unable: BTreeSet<u64>,
     /// The node ids and start counts of the processes that ran before the retry or skip, to detect a new
     /// crash.

@@ -128,7 +128,7 @@ impl Group {
     }
 }
 
-/// The replica from which each group is recovered, and the groups that have none on the chosen node.
+/// The surviving replica chosen for each group to recover, and the groups without one on `--from-node`.
 struct Choice<'a> {
     chosen: Vec<(&'a Group, &'a Left)>,
     others: Vec<&'a Group>,
@@ -220,7 +220,7 @@ fn refuse_starting_nodes(nodes: &[String]) -> Result<(), String> {
     })
 }
 
-/// Warns of shards in an unfinished cross-shard transaction with a recovered shard, whose half may be lost.
+/// Warns of each cross-shard transaction that is open at a recovered shard: one shard may lack its writes.
 fn open_loans(nodes: &[String], chosen: &[(&Group, &Left)]) -> Vec<String> {
     let (all, mut warnings) = (poll(nodes, None).unwrap_or_default(), Vec::new());
     let deals = |left: &Left, with: &Group| {
@@ -454,7 +454,7 @@ fn recover(
             }
             std::thread::sleep(POLL);
         }
-        // The group may only have been slow to elect a primary.
+        // Stop if the group has meanwhile elected a primary by itself: it was only slow, not lost.
         let now = poll(nodes, Some(&group.argument()))?;
         let mut leaders = now.iter().flat_map(|group| &group.left);
         if leaders.any(|one| one.replica.role == "leader" && !one.replica.recovered) {
@@ -464,7 +464,7 @@ fn recover(
     Err(error)
 }
 
-/// Returns true if the shard manager has recorded the recovery, so that all tools can show it.
+/// Returns true if the shard manager lists the forced recovery from this replica, so that tools can show it.
 fn is_recorded(left: &Left) -> bool {
     let layout = client::get::<ClusterLayout>(&left.http, "/api/v1/cluster");
     let recoveries = layout.map(|layout| layout.recoveries);

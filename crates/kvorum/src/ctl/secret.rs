@@ -186,7 +186,7 @@ impl Change<'_> {
             overrides: !self.waits,
             secret: is_safe.then(|| self.new.to_hex()),
         };
-        // The node knows either the new secret or the old one.
+        // Authenticate with the new secret, and fall back to the old one if the node does not accept it yet.
         client::post(http, PATH, &order, Some(&self.new)).or_else(|error| match &self.old {
             Some(old) if error.to_string().ends_with(client::OTHER_SECRET) => {
                 client::post(http, PATH, &order, Some(old))

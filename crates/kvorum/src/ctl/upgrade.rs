@@ -106,7 +106,7 @@ fn hold(named: &[String], before: &Report) -> Result<Report, String> {
         );
     }
     catalog(named, Some(Order::Hold))?;
-    // Wait until all nodes hold the feature level, so that the report includes any rise proposed before.
+    // Wait until all nodes know of the hold, so that `report` shows any level increase proposed before it.
     let report = wait(
         named,
         "the hold is stored, but not all nodes know it",
@@ -166,7 +166,7 @@ fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
 fn catalog(named: &[String], order: Option<Order>) -> Result<Catalog, String> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login::of_operator()))?;
-    // A cluster that is closed to clients, such as a standby, still serves a client with this name.
+    // Set the client name that a cluster accepts even while it refuses other clients, as a standby does.
     nodes.call(STANDBY_WRITER);
     Ok(match order {
         Some(order) => nodes.change_row(ROW, |_| order.row())?,

@@ -17,7 +17,7 @@ pub(super) async fn check(dir: &Path, has_tls: bool, address: &str) -> Result<()
     let (marker, name) = (dir.join(PASSWORD_MARKER), dir.display());
     let is_open = is_open(address).await;
     if !has_tls && Certificates::of(dir).exist() {
-        // Mention the password here too: version 0.2.0 did not record whether there was one.
+        // Also warn if no password is needed: a directory of version 0.2.0 does not record that it had one.
         let login = if is_open == Some(true) {
             ", and clients need no password"
         } else {
@@ -43,8 +43,8 @@ pub(super) async fn check(dir: &Path, has_tls: bool, address: &str) -> Result<()
     Ok(())
 }
 
-/// Whether a client gets in without a login; `None` if the port does not answer. Only a node knows: the
-/// password may come from a variable, a file or the stored users.
+/// Returns whether the node at `address` serves a client that has not logged in; `None` if it does not
+/// answer. The node must be asked, since its password may come from a variable, a file or the stored users.
 async fn is_open(address: &str) -> Option<bool> {
     let mut link = Link::connect(address, &Login::default()).await.ok()?;
     let reply = link.query(&[b"PING"]).await.ok()?;

@@ -139,7 +139,7 @@ fn measure_size(options: &ScaleOptions, settings: &Settings, size: Size) -> Resu
     let clients = settings.clients + OTHER_CLIENTS;
     let arguments = [
         ("--election-ms", settings.election_ms.to_string()),
-        // This must be at least ten election timeouts.
+        // A node requires `--node-dead-ms` to be at least ten election timeouts.
         ("--node-dead-ms", (settings.election_ms * 100).to_string()),
         ("--max-clients", clients.to_string()),
     ];
@@ -156,7 +156,7 @@ fn measure_size(options: &ScaleOptions, settings: &Settings, size: Size) -> Resu
     );
     up::check(&cluster)?;
     let mut cluster = Cluster::new(cluster)?;
-    // The control groups can only be removed when the nodes have ended.
+    // `slices` holds the nodes' cgroups, which can be removed only after the nodes have exited.
     let mut slices = settings.slice.map(|_| Slices::new()).transpose()?;
     let point = runtime
         .block_on(cluster.begin())

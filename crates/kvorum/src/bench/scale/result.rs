@@ -107,7 +107,7 @@ pub(crate) struct LoadPoint {
     pub(crate) latency: Quantiles,
     /// CPU time of all nodes together for one request, in microseconds.
     pub(crate) cpu_per_request_us: f64,
-    /// The part of that time that the busiest node spent.
+    /// The part of `cpu_per_request_us` that the busiest node spent.
     pub(crate) busiest_node_cpu_per_request_us: f64,
     /// Error replies, and reads that found nothing.
     pub(crate) errors: u64,

@@ -114,7 +114,7 @@ impl Slices {
 impl Drop for Slices {
     fn drop(&mut self) {
         for group in &self.groups {
-            // A process that has just ended may be counted a little longer.
+            // Retry briefly: a cgroup cannot be removed while it still lists a process that has just exited.
             for _ in 0..20 {
                 if fs::remove_dir(group).is_ok() || !group.exists() {
                     break;
