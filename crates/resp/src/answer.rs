@@ -81,7 +81,7 @@ fn line_at(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, NoReply> {
 
 /// Parses a length or count; `None` for the null of RESP2.
 fn length(line: &[u8]) -> Result<Option<usize>, NoReply> {
-    /// No node sends more elements or bytes than its own limits let it hold.
+    /// The largest length or count that is accepted: far more than any node can hold in memory.
     const MOST: i64 = 1 << 40;
     match parse_integer(line) {
         Some(-1) => Ok(None),
@@ -95,7 +95,7 @@ fn length(line: &[u8]) -> Result<Option<usize>, NoReply> {
 pub enum Element<'a> {
     /// A simple or bulk string.
     Text(&'a [u8]),
-    /// An error, its prefix included.
+    /// The text of an error reply, including its error code, such as `ERR`.
     Error(&'a [u8]),
     Integer(i64),
     Null,

@@ -113,8 +113,8 @@ impl<'a, L: ArgList<'a>> Iterator for ArgCursor<'a, L> {
 /// The size of a [`Keyword`]'s buffer, longer than the name of any option.
 const KEYWORD_BYTES: usize = 32;
 
-/// An argument that dereferences to its lower case. One that is too long for an option dereferences to no
-/// bytes, so it matches no name.
+/// A command argument that dereferences to its lower-case bytes, for a `match` on option names. An argument
+/// that is longer than any option name dereferences to an empty slice, and so matches none.
 #[derive(Clone, Copy, Debug)]
 pub struct Keyword<'a> {
     /// The argument as the client sent it.

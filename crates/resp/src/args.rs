@@ -124,7 +124,7 @@ impl PartialEq for Args<'_> {
 
 impl Eq for Args<'_> {}
 
-/// Arguments that own their bytes: a request kept for later, or one that is made here.
+/// Arguments that own their bytes: a request that is kept for later, or one that this process builds.
 #[derive(Clone, Default)]
 pub struct ArgsBuf {
     bytes: Vec<u8>,

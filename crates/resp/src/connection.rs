@@ -53,7 +53,7 @@ enum Slot {
 pub struct Connection {
     input: Input,
     authenticated: bool,
-    /// True if replies carry their request's number and are sent in any order. `next_reply` then only counts.
+    /// True if replies are sent in any order, each with its request's number. `next_reply` is then a count.
     is_numbered: bool,
     /// The number of the next request.
     next_request: u32,
@@ -227,7 +227,7 @@ impl Connection {
         }
     }
 
-    /// Lets a reply from [`Connection::withhold`] be sent in request order, unless the connection ends first.
+    /// Allows the reply that [`Connection::withhold`] held back to be sent, once all earlier replies are.
     pub fn release(&mut self, seq: u32) {
         if let Some(slot) = self.slot(seq)
             && let Slot::Withheld(out) = slot
@@ -314,7 +314,8 @@ impl Connection {
         }
     }
 
-    /// Sends a push ahead of the replies that wait for earlier ones, unless one changes the protocol version.
+    /// Sends a push message immediately, ahead of replies that wait in the reorder queue. If the next reply
+    /// is in another protocol version (after HELLO), behaves like [`Connection::push`] instead.
     ///
     /// # Panics
     /// As [`Connection::push`].
@@ -354,11 +355,11 @@ impl Connection {
         self.modes.reset_replies(seq);
     }
 
-    /// Stops reading requests, and closes after the reply to `seq`, or immediately if that has been sent. Of
-    /// two such calls the earlier request counts.
+    /// Stops reading requests, and closes after the reply to `seq`, or immediately if that has been sent. If
+    /// this is called twice, the connection closes after the earlier of the two requests.
     pub fn close_after(&mut self, seq: u32) {
         let left = |end: u32| end.wrapping_sub(self.next_reply) as i32;
-        // A negative count means that later replies were already sent, so close now.
+        // The number of replies to send before closing. It is 0 if the reply to `seq` was already sent.
         let replies = left(seq.wrapping_add(1)).max(0);
         let replies = self.end.map_or(replies, |end| replies.min(left(end)));
         self.end = Some(self.next_reply.wrapping_add(replies as u32));
@@ -538,7 +539,7 @@ fn write_in_mode(
     let outcome = write_reply(&mut replies, seq, write);
     let error = match replies.is_cut() {
         true => REPLY_LACKS_MEMORY,
-        // Replace the reply by an error, or the connection would be closed, which a router's clients share.
+        // Send an error instead: overflowing the output would close a connection that many clients may share.
         _ if out.len() > OUTPUT_BYTES_MAX && out.len() - before > REPLY_BYTES_MAX => REPLY_TOO_LONG,
         _ => return outcome,
     };

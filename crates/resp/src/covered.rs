@@ -20,15 +20,15 @@ pub fn read_run(elements: &mut Elements<'_>) -> Option<(u16, u16)> {
     Some((slot()?, slot()?)).filter(|(first, last)| first <= last)
 }
 
-/// A shard's reply to a command that reads given slots, with the slots that it really covers.
+/// A shard's reply to a command that names slots to read, with those of the slots that the shard has read.
 #[derive(Debug)]
 pub struct Covered<'a> {
-    /// The slots that the result is about. A caller that repeats a request must refuse an empty set.
+    /// The slots that the shard has read. A caller that loops until all are read must fail if there are none.
     pub slots: SlotSet,
     /// For a database sharded by key range, a checksum that detects keys moving between slots; otherwise 0. A
-    /// scan of all slots is valid only if these values of its replies add up to 0.
+    /// scan of all slots is consistent only if the checksums in all its replies add up to 0.
     pub seam: i64,
-    /// The rest of the reply.
+    /// The command's own result, which follows the list of slots in the reply.
     pub result: Elements<'a>,
 }
 

@@ -78,7 +78,7 @@ impl Default for InputLimits {
 /// can ask for gigabytes.
 pub const OUTPUT_BYTES_MAX: usize = REPLY_BYTES_MAX + (128 << 20);
 
-/// The longest reply in bytes, if the output has no room for more. A longer one is replaced by an error.
+/// A reply of more bytes than this is replaced by an error if it would overflow the client's output buffer.
 pub const REPLY_BYTES_MAX: usize = 512 << 20;
 
 /// The error that replaces a reply longer than [`REPLY_BYTES_MAX`].

@@ -44,7 +44,7 @@ pub struct OutBuf {
 #[derive(Clone, Debug)]
 struct Part {
     bytes: Bytes,
-    /// The memory that is freed once all of the part is sent.
+    /// The bytes of memory that are freed once this chunk of the output buffer is sent completely.
     held: usize,
 }
 
@@ -96,14 +96,14 @@ impl OutBuf {
         }
     }
 
-    /// Appends bytes without a copy. `held` is the part of their shared memory that is charged to this
-    /// buffer.
+    /// Appends bytes without copying them. Other buffers may share them, so only `held` bytes count towards
+    /// this buffer's memory usage.
     pub fn put_part(&mut self, bytes: Bytes, held: usize) {
         self.seal_tail();
         self.push(bytes, held);
     }
 
-    /// Charges this buffer `held` more bytes for the shared memory of its last finished chunk.
+    /// Adds `held` bytes to the memory usage of the last finished chunk, whose bytes other buffers share.
     pub(crate) fn hold(&mut self, held: usize) {
         if let Some(part) = self.chain.back_mut() {
             part.held += held;
@@ -111,7 +111,7 @@ impl OutBuf {
         }
     }
 
-    /// Returns the unsent bytes, if they are a single finished part.
+    /// Returns the unsent bytes, if they all lie in one immutable chunk that can be shared without a copy.
     #[must_use]
     pub fn sole_part(&self) -> Option<&Bytes> {
         let first = self.chain.front().map(|part| &part.bytes);
@@ -135,7 +135,7 @@ impl OutBuf {
         self.chain_len += other.chain_len;
         self.chain_held += other.chain_held;
         self.chain.append(&mut other.chain);
-        // No byte of `other.tail` was sent, since a chain came before it.
+        // `other.tail_sent` is 0: a buffer's tail is only sent after its `chain`, which was not empty.
         self.tail = other.tail;
     }
 
@@ -169,8 +169,8 @@ impl OutBuf {
             self.chain.pop_front();
         }
         self.tail_sent += count;
-        // A reader that never quite catches up must not make the sent part grow for ever; moving
-        // at most as much as was sent keeps the cost per byte constant.
+        // Drop the sent bytes from `tail`, or it would grow for ever for a client that never quite catches
+        // up. Waiting until half of it is sent keeps the cost of moving the rest constant per byte.
         if self.tail_sent >= COMPACT_BYTES_MIN && self.tail_sent * 2 >= self.tail.len() {
             self.tail.drain(..self.tail_sent);
             self.tail_sent = 0;
@@ -210,7 +210,7 @@ impl OutBuf {
         if self.chain.len() == end.parts {
             return self.tail.truncate(end.tail_len);
         }
-        // The old tail has become a finished part, unless all of it had been sent. Restore its bytes.
+        // The `tail` at the time of `end` has since moved into `chain`. Copy its unsent bytes back.
         let tail = match end.unsent {
             0 => Vec::new(),
             len => self.chain[end.parts].bytes[..len].to_vec(),
@@ -230,7 +230,7 @@ impl OutBuf {
             })
     }
 
-    /// Returns the growing last part, with capacity for `additional` more bytes.
+    /// Returns the last chunk of the buffer, to append to it, with capacity for `additional` more bytes.
     #[inline]
     pub(crate) fn grow(&mut self, additional: usize) -> &mut Vec<u8> {
         if self.tail.capacity() - self.tail.len() < additional {

@@ -30,7 +30,7 @@ impl Oversize {
             bytes,
             bulks,
             header: Vec::new(),
-            // Leave some room even after the longest value, since options may follow it.
+            // Even after a value of the maximum size, allow a few more bytes for options such as `EX 10`.
             room: DROPPED_BYTES_MAX.saturating_sub(bytes).max(LINE_BYTES_MAX),
         }
     }

@@ -46,7 +46,7 @@ pub(crate) enum Step {
     Request,
     /// The bytes up to [`Progress::at`] are an inline request, with its line end.
     Inline,
-    /// The header before [`Progress::at`] announces more than a request may have.
+    /// The header that ends at [`Progress::at`] announces a request that exceeds the size limits.
     Oversize,
 }
 
@@ -55,11 +55,11 @@ pub(crate) enum Step {
 pub(crate) struct Progress {
     /// The position up to which the request is parsed.
     pub(crate) at: usize,
-    /// The position up to which the current line has no line end. A `\r` may be here, with its `\n` still
-    /// missing.
+    /// The position up to which the current line has been searched for its end. The byte there may be a `\r`
+    /// whose `\n` has not arrived yet.
     searched: usize,
     stage: Stage,
-    /// Arguments to come, the one at `at` included.
+    /// The number of arguments that remain to be parsed, including the one at position `at`.
     missing: u32,
     /// The number of bytes examined, for the test that parsing stays linear.
     #[cfg(test)]
@@ -130,7 +130,7 @@ impl Progress {
                 self.stage = Stage::Bulk(len);
                 return Ok(Step::Incomplete);
             }
-            // In range: the rules keep a whole request below 4 GiB.
+            // The casts to `u32` cannot overflow: the size limits keep a whole request below 4 GiB.
             ranges.push(self.at as u32..end as u32);
             self.at = end + 2;
             self.searched = self.at;
@@ -142,8 +142,8 @@ impl Progress {
         }
     }
 
-    /// Returns how many bytes of `data`, which follow `held`, certainly belong to this request: at least one
-    /// if `data` has any, and none of the next request.
+    /// Returns how many of the new bytes `data` certainly belong to this request, of which `held` has arrived
+    /// so far. That is at least one if `data` has any, and never includes bytes of the next request.
     pub(crate) fn wants(&mut self, held: &[u8], data: &[u8]) -> usize {
         let wanted = match self.stage {
             Stage::Bulk(len) => self.at + len + 2 - held.len(),
@@ -205,7 +205,7 @@ impl Progress {
         if !self.find(bytes, b'\r', too_big)? || self.searched + 2 > bytes.len() {
             return Ok(None);
         }
-        // The range is inverted if the line is empty and lacks even its type byte.
+        // `get` returns `None` for an empty line, which lacks even the `*` or `$` that is skipped here.
         let text = bytes.get(self.at + 1..self.searched).unwrap_or_default();
         let number = parse_integer(text).unwrap_or(NOT_A_NUMBER);
         self.at = self.searched + 2;

@@ -33,7 +33,7 @@ reasons! {
     TryAgain = "TRYAGAIN",
     /// Nobody serves the slot.
     ClusterDown = "CLUSTERDOWN",
-    /// The outcome is not known.
+    /// The request may or may not have been executed.
     Unknown = "UNKNOWN",
     /// A generic error, usually an invalid request.
     Err = "ERR",

@@ -54,8 +54,8 @@ pub enum Outcome {
 enum Form {
     Resp2,
     Resp3,
-    /// The version-independent form for storing a reply: RESP3, plus types for distinctions that only RESP2
-    /// makes.
+    /// The encoding of a reply that is stored before the client's protocol version is known. It is RESP3,
+    /// plus extra types that keep what is needed to convert it to RESP2.
     Stored,
 }
 
@@ -80,11 +80,11 @@ pub struct Replies<'a> {
     missing: i64,
     /// The beginning of the error text, if the whole reply is an error.
     failure: Option<Box<[u8]>>,
-    /// True if the reply is stored only until it is known that the command will not be rolled back.
+    /// True if the reply is buffered only temporarily, because its command may still be rolled back.
     is_draft: bool,
     /// True if the reply has an element that RESP2 and RESP3 encode differently.
     is_versioned: bool,
-    /// The most memory that the sink may hold.
+    /// The most bytes of memory that the output buffer may hold before this reply is cut off.
     bytes_max: usize,
     is_cut: bool,
     size: usize,
@@ -169,7 +169,7 @@ impl<'a> Replies<'a> {
         self.failure.as_deref()
     }
 
-    /// Returns the error's code (its first word), if that is no [`Reason`] and is safe to print in INFO.
+    /// Returns the error code (the first word), unless [`Reason`] lists it or it is unsafe to print in INFO.
     #[must_use]
     pub fn own_code(&self) -> Option<&str> {
         const CODE_BYTES_MAX: usize = 32;
@@ -216,9 +216,10 @@ impl<'a> Replies<'a> {
         self.size
     }
 
-    /// Returns roughly how much memory a stored reply takes on its way to a client, wherever it is written.
-    /// Unless it [is plain](Self::is_plain), it exists twice: as stored, and as converted for the client. All
-    /// replicas abort commands by this figure, so a change in how it is counted needs a new feature level.
+    /// Returns roughly how much memory this reply needs if it is first stored and then sent to a client.
+    /// Unless it [is plain](Self::is_plain), it exists twice: as stored, and as converted for the client.
+    /// Replicas abort a command if this is too large, and must agree, so changing the formula needs a new
+    /// feature level.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         (self.size - self.bulks * BULK_SPARE_BYTES) * (1 + usize::from(self.is_versioned))
@@ -253,7 +254,8 @@ impl<'a> Replies<'a> {
             (self.missing - 1, self.size + reply.len(), Outcome::Value);
     }
 
-    /// Runs `write` for the whole reply. After a [contained] panic, writes an error and returns false.
+    /// Calls `write` to write the reply. If that panics and the panic is [contained] (caught), replaces the
+    /// reply by an error and returns false.
     #[inline]
     pub fn contained(&mut self, write: impl FnOnce(&mut Self)) -> bool {
         let start = self.start();
@@ -302,7 +304,7 @@ impl<'a> Replies<'a> {
             if let Some(text) = error_text(reply) {
                 self.fail(text);
             } else if matches!(reply, b"*-1\r\n" | b"_\r\n") {
-                // RESP3 does not distinguish a null array from a null value.
+                // RESP3 has one null for both arrays and values, so count any RESP3 null as a null array.
                 self.outcome = Outcome::NoList;
             }
         }
@@ -407,8 +409,8 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Charges this client `held` bytes for its last large bulk string, which only replies still keep in
-    /// memory.
+    /// Counts `held` bytes towards this client's output memory for the large bulk string just written, such
+    /// as a pub/sub message, whose bytes it shares with other clients' outputs.
     pub fn hold_shared(&mut self, held: usize) {
         if let Sink::Client(out, _) = &mut self.sink {
             out.hold(held);
@@ -632,7 +634,8 @@ impl<'a> Replies<'a> {
         self.element(bytes)
     }
 
-    /// Counts an element, and returns its buffer with capacity for about `bytes`; `None` to skip writing.
+    /// Counts one more element of the reply, and returns the buffer to write it to, with capacity for about
+    /// `bytes`. Returns `None` if the reply is discarded or has exceeded its limit.
     #[inline]
     fn element(&mut self, bytes: usize) -> Option<(&mut Vec<u8>, Form)> {
         self.missing -= 1;

@@ -47,7 +47,8 @@ pub fn check_stored(stored: &[u8]) -> Result<(), Malformed> {
     check(stored, false)
 }
 
-/// Checks a stored reply. If `is_shape`, it is one version's variant of an element, and must not nest more.
+/// Validates a stored reply. `is_shape` means that it is the RESP2 or RESP3 variant of one element, which
+/// must not contain further variants.
 fn check(stored: &[u8], is_shape: bool) -> Result<(), Malformed> {
     let mut nobody = Replies::nobody();
     walk(stored, is_shape, &mut nobody)?;
@@ -70,7 +71,7 @@ pub fn is_one_reply(stored: &[u8]) -> bool {
     })
 }
 
-/// Writes a stored reply element by element. Aggregates need no stack: [`Replies`] counts what is missing.
+/// Copies a stored reply to `replies`. Nested arrays need no stack: [`Replies`] counts the missing elements.
 fn walk(stored: &[u8], is_shape: bool, replies: &mut Replies<'_>) -> Result<(), Malformed> {
     let mut at = 0;
     while at < stored.len() {
