@@ -40,7 +40,7 @@ impl Request {
         Self { slot, bytes }
     }
 
-    /// Encodes `commands` as one `KVORUM.EXEC` transaction, prefixed with the arguments `before`.
+    /// Encodes `commands` as one atomic `KVORUM.EXEC` request. The arguments `before` go in front of it.
     #[must_use]
     pub fn step(key: &[u8], before: &[&[u8]], commands: &[Vec<&[u8]>]) -> Self {
         let lens = commands.iter().map(Vec::len);
@@ -65,7 +65,8 @@ impl Request {
 /// The kind of requests that a client sends, which decides how they are routed and retried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// Requests for keys. They wait for the end of a restore, and nodes forward them if sharding is by range.
+    /// Ordinary commands on keys. They are retried while a server replies LOADING, as during a restore. In a
+    /// database that is sharded by key range, nodes forward them to the right shard.
     Keys,
     /// Requests about slots, snapshots and cluster settings. Each node answers only for its own shards.
     Shards,
@@ -329,7 +330,7 @@ impl Cluster {
                 .await?;
         }
         if self.purpose == Purpose::Keys {
-            // Ask the server to forward range-sharded keys. An error is fine: then it has no such database.
+            // Have the server forward commands on range-sharded databases. If it refuses, it has none.
             link.query(&[b"KVORUM.ROUTED"]).await?;
         }
         Ok(link)

@@ -69,7 +69,7 @@ pub enum Retry<'a> {
     Later,
     /// The request did not happen: the server loads its data.
     Loading,
-    /// The request may have happened.
+    /// The outcome is unknown: the request may or may not have been executed.
     Unknown,
 }
 

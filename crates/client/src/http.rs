@@ -45,7 +45,7 @@ pub struct Response {
     pub body: Vec<u8>,
 }
 
-/// Why there is no response.
+/// The reason why an HTTP request got no response.
 #[derive(Debug)]
 pub enum Failure {
     Io(io::Error),
@@ -98,7 +98,7 @@ impl Request<'_> {
                     body: body.to_bytes().into(),
                 }))
             };
-            // The response reports the errors of the connection too.
+            // Ignore the result of `connection`: its errors also make the `response` future fail.
             tokio::join!(response, connection).0
         };
         match exchange.await {

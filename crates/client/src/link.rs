@@ -99,7 +99,7 @@ impl Link {
         Self::connect_with(kvorum_tls::of_process(), address, login).await
     }
 
-    /// Connects to a server that has certificates of its own, and logs in.
+    /// Connects with the given TLS configuration instead of this process's own, and logs in.
     pub async fn connect_with(tls: &Tls, address: &str, login: &Login) -> Result<Self> {
         let mut link = Self::open(tls, address).await?;
         link.log_in(login).await?;

@@ -31,7 +31,8 @@ use crate::{Cluster, Purpose, Retry, reply_text};
 
 /// The most milliseconds for which shards delay writes in the first attempt at a cluster-wide snapshot.
 pub const FIRST_HOLD_MS: u64 = 100;
-/// The longest delay of writes in any attempt. The CALM step asks for twice this, and shards allow up to 2 s.
+/// The longest time for which an attempt at a cluster-wide snapshot has shards delay writes. The preparatory
+/// request `KVORUM.MARK CALM` asks for twice this time, and shards allow up to 2 s.
 pub const HOLD_MS_MAX: u64 = 1000;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
@@ -64,7 +65,7 @@ pub enum Failure {
 
 /// The exponential backoff between the attempts at one cluster-wide snapshot.
 pub struct Backoff {
-    /// The most milliseconds for which the next attempt delays writes.
+    /// The most milliseconds for which shards delay writes in the next attempt at a cluster-wide snapshot.
     pub hold_ms: u64,
     pause: Duration,
     timeout: Duration,
@@ -133,7 +134,7 @@ async fn pin_and_check(
     }
     let (mut clock_ms, mut lent) = (0, Vec::new());
     for result in &begun {
-        // The reply to FORCE lists the slots with locked keys before the clock.
+        // A reply to FORCE first lists the slots with locked keys, and then gives the shard's clock.
         let forced = Covered::read(result);
         let clock = forced
             .as_ref()

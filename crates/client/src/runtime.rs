@@ -32,7 +32,8 @@ impl Drop for Runtime {
     }
 }
 
-/// Blocks on one request. Runtimes cannot nest, so inside a runtime the request gets its own thread.
+/// Runs an async request to completion, blocking the caller. Tokio runtimes cannot nest, so if the caller is
+/// inside one, the request runs on a new thread.
 pub(crate) fn wait<T: Send>(request: impl Future<Output = T> + Send) -> Result<T> {
     let run = || Ok(Runtime::new()?.block_on(request));
     if tokio::runtime::Handle::try_current().is_err() {
