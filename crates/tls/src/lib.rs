@@ -171,7 +171,7 @@ impl Tls {
         })
     }
 
-    /// Returns the state, if outgoing connections use TLS.
+    /// Returns the TLS state if outgoing connections are encrypted, and `None` if they are plain.
     fn dialling(&self) -> Option<&State> {
         (self.0.as_deref()).filter(|state| state.settings.mode != Mode::Allow)
     }

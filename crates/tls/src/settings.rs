@@ -36,13 +36,14 @@ pub enum Role {
     /// A tool presents its certificate to the servers that it dials.
     #[default]
     Tool,
-    /// As `Tool`, towards the source server of an import. Its flags begin with `--from-tls`.
+    /// An import, which presents the certificate to the server that it copies from (`--from-tls` flags).
     Import,
-    /// As `Import`, but [`Settings::ca`] holds the very certificates that the server may present.
+    /// Like `Import`, but [`Settings::ca`] holds the server's own pinned certificates, not authorities.
     PinnedImport,
-    /// A node or a router presents its certificate when it accepts. When it dials, it proves the secret.
+    /// A node or a router, which presents the certificate only on incoming connections. On outgoing ones it
+    /// authenticates with the cluster's secret.
     Server,
-    /// An export presents its certificate to the replicas that attach. Its flags begin with `--serve-tls`.
+    /// An export, which presents the certificate to Redis replicas that connect (`--serve-tls` flags).
     Export,
     /// A MapReduce process presents its certificate as a server, and as a client if the certificate allows.
     Worker,

@@ -264,7 +264,7 @@ impl Stream {
         if let Ok(socket) = copy.and_then(|copy| TcpStream::from_std(copy.into())) {
             let (read, write) = socket.into_split();
             self.reader.socket = read;
-            // Dropping this half would end the connection.
+            // Dropping the old write half would shut the connection down, so call `forget` on it instead.
             std::mem::replace(&mut self.writer.socket, write).forget();
         }
     }
