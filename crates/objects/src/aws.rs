@@ -59,7 +59,7 @@ pub(super) fn builder(options: &Options) -> Result<AmazonS3Builder> {
     for (name, value) in std::env::vars_os() {
         let name = name.to_str().filter(|name| name.starts_with("AWS_"));
         let key = name.and_then(|name| name.to_lowercase().parse().ok());
-        // The environment's session token does not belong to the credentials of a profile that the URL names.
+        // If the URL names an AWS profile, ignore the environment's session token: it is for other keys.
         let key =
             key.filter(|key| own.is_empty() || !matches!(key, Key::Token | Key::SkipSignature));
         if let Some((key, value)) = key.zip(value.to_str().filter(|value| !value.is_empty())) {
@@ -81,7 +81,7 @@ pub(super) fn builder(options: &Options) -> Result<AmazonS3Builder> {
     )
 }
 
-/// Overrides the variables with the options of a URL and the profile that they name.
+/// Applies a URL's options and the AWS profile that they name, overriding the environment variables.
 fn with_own(
     mut builder: AmazonS3Builder,
     options: &Options,

@@ -157,7 +157,7 @@ impl Bucket {
                 Ok(found) => return Ok(found),
                 Err(error) => error,
             };
-            // A range request fails for an empty object. Use GET: some servers report size 0 to any HEAD.
+            // A range request fails for an empty object. Test for that by GET: HEAD may misreport size 0.
             let found = store.get(&path).await?;
             let version = version_of(&found.meta);
             if version.size > 0 || !found.bytes().await?.is_empty() {

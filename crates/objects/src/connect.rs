@@ -80,7 +80,7 @@ fn build(
             let builder = HttpBuilder::new()
                 .with_url(root)
                 .with_client_options(options);
-            // Retry plain HTTP URLs only briefly: a failure is usually a typo, not worth a minute's wait.
+            // Keep the default of few retries for `http(s)://` URLs: a failure is usually a typo in the URL.
             let retry = RetryConfig {
                 retry_timeout: TIMEOUT,
                 ..RetryConfig::default()
@@ -94,7 +94,8 @@ pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Returns an Azure builder with the library's variables, and those of Azure's command line as a fallback.
+/// Returns an Azure client builder that is configured from the environment. The variables of the
+/// `object_store` crate take precedence over those of Azure's command-line tool.
 fn azure() -> MicrosoftAzureBuilder {
     let connection = variable("AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
     let part = |wanted: &str| {

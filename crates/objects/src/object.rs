@@ -16,7 +16,7 @@ pub struct Object {
     bucket: Bucket,
     key: String,
     size: u64,
-    /// The last blocks with their offsets, the newest first.
+    /// The cache of the object's most recently fetched blocks, each with its offset, the newest first.
     blocks: RefCell<VecDeque<(u64, Vec<u8>)>>,
 }
 

@@ -15,7 +15,8 @@ use reqwest::Url;
 use crate::{Error, Result};
 
 const NAMES: [&str; 3] = ["profile", "region", "endpoint"];
-/// An empty list of options. It ends the URL of an object whose own name looks like options.
+/// The query string that stands for no options. It is appended to the URL of an object whose name ends in
+/// something like `?region=x`, so that this ending is not parsed as options.
 pub(crate) const NO_OPTIONS: &str = "&";
 
 const UNKNOWN: &str = "a URL takes only the options profile, region and endpoint, each once and with a \
