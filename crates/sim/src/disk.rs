@@ -298,7 +298,7 @@ impl Disk {
     /// Cuts the power. A random subset of the unsynced sectors survives, and a random subset of the unsynced
     /// directory changes.
     pub fn power_cut(&mut self) {
-        // Pick one survival rate per power cut, so that none, all and nearly all surviving are common.
+        // Pick one survival rate for all unsynced writes, so that extremes such as none or all are common.
         let survive_per_mille = match self.prng.below(4) {
             0 => 0,
             1 => 1000,

@@ -327,7 +327,7 @@ impl<Q: Payload, A: Payload> Net<Q, A> {
         }
         drop(prng);
         let dead = Self::is_dead(call);
-        // Taking `done` stops the periodic link check, so a later cut no longer affects this answer.
+        // Taking the callback `done` stops `watch`, so cutting the link later cannot lose this answer.
         let Some(done) = call.done.borrow_mut().take() else {
             return;
         };

@@ -219,7 +219,7 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
     }
 }
 
-/// Returns the faults without which the bug does no harm. Every run that looks for it injects them.
+/// Returns the faults without which `bug` does no harm. Every run that looks for the bug injects them.
 #[must_use]
 pub fn needs(bug: Bug) -> &'static [Danger] {
     match bug {
@@ -303,10 +303,10 @@ fn themes(bug: Bug) -> &'static [Theme] {
     }
 }
 
-/// Returns whether random cluster runs trigger the bug often enough. One of the others needs a snapshot sent
-/// during a membership change, and is left to the randomized tests of `kvorum-raft`. Three need rare commands
-/// or expiry times in cross-shard requests, and are left to the tests of `kvorum-kv`. The rest need rare
-/// timing in an upgrade, a restart, a repair, a read or an unhealthy node, which scripted tests provide.
+/// Returns whether random cluster runs trigger `bug` often enough to catch it. Other tests cover the rest:
+/// the randomized tests of `kvorum-raft` cover a snapshot sent during a membership change; those of
+/// `kvorum-kv` cover rare commands and expiry times in cross-shard requests; and scripted tests cover rare
+/// timing in an upgrade, a restart, a repair, a read or an unhealthy node.
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
     !STAGED.contains(bug)
@@ -353,7 +353,8 @@ fn drills(bug: Bug) -> Option<&'static [Drill]> {
     })
 }
 
-/// Returns options that expose a `CLIENT TRACKING` bug. They omit other faults, which flush clients' caches.
+/// Returns options that expose a `CLIENT TRACKING` bug. They inject only the faults that the bug needs, since
+/// other faults flush the clients' caches and so hide it.
 fn options_for_tracking(drawn: Options, bug: Bug) -> Options {
     Options {
         nodes: 3,
@@ -401,7 +402,7 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     if meant_for(bug) == ["tracking"] {
         return options_for_tracking(options, bug);
     }
-    // Disable membership changes and routers, so that the faults are explored more deeply.
+    // Disable membership changes and routers, so that the run spends its time on the injected faults.
     (options.changes, options.spares) = (false, 0);
     (options.is_seated, options.routers) = (false, 0);
     options.themes = themes(bug);
@@ -441,7 +442,7 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
         | bugs::CLOCK_STEPS_BACK
         | bugs::SEALED_CANCELLED
         | bugs::FENCE_ON_ONE_SHARD => options.shards = options.shards.max(2),
-        // A slot must move between the deletion of one of its keys and the next read of a version in it.
+        // This bug needs a key's deletion, a move of its slot, and then a read of a key version in that slot.
         bugs::VERSIONS_NOT_MOVED => {
             (options.shards, options.think_max) = (options.shards.max(2), ms(10));
         }
@@ -454,7 +455,7 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
             (options.is_seated, options.shards) = (true, options.shards.max(2));
         }
 
-        // A primary and one follower must be cut off from the others, which elect a new one.
+        // A leader and one follower must be cut off from the other three nodes, which elect a new leader.
         bugs::ASKER_IS_MAJORITY => {
             (options.nodes, options.routers, options.think_max) = (5, 1, ms(10));
             (options.upgrades, options.dangers) = (false, vec![Danger::Partition]);
@@ -472,11 +473,13 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
             ) = (100, ms(6_000), 0);
         }
         bugs::RETURN_SHOWN_EARLY => options.segment_bytes = 32 << 10,
-        // A stale lock lasts one round trip, and a duplicate of the keys' return must arrive within it.
+        // This bug needs a duplicated unlock message to arrive during a later lock on the same keys, which
+        // lasts only one round trip. So make the network slow.
         bugs::LATE_RETURN_APPLIED => (options.calm_max, options.latency) = (ms(2_000), ms(10)),
-        // A single node has no peers to outvote its clock, so a jump makes its shards' clocks diverge.
+        // This bug needs shards whose clocks differ. On a single node a jump of the wall clock causes that,
+        // since no peer's clock outvotes it.
         bugs::LOAN_WITHOUT_CLOCK => (options.nodes, options.calm_max) = (1, ms(500)),
-        // Only a new shard is small enough to lose all of its slots in one move.
+        // This bug needs a shard to give away all its slots in one move. Only a new shard has so few.
         bugs::HOME_LEAVES_WITH_LOANS => {
             options.make_changes();
             (options.shards, options.phase_activities) = (1, 60);

@@ -19,8 +19,8 @@ use kvorum_history::strings::{Input, Output, State, Strings};
 
 use crate::world::Time;
 
-/// Bounds over time on the clocks that the shards' log entries carry, in Unix milliseconds. They cover all
-/// shards together: keys move, so a client does not know which shard answered.
+/// Lower and upper bounds, over simulated time, on the replicated clocks by which shards expire keys. Queries
+/// combine all shards, since keys move and a client does not know which shard answered.
 #[derive(Clone, Default, Debug)]
 pub struct LoggedClock {
     groups: BTreeMap<GroupId, Bounds>,
@@ -46,12 +46,12 @@ impl LoggedClock {
     /// Returns the lowest shard clock that an operation sent at `called` can have seen.
     #[must_use]
     pub fn lowest(&self, called: Time) -> u64 {
-        // An entry applied at exactly the time of the call may have come after it.
+        // Ignore a log entry that was applied exactly at `called`: the operation may have run before it.
         let lowest = |bounds: &Bounds| {
             let known = bounds.committed.partition_point(|(at, _)| *at < called);
             known.checked_sub(1).map(|at| bounds.committed[at].1)
         };
-        // Skip shards created later: they start from the clock of the shard that gave them slots.
+        // Skip shards created after `called`: they inherit the clock of the shard that gave them slots.
         self.groups.values().filter_map(lowest).min().unwrap_or(0)
     }
 

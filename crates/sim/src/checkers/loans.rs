@@ -18,7 +18,7 @@ use crate::cluster::coverage::Mark;
 struct Lent {
     /// For each locked key, whether it existed when the lock was taken.
     stored: Vec<bool>,
-    /// The clock of the shard that owns the keys, just before it locked them.
+    /// The clock of the shard that owns the keys, just before it locked them for another shard to borrow.
     clock_lent: UnixMillis,
     /// The borrowing shard's clock just before it finished with the keys; `None` until then.
     clock_closed: Option<UnixMillis>,
@@ -34,8 +34,8 @@ struct Group {
     /// The loans (keys borrowed from other shards) that were in use at `unfinished_after`.
     open_while_unfinished: BTreeSet<LoanId>,
     clock: UnixMillis,
-    /// The loans (borrowed keys) that this shard has finished with, each with its last clock observed before
-    /// that. The matching lock at the keys' own shard may be observed only later.
+    /// The loans (keys borrowed from another shard) that this shard has finished with, each with this shard's
+    /// clock just before it finished. The checker may observe the lending shard's lock only later.
     closed: BTreeMap<(LoanId, LockedAt), UnixMillis>,
     locks: BTreeMap<(LoanId, LockedAt), Lent>,
 }
@@ -60,7 +60,7 @@ pub struct Loans {
 }
 
 impl Loans {
-    /// Records the borrowed keys of a replica that is partway through applying an entry.
+    /// Records which keys a replica has borrowed from other shards, while it is partway through a log entry.
     pub fn observe_unfinished(&mut self, id: GroupId, state: &Summary) {
         let applied = state.applied();
         let group = self.groups.entry(id).or_default();

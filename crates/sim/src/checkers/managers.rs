@@ -161,7 +161,7 @@ impl Managers {
         let node = machine + 1;
         match applied.cmp(&before) {
             Ordering::Equal => Ok(()),
-            // The copy is the state of the node's own replica, which `examined` has checked.
+            // `state` comes from the node's own shard manager replica, which `examined` has checked.
             Ordering::Greater if own.is_some_and(|own| Arc::ptr_eq(own, state)) => Ok(()),
             Ordering::Less => Err(format!("node {node} knew {before}, and now only {applied}")),
             Ordering::Greater => self

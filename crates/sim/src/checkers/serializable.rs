@@ -78,7 +78,7 @@ pub fn check(transactions: &[Transaction], lists: &Lists) -> Result<(), String> 
     ))
 }
 
-/// Checks that the answered requests of one pipeline reached each key in their order.
+/// Checks that the answered requests of one pipeline ran on each key in the order in which they were sent.
 ///
 /// # Errors
 /// If a request found a key's list shorter than an earlier request left it.
@@ -128,7 +128,7 @@ fn writers<'a>(
     Ok(writers)
 }
 
-/// Returns the list's length just before this access; `None` if the access contradicts the final list.
+/// Returns the length of a key's list just before `access`; `None` if that contradicts the final `list`.
 fn place(access: &Access, list: &[u64]) -> Option<usize> {
     match access {
         Access::Read(numbers) => list.starts_with(numbers).then_some(numbers.len()),
@@ -156,7 +156,8 @@ fn add_pipelines(happened: &[&Transaction], later: &mut [Vec<usize>]) {
     }
 }
 
-/// Adds real-time order to the graph, as a chain with one node per call to avoid an edge for each pair.
+/// Adds edges to the dependency graph `later` that order each transaction before those sent after its reply.
+/// A chain of helper nodes, one for each send time, avoids an edge for every such pair.
 fn add_real_time(happened: &[&Transaction], later: &mut Vec<Vec<usize>>) {
     let count = happened.len();
     let mut calls: Vec<usize> = (0..count).collect();
@@ -165,7 +166,7 @@ fn add_real_time(happened: &[&Transaction], later: &mut Vec<Vec<usize>>) {
         later.push(vec![*own, count + place + 1]);
         let transaction = happened[*own];
         if transaction.outcome == Outcome::Done(()) {
-            // Messages take time, so a call at the instant of this reply is ordered after it.
+            // Messages take time, so a transaction sent at the instant of this one's reply runs after it.
             let next =
                 calls.partition_point(|other| happened[*other].called < transaction.returned);
             later[*own].push(count + next);

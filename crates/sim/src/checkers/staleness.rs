@@ -35,7 +35,8 @@ impl Counters {
         *highest = value.max(*highest);
     }
 
-    /// Returns the lowest value that a read sent now may return. Without `bound`, the read is linearizable.
+    /// Returns the lowest value of `counter` that a read sent `now` to the node or router `front` may return.
+    /// `bound` is the staleness that the read allows; `None` for a linearizable read.
     #[must_use]
     pub fn floor(&self, counter: usize, front: usize, bound: Option<Duration>, now: Time) -> i64 {
         let Some(bound) = bound else {

@@ -19,7 +19,7 @@ use super::log_matching::print_of;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Committed {
     pub term: Term,
-    /// The term in which it was first seen to be committed.
+    /// The term in which the checker first saw the entry committed.
     pub since: Term,
     content: u32,
 }
@@ -73,7 +73,8 @@ impl StateMachine {
         }
         let dropped = self.open.remove(&raft.id()).unwrap_or_default();
         let base = commit.min(raft.base_index());
-        // Skip copies at indexes already known as committed: a leader may have overwritten those entries.
+        // `dropped` holds the checker's copies of entries that the replica may have compacted since. Skip
+        // those at indexes already known as committed, since a leader may have overwritten them.
         let is_news = |entry: &&Entry| !self.committed.contains_key(&entry.index);
         let dropped = dropped.into_iter().filter(|entry| entry.index <= base);
         let dropped: Vec<Entry> = dropped.filter(|entry| is_news(&entry)).collect();

@@ -32,7 +32,7 @@ pub struct Cache {
 }
 
 impl Cache {
-    /// Caches the result of a read. An earlier value stays, since a real client would not have read again.
+    /// Caches a read's result, unless the key is already cached: a real client would not have read it again.
     pub fn insert(&mut self, key: String, value: Option<Value>, now: Time) {
         self.copies.entry(key).or_insert(Cached {
             value,
@@ -47,10 +47,10 @@ impl Cache {
         self.copies.remove(key).is_some()
     }
 
-    /// Notes that a reply has arrived, which acknowledges changes of these keys.
+    /// Records that a reply has acknowledged this client's writes to the keys `written`.
     ///
     /// # Errors
-    /// If a key that the previous reply has acknowledged is still cached.
+    /// If a key whose write the previous reply acknowledged is still cached.
     pub fn replied(&mut self, written: Vec<String>) -> Result<(), String> {
         let before = std::mem::replace(&mut self.written, written);
         match before.iter().find(|key| self.copies.contains_key(*key)) {
@@ -61,7 +61,8 @@ impl Cache {
         }
     }
 
-    /// Returns the keys due by `by` to be compared with the store, which is whenever their age has doubled.
+    /// Returns the cached keys that are due, by the time `by`, to be compared with the cluster's value. A key
+    /// is due again whenever its time in the cache has doubled.
     pub fn due(&self, by: Time) -> impl Iterator<Item = &String> {
         self.copies
             .iter()

@@ -360,8 +360,8 @@ impl Client {
         let timeout = ms(500 + self.below(self.cluster.options.deadline_ms + 2_000));
         let before = self.place();
         let answers = self.query_within(requests, timeout).await;
-        // A redirect closes the connection too. During faults the client picks a random node anyway, so that
-        // all kinds of nodes get requests. Afterwards it must succeed, so it follows the redirect.
+        // A failure or a redirect closes the connection. During faults the client then picks a random node,
+        // so that all nodes get requests. After the faults it must succeed, so it follows a redirect.
         let is_sent = self.cluster.is_calm.get() && self.place() != before;
         if self.connection.borrow().is_none() && !is_sent {
             self.try_elsewhere();
@@ -369,7 +369,8 @@ impl Client {
         answers
     }
 
-    /// Sends requests, and disconnects if the replies take longer than `timeout`. Keeps the same target.
+    /// Sends requests, and disconnects if the replies take longer than `timeout`. Unlike [`Self::ask`], it
+    /// does not switch to a random node after a failure.
     pub async fn query_within(&self, requests: &[Request], timeout: Duration) -> Vec<Answer> {
         let Some(connection) = self.connection() else {
             return vec![Answer::Refused; requests.len()];

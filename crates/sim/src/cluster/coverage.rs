@@ -33,15 +33,15 @@ marks! {
     Truncations = "conflicting truncations",
     /// A read with bounded staleness returned an older value than a linearizable read would have.
     StaleReads = "stale local reads",
-    /// A read-only script or transaction ran optimistically, and was answered without a log entry.
+    /// A read-only script or transaction ran optimistically, and was answered without a Raft log entry.
     SpeculationsConfirmed = "speculations confirmed",
-    /// An optimistic run of a script or transaction was abandoned, and the request went through the log.
+    /// An attempt to run a script or transaction without a Raft log entry failed, so it was logged after all.
     SpeculationsGivenUp = "speculations given up",
-    /// Keys changed after a script or transaction had read them optimistically, outside the log.
+    /// Keys changed after a script or transaction had read them optimistically, without a Raft log entry.
     SpeculationConflicts = "conflicts of speculations",
-    /// A script or transaction that ran outside the log had to fetch data from a shard's primary.
+    /// A script or transaction that ran without a Raft log entry had to fetch data from a shard's primary.
     SpeculationFetches = "fetches of speculations",
-    /// A script or transaction that ran outside the log took so long that it moved to another thread.
+    /// A script or transaction that ran without a Raft log entry was so slow that it moved to another thread.
     LongSpeculations = "long speculations",
     /// One transaction changed JSON documents and a Bloom filter in several shards.
     DocumentsOverShards = "steps on documents over shards",
@@ -152,7 +152,7 @@ marks! {
     DeadlinesOverShards = "deadlines over shards",
     /// KEYS and DBSIZE ran inside a transaction or a script, over several shards.
     AllKeysInOneStep = "counts of all shards in one step",
-    /// A scan looked for what a transaction over shards had just written.
+    /// A client ran KEYS or SCAN to find the keys that a cross-shard transaction had just written.
     ScansBehindTransactions = "scans behind transactions over shards",
     /// A shard lent keys to another shard for a cross-shard request, and got them back.
     Loans = "loans",
@@ -166,17 +166,18 @@ marks! {
     LoansOverPrimaries = "loans whose home's primary fell",
     /// A delayed message locked keys again for a cross-shard request that had already finished.
     LateLocks = "late locks",
-    /// A shard ran another shard's commands tentatively on a large value, instead of sending the value.
+    /// In a cross-shard request, a large value's shard tentatively ran the request's commands on that value,
+    /// instead of sending the value to the coordinating shard.
     Trials = "trials at lenders",
-    /// A cross-shard request sent commands to a key's shard and awaited the replies, instead of fetching it.
+    /// A cross-shard request sent its commands to a key's shard, instead of fetching the key's value.
     Rounds = "rounds on remote keys",
     /// A request timed out while it waited for keys that a cross-shard request had locked.
     WaitedInVain = "deadlines passed waiting for keys",
-    /// A command was rolled back, because it met a locked key or needed a key of another shard.
+    /// A command was rolled back: its key was locked for a cross-shard request, or lay in another shard.
     TakenBack = "steps taken back",
-    /// A shard merged the pipelined writes of several nodes or routers into one ordered batch (an epoch).
+    /// A shard combined the pipelined writes of several nodes or routers into one ordered batch (an epoch).
     Epochs = "epochs",
-    /// A shard refused a node's pipelined writes that were to be merged with those of other nodes.
+    /// A shard refused to add a node's pipelined writes to an ordered batch of several nodes' writes.
     EpochRefusals = "bursts refused for epochs",
     /// A replica applied commands on another thread, outside the event loop.
     LongSteps = "long steps",

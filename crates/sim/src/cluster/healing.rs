@@ -76,7 +76,7 @@ async fn write(client: Client, written: Rc<Cell<u64>>) {
     }
 }
 
-/// Stops one node for seconds. In half of the runs, then kills the others while they send it snapshots.
+/// Stops one node for seconds. In half of the runs, then kills the other nodes while they send it snapshots.
 async fn leave_one_behind(cluster: &Rc<Cluster>) {
     let (hosts, world) = (cluster.hosts(), &cluster.world);
     let absent = world.below(cluster.options.nodes as u64) as usize;

@@ -380,7 +380,8 @@ impl Host {
         if recovered.cut.is_some() {
             cluster.hit(Mark::TornTails);
         }
-        // The new process may supersede the last two log writes, so flipping their bits may be harmless.
+        // The restarted node may supersede its last two log writes, and so need not notice a flipped bit in
+        // them. Remove them from the targets for injected bit flips.
         let kept = state.synced.len().saturating_sub(2);
         state.synced.truncate(kept);
         self.load_later(state, &config, &mut recovered);
@@ -453,7 +454,7 @@ impl Host {
         self.resume();
     }
 
-    /// Resumes a paused process. Peers' messages are delivered first, and all missed ticks become one.
+    /// Resumes a paused process. It gets its peers' messages first, and one timer tick for all missed ones.
     pub fn resume(self: &Rc<Self>) {
         let mut state = self.state.borrow_mut();
         let Some(process) = state.process.as_mut().filter(|process| process.is_paused) else {

@@ -24,7 +24,7 @@ use crate::world::ms;
 /// The most requests that a client sends to run one command on all slots.
 const ASKS_MAX: u64 = 60;
 
-/// The sets of slots that a command has covered, each with the number of the request that covered it.
+/// The slots for which each shard has answered a cluster-wide command, each with that request's number.
 type Parts = Vec<(u64, SlotSet)>;
 
 /// Parses a shard's reply into the slots that it covers and its result; `None` for any other reply.
@@ -55,8 +55,8 @@ impl Worker {
         self.client.go_to(node, mode);
     }
 
-    /// Repeats a command for the remaining slots, until shards have answered for all of them. `args` builds
-    /// the arguments of the nth request. Returns `None` if that fails.
+    /// Runs a command on every shard, by resending it with the slots that no shard has answered for yet.
+    /// `args` builds the arguments of the nth request. Returns `None` if some slots get no answer.
     async fn cover(&mut self, args: impl Fn(u64) -> Vec<String>) -> Option<Parts> {
         let cluster = Rc::clone(&self.client.cluster);
         let (mut left, mut parts) = (SlotSet::all(), Parts::new());
@@ -96,7 +96,7 @@ impl Worker {
         matches!(answer, Answer::Done(Reply::Simple(_) | Reply::Int(_)))
     }
 
-    /// Takes a named snapshot of all slots (`KVORUM.VIEW`), and checks that random nodes serve it alike.
+    /// Takes a named snapshot of all slots (`KVORUM.VIEW`), and checks that it reads alike on random nodes.
     pub(super) async fn pinned_view(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         let tag = self.unique();
@@ -144,7 +144,7 @@ impl Worker {
                 let text = format!("view {name} shows {page:?} and not {before} alone");
                 return cluster.fail("views", text);
             }
-            // The other keys in the snapshot must never change either.
+            // Also check that the snapshot's first page of all keys is the same on every read.
             if let Some(page) = self.page(&name, Slot(0), "*").await {
                 let known = first.get_or_insert_with(|| page.clone());
                 if *known != page {
@@ -159,7 +159,8 @@ impl Worker {
         }
     }
 
-    /// Reads a page of a named snapshot: of `slot`, or from it on for the pattern `*`. `None` on failure.
+    /// Reads one page of the keys in the named snapshot `view` that match `pattern`: those in `slot` or, for
+    /// the pattern `*`, those from `slot` on. Returns `None` on failure.
     async fn page(&self, view: &str, slot: Slot, pattern: &str) -> Option<Reply> {
         let cluster = &self.client.cluster;
         let first = slot.to_string();

@@ -151,7 +151,8 @@ impl Judge {
         group.at.retain(|_, there| *there != replica);
     }
 
-    /// Returns each set of voters of which a replica may still need a majority, with its machine.
+    /// Returns the sets of voters in each replica's newest membership (two sets during joint consensus), each
+    /// with the index of that replica's machine.
     pub(super) fn sets_of_voters(&self) -> Vec<(usize, BTreeSet<NodeId>)> {
         let groups = self.groups.values();
         let known = groups.flat_map(|group| {
@@ -183,7 +184,7 @@ impl Judge {
         }
     }
 
-    /// Checks the reply that a client got for an admin request. `None` means that it will never be executed.
+    /// Checks a client's `reply` to an admin request. `None` stands for a promise that it will never run.
     ///
     /// # Errors
     /// If the shard manager's log contradicts the reply.
@@ -315,8 +316,8 @@ impl Judge {
         let Some(state) = replica.summary else {
             return Ok(());
         };
-        // Record finished slot moves even partway through an entry: commands do not change them, and a busy
-        // replica may never be observed between two entries.
+        // Record finished slot moves even if the replica is partway through applying a log entry. The entry's
+        // commands cannot change them, and a busy replica may never be observed between two entries.
         if let Some(moves) = replica.moves.filter(|_| self.managers.is_some())
             && let ended = &mut self.groups.entry(id).or_default().ended
             && moves.ended.len() > ended.len()
@@ -436,5 +437,5 @@ fn places_of(membership: &Membership) -> [BTreeSet<NodeId>; 2] {
     [places(&membership.voters), places(&membership.outgoing)]
 }
 
-/// The number of event-loop iterations per full check of a node's invariants, which costs as much as one.
+/// A node's invariants are fully checked once in this many event-loop iterations, since the check is slow.
 const CHECK_EVERY: u64 = 8;

@@ -148,7 +148,8 @@ impl Reader {
         Some(())
     }
 
-    /// Reads a counter and checks its staleness. With `is_at_primary`, a PTTL sends the GET to the primary.
+    /// Reads a counter with GET, and checks that it is not too stale. With `is_at_primary`, pipelines a PTTL
+    /// before the GET, which makes the node forward both to the shard's primary.
     async fn read(&mut self, counter: usize, is_at_primary: bool) -> Option<()> {
         let (cluster, name) = (Rc::clone(&self.client.cluster), name_of(counter));
         let (front, now) = (self.front, cluster.world.now());

@@ -107,7 +107,7 @@ use operator::Asked;
 use options::{Options, node_id};
 use router::RouterHost;
 
-/// From this rate of duplicated messages per thousand on, runs with cross-shard clients duplicate all.
+/// At this duplication rate (per thousand) or more, a run with cross-shard clients sends all messages twice.
 const ECHO_FROM: u64 = 150;
 
 /// A batch of messages in transit between two nodes.
@@ -325,7 +325,7 @@ impl Cluster {
     fn saw(self: &Rc<Self>, seen: Seen) {
         let is_elected = seen.marks.contains(&Mark::Elections);
         if is_elected && self.is_cut_at_election.take() {
-            // Cut the power after the votes, but before the leader's first entry reaches all replicas.
+            // Cut the power just after the election, before the leader's first entry reaches all replicas.
             let moment = Duration::from_micros(self.prng.borrow_mut().below(4_000));
             let cluster = Rc::clone(self);
             self.world.after(moment, move || cluster.cut_power());
@@ -439,7 +439,7 @@ impl Cluster {
             observe(from, to, frame);
         }
         let end = self.ends[from][to.get() as usize - 1];
-        // At the highest duplication rates, replay whole exchanges, such as a cross-shard transaction.
+        // At high duplication rates, send every message twice, to replay whole cross-shard transactions.
         let is_echo = self.duplicates.get() >= ECHO_FROM && self.options.spanners() > 0;
         let is_twice = is_echo || self.prng.borrow_mut().chance(self.duplicates.get(), 1000);
         let copies = if is_twice { 2 } else { 1 };
@@ -455,7 +455,8 @@ impl Cluster {
             // The duplicate may arrive up to 400 ms after the original.
             let late = copy
                 * match is_echo {
-                    // Replay at double speed, so that a duplicated reply beats the reply to a duplicate.
+                    // Replay each 400 ms of traffic at double speed. The copy of a reply then arrives before
+                    // the receiver's fresh reply to the copy of the request.
                     true => 400_000 - self.world.now().0 % 400_000 / 2,
                     false => self.prng.borrow_mut().below(300_000),
                 };

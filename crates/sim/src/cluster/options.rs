@@ -29,7 +29,8 @@ pub const PORT_BASE: u16 = 7000;
 /// How long a node may be silent before its replicas are replaced. Short, so that it happens in runs.
 const NODE_DEAD_MS: u64 = 3_000;
 
-/// Thresholds so low that key ranges split, merge and move by themselves, two keys per log entry.
+/// Thresholds so low that key ranges split, merge and move between shards during a short run. A split or
+/// merge moves only two keys in each log entry.
 const RANGE_LIMITS: RangeLimits = RangeLimits {
     bytes_max: 48 << 10,
     busy_per_second: 32,
@@ -188,9 +189,10 @@ pub struct Options {
     pub segment_bytes: u32,
     /// The total size of log segments above which a node frees old ones.
     pub log_bytes_target: u64,
-    /// After how many bytes of log a snapshot is taken.
+    /// The number of bytes of new log entries after which a replica takes a snapshot.
     pub snapshot_after: u64,
-    /// True if small states are snapshotted like large ones: one after another, and incrementally.
+    /// True if replicas snapshot even a small state as they would a large one: one replica at a time and, in
+    /// most runs, incrementally.
     pub plays_large: bool,
     /// True if a command applied on another thread sometimes blocks its shard for over a second.
     pub has_slow_steps: bool,
@@ -344,14 +346,14 @@ impl Options {
         }
     }
 
-    /// Adapts the options for a short run in which many clients pipeline at the same moment, so that their
-    /// reads and writes are batched together. Scripts and transactions join in every second phase, and
-    /// upgrades stay as the seed chose them.
+    /// Adapts the options for a short run in which many clients send pipelines at the same moment, so that
+    /// their reads and writes are batched together. Every second workload phase has scripts and transactions
+    /// too. The seed still decides whether the cluster is upgraded during the run.
     #[must_use]
     pub fn about_crowds(self) -> Self {
         Self {
             themes: &[Theme::Crowds, Theme::Appends],
-            // Nodes batch their clients' writes with each other's only if they are close together.
+            // Writes from different nodes are batched together only if the network latency is low.
             latency: self.latency / 4,
             upgrades: self.upgrades,
             phase_activities: 10,
@@ -399,7 +401,7 @@ impl Options {
         }
         Self {
             nodes: self.nodes.max(3),
-            // The staged races pause nodes and so disturb the readers. Half of the runs leave them out.
+            // `Races` pauses nodes, which disturbs the `Readers` workload, so half of the runs omit it.
             themes: match self.seed % 4 {
                 0 | 1 => &[Theme::Readers],
                 _ => &[Theme::Readers, Theme::Readers, Theme::Races],
@@ -507,8 +509,8 @@ impl Options {
             themes: &[],
             chunk_bytes: 600,
             chunk_write_max: ms(40),
-            // Each read covers part of a log segment, so scale its time. In a quarter of the runs, reading
-            // old entries barely keeps up with new writes.
+            // A disk read of old log entries grows with the segment size, so scale its duration by that size.
+            // In a quarter of the runs, these reads barely keep up with new writes.
             log_read_max: ms(
                 u64::from(self.segment_bytes >> 15) * if self.seed % 4 == 1 { 20 } else { 4 }
             ),
@@ -542,11 +544,11 @@ impl Options {
         self.dangers.contains(&danger)
     }
 
-    /// Returns the work after which `node` moves a running command to another thread. Some runs vary it by
-    /// node, but not those with scripted failovers, since that delays elections.
+    /// Returns the work, in estimated nanoseconds, after which `node` moves a running command to another
+    /// thread. Some runs lower it, but not those with scripted failovers, since a low limit delays elections.
     fn timeout_units(&self, node: usize) -> u64 {
         if self.themes.contains(&Theme::Races) {
-            // One staged race needs a script that stays below this limit, the other one above it.
+            // `Races` needs its plain script to stay below this limit, and its slow script to exceed it.
             return 200_000;
         }
         match self.seed.is_multiple_of(3) && self.drills.is_empty()
@@ -558,7 +560,8 @@ impl Options {
         }
     }
 
-    /// Returns the least work that `node` applies on another thread: any, only larger batches, or none.
+    /// Returns the least work, in estimated nanoseconds, that a batch of commands must take for `node` to
+    /// apply it on another thread in parallel; `None` for never.
     fn parallel_units_min(&self, node: usize) -> Option<u64> {
         [Some(0), Some(1_000), None][(node + self.seed as usize / 5) % 3]
             .filter(|_| self.has_threads)

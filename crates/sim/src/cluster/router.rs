@@ -119,7 +119,8 @@ impl RouterHost {
         };
         let router = RouterCore::new(Config {
             seeds: seeds.collect(),
-            // Nodes answer a router without the cluster secret in order, as in kvorum's first release.
+            // A router without the cluster secret gets its replies from nodes strictly in request order, as
+            // in kvorum's first release.
             links: if has_secret {
                 LINK_KEYS
             } else {
@@ -227,7 +228,7 @@ impl RouterHost {
         }
     }
 
-    /// Resumes a paused process. All missed ticks become one.
+    /// Resumes the router's paused process. It gets one timer tick for all that it has missed.
     pub fn resume(self: &Rc<Self>) {
         let mut state = self.state.borrow_mut();
         let Some(process) = state.process.as_mut().filter(|process| process.is_paused) else {

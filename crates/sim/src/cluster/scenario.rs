@@ -28,7 +28,7 @@ use crate::world::{Joining, ms};
 /// converge, and for one write.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most changes of the cluster map after the faults stop. The largest rebalancing needs a third of it.
+/// The most changes of the cluster map allowed after the faults stop: three times what a rebalancing needs.
 const CHANGES_MAX: u32 = 1000;
 
 /// The most steps of the linearizability search for one key.
@@ -144,8 +144,8 @@ async fn clients_end(cluster: &Rc<Cluster>, clients: Vec<Joining<()>>) -> bool {
     .await
 }
 
-/// Waits until all slot moves have finished, and returns false on failure. Their number is random, so this
-/// limits the time between changes of the cluster map, and the number of changes.
+/// Waits until all slot moves have finished, and returns false on failure. The number of moves is random, so
+/// instead of one overall timeout this limits the number of cluster map changes, and the wait for each.
 pub(super) async fn moves_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
     for _ in 0..CHANGES_MAX {
         let epoch = manager.epoch();
@@ -164,8 +164,8 @@ pub(super) async fn moves_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool 
     false
 }
 
-/// Returns the feature version that every group must reach. A lost node that was not replaced may block an
-/// upgrade, since the others cannot know that it will not return with the older binary.
+/// Returns the feature version that every group must reach. A voter that has lost its log and was not
+/// replaced may block an upgrade, since the other nodes must assume that it can return with the older binary.
 fn level_due(cluster: &Cluster, manager: &Manager) -> u32 {
     let mut voters = manager.groups().into_iter().flat_map(|(_, voters)| voters);
     match voters.any(|voter| cluster.hosts()[voter].is_lost()) {

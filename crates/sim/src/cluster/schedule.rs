@@ -292,7 +292,8 @@ impl Strike {
         }
     }
 
-    /// Kills and restarts processes, which then trust unsynced data in the page cache, and cuts the power.
+    /// Kills and restarts nodes, which then recover unsynced data from the page cache. Then cuts the power,
+    /// to catch a node that treats such data as durable.
     async fn kill_then_power_cut(&mut self) {
         let hosts = match self.prng.chance(1, 2) {
             true => self.cluster.hosts(),
@@ -393,7 +394,8 @@ impl Strike {
         host.with_disk(|disk| disk.conduct_mut().capacity = Conduct::default().capacity);
     }
 
-    /// Makes one node's wall clock wrong for seconds. Never two at once, which would spoil a median of three.
+    /// Makes one node's wall clock wrong for seconds. Only one clock is wrong at a time, since shards rely on
+    /// the median of their voters' clocks, and may have only three voters.
     async fn clock_jump(&mut self) {
         if self.cluster.is_clock_wrong.replace(true) {
             return;

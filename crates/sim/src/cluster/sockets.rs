@@ -78,7 +78,8 @@ impl Sockets {
         (connection, Arrival::Opened(conn, mode))
     }
 
-    /// Converts a socket event into an event for the node or router; `None` if it is buffered or obsolete.
+    /// Converts a socket event into an event for the node or router. Returns `None` if the connection is
+    /// already gone, or if bytes must wait because the process has paused reading.
     pub(super) fn event<'a>(&mut self, arrival: &'a Arrival) -> Option<Event<'a>> {
         Some(match *arrival {
             Arrival::Opened(conn, mode) => Event::Opened {

@@ -60,7 +60,7 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
         return;
     }
     cluster.world.sleep(ms(RECOVERY_MS)).await;
-    // Cut the network only in the last attempt, so that no other has to wait for the recovery.
+    // Cut the network only in the last of four attempts, so that no attempt has to wait for a recovery.
     let cut_ms = prng.range(1, CONFIRMATION_MS_MAX * 3 / 2);
     for (number, cut_ms) in [0, 0, 0, cut_ms].into_iter().enumerate() {
         prng.shuffle(&mut hosts);
@@ -114,7 +114,8 @@ fn are_connected(one: &Host, other: &Host) -> bool {
     hears(one, other) && hears(other, one)
 }
 
-/// Subscribes at `first` and publishes at `second`, while messages from `first` to it are lost for `cut_ms`.
+/// Checks that a subscriber at node `first` gets a message that is published at node `second` right after the
+/// subscription is confirmed. The link from `first` to `second` is down for the first `cut_ms`.
 async fn race(
     cluster: &Rc<Cluster>,
     first: &Rc<Host>,

@@ -16,7 +16,8 @@ use super::host::Host;
 use super::reply::Reply;
 use crate::world::ms;
 
-/// Picks the binary for a node whose data has feature version `level`, and returns the highest it supports.
+/// Picks an old or new binary for a node whose data has the feature version `level`. Returns the highest
+/// feature version that this binary supports.
 pub(super) fn binary_level(cluster: &Cluster, level: u32, prng: &mut Prng) -> u16 {
     let older = match cluster.options.seed % 7 {
         _ if matches!(cluster.options.seed % 17, 7..=11) => LEVEL_FIRST + 4,

@@ -114,7 +114,7 @@ pub(super) async fn play(cluster: &Rc<Cluster>) {
     }
     Exercise::new(cluster, Kind::Lists).await.hand_over().await;
     cluster.is_calm.set(false);
-    // Skip the fault that loses the stored replies, after which a pop's outcome is unknown.
+    // Skip the fault that loses the replies stored for retries, since it leaves a pop's outcome unknown.
     let drills = Drill::FAILOVERS
         .iter()
         .filter(|drill| **drill != Drill::LostReceipts);
@@ -277,7 +277,7 @@ impl Exercise {
             );
         }
         self.push(1).await;
-        // A woken XREADGROUP costs one write for each shard, and any other pop costs one in all.
+        // Waking a blocked XREADGROUP may cost one write for each shard; waking any other pop, only one.
         let of_try = if kind == Kind::Groups {
             self.cluster.options.shards
         } else {

@@ -568,8 +568,8 @@ impl Worker {
         }
     }
 
-    /// Reads from a random node's replicas, followers included, for up to three seconds. The client's next
-    /// requests start on the same connection.
+    /// Reads from a random node's replicas, followers included, for up to three seconds. The client then
+    /// keeps this connection for its next requests.
     async fn far_reads(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         let node = self.client.below(cluster.options.nodes as u64) as usize;
@@ -656,7 +656,8 @@ impl Worker {
                 Answer::Refused | Answer::Unknown => self.back_off().await,
             }
             if self.client.is_routed() != is_routed {
-                // The client has switched between a cluster port and a proxy, whose cursors differ.
+                // The client has reconnected from a Redis Cluster port to a port that acts as a single Redis,
+                // or the reverse. A SCAN cursor from one is not valid on the other.
                 return;
             }
         }

@@ -53,8 +53,8 @@ const SYNCS_MAX: [Duration; 3] = [ms(1), ms(3), ms(10)];
 pub(super) const LOG_SIZE_FACTOR: u64 = 8;
 /// The bytes counted for each log entry's header, and for the term and vote.
 const RECORD_BYTES: u64 = 32;
-/// The fewest log bytes that a server keeps in memory. With room only for the batch that it is writing, it
-/// would have to refuse clients' writes meanwhile.
+/// The smallest in-memory log cache that a server gets, in bytes. If it held only the batch that is being
+/// written to disk, the server would have to refuse clients' writes during that disk write.
 const CACHE_BYTES_MIN: u64 = 1000;
 /// The most steps of the linearizability search for one key. An unfinished search passes in the original
 /// 6.824 labs, but fails here.
@@ -117,7 +117,8 @@ impl Setup {
             is_seated: false,
             routers: 0,
             plays_large: false,
-            // Applying each command on another thread makes a follower lag, so its log would grow too long.
+            // Tests with snapshots limit the log's size. A follower that applies each command on another
+            // thread would lag, and so exceed that limit.
             has_threads: drawn.has_threads && !is_trimmed,
             dangers: Vec::new(),
             latency: Duration::ZERO,

@@ -22,7 +22,7 @@ const ITERATIONS: usize = 3;
 /// The time within which a client's last operation must finish once all faults are repaired. The original
 /// 6.824 labs only require that it finishes before the test does.
 const LAST_OPERATION_MAX: Duration = Duration::from_secs(10);
-/// The mean pause between operations with one client, in milliseconds. It is multiplied by their number.
+/// A client's mean pause between two operations, in milliseconds, is this times the number of clients.
 const PAUSE_MS: u64 = 4;
 
 /// The clients and faults in each iteration of a key-value lab test.

@@ -438,7 +438,7 @@ impl Host {
     /// Makes a snapshot durable, and discards the log entries that it covers.
     fn compact(&mut self, index: Index, term: Term, commands: Commands) {
         // Unsynced entries that this snapshot covers are skipped when they reach the disk. But an unsynced
-        // `Persist::Reset` would replace this snapshot by an older one, so store none in that case.
+        // `Persist::Reset` would later replace this snapshot by an older one, so then do not store this one.
         let resets = |(_, what): &(_, Persist)| matches!(what, Persist::Reset { .. });
         if self.unsynced.iter().any(resets) || index <= self.persisted.base_index {
             return;

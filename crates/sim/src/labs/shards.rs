@@ -315,7 +315,7 @@ impl ShardCluster {
         if self.inner.setup.leaving == Leaving::Stays {
             return self.assign_anew().await;
         }
-        // Wait until the earlier Raft group on these servers is retired, or the manager would move one.
+        // Wait until these servers' old group is retired: the shard manager would move a second one away.
         self.wait_until("the servers to be free", || {
             groups.iter().all(|group| self.has_left(*group))
         })

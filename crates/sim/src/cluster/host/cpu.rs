@@ -8,7 +8,8 @@ use crate::world::Time;
 
 const SECOND_US: u64 = 1_000_000;
 
-/// A slow CPU, which a few requests keep busy. Each event-loop iteration delays the next one by its work.
+/// A simulated CPU so slow that a few requests keep it busy. Each event-loop iteration of the node delays the
+/// next one by the CPU time that it has used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cpu {
     /// The microseconds of CPU time that the node gets per second.
@@ -41,7 +42,8 @@ impl Usage {
         self.busy_until.0.saturating_sub(now.0)
     }
 
-    /// Charges an event-loop iteration, given the node's total work `units`. Returns the usage once a second.
+    /// Adds the CPU time of one event-loop iteration. `units` is the node's own running total of its work.
+    /// Returns the CPU usage once per simulated second.
     pub(super) fn count(&mut self, units: u64, cpu: Option<Cpu>, now: Time) -> Option<CpuTime> {
         let (capacity_us, unit_ns) = cpu.map_or((SECOND_US, 1), |it| (it.capacity_us, it.unit_ns));
         let turn_ns = (units - std::mem::replace(&mut self.units, units)) * unit_ns;

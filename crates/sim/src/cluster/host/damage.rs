@@ -50,7 +50,8 @@ impl Host {
         state.is_put_back = true;
     }
 
-    /// Cuts the last synced batches off the log, as an interrupted copy does. The process must not run.
+    /// Cuts the last `batches` synced writes off the log, as in an incomplete copy of the data directory. The
+    /// node's process must be down.
     pub fn cut_log(&self, batches: usize) {
         let state = &mut *self.state.borrow_mut();
         assert!(state.process.is_none(), "a log is cut between two lives");

@@ -57,8 +57,8 @@ impl Host {
         let now = cluster.world.now();
         let due = (now + state.disk.sync_time()).max(state.hangs_until);
         let (host, life) = (Rc::clone(self), state.lives);
-        // While the disk hangs, report every second batch as waiting for disk space. The disk may hold any
-        // part of the batch either way, but after this report the node refuses clients' writes.
+        // While the disk hangs, report every second log write to the node as waiting for disk space, so that
+        // it refuses clients' writes. Any part of that log write may be on disk all the same.
         if state.hangs_until > now && upto.0.is_multiple_of(2) {
             let host = Rc::clone(self);
             let tell = move || host.deliver(life, Incoming::NoRoom(upto));
@@ -382,7 +382,7 @@ impl Host {
         });
     }
 
-    /// Loads the snapshots on `disk`, and rereads the log to apply the entries that recovery did not keep.
+    /// Loads the snapshots on `disk`, and rereads the log to apply the entries that `recovered` lacks.
     pub(super) fn replay(&self, disk: &Disk, config: &Config, recovered: Recovered) -> Replay {
         let read = |(group, number)| (group, self.read_snapshot(disk, config, group, number));
         let snapshots = needed_snapshots(&recovered).into_iter().map(read).collect();
@@ -414,7 +414,7 @@ impl Host {
         reader.feed(bytes).map_err(|error| error.to_string())?;
         if let Some(base) = reader.wanted_base() {
             let fed = reader.feed_base(snapshot_file(disk, group, base).unwrap_or_default());
-            // Only the newest file is ever corrupted, and an incremental snapshot's base must exist.
+            // The simulator corrupts only the newest snapshot, so an incremental one's base must be readable.
             if let Err(error) = fed {
                 self.cluster().fail(
                     "intact-log",

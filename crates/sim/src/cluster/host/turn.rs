@@ -59,7 +59,8 @@ impl Host {
         let counters = *process.node.counters();
         cluster.count(&process.counted, &counters);
         if counters.snapshots_unreadable + counters.moves_broken > 0 {
-            // The network never corrupts messages, so the chunks of two transfers must have been mixed.
+            // A node has received an unreadable snapshot or slot move. The simulated network never corrupts
+            // messages, so the node must have mixed the chunks of two transfers.
             let text = format!("node {} was sent a mixture", node_id(self.index));
             cluster.fail("snapshot-transfer", text);
         }
@@ -206,7 +207,8 @@ impl Host {
                     let group = group.get();
                     state.disk.remove(&FileName::Snapshot { group, number });
                 }
-                // Nodes need no addresses here, and without vector index graphs all searches stay exact.
+                // Ignore peers' addresses, which the simulated network does not need, and the graph files of
+                // vector indexes, without which vector searches stay exact.
                 Effect::Peers(_) | Effect::GraphFiles(_) => {}
                 Effect::RaiseLevel(level) => self.raise_level(state, level, cluster),
                 Effect::Again | Effect::Continue => self.schedule_turn(state),

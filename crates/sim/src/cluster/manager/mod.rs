@@ -292,7 +292,8 @@ impl Manager {
         }
     }
 
-    /// Returns whether a machine is denied new shard manager states. That lasts long enough for an election.
+    /// Returns whether the shard manager's updates are now withheld from a machine. Randomly begins such a
+    /// period, which can last long enough for an election.
     fn is_deaf(&self, machine: usize, prng: &mut Prng) -> bool {
         let now = self.cluster.world.now();
         let mut deaf = self.deaf.borrow_mut();

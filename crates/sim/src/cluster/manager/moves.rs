@@ -112,8 +112,8 @@ impl Manager {
         }
     }
 
-    /// In runs that move slots used together into one shard: randomly rebalances, forgets which slots belong
-    /// together, or switches that feature off and on.
+    /// Randomly disturbs the feature that moves slots into one shard when requests use them together: starts
+    /// a rebalancing, erases the record of which slots belong together, or switches the feature off or on.
     pub(super) fn meddle_with_bundles(self: &Rc<Self>) {
         let mode = self.state.borrow().together().mode;
         if mode == Mode::NotBegun || !self.cluster.options.is_eager {

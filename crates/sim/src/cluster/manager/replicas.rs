@@ -28,7 +28,7 @@ impl Manager {
             match prng.below(100) {
                 0..5 => self.register(),
                 5..32 if has_seat => None,
-                // Add and remove shards less often here, since each time the manager rebalances all slots.
+                // A real shard manager rebalances all slots when a shard comes or goes, so do that less.
                 59..67 if has_seat && prng.chance(2, 3) => None,
                 5..12 => self.damaged(),
                 12..32 => self.planned(prng),

@@ -33,7 +33,8 @@ struct Operator {
     sequence: u64,
 }
 
-/// The idle admin clients of the shard manager, and the terms needed to count its leader changes.
+/// The simulator's state for a shard manager that runs as a Raft group: its idle admin clients, and the Raft
+/// terms that show which of its work has outlasted a leader change.
 pub(super) struct Seat {
     free: RefCell<Vec<Operator>>,
     /// The shard manager's term in which each unfinished slot move began.

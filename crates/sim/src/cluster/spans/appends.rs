@@ -19,8 +19,8 @@ use crate::world::Time;
 /// The fixed width of each appended number, so that a string can be parsed as a list of numbers.
 const DIGITS: usize = 6;
 
-/// The number of spaces that pad some strings. In most runs that makes them so large that a cross-shard
-/// request sends its commands to their shard, instead of fetching them.
+/// The number of spaces that pad some string values. In most runs such a value is so large that a cross-shard
+/// request sends its commands to the value's shard, instead of fetching the value.
 const BALLAST_BYTES: usize = 9_000;
 
 const BALLAST: &str = "return redis.call('SETNX',KEYS[1],string.rep(' ',ARGV[1]+0))";
@@ -152,7 +152,7 @@ impl Spanner {
         self.pipeline(self.routed(), &steps).await;
     }
 
-    /// Sends a pipeline of single-key commands, which only their order on the connection relates.
+    /// Sends a pipeline of random single-key commands, without a transaction or script around them.
     async fn plain_pipeline(&self, keys: &[String]) {
         let only_reads = self.below(3) == 0;
         let step = |_| {
@@ -271,7 +271,8 @@ impl Spanner {
             .push(transaction);
     }
 
-    /// Returns whether a session may replay a stored `OOM` reply forever, as before [`Rule::WholeSteps`].
+    /// Returns whether an exactly-once session may answer every retry with a stored `OOM` error. That can
+    /// happen after a full disk, until all shards are upgraded to [`Rule::WholeSteps`].
     fn may_keep_refusal(&self) -> bool {
         let judge = self.cluster.judge.borrow();
         self.cluster.options.has(Danger::FullDisk) && !judge.owners().all_follow(Rule::WholeSteps)

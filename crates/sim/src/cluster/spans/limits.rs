@@ -10,8 +10,8 @@ use crate::cluster::coverage::Mark;
 use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 
-/// A script that sets all keys to one random number. After each, it loops `ARGV[1]` times and allocates
-/// `ARGV[2]` bytes.
+/// A script that sets all its keys to one random number. After each SET it loops `ARGV[1]` times and
+/// allocates `ARGV[2]` bytes, to approach the limits on a script's work and memory.
 const SCRIPT: &str = "local drawn = math.random(1e9) \
     for _, key in ipairs(KEYS) do \
       redis.call('SET', key, drawn) for i = 1, ARGV[1] do end pcall(string.rep, 'x', ARGV[2]) \

@@ -56,7 +56,8 @@ impl Spanner {
         self.direct_to(first, PortMode::Primary);
     }
 
-    /// Sends `KVORUM.MARK` to the shard of the first of `slots`. Returns the slots covered, and the result.
+    /// Sends a `KVORUM.MARK` subcommand (a step of a cluster-wide snapshot) to the shard of the first of
+    /// `slots`. Returns the slots for which that shard has answered, and its result.
     async fn query_shard(
         &self,
         mut args: Vec<String>,
@@ -80,7 +81,8 @@ impl Spanner {
         covered(&reply).map(|(slots, result)| (slots, result.clone()))
     }
 
-    /// Sends `KVORUM.MARK` to each shard, adding its slots to `parts`. Returns true if all have answered.
+    /// Sends a `KVORUM.MARK` subcommand (a step of a cluster-wide snapshot) to each shard, and adds each
+    /// shard's slots to `parts`. Returns true if all shards have answered.
     async fn query_all(&self, args: impl Fn(usize) -> Vec<String>, parts: &mut Vec<View>) -> bool {
         let mut left = SlotSet::all();
         while !left.is_empty() && parts.len() < VIEWS_MAX {

@@ -156,7 +156,7 @@ enum Form {
     Long,
     /// A script that declares none of the keys it uses, only a dummy key in the slot of the first.
     Undeclared,
-    /// A script that first finds the keys with KEYS, for commands that are all GETs of keys with one suffix.
+    /// A script that lists keys with the KEYS command before it GETs them. The keys must share a suffix.
     Listing,
 }
 
@@ -205,7 +205,8 @@ impl Step {
         } else {
             "EVAL"
         };
-        // Servers remember which scripts write, so the Lua comment gives read-only ones a different text.
+        // Servers remember by its text whether a script writes. The trailing Lua comment therefore gives the
+        // read-only and the writing uses of `SCRIPT` different texts.
         let delay = if self.form == Form::Long { DELAY } else { "" };
         let script = format!("{delay}{SCRIPT} --{only_reads}");
         let mut args = request(&[name, &script, &named.len().to_string()]);
@@ -468,7 +469,7 @@ impl Spanner {
         steps.iter().zip(&requests).map(fate).collect()
     }
 
-    /// Converts the answer to an atomic group of commands into its outcome; `None` if the answer is illegal.
+    /// Converts the answer to the atomic request `step` into its outcome; `None` for an invalid reply.
     fn fate(&self, step: &Step, answer: Answer, is_promised: bool) -> Option<Fate> {
         let reply = match answer {
             Answer::Done(reply) => reply,

@@ -17,7 +17,8 @@ use crate::world::{Joining, ms};
 const MOVE_MS_MAX: u64 = 3_000;
 
 impl Spanner {
-    /// Stages a race of a read-only script. Needs two keys with different primaries, and a third node.
+    /// Makes a read-only script race with a slot move, or with writes to two shards. Does nothing unless two
+    /// keys have different primaries, and a third node can run the script.
     pub(super) async fn race(&self) {
         let kind = format!("text.race{}", self.cluster.world.now().0);
         let keys = self.shuffled(&kind, TAGS);
@@ -39,6 +40,7 @@ impl Spanner {
         }
     }
 
+    /// Makes a read-only script race with a slot move:
     /// 1. The node `reader` is paused, while `key` moves to the shard of `target` and is written there.
     /// 2. The node runs a script before it applies any entry, and so reads the old shard's stale value.
     /// 3. The node's check with the old shard's primary must reveal that the key has moved.

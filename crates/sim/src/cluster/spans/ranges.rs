@@ -44,7 +44,7 @@ impl Own {
         }
     }
 
-    /// Returns whether `shown` is a valid result for a read of all keys that satisfy `is_meant`.
+    /// Returns whether `shown` is a valid reply to a listing of the database's keys that satisfy `is_meant`.
     fn allows(&self, shown: &[String], is_meant: impl Fn(&String) -> bool) -> bool {
         let once: BTreeSet<&String> = shown.iter().collect();
         let is_known = |key: &String| self.there.contains(key) || self.perhaps.contains(key);
@@ -161,7 +161,8 @@ impl Spanner {
         }
     }
 
-    /// Switches the client's database to range partitioning, after checking that this loses no key.
+    /// Checks that a request to range-partition the client's non-empty database loses no key. Then empties
+    /// the database, and switches it to range partitioning.
     async fn order_own(&mut self) -> Option<()> {
         let key = self.new_key();
         self.reply_to(&["SET", &key, "1"]).await?;
@@ -379,7 +380,7 @@ impl Spanner {
         }
     }
 
-    /// Checks after the run that a range read of each range-partitioned database finds all DBSIZE keys.
+    /// Checks that `KVORUM.RANGE` lists as many keys as DBSIZE counts, in each range-partitioned database.
     pub(super) async fn judge_ranges(&self, records: &Records) {
         for database in &records.ordered {
             self.worker.client.select(*database);
