@@ -65,7 +65,7 @@ pub enum Verdict {
     Linearizable,
     /// No order of the operations explains all replies. The text shows how far the search came.
     Violated(String),
-    /// The search exceeded its budget. This is a failure too, since nothing was proven.
+    /// The search ran out of its budget of steps. Tests treat this as a failure, since nothing was proven.
     GaveUp,
 }
 
@@ -117,12 +117,12 @@ struct Frame<S> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cursor {
     Start,
-    /// The completed operations were tried up to this return time and index. They are tried in order of
-    /// return, since one that returns later can still be ordered later.
+    /// The search has tried the completed operations up to the one with this return time and index. It tries
+    /// the earliest return first, since an operation that returns later can still be ordered later.
     Known(Time, usize),
     /// This many of the operations with unknown outcomes were tried.
     Unknown(usize),
-    /// There is no other choice.
+    /// The search has no other candidate to try as the next operation of the linearization.
     Forced,
 }
 
@@ -292,7 +292,7 @@ impl<'a, M: Model> Search<'a, M> {
         self.indexes[operation].is_none()
     }
 
-    /// Picks the next operation to try, from `cursor` on. Skips unknown outcomes unless `may_chain`.
+    /// Picks the next operation to try, after `cursor`. One with an unknown outcome qualifies if `may_chain`.
     fn choose(
         &self,
         state: &M::State,
@@ -314,8 +314,9 @@ impl<'a, M: Model> Search<'a, M> {
         })
     }
 
-    /// Picks a completed read whose reply fits `state`. It can safely go next: any valid order stays valid
-    /// with the read moved here. That does not hold for a write without effect here, which may matter later.
+    /// Picks a completed read whose reply fits `state`. The search need try no alternative: a valid order
+    /// stays valid if that read moves to this point. That is not so for a write that merely leaves `state`
+    /// unchanged, since a later operation may need its effect.
     fn choose_read(&self, state: &M::State) -> Option<Choice<M::State>> {
         let print = print_of_state(state);
         let mut nexts = Vec::new();
@@ -385,7 +386,8 @@ impl<'a, M: Model> Search<'a, M> {
         })
     }
 
-    /// Returns the earliest return time among unordered operations. None called after it can come next.
+    /// Returns the earliest return time of the operations that are not linearized yet. An operation that was
+    /// called after that time cannot come next.
     fn first_return(&self) -> Time {
         let mut at = self.links[HEAD].next;
         while at != HEAD {
@@ -398,7 +400,8 @@ impl<'a, M: Model> Search<'a, M> {
         Time::NEVER
     }
 
-    /// Drops the states that `operation` also reaches if the preceding unknown operation never happened.
+    /// Removes from `nexts` the states that `operation` also reaches directly from the state `before`, that
+    /// is, without the preceding operation, whose outcome is unknown.
     fn drop_pointless(&self, before: &M::State, operation: usize, nexts: &mut Vec<M::State>) {
         let mut without = Vec::new();
         self.model
@@ -414,7 +417,7 @@ impl<'a, M: Model> Search<'a, M> {
         self.unknown.is_empty() && self.candidates().nth(1).is_none()
     }
 
-    /// Pops the first state of `nexts` that was not seen before, and that can still explain the next reads.
+    /// Pops `nexts` until a state is new to the search, and does not rule out an upcoming read's reply.
     fn first_unseen(&mut self, nexts: &mut Vec<M::State>, is_forced: bool) -> Option<M::State> {
         while let Some(next) = nexts.pop() {
             let is_new = self.seen.insert(print_of_state(&next) ^ self.placed_print);
@@ -450,7 +453,7 @@ impl<'a, M: Model> Search<'a, M> {
         false
     }
 
-    /// Returns the operations that were called by `moment` and are not in the search's order yet.
+    /// Returns the operations that were called by the time `moment` and are not linearized yet.
     fn placeable_before(
         &self,
         moment: Time,

@@ -140,7 +140,7 @@ impl Model for Strings {
             Outcome::Unknown => None,
         };
         let (may_live, may_be_gone) = fate(state, operation);
-        // The search tries the last pushed state first, so push the one where the key has not expired last.
+        // The search tries the last state of `next` first, so the case of an unexpired key goes last.
         for (possible, before) in [(may_be_gone, &ABSENT), (may_live, state)] {
             let fits = match &operation.input {
                 Input::AppendTo(read, _) => before.value == *read,
@@ -209,7 +209,7 @@ impl Model for Strings {
                 } => starts.push(&value[..]),
                 Input::Append(piece) | Input::AppendTo(_, piece) => pieces.push(&piece[..]),
                 _ if self.is_read(other) => {}
-                // Other writes can lead to too many values to track, so assume that the read is possible.
+                // Other writes allow too many values to track, so assume that `read` can get its reply.
                 _ => return true,
             }
         }
