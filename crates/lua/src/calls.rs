@@ -25,10 +25,10 @@ const CALL_UNITS: usize = 40;
 /// The cost of moving one result to the caller, in work units of about a nanosecond.
 const RESULT_UNITS: usize = 2;
 
-/// The native stack that a call uses beyond its function's body, in levels of up to a kilobyte.
+/// The kilobytes of thread stack that a Lua call is charged, on top of its code's nesting depth.
 const CALL_LEVELS: u32 = 2;
 
-/// The native stack that one run of the interpreter loop uses, in levels of up to a kilobyte.
+/// The kilobytes of thread stack that are reserved for each nested run of the interpreter loop.
 const CHAIN_LEVELS: u32 = 3;
 
 /// The memory counted for a call frame. Its real size may change with the compiler, and replicas must agree.
@@ -72,7 +72,7 @@ pub(crate) struct Chain {
     waiting: Vec<Frame>,
     /// The stack index at which the values of these calls begin.
     bottom: usize,
-    /// The bytes of frames and stack slots that need not be charged to the script's memory limit again.
+    /// The size in bytes up to which this call stack may grow without a new charge to the memory limit.
     counted: usize,
 }
 
@@ -112,7 +112,7 @@ impl Frame {
 }
 
 impl Run<'_> {
-    // Nested calls.
+    // Calls from Rust into Lua, such as those by a library function or of a metamethod.
 
     /// Calls a function on behalf of a library, so without a source line. Returns all results.
     pub(crate) fn call_with(
@@ -179,7 +179,8 @@ impl Run<'_> {
         })
     }
 
-    /// Runs `call` as a nested call: checks the depth limits, and opens a scope for the garbage collector.
+    /// Runs `call`, a call from Rust into Lua, within the nesting limits. Meanwhile the garbage collector
+    /// frees only objects that were created during that call.
     #[inline(always)]
     pub(crate) fn nest<T>(&mut self, call: impl FnOnce(&mut Self) -> Outcome<T>) -> Outcome<T> {
         let levels = self.levels;
@@ -199,7 +200,7 @@ impl Run<'_> {
         done
     }
 
-    // Chains: Lua calls that run in one interpreter loop.
+    // Calls from Lua to Lua, which run in one interpreter loop (a chain) without recursion in Rust.
 
     /// Runs a function in a new interpreter loop, with the call stack `chain`, until it returns or yields.
     #[inline(always)]
@@ -240,7 +241,7 @@ impl Run<'_> {
                         return Ok(None);
                     };
                     if self.dialect == Dialect::Full {
-                        // Check limits here too: returning through thousands of calls is as slow as a loop.
+                        // Charge the script for returns: unwinding many calls is as slow as a loop.
                         self.spend(RESULT_UNITS * (self.stack.len() - frame.at))?;
                     }
                     frame = caller;
@@ -248,7 +249,7 @@ impl Run<'_> {
                 Exit::Yield(yielded) => {
                     chain.waiting.push(frame);
                     self.count_chain(chain)?;
-                    // A suspended coroutine keeps no capacity for temporaries: they are not counted.
+                    // Free the suspended coroutine's spare stack, which the memory limit does not see.
                     self.stack.shrink_to(2 * chain.counted / size_of::<Value>());
                     return Ok(Some(yielded));
                 }
@@ -298,7 +299,7 @@ impl Run<'_> {
             self.stack[first..].rotate_left(parameters);
             base += more;
         }
-        // Surplus arguments may stay in these slots: each variable is set when it is declared.
+        // Surplus arguments may stay in the locals' slots, since each local is set when it is declared.
         self.resize(base + locals);
         for index in 0..parameters {
             if code.is_shared[index] {
@@ -355,7 +356,7 @@ impl Run<'_> {
         }
     }
 
-    // Dispatch on the called value.
+    // Calling a Lua function, a native function, or a value with a `__call` metamethod.
 
     /// Performs an instruction's call. Returns `None` if the results are already on the stack.
     #[inline(always)]

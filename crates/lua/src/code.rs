@@ -68,7 +68,7 @@ pub(crate) enum Wanted {
     None,
     One,
     All,
-    /// All, for a tail call: a called Lua function replaces its caller's frame.
+    /// All results, and this is a tail call: a called Lua function replaces its caller's frame.
     Tail,
 }
 
@@ -77,7 +77,8 @@ pub(crate) enum Wanted {
 #[derive(Debug)]
 #[repr(u8)]
 pub(crate) enum Action {
-    /// Does nothing. It only charges the cost of code that a jump to the next instruction skips.
+    /// Does nothing but charge the script for the work of the code just before a jump target. The instruction
+    /// at the target cannot carry that charge, since jumps to it skip that code.
     Nothing,
     /// Stops the script if it has exceeded a limit.
     Check,

@@ -28,10 +28,11 @@ const SHARED_TEXT_BYTES_MIN: usize = 256;
 /// The cost of tracing a value or sweeping a slot, in work units of about a nanosecond.
 const VISIT_UNITS: u64 = 10;
 
-/// The collector's state for the innermost call from Rust into Lua. Older objects count as roots.
+/// The garbage collector's state for the innermost call from Rust into Lua. All objects that are older than
+/// that call count as roots.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scope {
-    /// The heap's allocation count when the nested call began; `bytes` is its counted memory then.
+    /// The heap's number of allocations when this call from Rust into Lua began. `bytes` is its size then.
     things: u64,
     bytes: usize,
     /// The heap size at which the next collection is due.
@@ -39,7 +40,7 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
-    /// The scope in which nothing is ever collected.
+    /// The garbage collector's state when collection is disabled.
     pub(crate) const NEVER: Self = Self {
         things: u64::MAX,
         bytes: 0,
@@ -121,7 +122,8 @@ impl Run<'_> {
         let bytes = tracer.bytes + self.coroutines.bytes();
         heap.taken = match self.nested {
             1 => bytes,
-            // Strings that only Rust holds were not traced, so keep counting the bytes from before the call.
+            // In a nested call, Rust callers may hold strings that the collector cannot see. So assume that
+            // all bytes from before the call are still in use.
             _ => heap.taken.min(self.scope.bytes + bytes),
         };
         self.scope.due_bytes = self.due_bytes();

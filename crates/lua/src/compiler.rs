@@ -24,7 +24,7 @@ struct Compiler<'f> {
     code: Code,
     /// How many slots are in use at the next instruction.
     height: Slot,
-    /// The cost of the code compiled since the last instruction, which will be charged to the next one.
+    /// The work of the code compiled since the last instruction. The next one charges it to the script.
     units: u32,
     /// The unpatched `break` jumps of the open loops.
     breaks: Vec<Address>,
@@ -58,7 +58,7 @@ pub(crate) fn compile(function: &Function) -> Arc<Code> {
 }
 
 impl<'f> Compiler<'f> {
-    // Statements.
+    // Compiling statements.
 
     fn block(&mut self, block: &'f Block) {
         let height = self.height;
@@ -271,7 +271,7 @@ impl<'f> Compiler<'f> {
         self.drop_to(height);
     }
 
-    // Expressions.
+    // Compiling expressions.
 
     /// Pushes the values of `expressions`, including all values of a final call or `...`.
     fn list(&mut self, expressions: &'f [Expression]) {
@@ -353,7 +353,7 @@ impl<'f> Compiler<'f> {
             Expression::Text(text) => return Source::Constant(self.text(text)),
             Expression::Single(inner) => return self.value(inner),
             Expression::Variable(binding) => match self.unshared(*binding) {
-                // No expression can change an uncaptured local, so it may be read later.
+                // No expression can change a local that no closure captures, so read it in place, uncopied.
                 Some(local) => return Source::Kept(local.into()),
                 None => (0, Action::Shared(*binding)),
             },
@@ -457,7 +457,7 @@ impl<'f> Compiler<'f> {
         self.code.functions.push(compile(function));
     }
 
-    // Operands and their names.
+    // Helpers that place operands, and record their variable names for error messages.
 
     fn result_in(&mut self, slot: Slot) -> Source {
         self.height = slot + 1;
@@ -516,7 +516,7 @@ impl<'f> Compiler<'f> {
         });
     }
 
-    // Instructions.
+    // Emitting instructions and patching jumps.
 
     fn address(&self) -> Address {
         self.code.instructions.len() as Address
@@ -542,7 +542,8 @@ impl<'f> Compiler<'f> {
         }
     }
 
-    /// Returns an address to jump to. Uncharged cost is emitted first, so that jumps do not pay for it.
+    /// Returns the next instruction's address as a jump target. First emits a no-op that charges the script
+    /// for the work of the preceding code, so that a jump to the target is not charged for it.
     fn label(&mut self) -> Address {
         if self.units > 0 {
             self.emit(Action::Nothing);

@@ -79,7 +79,7 @@ impl Run<'_> {
         }
     }
 
-    // Operands.
+    // Reading the operands of instructions.
 
     #[inline(always)]
     fn peek<'v>(&'v self, frame: &'v Frame, operand: Source) -> &'v Value {
@@ -89,7 +89,7 @@ impl Run<'_> {
         }
     }
 
-    /// Pops an operand that was read in place, if it is a temporary.
+    /// Pops an operand that the caller has read with `peek`, if it is a temporary on the stack.
     #[inline(always)]
     fn release(&mut self, operand: Source) {
         if let Source::Temporary(_) = operand {
@@ -97,7 +97,7 @@ impl Run<'_> {
         }
     }
 
-    /// Takes an operand. Of several, the last one must be taken first.
+    /// Returns an operand's value, and pops it if it is a temporary. So fetch the last operand first.
     #[inline(always)]
     fn fetch(&mut self, frame: &Frame, operand: Source) -> Value {
         match operand {
@@ -112,7 +112,7 @@ impl Run<'_> {
         (self.fetch(frame, left), right)
     }
 
-    /// Takes two operands if both are numbers.
+    /// Returns two operands if both are numbers, and then pops those that are temporaries.
     #[inline(always)]
     fn numbers(&mut self, frame: &Frame, left: Source, right: Source) -> Option<(f64, f64)> {
         let both = (self.peek(frame, left), self.peek(frame, right));
@@ -139,7 +139,7 @@ impl Run<'_> {
         }
     }
 
-    // Variables.
+    // Instructions that read and write variables.
 
     #[inline(always)]
     fn copy(&mut self, frame: &Frame, from: Source, to: Target) {
@@ -223,7 +223,7 @@ impl Run<'_> {
         self.stack.push(self.heap.new_closure(closure));
     }
 
-    // Tables.
+    // Instructions that build and access tables.
 
     fn new_table_at(&self, index: usize) -> TableId {
         match self.stack[index] {
@@ -280,7 +280,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    // Operators.
+    // Instructions that apply operators.
 
     fn unary(
         &mut self,
@@ -341,7 +341,7 @@ impl Run<'_> {
         frame.jump_if(dropped.is_none(), to);
     }
 
-    // Loops.
+    // Instructions that run loops.
 
     fn begin_round(&mut self) -> Outcome<()> {
         self.maybe_collect();
@@ -388,7 +388,7 @@ impl Run<'_> {
         self.line = frame.line();
         let (function, state) = (&self.stack[index - 2], &self.stack[index - 1]);
         match library::step(function, state, &control, self.heap) {
-            // The usual iterators (of `pairs` and `ipairs`) need no call.
+            // The iterator is that of `pairs` or `ipairs`, and was advanced without a function call.
             Some((key, value, passed)) => {
                 self.spend(passed)?;
                 self.stack.extend([key, value]);

@@ -54,10 +54,10 @@ pub use crate::value::{ClosureId, CoroutineId, Native, TableId, Text, Value};
 /// The subset of Lua that an interpreter supports. All replicas must run a script in the same dialect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// No coroutines. Each call counts against [`Limits::levels`] by the nesting depth of its function's
-    /// code, and calling a table is never a tail call.
+    /// A dialect without coroutines. Each call uses as much of the stack limit [`Limits::levels`] as its
+    /// function's code is deeply nested, and a call of a table through `__call` is never a tail call.
     Shallow,
-    /// Coroutines, and calls as deep as in Redis. Their frames count as memory.
+    /// The dialect with coroutines, and with calls as deep as in Redis. Call frames count as script memory.
     Full,
 }
 
@@ -227,7 +227,8 @@ impl Machine {
             limits,
             host,
         );
-        // Collect no garbage if a function is called afterwards: the host holds references to it.
+        // If `call` follows, collect no garbage now: the collector cannot see the host's references to the
+        // functions that the script registers.
         run.limits.collects &= call.is_none();
         let mut done = run.call_for_one(&function, &[]);
         run.limits = limits;

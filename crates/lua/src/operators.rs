@@ -146,7 +146,7 @@ impl Run<'_> {
         }
     }
 
-    // Operators.
+    // Lua's operators, with their metamethods.
 
     #[inline(never)]
     pub(crate) fn compute_others(

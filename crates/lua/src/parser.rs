@@ -17,8 +17,8 @@ const LOCALS_MAX: usize = 1000;
 /// The most variables in scope at one point. Each name is looked up among them linearly.
 const SEEN_MAX: usize = 1000;
 
-/// The most variable comparisons for name lookups while parsing a script: a tenth of a second. Real scripts
-/// need a hundredth of that.
+/// The most name comparisons that the parser makes to resolve a script's variables. They take about a tenth
+/// of a second. Real scripts need a hundredth of that.
 const COMPARISONS_MAX: usize = 50_000_000;
 
 type Parsed<T> = Result<T, SyntaxError>;
@@ -82,7 +82,7 @@ struct Parser<'a> {
     levels: u32,
     /// The enclosing functions, from the script itself to the one that is being parsed.
     functions: Vec<Scope>,
-    /// The number of variable comparisons so far.
+    /// The number of name comparisons that the parser has made so far to resolve variables.
     comparisons: &'a mut usize,
 }
 
@@ -185,7 +185,7 @@ impl Parser<'_> {
         Ok(read)
     }
 
-    // Variables.
+    // Declaring and resolving variables.
 
     /// Declares a local variable that is not in scope yet.
     fn declare(&mut self, name: Text) -> Parsed<u16> {
@@ -250,7 +250,7 @@ impl Parser<'_> {
         }
     }
 
-    // Statements.
+    // Parsing statements.
 
     /// Parses a block, and then takes its local variables out of scope.
     fn block(&mut self) -> Parsed<Block> {
@@ -475,7 +475,7 @@ impl Parser<'_> {
         Ok(Statement::Assign(targets, self.expressions()?))
     }
 
-    // Expressions.
+    // Parsing expressions.
 
     fn expressions(&mut self) -> Parsed<Vec<Expression>> {
         let mut all = vec![self.expression()?];

@@ -41,7 +41,7 @@ pub(crate) struct Run<'a> {
     pub(crate) line: u32,
     /// The source lines of the open calls.
     pub(crate) callers: Vec<u32>,
-    /// The native stack in use, in the unit of [`Limits::levels`].
+    /// An estimate of the thread stack in use, in kilobytes. [`Limits::levels`] is its limit.
     pub(crate) levels: u32,
     /// How many calls from Rust into Lua are in progress.
     pub(crate) nested: u32,
@@ -84,7 +84,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    // Errors and limits.
+    // Raising errors, and enforcing the script's work and memory limits.
 
     /// Returns the `chunk:line: ` prefix of error messages; empty for line 0.
     pub(crate) fn position(&self, line: u32) -> String {
@@ -138,12 +138,12 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Returns the work so far, including that of creating tables and functions.
+    /// Returns the script's estimated CPU time so far in nanoseconds, including that for allocations.
     pub(crate) fn spent(&self) -> u64 {
         self.spent.saturating_add(self.heap.things * THING_UNITS)
     }
 
-    /// Counts work, and checks the limits.
+    /// Charges the script `units` of work, each about a nanosecond, and checks its work and memory limits.
     #[inline]
     pub(crate) fn spend(&mut self, units: usize) -> Outcome<()> {
         self.spent = self.spent.saturating_add(units as u64);
@@ -158,7 +158,8 @@ impl<'a> Run<'a> {
         self.spend(bytes / at_once)
     }
 
-    /// As [`Self::take`], for small allocations that pile up, and so need fresh pages too.
+    /// Charges the script for `bytes` of memory like [`Self::take`], but always with the work of a large
+    /// allocation: these small allocations pile up, and so need fresh pages from the system too.
     pub(crate) fn take_new(&mut self, bytes: usize) -> Outcome<()> {
         self.heap.take(bytes);
         self.spend(bytes)
@@ -172,7 +173,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Fails with a stack overflow unless `levels` more levels of the thread's stack are left.
+    /// Fails with a stack overflow unless the script may use `levels` more kilobytes of the thread's stack.
     pub(crate) fn room_for(&self, levels: u32) -> Outcome<()> {
         match self.levels + levels > self.limits.levels {
             true => Err(self.overflow()),
@@ -187,7 +188,7 @@ impl<'a> Run<'a> {
         Ok(pairs.map(|(key, value)| (key, value.clone())).collect())
     }
 
-    // The stack.
+    // Operations on the stack of Lua values.
 
     #[inline(always)]
     pub(crate) fn pop(&mut self) -> Value {

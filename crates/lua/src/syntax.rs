@@ -141,7 +141,7 @@ impl Expression {
         }
     }
 
-    /// Takes the left operand out, if the chain of left operands continues in it.
+    /// Detaches and returns this expression's left operand, if that operand has a left operand itself.
     fn take_chain(&mut self) -> Option<Self> {
         let left = match self {
             Self::Index(both, _)

@@ -96,15 +96,15 @@ pub struct Table {
     map: IndexMap<Key, Value, Secret>,
     /// The number of tombstones in `map`.
     gone: usize,
-    /// Where strings were last found in the map, by their length and first byte. A right hint saves the keyed
-    /// hash, and a wrong one changes no result.
+    /// A cache of the positions of string keys in `map`, indexed by a key's length and first byte. A correct
+    /// entry spares a lookup the SipHash computation, and a wrong entry changes no result.
     hints: [Cell<u8>; 16],
     pub(crate) metatable: Option<TableId>,
     /// True if the table is read-only to scripts.
     pub(crate) is_fixed: bool,
 }
 
-/// Converts a Lua number to a 0-based index of the list, if it is a positive integer.
+/// Converts a Lua number to a 0-based index into a table's array part, if it is a positive integer.
 fn index(number: f64) -> Option<usize> {
     let index = number as usize;
     (index as f64 == number && index > 0).then(|| index - 1)
@@ -217,14 +217,14 @@ impl Table {
         self.gone -= usize::from(std::mem::replace(&mut self.map[at], value) == Value::Nil);
     }
 
-    /// Appends a value to the list.
+    /// Appends a value to the table's array part.
     pub fn push(&mut self, value: Value) {
         self.list.push(value);
         self.adopt();
     }
 
-    /// Moves the integer keys that now follow the list from the map into the list. They leave no tombstone,
-    /// or an iteration would resume from their old position in the map.
+    /// Moves the integer keys that directly follow the table's array part from its hash part into the array
+    /// part. They leave no tombstone, or an iteration would resume from their old position in the hash part.
     fn adopt(&mut self) {
         while self.map.len() > self.gone {
             let next = Key::Number(((self.list.len() + 1) as f64).to_bits());
@@ -236,14 +236,14 @@ impl Table {
         }
     }
 
-    /// Removes trailing nils from the list.
+    /// Removes trailing nils from the table's array part.
     fn trim(&mut self) {
         while let Some(Value::Nil) = self.list.last() {
             self.list.pop();
         }
     }
 
-    /// Returns the length that `#` reports: that of the list, whose last value is never nil.
+    /// Returns the length that Lua's `#` reports: that of the array part, whose last value is never nil.
     #[must_use]
     pub fn len(&self) -> usize {
         self.list.len()
@@ -273,7 +273,7 @@ impl Table {
                 let at = Key::of(key).and_then(|key| self.map.get_index_of(&key));
                 let behind = match at {
                     Some(at) => at + 1,
-                    // The key ended the array part, and was removed: go on with the hash part.
+                    // `key` was at the end of the array part, but was removed. Continue with the hash part.
                     None if listed.is_some() => 0,
                     None => return Err(()),
                 };
@@ -306,14 +306,14 @@ impl Table {
             .filter(|(_, value)| **value != Value::Nil)
     }
 
-    /// Inserts a value into the list at index `index`, shifting later values up.
+    /// Inserts a value at `index` of the table's array part, shifting later values up.
     pub(crate) fn insert(&mut self, index: usize, value: Value) {
         self.list.insert(index, value);
         self.trim();
         self.adopt();
     }
 
-    /// Removes the value at index `index` of the list, shifting later values down.
+    /// Removes the value at `index` of the table's array part, shifting later values down.
     pub(crate) fn remove(&mut self, index: usize) -> Value {
         let value = self.list.remove(index);
         self.trim();

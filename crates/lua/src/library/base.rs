@@ -12,7 +12,7 @@ use crate::value::{Native, Value};
 /// The most values that one `unpack` may return.
 const UNPACKED_MAX: usize = 1_000_000;
 
-/// The native stack that parsing a script needs, in levels of up to a kilobyte.
+/// The kilobytes of thread stack that are reserved for parsing a script.
 const PARSING_LEVELS: u32 = 500;
 
 pub(super) const FUNCTIONS: &[(&str, Body)] = &[

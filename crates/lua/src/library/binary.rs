@@ -21,7 +21,8 @@ enum Field {
     Double,
     /// A padding byte.
     Pad,
-    /// A fixed-length string. 0 means the whole string when packing, and the preceding number when unpacking.
+    /// A string of this length. For length 0, `struct.pack` writes the whole string, and `struct.unpack`
+    /// takes the length from the number that it has just decoded.
     Characters(usize),
     /// A zero-terminated string.
     Text,
@@ -83,7 +84,7 @@ impl<'a> Format<'a> {
         Ok(len)
     }
 
-    /// Returns the next field, and the number of padding bytes before it.
+    /// Parses the next field of a `struct` format. Returns it, and the padding bytes that align it.
     fn next(
         &mut self,
         arguments: &Arguments<'_>,

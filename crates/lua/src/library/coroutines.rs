@@ -15,7 +15,7 @@ use crate::value::{ClosureId, CoroutineId, Value};
 /// The memory counted for a coroutine apart from its frames and their slots, in bytes.
 const COROUTINE_BYTES: usize = 512;
 
-/// The memory that stays counted for a dead coroutine.
+/// The bytes that a dead coroutine still counts against the script's memory limit.
 const DEAD_BYTES: usize = 16;
 
 /// The cost of resuming a coroutine and returning from it, in work units of about a nanosecond.

@@ -77,7 +77,7 @@ impl Default for Settings {
 /// The deepest nesting of arrays and objects.
 const DEPTH_MAX: usize = 1000;
 
-/// The native stack that decoding and encoding need, in levels of up to a kilobyte.
+/// The kilobytes of thread stack that are reserved for decoding and for encoding JSON.
 const READING_LEVELS: u32 = 700;
 const WRITING_LEVELS: u32 = 500;
 
@@ -90,7 +90,7 @@ fn set_depth(depth: &mut usize, arguments: &Arguments<'_>) -> Result<Results, Fa
     Ok((*depth).into())
 }
 
-// Writing.
+// Encoding Lua values as JSON.
 
 fn encode(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure> {
     let [value] = arguments.values else {
@@ -213,7 +213,7 @@ fn write_table(
     Ok(())
 }
 
-// Reading.
+// Decoding JSON into Lua values.
 
 fn decode(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure> {
     let [_] = arguments.values else {

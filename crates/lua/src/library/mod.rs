@@ -161,7 +161,7 @@ const LIBRARIES: &[Library] = &[
     ("struct", binary::FUNCTIONS),
     ("cjson", json::FUNCTIONS),
     ("cmsgpack", msgpack::FUNCTIONS),
-    // Functions that only other functions return, such as iterators.
+    // Functions without a global name, which scripts get only indirectly, such as iterators.
     ("", HIDDEN),
     ("coroutine", coroutines::FUNCTIONS),
 ];

@@ -25,7 +25,7 @@ const DEPTH_MAX: usize = 16;
 /// The deepest nesting that is decoded.
 const READ_DEPTH_MAX: usize = 1000;
 
-/// The native stack that decoding and encoding need, in levels of up to a kilobyte.
+/// The kilobytes of thread stack that are reserved for decoding and for encoding MessagePack.
 const READING_LEVELS: u32 = 700;
 const WRITING_LEVELS: u32 = 50;
 
@@ -140,8 +140,8 @@ fn write_table(
     Ok(())
 }
 
-/// Decodes all values. With `part`, decodes a limited number from an offset, and returns the next offset (-1
-/// at the end) before them.
+/// Decodes all MessagePack values in a string. If `part` gives a limit and an offset, decodes at most that
+/// many values from that offset, and returns the next offset (-1 at the end) before the values.
 fn unpack(
     run: &mut Run<'_>,
     arguments: &Arguments<'_>,

@@ -84,7 +84,7 @@ impl<'a> Matcher<'a> {
         end
     }
 
-    /// Matches the rest of the pattern with the rest of the text.
+    /// Matches the pattern from offset `part` on against the text from offset `at` on.
     fn parts(&mut self, mut at: usize, mut part: usize) -> Found<usize> {
         loop {
             self.step()?;
@@ -214,7 +214,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// Matches a lazy repetition (`-`): as few as the rest allows.
+    /// Matches a lazy repetition (`-`): as few characters as let the rest of the pattern match.
     fn fewest(&mut self, mut at: usize, part: usize, end: usize) -> Found<usize> {
         loop {
             if let Some(end) = self.go(at, end + 1)? {
