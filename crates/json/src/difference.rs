@@ -13,24 +13,25 @@ use crate::limits::{DOCUMENT_BYTES_MAX, PATH_BYTES_MAX};
 use crate::text::{Child, children, inside, unescape};
 use crate::value::{Document, Node};
 
-/// The overhead of a patch command, beyond its path and its values.
+/// The bytes counted for each command of a diff between two documents, beyond its path and its values.
 const PATCH_BYTES: usize = 48;
-/// The most items that one patch inserts or deletes.
+/// The most array items that one command of a diff between two documents inserts or deletes.
 const ITEMS_AT_ONCE: usize = 512;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Patch {
-    /// Replaces the value, or adds it as the last member.
+    /// Replaces the value at the patch's path, or adds the value as the last member of its object.
     Set(Vec<u8>),
-    /// Removes the selected values.
+    /// Removes the values that the patch's path selects.
     Delete,
-    /// Inserts items at an index.
+    /// Inserts these items at this index of the array at the patch's path.
     Insert(u64, Vec<Vec<u8>>),
     /// Appends to a string.
     Append(Vec<u8>),
 }
 
-/// Returns the paths and patches that turn `old` into `new`; `None` if sending the whole text is better.
+/// Returns the patches, each with its JSON path, that turn the document `old` into `new`. Returns `None` if
+/// the caller should send the whole text of `new` instead.
 #[must_use]
 pub fn difference(old: &Document<'_>, new: &Document<'_>) -> Option<Vec<(Vec<u8>, Patch)>> {
     Id::of_item(new.root().item)?;
@@ -40,7 +41,7 @@ pub fn difference(old: &Document<'_>, new: &Document<'_>) -> Option<Vec<(Vec<u8>
         dirty: dirty_nodes(old, new),
         path: b"$".to_vec(),
         patches: Vec::new(),
-        // No intermediate state of the document may exceed the size limit.
+        // Bound the patches' total size, so that the document stays within its size limit between them.
         bytes_left: new
             .text_len()
             .min(DOCUMENT_BYTES_MAX.saturating_sub(old.text_len())) as usize,
@@ -77,7 +78,7 @@ struct Comparison<'a> {
     bytes_left: usize,
 }
 
-/// Each method returns `None` to abandon the diff and send the whole text.
+/// Each method returns `None` to abandon the diff. The caller then sends the whole new document instead.
 impl Comparison<'_> {
     fn is_unchanged(&self, old: &[u8], new: &[u8]) -> bool {
         old == new && Id::of_item(new).is_none_or(|id| !self.dirty.contains(&id))
@@ -104,7 +105,7 @@ impl Comparison<'_> {
         let [olds, news] = [old, new].map(|node| Vec::from_iter(node.runs(0).map(|(_, run)| run)));
         let addresses = BTreeMap::from_iter(olds.iter().map(|run| run.as_ptr()).zip(0..));
         let is_array = new.header.opening == b'[';
-        // The first old and new block of children that is not compared yet, and the index of its first item.
+        // The first uncompared block of children in `old` and `new`, and its first item's array index.
         let (mut old_from, mut new_from, mut index) = (0, 0, 0);
         for new_at in 0..=news.len() {
             let old_at = match news.get(new_at).map(|run| addresses.get(&run.as_ptr())) {

@@ -32,7 +32,7 @@ impl<'t> Change<'t> {
         }
     }
 
-    /// Returns the text of a small value after the change; `None` if the change does not fit its type.
+    /// Applies this change to the JSON `text` of an array or object; `None` if the change does not fit it.
     fn applied_to(&self, text: &[u8]) -> Option<Vec<u8>> {
         let body = match (self, text[0]) {
             (Self::Member(name, item), b'{') => with_member(inside(text), name, *item),
@@ -112,7 +112,8 @@ impl Editor<'_, '_> {
         change: &Change<'_>,
     ) -> Option<()> {
         let document = self.document();
-        // Find the last separately stored value on the path, and its child that contains the location.
+        // Large arrays and objects are stored in blocks of their own. Find the innermost such value above
+        // `location` (`holder`), and its child that contains `location` (`held`).
         let (mut holder, mut held, mut value) = (None, document.root(), document.root());
         for step in location {
             let child = value.child(step)?;
@@ -306,8 +307,8 @@ impl Editor<'_, '_> {
     }
 }
 
-/// Groups an array's changed items into blocks. Appending fills each block. Elsewhere a full block is halved,
-/// or every further insertion would push one item into a block of its own.
+/// Groups an array's `items` into storage blocks. An append fills each block. Any other insertion halves an
+/// overfull block, or else every further insertion would push one item into a block of its own.
 fn cut_runs(items: &[&[u8]], is_appended: bool) -> Runs {
     let bytes: usize = items.iter().map(|item| item.len() + 1).sum();
     let mut runs = match is_appended || items.len() <= RUN_ITEMS_MAX && bytes <= RUN_BYTES {

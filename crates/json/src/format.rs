@@ -20,10 +20,10 @@ pub struct Indentation<'a> {
 }
 
 impl Indentation<'_> {
-    /// Adds the white space to canonical text.
+    /// Pretty-prints the compact JSON `text` with this indentation.
     ///
     /// # Errors
-    /// If the result is too long, or needs more memory than `room`.
+    /// If the result is too long, or needs more than `room` bytes of memory.
     pub fn format(&self, mut text: &[u8], room: u64) -> Result<Vec<u8>, Error> {
         let (mut out, mut depth) = (Vec::with_capacity(2 * text.len()), 0);
         let begin_line = |out: &mut Vec<u8>, depth: usize| {
@@ -77,10 +77,10 @@ pub enum Precision {
 }
 
 impl Precision {
-    /// Rounds each array that has only numbers, and not only integers.
+    /// Rounds to this float type the numbers in each JSON array that has only numbers, and not only integers.
     ///
     /// # Errors
-    /// If a number is too large for the type.
+    /// If a number is too large for the float type.
     pub fn round(self, text: &Text<'_>) -> Result<Text<'static>, Error> {
         let (mut rest, mut out) = (text.bytes(), Vec::new());
         while let Some(token) = next_token(&mut rest) {

@@ -49,7 +49,7 @@ impl Id {
         (item[0] == REFERENCE).then(|| Self(decimal(&item[1..])))
     }
 
-    /// Returns the ids of the separately stored values that a block of children refers to.
+    /// Returns the ids that stand in for large, separately stored values in the JSON text `run`.
     pub(crate) fn all_in(run: &[u8]) -> impl Iterator<Item = Self> {
         memchr::memchr_iter(REFERENCE, run).filter_map(|at| Self::of_item(&run[at..]))
     }
@@ -173,7 +173,8 @@ impl Header {
         (header, reader.rest())
     }
 
-    /// Returns log2 of the bucket count that this object's hash index should have. It grows fourfold.
+    /// Returns log2 of the number of buckets that this JSON object's hash table of member names should have.
+    /// The table grows fourfold at a time.
     pub(crate) fn wanted_bucket_bits(self) -> u8 {
         let bits = self
             .children
@@ -183,7 +184,7 @@ impl Header {
         (bits.next_multiple_of(2) as u8).min(BUCKET_BITS_MAX)
     }
 
-    /// Returns the bucket and the fingerprint of a member's name.
+    /// Hashes a member's name. Returns its bucket in the object's hash table, and a one-byte fingerprint.
     pub(crate) fn hash(self, locator: &Locator, name: &[u8]) -> (u64, u8) {
         let hash = u64::from(locator.member_hash(name));
         (hash >> (32 - self.bucket_bits), hash as u8)
@@ -201,7 +202,8 @@ pub(crate) fn bucket_entries(bucket: &[u8]) -> impl Iterator<Item = (u8, u64)> {
     std::iter::from_fn(move || Some((reader.u8("fingerprint").ok()?, reader.varint("run").ok()?)))
 }
 
-/// Finds the block that holds an array's item `index`, or else the last. Also counts the items before it.
+/// Returns the number of the block that holds an array's item `index` (or of the last block), and the number
+/// of items before that block. `counts` has each block's number of items.
 pub(crate) fn run_with(counts: &[u8], index: u64) -> (usize, u64) {
     let (mut run, mut before) = (0, 0);
     for stride in [64, 1] {

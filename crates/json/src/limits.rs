@@ -1,7 +1,7 @@
 //! Every limit and threshold, with its reason. All of them affect the replicated state.
 
-/// The longest compact JSON text of a document. With its framing it fits one argument of a request, so DUMP,
-/// imports and backups carry any document whole.
+/// The longest compact JSON text of a document. Even as a DUMP payload it fits into one argument of a
+/// request, so DUMP, imports and backups never have to split a document.
 pub const DOCUMENT_BYTES_MAX: u64 = 32_000_000;
 
 /// The deepest nesting of arrays and objects, as in Redis. It bounds every recursion.
@@ -16,11 +16,11 @@ pub const PATH_BYTES_MAX: usize = 64 << 10;
 /// The deepest nesting of filters, brackets and negations in a path, which are evaluated by recursion.
 pub(crate) const FILTER_DEPTH_MAX: usize = 16;
 
-/// The deepest recursion while a path is evaluated. Each filter may start again at the root, and the stack of
-/// a thread must hold all of it.
+/// The deepest recursion while a JSON path is evaluated. Each filter may descend from the document's root
+/// again, and all these descents together must fit on a thread's stack.
 pub(crate) const WALK_DEPTH_MAX: usize = DEPTH_MAX + 32;
 
-/// The most values that a path selects. A write holds the location of each.
+/// The most values that a JSON path may select. A write keeps each one's location in memory.
 pub const MATCHES_MAX: usize = 2_000_000;
 
 /// The work that any command may do on a document, however small, in units of about a nanosecond.
@@ -35,10 +35,12 @@ pub(crate) const VISIT_UNITS: u64 = 20;
 /// The cost of one change, apart from the bytes that it adds, in work units of about a nanosecond.
 pub(crate) const CHANGE_UNITS: u64 = 4000;
 
-/// The bytes counted for a value that a path selects, with its reply, and for each level of its depth.
+/// The memory in bytes that a command is charged for each value that its JSON path selects: a fixed amount
+/// (which includes the reply), and an amount for each level of the value's nesting depth.
 pub(crate) const MATCH_BYTES: (u64, u64) = (256, 16);
 
-/// The bytes counted for a planned change, and for each level of its path apart from the member name.
+/// The memory in bytes that a command is charged for each pending change of a document: a fixed amount, and
+/// an amount for each level of the change's location, not counting member names.
 pub(crate) const CHANGE_BYTES: (u64, u64) = (224, 40);
 
 /// The longest regular expression. Each Unicode class in it takes kilobytes before its size is known.
@@ -66,8 +68,8 @@ pub(crate) const RUN_ITEMS_MAX: usize = 255;
 /// The most members in one block of a large object. Such a block is never split, though its values may grow.
 pub(crate) const RUN_MEMBERS_MAX: usize = 32;
 
-/// An object's index grows when its buckets have more members than this on average.
+/// The average members per bucket above which a large JSON object's hash table of member names grows.
 pub(crate) const BUCKET_MEMBERS: u64 = 64;
 
-/// The most bits in a bucket number of an object's hash index. A larger rebuild would stall the shard.
+/// Log2 of the most buckets in a JSON object's hash table. Rebuilding a larger table would stall the shard.
 pub(crate) const BUCKET_BITS_MAX: u8 = 10;

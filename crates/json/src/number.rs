@@ -8,9 +8,9 @@ use std::cmp::Ordering;
 /// A finite JSON number.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Number {
-    /// From `i64::MIN` to `u64::MAX`.
+    /// An integer from `i64::MIN` to `u64::MAX`.
     Integer(i128),
-    /// Any other number.
+    /// A number with a fraction or an exponent, or an integer that does not fit 64 bits.
     Double(f64),
 }
 
@@ -51,7 +51,7 @@ impl Number {
         }
     }
 
-    /// Returns the canonical text.
+    /// Returns the number's JSON text, in the one spelling that stored documents use.
     #[must_use]
     pub fn spelled(self) -> String {
         match self {
@@ -65,8 +65,8 @@ impl Number {
     }
 }
 
-/// Returns true if a number with these digits around its point, and no exponent, is certainly canonical. A
-/// double keeps any 15 digits.
+/// Returns true if the number `whole.fraction` is certainly spelled as stored documents spell it, and so
+/// needs no reformatting. Any 15 decimal digits survive a round trip through a double.
 #[inline]
 pub(crate) fn is_canonical(is_negative: bool, whole: &[u8], fraction: &[u8]) -> bool {
     match fraction {

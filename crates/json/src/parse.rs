@@ -75,7 +75,7 @@ pub fn parse(input: &[u8]) -> Result<Text<'_>, Error> {
 
 type Parsed<T = ()> = Result<T, &'static str>;
 
-/// A JSON parser. The canonical text so far is `out`, followed by `input[copied..at]`.
+/// A JSON parser that normalizes its input. The result so far is `out`, followed by `input[copied..at]`.
 #[derive(Default)]
 struct Parser<'a> {
     input: &'a [u8],
@@ -83,7 +83,7 @@ struct Parser<'a> {
     copied: usize,
     out: Vec<u8>,
     depth: usize,
-    /// Fingerprints of the names in all open objects.
+    /// Hashes of the member names in all objects that are still being parsed, for detecting duplicate names.
     names: Vec<u64>,
 }
 
@@ -114,7 +114,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Omits the input from `start` to the current position. The caller may append a replacement.
+    /// Leaves the input from `start` to the current position out of the normalized JSON text in `out`. The
+    /// caller may append a replacement.
     #[inline]
     fn cut(&mut self, start: usize) {
         self.out.reserve(self.input.len() - self.copied);
@@ -219,7 +220,7 @@ impl<'a> Parser<'a> {
         self.out.extend(Vec::from_iter(members).join(&b','));
     }
 
-    /// Parses a string, and returns its canonical text.
+    /// Parses a JSON string, and returns its text with quotes and with normalized escapes.
     #[inline]
     fn string(&mut self) -> Parsed<&[u8]> {
         let (start, mut is_canonical) = (self.at, true);

@@ -21,7 +21,7 @@ use crate::value::{Document, Step, Type, Value};
 pub struct Plan<'t> {
     actions: Vec<(Vec<Step<Vec<u8>>>, Action<'t>)>,
     added_bytes: u64,
-    /// A lower bound on the removed bytes: the items that a splice removes do not count.
+    /// A lower bound on the bytes of JSON text that the changes remove. Removed array ranges do not count.
     removed_bytes: u64,
 }
 
@@ -63,8 +63,8 @@ impl Text<'_> {
     }
 }
 
-/// Each method fails if the document would get too deep or too large, or the plan too large for its
-/// [memory](Document::holding_at_most).
+/// Each method fails if the JSON document would get too deep or too large, or if the planned changes would
+/// exceed the command's [memory limit](Document::holding_at_most).
 impl<'t> Plan<'t> {
     /// Creates a plan that replaces the whole document.
     pub fn of_document(text: Text<'t>) -> Result<Self, Error> {
@@ -75,20 +75,20 @@ impl<'t> Plan<'t> {
         Ok(plan)
     }
 
-    /// Replaces a value. No other change may lie inside it.
+    /// Plans to replace the value `found` by `text`. The plan must not also change a part of that value.
     pub fn replace(&mut self, found: &Match<'_>, text: Text<'t>) -> Result<(), Error> {
         self.grow(text.bytes.len(), found.location.len() + text.depth)?;
         self.removed_bytes += found.value.text_len();
         self.push(found, Action::Set(Some(text.bytes)))
     }
 
-    /// Removes a value. No other change may lie inside it.
+    /// Plans to remove the value `found`. The plan must not also change a part of that value.
     pub fn remove(&mut self, found: &Match<'_>) -> Result<(), Error> {
         self.removed_bytes += found.value.text_len();
         self.push(found, Action::Set(None))
     }
 
-    /// Adds a member to an object. The name is canonical text.
+    /// Plans to add a member to an object. `name` is JSON text, with its quotes and escapes.
     pub fn add(&mut self, object: &Match<'_>, name: &[u8], text: Text<'t>) -> Result<(), Error> {
         self.grow(
             name.len() + text.bytes.len() + 2,
@@ -198,7 +198,7 @@ impl<'t> Plan<'t> {
             let (container, change) = match (action, &location[..]) {
                 (Action::Set(text), []) => return editor.set_root(text.as_deref()),
                 (Action::Set(None), [array @ .., Step::Index(last)]) => {
-                    // Adjacent items are removed in one splice.
+                    // Combine the removals of adjacent array items into one removal of a range.
                     let mut first = *last;
                     while let Some((next, Action::Set(None))) = actions.peek()
                         && next.split_last() == Some((&Step::Index(first.wrapping_sub(1)), array))
@@ -261,7 +261,8 @@ fn spares(patch: Value<'_>, location: &[Step<&[u8]>]) -> bool {
     }
 }
 
-/// Returns a merge patch without its nulls: its result on an absent value. Its depth is already checked.
+/// Returns a JSON merge patch without its null members, which is the result of merging it into a missing
+/// value. The result's `depth` is left at 0, since the caller has already checked the patch's nesting.
 fn without_nulls(patch: Value<'_>) -> Text<'_> {
     fn put_object(object: Value<'_>, out: &mut Vec<u8>) {
         out.push(b'{');

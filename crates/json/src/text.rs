@@ -44,7 +44,7 @@ pub(crate) fn offset_in(text: &[u8], part: &[u8]) -> usize {
     part.as_ptr().addr() - text.as_ptr().addr()
 }
 
-/// Returns a copy of a text in which `fresh` replaces one of its parts.
+/// Returns a copy of `text` in which `fresh` replaces `part`, which must be a slice of `text`.
 pub(crate) fn replaced(text: &[u8], part: &[u8], fresh: &[u8]) -> Vec<u8> {
     let at = offset_in(text, part);
     [&text[..at], fresh, &text[at + part.len()..]].concat()
@@ -139,7 +139,7 @@ pub(crate) fn escaped_char(text: &[u8]) -> Option<(char, usize)> {
     Some((found, 6 * found.len_utf16()))
 }
 
-/// Appends the canonical text of a string, with its quotes.
+/// Appends `string` to `out` as JSON text, with quotes and escapes.
 pub fn put_string(mut string: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     loop {

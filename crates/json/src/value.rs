@@ -27,7 +27,7 @@ pub struct Document<'a> {
     locator: Option<&'a Locator>,
     spent: Cell<u64>,
     units_max: u64,
-    /// The memory of a command's matches, changes and output, and its limit.
+    /// The bytes that a command uses for its selected values, pending changes and reply; then their limit.
     held_bytes: Cell<u64>,
     held_bytes_max: u64,
 }
@@ -54,7 +54,7 @@ pub enum Type {
 /// One step of a location: from a value to one of its children.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Step<N> {
-    /// The canonical text of a member's name, with its quotes.
+    /// A member's name as JSON text, with its quotes and escapes.
     Name(N),
     /// The index of an item.
     Index(u64),
@@ -98,7 +98,7 @@ impl<'a> Document<'a> {
         })
     }
 
-    /// Returns the canonical text of the document in a collection.
+    /// Returns the compact JSON text of the document whose stored blocks are in `collection`.
     #[must_use]
     pub fn text_of(collection: CollectionRef<'a>) -> Vec<u8> {
         Self::unindexed(collection)
@@ -131,7 +131,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// Lowers the work limit to at most `units`.
+    /// Lowers the limit on a command's work on this document to at most `units`, each about a nanosecond.
     #[must_use]
     pub fn within(self, units: u64) -> Self {
         Self {
@@ -140,7 +140,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// Limits the memory of matches, changes and output.
+    /// Limits the memory that a command may use for its selected values, pending changes and reply.
     #[must_use]
     pub fn holding_at_most(self, bytes: u64) -> Self {
         Self {
@@ -155,7 +155,7 @@ impl<'a> Document<'a> {
         self.held_bytes.get()
     }
 
-    /// Counts memory before it is allocated.
+    /// Charges `bytes` to the command's memory limit before they are allocated. Fails beyond that limit.
     pub(crate) fn hold(&self, bytes: u64) -> Result<(), Error> {
         self.held_bytes.update(|held| held + bytes);
         match self.held_bytes() <= self.held_bytes_max {
@@ -180,10 +180,10 @@ impl<'a> Document<'a> {
         self.spent.get()
     }
 
-    /// Counts work.
+    /// Adds `units`, each about a nanosecond of CPU time, to the command's work on this document.
     ///
     /// # Errors
-    /// If the work so far is beyond the limit.
+    /// If the command has exceeded its work limit.
     #[inline]
     pub fn spend(&self, units: u64) -> Result<(), Error> {
         self.count(units);
@@ -206,7 +206,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// Looks up a block by name. Returns its index and its bytes.
+    /// Looks up one of the document's stored blocks. Returns its position among them, and its bytes.
     fn block(&self, name: &[u8]) -> Option<(u64, &'a [u8])> {
         self.count(LOOKUP_UNITS);
         let (index, block) = self.row.seek(Rank::None, name).ok()?;
@@ -238,7 +238,8 @@ impl<'a> Node<'a> {
         runs.map(|run| (run.name.text(), run.value.text()))
     }
 
-    /// Returns the index and the bytes of a bucket of the object's member index.
+    /// Returns bucket `number` of this JSON object's hash table of member names: its position among the
+    /// document's stored blocks, and its bytes.
     pub(crate) fn bucket(self, number: u64) -> (u64, &'a [u8]) {
         let index = self.index + 1 + self.header.runs + number;
         let bucket = self.document.row.get(index);
@@ -323,7 +324,7 @@ impl<'a> Value<'a> {
         self.quoted().map(unescape)
     }
 
-    /// Returns the canonical text of a string.
+    /// Returns a string value as JSON text, with its quotes and escapes; `None` for another type.
     pub(crate) fn quoted(self) -> Option<&'a [u8]> {
         let (opening, text) = (self.node()).map_or((self.item[0], self.item), |node| {
             (node.header.opening, node.tail)
@@ -441,7 +442,7 @@ impl<'a> Value<'a> {
         len
     }
 
-    /// Appends the canonical text.
+    /// Appends the value's compact JSON text to `out`.
     ///
     /// # Errors
     /// If the output has grown too long, or has taken too much work.

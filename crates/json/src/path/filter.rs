@@ -26,7 +26,7 @@ pub(super) enum Filter {
 
 #[derive(Clone, Debug)]
 pub(super) enum Term {
-    /// A literal, as canonical text.
+    /// A literal value, as compact JSON text.
     Literal(Vec<u8>),
     FromCurrent(Vec<Segment>),
     FromRoot(Vec<Segment>),
@@ -79,7 +79,7 @@ impl Filter {
 }
 
 impl Term {
-    /// Evaluates the term. Returns the last value that it selects, and the number of values.
+    /// Evaluates this operand of a JSONPath filter. Returns the last value that it selects, and their number.
     fn evaluate<'a>(
         &'a self,
         walk: &Walk<'a, '_>,

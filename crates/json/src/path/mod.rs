@@ -29,7 +29,7 @@ enum Segment {
 
 #[derive(Clone, Debug)]
 enum Selector {
-    /// A member name, as canonical text with its quotes.
+    /// A member's name as JSON text, with its quotes and escapes.
     Name(Vec<u8>),
     /// An array index. A negative one counts from the end.
     Index(i64),
@@ -44,7 +44,7 @@ enum Selector {
 
 #[derive(Clone, Debug)]
 pub struct Match<'a> {
-    /// The steps from the root.
+    /// The member names and array indexes that lead from the document's root to `value`.
     pub location: Vec<Step<&'a [u8]>>,
     pub value: Value<'a>,
 }
@@ -91,7 +91,7 @@ impl Path {
         self.parse_units
     }
 
-    /// Returns the member name that ends the path, as canonical text, if it ends with one.
+    /// Returns the member name that ends the path, as quoted JSON text, if the path ends with one.
     #[must_use]
     pub fn last_name(&self) -> Option<&[u8]> {
         match self.segments.last()? {
@@ -171,11 +171,11 @@ fn collect<'a, T>(
 
 type Found<'a, 'f> = &'f mut dyn FnMut(&[Step<&'a [u8]>], Value<'a>) -> Result<(), Error>;
 
-/// A depth-first search for the matches of some segments.
+/// A depth-first search of a JSON document for the values that a path selects.
 struct Walk<'a, 'f> {
     document: &'a Document<'a>,
     location: Vec<Step<&'a [u8]>>,
-    /// The recursion depth of `follow`, including that of the enclosing searches if this is a filter's.
+    /// The recursion depth of `follow`. A search inside a JSONPath filter starts at the outer search's depth.
     depth: usize,
     found: Found<'a, 'f>,
 }
@@ -196,7 +196,7 @@ impl<'a> Walk<'a, '_> {
                     self.select(value, selector, rest)?;
                 }
             }
-            // `..` already reaches a scalar as a child of its parent, so a filter must not match it again.
+            // The recursive descent `..` visits a scalar as a child of its parent. Do not match it twice.
             [Segment::Descendants, ..] if !is_container(value) => {}
             [Segment::Descendants, rest @ ..] => {
                 self.follow(value, rest)?;

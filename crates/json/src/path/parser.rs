@@ -229,7 +229,7 @@ impl<'a> Parser<'a> {
         let Some(source) = self.string()? else {
             return Ok(Filter::MatchesValue(left, self.operand()?));
         };
-        // In an expression, `\b` is a word boundary and not a backspace.
+        // In a regular expression `\b` is a word boundary, so undo its unescaping to a backspace.
         let source = String::from_utf8_lossy(&unescape(source)).replace('\u{8}', "\\b");
         let (pattern, units) = Pattern::compile(source.as_bytes());
         self.units += units;

@@ -77,7 +77,7 @@ impl Pattern {
     }
 }
 
-/// Counts the characters and classes of an expression, with its repetitions expanded.
+/// Counts the characters and character classes of a regular expression, with its repetitions expanded.
 fn size_of(tree: &Hir, counts_ranges: bool) -> u64 {
     let parts = tree
         .kind()
@@ -95,7 +95,8 @@ fn size_of(tree: &Hir, counts_ranges: bool) -> u64 {
     }
 }
 
-/// Returns an upper bound on how often the parser case-folds a class that may reach beyond ASCII.
+/// Returns an upper bound on how often parsing the regular expression `source` case-folds a character class
+/// that may reach beyond ASCII, which is slow.
 fn wide_folds(source: &[u8]) -> u64 {
     let count = |texts: &[&str]| {
         texts
