@@ -16,7 +16,7 @@ pub struct Command {
     pub is_cut: bool,
 }
 
-/// Reads commands. MULTI and EXEC are only checked: a file must not end between them.
+/// A reader of an AOF's commands. It drops MULTI and EXEC, but fails if the file ends between them.
 pub struct Commands<R> {
     input: Input<R>,
     is_in_transaction: bool,

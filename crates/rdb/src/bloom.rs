@@ -24,7 +24,7 @@ use crate::{Error, Part};
 
 /// The BF.SCANDUMP cursor of the header chunk.
 pub const HEADER_CURSOR: u64 = 1;
-/// The size of the chunks that kvorum makes.
+/// The size in bytes of the chunks into which kvorum splits a Bloom filter's bits, as for BF.SCANDUMP.
 pub const CHUNK_BYTES: u64 = 256 << 10;
 
 /// The option bit for a filter whose layers' bit counts are not rounded to a power of two.
@@ -57,7 +57,7 @@ pub struct Layer {
     pub bits_per_item: f64,
     pub hashes: u32,
     pub capacity: u64,
-    /// The number of a hash's bits that are used; 0 for all.
+    /// The number of bits of an item's hash value that select a bit in this layer; 0 for all of them.
     pub hash_bits: u8,
 }
 
@@ -140,7 +140,7 @@ impl Header {
         out
     }
 
-    /// Returns whether commands can use a filter with this header, and it is within the limits.
+    /// Returns whether this header describes a valid Bloom filter within kvorum's size limits.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         (1..=FILTER_LAYERS_MAX).contains(&self.layers.len())
@@ -174,7 +174,8 @@ impl Header {
     }
 }
 
-/// Returns the offset at which a chunk of bits begins; `None` for the header, or a cursor that is too low.
+/// Returns the offset in a Bloom filter's bits at which a BF.LOADCHUNK chunk begins. Returns `None` for the
+/// header chunk, or if `cursor` is too low for a chunk of this length.
 #[must_use]
 pub fn offset_of(cursor: u64, chunk: &[u8]) -> Option<u64> {
     cursor.checked_sub(1 + chunk.len() as u64)
@@ -238,7 +239,7 @@ pub(crate) fn read<E: From<Error>>(
         })
 }
 
-/// Writes the chunks of a filter into a file.
+/// A writer that turns a Bloom filter's BF.SCANDUMP chunks into its RDB encoding.
 #[derive(Default)]
 pub(crate) struct Writer {
     header: Option<Header>,

@@ -73,7 +73,7 @@ impl<'a> Converter<'a> {
             }),
             (6, _, tag) => self.typed_array(tag),
             (7, word @ 20..=22, _) => self.put(["false", "true", "null"][usize::from(word - 20)]),
-            // These are doubles in their shortest exact encoding.
+            // CBOR stores a double as a 16-bit or 32-bit float if that is exact, so widen it again.
             (7, 25, bits) => self.put(&format!("{:?}", f16::from_bits(bits as u16).to_f64())),
             (7, 26, bits) => self.put(&format!("{:?}", f64::from(f32::from_bits(bits as u32)))),
             (7, 27, bits) => self.put(&format!("{:?}", f64::from_bits(bits))),

@@ -28,7 +28,7 @@ pub(crate) const LIST_LISTPACKS: u8 = 18;
 pub(crate) const STREAM_COUNTED: u8 = 19;
 pub(crate) const SET_LISTPACK: u8 = 20;
 pub(crate) const STREAM_ACTIVE: u8 = 21;
-/// Valkey and the release candidates of Redis 7.4 give this number different layouts.
+/// Valkey and the release candidates of Redis 7.4 use this type byte for different encodings of a hash.
 pub(crate) const HASH_EXPIRIES: u8 = 22;
 pub(crate) const HASH_LISTPACK_EXPIRIES: u8 = 23;
 pub(crate) const HASH_EARLIEST: u8 = 24;
@@ -62,5 +62,5 @@ pub(crate) const COMPRESSED: u8 = 0xc3;
 pub(crate) const DELETED: i64 = 1;
 pub(crate) const SAME_FIELDS: i64 = 2;
 
-/// The default of [`Part::Retention`](crate::Part::Retention).
+/// Redis's default XADD IDMP settings, as in [`Part::Retention`](crate::Part::Retention).
 pub const RETENTION: (u64, u64) = (100, 100);

@@ -70,7 +70,7 @@ impl<R: BufRead> Input<R> {
 
     /// Reads the next `len` bytes; `None` if they exceed the limit and were skipped.
     pub(crate) fn bytes(&mut self, len: u64) -> Result<Option<Vec<u8>>, Error> {
-        // A DUMP payload is all in memory, so a false length is found before it costs an allocation.
+        // A DUMP payload is wholly in memory, so refuse a length beyond its end before allocating.
         if self.allowance.is_some() && len > self.from.fill_buf()?.len() as u64 {
             return Err(Error::Truncated(self.offset));
         }

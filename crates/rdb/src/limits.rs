@@ -14,13 +14,15 @@ pub const ARGS_MAX: u64 = 1 << 20;
 /// The most pending entries of a consumer group. They are buffered, since their consumers come after them.
 pub const PENDING_MAX: u64 = 1 << 22;
 
-/// The most memory that an RDB reader takes, beside the strings of one element. The other limits imply it.
+/// The most memory that an RDB reader uses, apart from the strings of the element that it is reading. This
+/// bound follows from the other limits in this file.
 pub const MEMORY_BYTES_MAX: usize = 512 << 20;
 
 /// The size limit of a Bloom filter's bits. A file mixes them with the metadata, so they are buffered whole.
 pub const FILTER_BYTES_MAX: u64 = STRING_BYTES_MAX;
 
-/// The most layers of a Bloom filter. Each halves the error rate, and a double reaches 0 after about as many.
+/// The most layers of a scalable Bloom filter. Each layer halves the error rate, which underflows a double
+/// after about this many halvings.
 pub const FILTER_LAYERS_MAX: usize = 1000;
 
 /// The most hash functions of a Bloom filter's layer: as many as the smallest error rate needs.

@@ -20,8 +20,8 @@ const HEADER_BYTES_MAX: usize = 6;
 
 /// An LZF compressor, whose hash table is reused from one string to the next.
 pub(crate) struct Compressor {
-    /// For each hash of three bytes, the offset at which they last occurred. Clearing it would cost more than
-    /// a short string does, so an offset may stem from an earlier string, and is only a guess.
+    /// For each hash of three bytes, the offset at which they last occurred. Clearing this table would take
+    /// longer than compressing a short string, so an offset may stem from an earlier string, and is a guess.
     offsets: Vec<u32>,
 }
 
@@ -32,7 +32,7 @@ impl Compressor {
         }
     }
 
-    /// Returns the compressed text, if that saves space.
+    /// Returns `text` compressed with LZF; `None` if it is too short, or would not get smaller.
     pub(crate) fn compress(&mut self, text: &[u8]) -> Option<Vec<u8>> {
         if text.len() < TEXT_BYTES_MIN {
             return None;
@@ -90,7 +90,7 @@ pub(crate) fn expand(mut rest: &[u8], len: usize) -> Option<Vec<u8>> {
         let distance = (low << 8) + usize::from(*rest.split_off_first()?) + 1;
         let from = out.len().checked_sub(distance)?;
         let end = len - room.checked_sub(count + 2)?;
-        // A copy may overlap its own result.
+        // An LZF back-reference may overlap the bytes that it produces, so copy in several steps.
         while out.len() < end {
             out.extend_from_within(from..out.len().min(from + end - out.len()));
         }

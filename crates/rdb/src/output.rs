@@ -19,7 +19,7 @@ pub(crate) struct Output<W> {
     /// The file offset at which the buffer `held` begins.
     written: u64,
     held: Vec<u8>,
-    /// `None` for a DUMP payload: scripts see its bytes, so those must not change. Only files are compressed.
+    /// The LZF compressor. `None` for a DUMP payload: scripts see its bytes, so those must not change.
     compressor: Option<Compressor>,
 }
 

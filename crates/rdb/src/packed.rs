@@ -183,8 +183,8 @@ impl<'a> Packed<'a> {
     }
 }
 
-/// How a listpack encodes a back-length whose 7-bit groups are all ones. No version number tells the dialects
-/// apart, and each server reads only its own. The reader here accepts both.
+/// How a listpack encodes an element's trailing length field if its 7-bit groups are all ones. Servers differ
+/// in this within one RDB version, and each reads only its own form. This crate reads both.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Dialect {
     /// With a leading zero byte.
@@ -195,7 +195,7 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// Returns whether the dialects encode an element with this text differently.
+    /// Returns whether a listpack element with this text is encoded differently in the two [`Dialect`]s.
     pub(crate) fn matters_for(text: &[u8]) -> bool {
         matches!(text.len() + 5, 0x3fff | 0x1f_ffff | 0xfff_ffff)
     }

@@ -5,20 +5,20 @@ use std::fmt;
 /// The type of a value. Each variant lists the [`Part`]s that such a value consists of.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// One [`Part::Text`].
+    /// A string, which consists of one [`Part::Text`].
     String,
-    /// [`Part::Text`]s in their order.
+    /// A list, which consists of one [`Part::Text`] for each element, in order.
     List,
-    /// [`Part::Text`]s.
+    /// A set, which consists of one [`Part::Text`] for each member.
     Set,
-    /// [`Part::Field`]s.
+    /// A hash, which consists of one [`Part::Field`] for each field.
     Hash,
-    /// [`Part::Scored`] members.
+    /// A sorted set, which consists of one [`Part::Scored`] for each member.
     SortedSet,
-    /// The entries, the counters, each group with its consumers and pending entries, and then the state of
-    /// XADD IDMP: the retention, the requests and their counters.
+    /// A stream, which consists of its entries, its counters, each group with its consumers and pending
+    /// entries, and then the state of XADD IDMP: its settings, remembered requests and request counters.
     Stream,
-    /// One [`Part::Text`] of JSON.
+    /// A JSON document, which consists of one [`Part::Text`].
     Json,
     /// The [`Part::Chunk`]s of a Bloom filter: its header, then all its bits in order.
     Bloom,

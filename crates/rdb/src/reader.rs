@@ -148,7 +148,7 @@ impl<R: BufRead> Reader<R> {
                 }
                 code => {
                     let unknown = Error::UnknownType(input.offset, code);
-                    // An import's temporary file may have Redis 8.8's stream type in Valkey's format.
+                    // kvorum's own temporary files have Valkey's RDB version, but Redis 8.8's stream type.
                     let version = match code {
                         code::STREAM_RELEASED => code::VERSION_REDIS_MAX,
                         _ => self.version,

@@ -157,7 +157,8 @@ fn group<E: From<Error>>(
     Ok(())
 }
 
-/// Reads which of the `pending` entries a consumer owns or, without a consumer, which XNACK released.
+/// Reads `count` ids of a consumer group's `pending` entries: those that `consumer` owns or, if that is
+/// `None`, those that XNACK has released.
 fn owned<E: From<Error>>(
     input: &mut Input<impl BufRead>,
     consumer: Option<&[u8]>,

@@ -27,7 +27,8 @@ pub struct ValueWriter<'a, W> {
     /// The XADD IDMP state that follows the groups, for a stream in the format of Redis 8.8.
     producers: Option<Producers>,
     is_simplified: bool,
-    /// A stream's first id. The next fields are its length, and its unwritten node and group.
+    /// The id of a stream's first entry. The next three fields are the stream's length, and the listpack node
+    /// and the consumer group that are still being built.
     first: Option<Id>,
     entries: u64,
     node: Option<Node>,
@@ -55,7 +56,7 @@ struct Group {
 
 #[derive(Default)]
 struct Producers {
-    /// True once the XADD IDMP retention is written.
+    /// True once the stream's XADD IDMP settings (duration and size limit) are written.
     has_begun: bool,
     /// The last producer, the offset of the placeholder for its request count, and that count.
     last: Option<(Vec<u8>, u64, u64)>,
@@ -92,7 +93,8 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
             out.string(key);
         }
         if version == Version::Redis74 {
-            // Field expiry times are stored relative to the earliest one. That is not known yet, so claim 1.
+            // RDB stores the expiry times of a hash's fields relative to the earliest one. That one is not
+            // known yet, so write 1 ms as the base.
             out.bytes(&1_i64.to_le_bytes());
         }
         let module_head: &[u64] = match kind {
@@ -118,10 +120,10 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         }
     }
 
-    /// Adds a part.
+    /// Writes the next part of the value, such as a list element or a hash field.
     ///
     /// # Errors
-    /// If writing fails, or version 10 cannot hold the part.
+    /// If writing fails, or RDB version 10 cannot hold the part.
     pub fn put(&mut self, part: Part<'_>) -> io::Result<()> {
         match (part, &mut self.group) {
             (Part::Text(text), _) => self.counted(text),
@@ -253,7 +255,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         }
     }
 
-    /// Begins an element, a node or a group.
+    /// Counts one more element, stream node or consumer group of the value, and writes its first string.
     fn counted(&mut self, name: &[u8]) {
         self.count += 1;
         self.out.string(name);

@@ -105,8 +105,8 @@ impl<W: Read + Write + Seek> Writer<W> {
         self.out.go_back(self.key_offset);
     }
 
-    /// Ends the file, and reads it once for its checksum. The caller must truncate it to the returned length:
-    /// a removed key may have reached further.
+    /// Ends the file, and reads it back to compute its checksum. The caller must truncate the file to the
+    /// returned length, since bytes of a key that [`Self::take_back`] removed may lie beyond it.
     pub fn finish(mut self) -> io::Result<u64> {
         self.out.bytes(&[code::LAST]);
         let len = self.offset();
