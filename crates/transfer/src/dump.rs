@@ -39,7 +39,7 @@ pub(crate) const GONE: i64 = 0;
 pub struct Server {
     /// The server's encoding of streams.
     pub dialect: Dialect,
-    /// The server's RDB version; `None` if the operator named no server. Then hash fields must not expire.
+    /// The server's RDB version. `None` if the operator named no server; a hash field with a TTL then fails.
     pub(crate) version: Option<Version>,
     /// True if the server has XNACK and XADD IDMP.
     pub(crate) has_extended_streams: bool,
@@ -319,8 +319,8 @@ impl<'a> Dump<'a> {
         }
     }
 
-    /// Writes a large value in parts. `is_timed` says whether fields' expiry times are written; `None` if
-    /// none is expected.
+    /// Writes a large value in parts. `is_timed` says whether to write the TTLs of hash fields; with `None`,
+    /// a field that has one causes [`Error::FieldExpiry`].
     fn in_parts(
         &mut self,
         store: &mut impl Store,

@@ -102,7 +102,7 @@ impl Graph {
         parsed(args.get(self.value_at?)?)
     }
 
-    /// Sets EF_RUNTIME. A new option goes last, as in kvorum's FT.INFO, so that equal definitions match.
+    /// Sets EF_RUNTIME in FT.CREATE's `args`. If new, it goes last among the field's options, as in FT.INFO.
     fn set(&self, args: &mut Argv, value: Vec<u8>) {
         if let Some(at) = self.value_at {
             args[at] = value;

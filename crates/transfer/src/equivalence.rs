@@ -74,8 +74,8 @@ fn is_narrow_spelling(printed: f64, exact: f64) -> bool {
         let exponent = (printed.abs().log2().floor() as i32).max(exponent_min);
         let step = 2f64.powi(exponent + 1 - bits);
         let stored = (printed / step).round_ties_even() * step;
-        // With the option FPHA of JSON.SET, kvorum stores a 16-bit float with the digits of a float32.
-        // Integers of the 16-bit types are never shortened.
+        // With the option FPHA of JSON.SET, kvorum prints a 16-bit float with the digits of a float32. A
+        // whole number in a 16-bit type is never printed with fewer digits, so it must match exactly.
         let is_stored = match bits {
             24 => is_near(stored, exact),
             _ => (stored as f32).to_bits() == (exact as f32).to_bits() && stored.fract() != 0.0,

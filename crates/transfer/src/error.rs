@@ -51,13 +51,13 @@ pub enum Error {
          was removed. Run the command again"
     )]
     ViewLost,
-    /// A client has replaced a value that was read in parts.
+    /// A client has overwritten a large value between two of the requests that read it.
     #[error("the value was replaced while it was read")]
     Replaced,
     /// A hash that was begun in the file as one without expiring fields turns out to have some.
     #[error("a field has a TTL")]
     FieldExpiry,
-    /// The source's stream cannot be followed from the stored position, for this reason.
+    /// The source's replication stream cannot be resumed, for this reason, so a full resync is needed.
     #[error("{0}")]
     NeedsSnapshot(String),
     /// Another importer or a client has changed the replication position that is stored in the cluster.

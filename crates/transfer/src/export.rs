@@ -39,7 +39,7 @@ pub struct Options {
     pub pattern: Option<String>,
     /// The server that will load the file.
     pub server: Server,
-    /// The modules of that server.
+    /// The modules, such as RedisJSON, of the server that will load the file.
     pub modules: Modules,
 }
 
@@ -221,7 +221,7 @@ fn write_search(catalog: &Catalog, rdb: &Path) -> Result<Option<PathBuf>> {
     let commands = indexes::commands_of(catalog);
     let path = rdb.with_added_extension("search");
     if commands.is_empty() {
-        // The file of an earlier export would bring dropped indexes back.
+        // Delete an earlier export's file of index definitions, which would recreate dropped indexes.
         drop(fs::remove_file(&path));
         return Ok(None);
     }

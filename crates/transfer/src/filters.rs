@@ -42,7 +42,7 @@ impl Chunks {
             return Err(Error::Replaced);
         };
         self.cursor = cursor as u64;
-        // The target refuses a header that it cannot use, and that is reported.
+        // The first chunk is the filter's header. If it is invalid, the target will refuse and report it.
         self.last.get_or_insert_with(|| {
             HEADER_CURSOR + Header::decode(chunk).map_or(0, |header| header.bytes())
         });
@@ -66,7 +66,7 @@ pub(crate) fn loading(name: &[u8], cursor: u64, chunk: &[u8]) -> impl Iterator<I
         })
 }
 
-/// Returns a chunk's summand of a Bloom filter's digest. The sum does not depend on the chunk boundaries.
+/// Returns a checksum of one chunk of a Bloom filter. Their sum is the same however the filter is chunked.
 pub(crate) fn digest(cursor: u64, chunk: &[u8]) -> u64 {
     const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
     // Leave the bits per item out of the digest: they are a logarithm whose last bit depends on the server's

@@ -26,7 +26,7 @@ use crate::source::{Head, Load, NO_KEY, Reader, Record, Source};
 use crate::structured;
 use crate::target::{Put, Target, is_too_long};
 
-/// How often a key that changed or expired meanwhile is copied or compared again.
+/// The maximum number of times a key is copied or compared again because it changed or expired meanwhile.
 const TIMES_AGAIN: u32 = 5;
 const COMPARE_PAUSE: Duration = Duration::from_millis(300);
 /// A part of a large collection is sent in requests of about this size: one element may have megabytes.
@@ -89,7 +89,7 @@ impl Import {
         }
     }
 
-    /// Adds the progress, and advice on how to resume, to the error of a failed copy.
+    /// Adds the number of copied keys, and advice on how to resume, to the error of a failed import.
     pub(crate) fn interrupted(&self, error: &Error) -> Error {
         let copied = counted(self.progress.keys, "keys are copied");
         failed!("{error}\n{copied}; run the command with --replace to resume")
@@ -174,7 +174,7 @@ impl Import {
             }
             Some(Put::There) => self.kept(key),
             Some(Put::Refused(why)) => self.refused(key, why),
-            // The key is gone, so the comparison will not see it either.
+            // The key was deleted at the source meanwhile, so there is nothing to copy or compare.
             None => {}
         }
         Ok(())
@@ -322,7 +322,7 @@ impl Import {
                 Put::Refused(why) => self.refused(&record.key, why),
             }
         }
-        // SCAN returns some keys twice, and such a key exists only because it was just copied.
+        // An existing key is a conflict only if it differs: if SCAN returned it twice, it was just copied.
         let same = self.target.same(&there).await?;
         for (record, is_same) in there.into_iter().zip(same) {
             match is_same {

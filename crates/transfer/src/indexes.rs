@@ -93,7 +93,7 @@ pub(crate) fn replicated(command: &[&[u8]]) -> Option<Argv> {
         .or(verb.strip_suffix(b"IFX"))
         .unwrap_or(verb)
     {
-        // The stream has its own DEL for each document that is dropped with its index.
+        // Drop only the index: the replication stream has a separate DEL for each deleted document.
         b"DROP" | b"DROPINDEX" => (&b"DROPINDEX"[..], rest.get(..1)?),
         verb @ (b"CREATE" | b"ALTER" | b"ALIASADD" | b"ALIASUPDATE" | b"ALIASDEL") => (verb, rest),
         verb @ (b"SYNUPDATE" | b"DICTADD" | b"DICTDEL") => (verb, rest),

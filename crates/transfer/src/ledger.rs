@@ -52,8 +52,8 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Ledger<T> {
             .map(drop)
     }
 
-    /// Runs the commands, and sets or removes the checkpoint. This happens once, however often it is called
-    /// with the same `next`. Returns the index and error of each failed command, unless the reply was lost.
+    /// Runs the commands and sets or removes the checkpoint, in one transaction. A retry with the same `next`
+    /// has no effect. Returns each failed command's index and error, unless the reply was lost.
     pub(crate) fn commit(
         &mut self,
         cluster: &mut Cluster<'_>,

@@ -15,7 +15,7 @@ pub struct Modules {
 }
 
 impl Modules {
-    /// Returns all modules, for a file that kvorum reads itself.
+    /// Returns all modules (JSON and Bloom), for a file that kvorum itself will load, such as a backup.
     pub(crate) fn all() -> Self {
         Self {
             present: vec![Kind::Json, Kind::Bloom],

@@ -150,8 +150,8 @@ impl<S: Store> Reading<'_, S> {
         self.store.field_expiries_in(&reply)
     }
 
-    /// Reads a collection's last part atomically with its length. A scan returns a collection that has become
-    /// small whole, whatever the cursor, and only the length reveals that members were then read twice.
+    /// Reads a collection's last HSCAN, SSCAN or ZSCAN page together with its length. If the collection has
+    /// shrunk, a scan returns all of it, ignoring the cursor; only the length reveals those duplicates.
     fn last_part(&mut self, kind: PlainType, requests: &[Request; 2]) -> Result<Vec<u8>> {
         let commands = requests.each_ref().map(Request::args);
         let both = lists(&self.store.query(Request::step(self.key, &[], &commands))?);
@@ -218,7 +218,7 @@ impl<S: Store> Reading<'_, S> {
         )
     }
 
-    /// Repeats a stream range command, `before start end behind`, until it has read all entries up to `last`.
+    /// Pages through a stream up to the id `last`, with commands of the form `before.. START END behind..`.
     fn range(
         &mut self,
         before: &[&[u8]],

@@ -21,7 +21,7 @@ type Observer = fn(Event<'_>);
 
 static OBSERVER: OnceLock<(Duration, Observer)> = OnceLock::new();
 
-/// Sends all further events to `observer`, with this pause between two [`Event::Advanced`].
+/// Sends all further progress events to `observer`, with at least `pause` between two progress lines.
 pub fn observe(pause: Duration, observer: Observer) {
     let _ = OBSERVER.set((pause, observer));
 }

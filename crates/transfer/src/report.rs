@@ -81,7 +81,7 @@ pub struct Report {
     /// Keys that only the target has, and how many such keys were removed.
     pub(crate) extra: Named,
     pub(crate) removed: u64,
-    /// The run has only compared, so every difference is a failure.
+    /// True if nothing was copied, only compared, so that every difference is a failure.
     #[serde(skip)]
     pub(crate) is_comparison: bool,
     /// The number of keys in a file that had already expired.
@@ -114,7 +114,7 @@ impl Report {
         }
     }
 
-    /// Removes the entries that were left out for this reason, and returns true if there were any.
+    /// Removes the report's list of items skipped for the reason `what`. Returns true if there was one.
     pub(crate) fn take_back(&mut self, what: &'static str) -> bool {
         self.left_out.remove(what).is_some()
     }

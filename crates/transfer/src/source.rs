@@ -60,7 +60,7 @@ pub(crate) struct Record {
     pub(crate) end: i64,
     /// The expiry times of a hash's fields: see [`fields`].
     pub(crate) field_expiries: Vec<i64>,
-    /// The reply that has the value.
+    /// The key's value, as the RESP reply of the source server.
     reply: Vec<u8>,
 }
 
@@ -527,7 +527,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) changed: Vec<Vec<u8>>,
     /// Keys with a type that is not copied, and the type.
     pub(crate) others: Vec<(String, Vec<u8>)>,
-    /// The source's memory usage for the keys so far.
+    /// The total MEMORY USAGE, at the source, of the keys listed so far.
     pub(crate) source_bytes: u64,
 }
 
@@ -588,7 +588,7 @@ impl<'a> Reader<'a> {
                     kind,
                     bytes,
                     is_large: match kind.is_string() {
-                        // A server allocates at most twice a string's length, so this one is too long.
+                        // MEMORY USAGE is at most twice a string's length, so above this it is too long.
                         true => bytes > 2 * WRITE_BYTES_MAX as u64,
                         false => !kind.is_single() && bytes > PART_BYTES,
                     },

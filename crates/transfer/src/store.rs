@@ -24,7 +24,7 @@ pub(crate) trait Store {
     /// Sends the requests, and returns the replies in their order, including error replies.
     fn exchange(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>>;
 
-    /// Converts a reply of PEXPIRETIME to the key's true expiry time.
+    /// Converts a PEXPIRETIME reply to the real expiry time, for a store that keeps expiry times postponed.
     fn end_of(&self, told: i64) -> i64 {
         told
     }
@@ -71,7 +71,7 @@ impl Cluster<'_> {
         }
         let (sign, mut next, mut count) = (sign_of(self.target.database()), Some(0), 0);
         while let Some(first) = next {
-            // A shard counts all its slot ranges together, so the first request only finds this one's end.
+            // A shard sums all its requested slots, so first find where its range ends, then count just that.
             let (last, _) = self.sweep(&[b"COUNT", &sign], first..=SLOT_COUNT - 1, &[])?;
             let (last, keys) = self.sweep(&[b"COUNT", &sign], first..=last, &[])?;
             count += number(&keys)?;

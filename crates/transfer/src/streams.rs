@@ -161,7 +161,7 @@ pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u
     let info = source.query(&[b"XINFO", b"STREAM", key]).await?;
     builder.put(Part::Counters(Counters {
         last: id_in(&info, b"last-generated-id")?,
-        // Redis reports these two only from version 7 on.
+        // XINFO STREAM has the next two fields only from Redis 7 on.
         deleted: id_in(&info, b"max-deleted-entry-id").unwrap_or_default(),
         added: number_in(&info, b"entries-added").unwrap_or(len),
     }))?;
@@ -265,7 +265,8 @@ impl Group {
             .chain(self.pending.iter().map(Pending::part))
     }
 
-    /// Returns the state that two copies must agree on. Redis does not replicate all repeated deliveries.
+    /// Returns the state of a consumer group that both copies must agree on. It omits delivery counts and
+    /// times, since Redis does not replicate all repeated deliveries.
     fn essence(&self) -> impl PartialEq {
         let pending = self.pending.iter().map(|entry| (entry.id, &entry.consumer));
         (&self.name, self.last, pending.collect::<Vec<_>>())

@@ -163,7 +163,7 @@ fn why_refused(name: &str) -> Option<&'static str> {
     }
     let container = name.split('|').next()?.as_bytes();
     let reason = refused::reason(name.as_bytes()).or_else(|| refused::reason(container));
-    // A command without subcommands in kvorum's table takes them as plain arguments, so all count as known.
+    // If kvorum lists no subcommands for a command, accept any `command|subcommand` name for it.
     let is_known = table::lookup(container).is_some_and(|spec| spec.subcommands.is_empty());
     reason.or((!is_known).then_some("kvorum does not know it"))
 }

@@ -40,8 +40,8 @@ const UNFINISHED_SUFFIX: &[u8] = b"\0kvorum-import";
 const SESSION_USE: Duration = Duration::from_secs(3600);
 const SESSION_SECONDS: &[u8] = b"86400";
 
-/// Makes a node forward each key to its shard. Needed for databases with sorted keys, whose slots a client
-/// cannot compute. A server that refuses this command has no such database.
+/// The command that makes a node forward requests to the right shard. A database with sorted keys needs it,
+/// since clients cannot compute its slots. A server that refuses it has no such database.
 const ROUTED: &[&[u8]] = &[b"KVORUM.ROUTED"];
 
 pub(crate) fn is_unfinished(name: &[u8]) -> bool {
@@ -143,7 +143,7 @@ impl Target {
         self.cluster.database = database;
     }
 
-    /// Sets the client name of further connections. A cluster that is closed to clients admits tools by it.
+    /// Sets the client name of new connections. A cluster closed to clients still admits its tools' names.
     pub(crate) fn call(&mut self, name: &'static str) {
         self.cluster.set_name(name);
     }
@@ -317,7 +317,7 @@ impl Target {
             .await
     }
 
-    /// Runs these commands on an unfinished collection, exactly once, and renews its TTL.
+    /// Runs these commands exactly once on the temporary key of a half-copied collection, and renews its TTL.
     pub(crate) async fn run(&mut self, name: &[u8], steps: &[Vec<Vec<u8>>]) -> Result<Put> {
         let mut commands = borrowed(steps);
         commands.push(command(&[b"PEXPIRE", name, UNFINISHED_MS]));
@@ -383,8 +383,8 @@ impl Target {
     /// Retries requests until each has an answer, and returns the answers in their order.
     pub(crate) async fn query(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
         let mut replies = self.cluster.query(requests, TIMEOUT).await?;
-        // A pipeline gets only a share of the free memory at a time, so OOM is final only if it lasts. A
-        // parallel client of this import may take that share again and again.
+        // The cluster grants its free memory to writes a portion at a time, so OOM may be temporary. Fail
+        // only if no connection of this import has had a write accepted for `MEMORY_TIMEOUT`.
         let (mut sent, mut accepted_before, mut progressed) = (requests.len(), 0, Instant::now());
         loop {
             let refused =
@@ -465,7 +465,7 @@ fn outcome(reply: &[u8]) -> Result<Put> {
             Some(Element::Error(error)) => {
                 return refusal(String::from_utf8_lossy(error).into_owned());
             }
-            // RENAMENX found the key; see `take_place`.
+            // The last command but one is RENAMENX, and its 0 means that the key already exists.
             Some(Element::Integer(0)) if at + 2 == count => return Ok(Put::There),
             _ => {}
         }

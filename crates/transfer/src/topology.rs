@@ -20,7 +20,7 @@ pub struct Topology {
     pub shards: Vec<Shard>,
     /// Whether any shard, or the Raft group that assigns slots to shards, has no primary.
     pub lacks_primary: bool,
-    /// The bytes that `--max-memory` counts for one replica of each shard.
+    /// The memory that the data uses, as `--max-memory` counts it, summed over one replica of each shard.
     pub memory_bytes: u64,
     /// The uncompressed size of the shards' data, which is about that of their backup files.
     pub logical_bytes: u64,
@@ -35,9 +35,9 @@ pub struct Node {
     pub client: String,
     /// The address of the node's proxy port, which serves the whole cluster as a single Redis, if any.
     pub one_redis: Option<String>,
-    /// The slots of all its replicas.
+    /// The slots of all shards of which this node has a replica.
     pub slots: SlotSet,
-    /// Its `--max-memory`; 0 for no limit.
+    /// The node's `--max-memory`; 0 for no limit.
     pub memory_max_bytes: u64,
 }
 

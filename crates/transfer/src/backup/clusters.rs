@@ -88,8 +88,8 @@ impl Folder {
         Ok(self)
     }
 
-    /// Finds a cluster that kept writing to this location after the cluster that made `last` had taken it
-    /// over.
+    /// Finds another cluster that kept writing to this backup location after the cluster of the backup `last`
+    /// had taken the location over.
     fn writer_beside<'a>(&'a self, last: &'a Backup) -> Option<&'a str> {
         let earlier = || self.backups.range(..=last.name()).map(|(_, backup)| backup);
         let own = earlier()

@@ -39,11 +39,11 @@ pub struct Backup {
     /// The slots of shards that had no primary. The backup has none of their keys.
     #[serde(default)]
     pub missing: Vec<(u16, u16)>,
-    /// The slots whose keys a cross-shard transaction had borrowed. The backup may have only part of it.
+    /// The slots that a cross-shard transaction was using. The backup may have only some of its writes.
     #[serde(default)]
     pub uncertain: Vec<(u16, u16)>,
-    /// The databases that keep their keys sorted. Their keys move between slots, so a backup with such a
-    /// database is always full, and is no parent of a differential backup.
+    /// The databases that keep their keys sorted. Such keys move between slots, so a backup with such a
+    /// database is always full, and no differential backup builds on it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) ordered: Vec<u8>,
     /// The name of the backup that this differential backup builds on.
@@ -51,7 +51,7 @@ pub struct Backup {
     /// About how many keys the cluster had, and how many bytes `--max-memory` counted for them.
     pub keys: u64,
     pub(super) memory_bytes: u64,
-    /// The earlier backups after which the key count fell sharply. Computed for manifests of version 0.2.0.
+    /// The earlier backups after which the key count fell sharply. Computed on reading if absent (0.2.0).
     #[serde(default)]
     pub(super) peaks: Option<Vec<Peak>>,
     /// The journal batch that ends at the backup's moment. If set, the backup is a *base*: a full backup on
@@ -289,7 +289,7 @@ impl Folder {
         first.ok_or_else(|| failed!("{} has no backup", self.location))
     }
 
-    /// Returns the name of the last backup up to `until_ms`. A partial one counts only at exactly that time.
+    /// Returns the name of the last backup up to `until_ms`. Skips incomplete ones not made exactly then.
     pub fn last(&self, until_ms: Option<u64>) -> Result<&str> {
         let (first, location, mut names) = (self.first()?, &self.location, self.names());
         names.retain(|name| until_ms.is_none() || moment_of_name(name) <= until_ms);
@@ -334,7 +334,7 @@ impl Folder {
         !opened.contains(&false)
     }
 
-    /// Returns the earlier backups after which the key count fell sharply, as far as they still exist.
+    /// Returns the still existing backups before `backup` after which the number of keys fell sharply.
     pub fn peaks_of<'a>(&self, backup: &'a Backup) -> impl Iterator<Item = &'a Peak> {
         let exists = |name| self.backups.contains_key(name) || self.damaged.contains_key(name);
         backup

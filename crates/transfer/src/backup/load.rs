@@ -42,7 +42,7 @@ type KeyName = (u64, Vec<u8>);
 struct Worker {
     runtime: Runtime,
     import: Import,
-    /// The keys that a reader has seen in the differential files of the current backup.
+    /// The keys that this thread has read from differential files, which override older backups.
     met: Vec<KeyName>,
     expiries: Expiries,
 }
@@ -51,14 +51,14 @@ struct Worker {
 #[derive(Clone)]
 pub(super) struct Expiries {
     began_ms: i64,
-    /// The key counts, by the binary logarithm of the TTL that the keys had at `began_ms`.
+    /// Entry *i* counts the keys whose TTL at `began_ms` was about 2^*i* milliseconds.
     counts: [u64; 64],
 }
 
 /// Decides which keys of the current backup are written.
 struct Selection<'a> {
     options: &'a Options,
-    /// The slots for which no newer backup has a full file.
+    /// The slots that still need keys from this backup, since no newer backup has all their keys.
     open: SlotSet,
     /// The keys in the differential files of newer backups.
     met: HashSet<KeyName>,
@@ -170,7 +170,7 @@ pub(super) fn load(
     pool.finish().map(|()| expiries)
 }
 
-/// Returns the readers, followed by their writers. `total` is the number of keys, if it is known.
+/// Creates the states of a restore's reader threads, then its writer threads. `total` is the key count.
 fn workers_for(
     like: &Import,
     readers: usize,

@@ -31,7 +31,7 @@ const COPY_BUFFER_BYTES: usize = 1 << 20;
 #[must_use]
 pub(crate) struct Pin<'a> {
     location: &'a Location,
-    /// The start of the names of all pins of this cluster and backup.
+    /// The file name prefix of all marker files that protect this backup for a restore into this cluster.
     stem: String,
     /// The name of the pin's file; `None` if there is nothing to remove.
     name: Option<String>,
@@ -48,7 +48,7 @@ struct Scratch {
 }
 
 impl Folder {
-    /// Protects from pruning the files that a restore into `cluster` needs; `last` is its newest backup.
+    /// Writes a marker file that keeps the backup `last` from being pruned during a restore of `cluster`.
     pub(crate) fn pin(&self, last: &Backup, cluster: Option<&str>) -> Pin<'_> {
         let stem = format!("{PREFIX}{}.{}.", cluster.unwrap_or_default(), last.name());
         let name = format!("{stem}{}", now_ms());
@@ -98,7 +98,7 @@ impl Pin<'_> {
         self.name = None;
     }
 
-    /// Removes this pin, and those that interrupted attempts of the same restore have left.
+    /// Removes the marker file that protects the backup, and any left by interrupted runs of this restore.
     pub(crate) fn finish(mut self) {
         if self.name.take().is_some() {
             let names = files::list(self.location, "").unwrap_or_default();

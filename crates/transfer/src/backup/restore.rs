@@ -50,8 +50,8 @@ use crate::units::{amount, now_ms};
 /// The time within which a change of the system catalog reaches all nodes and routers.
 pub(crate) const SPREAD: Duration = Duration::from_secs(1);
 
-/// A cluster opens at most one client session in this time, on average. So the clock divided by this gives a
-/// session number that no earlier cluster has reached.
+/// A cluster opens at most one client session in this many milliseconds, on average. So the Unix time divided
+/// by it is a session number that no earlier cluster has reached.
 pub(crate) const MS_PER_SESSION: u64 = 4;
 
 /// The maximum number of attempts to count the restored keys. A count misses keys that are changing slots.
@@ -215,7 +215,7 @@ impl Restore<'_> {
         let expiries = claim.holding(nodes, |may_write| {
             load(plan, &mut import, replayed, may_write)
         })?;
-        // A rollback cannot bring back a library that was replaced, so libraries come after the keys.
+        // Load function libraries only after all keys: undoing the restore cannot bring back a replaced one.
         check_report(&import.report)?;
         runtime.block_on(import.copy_libraries(libraries, false))?;
         check_report(&import.report)?;
@@ -299,7 +299,7 @@ fn order_and_connect(
     let mut target = runtime.block_on(Target::connect(&nodes.addresses, &connector.login))?;
     target.call(RESTORER);
     for database in ordered {
-        // The node that was queried may not know yet that the database keeps its keys sorted.
+        // Record here that the database keeps its keys sorted: the connected node may not know it yet.
         (target.ordered, target.is_node) = (target.ordered | 1 << database, false);
     }
     Ok(target)
@@ -366,7 +366,7 @@ fn may_begin(
         }
         _ => {}
     }
-    // A new cluster has level 1 for a moment.
+    // Do not refuse feature level 1, which a new cluster reports briefly whatever its version.
     if topology.level > 1
         && !Rule::Synonyms.holds_at(topology.level)
         && has_word_lists(&backup.rows)

@@ -74,10 +74,10 @@ impl Retention {
         kept
     }
 
-    /// Returns the full backups from which on the journal is kept: those among the last `backups`, given
-    /// newest first. Two always stay, or a new one would remove all earlier restore points, and the batches
-    /// that a lagging standby needs. Without any retention rule it returns none, and the whole journal is
-    /// kept.
+    /// Returns the full backups after which the journal of changes is kept: those among the newest
+    /// `self.last` of `backups` (given newest first), but at least two. With only one, each new backup would
+    /// delete all earlier restore points, and batches that a lagging standby needs. Without any retention
+    /// rule it returns none, and the whole journal is kept.
     pub(super) fn journal_bases<'a>(self, backups: &[&'a Backup]) -> Vec<&'a Backup> {
         let is_base = |backup: &&&Backup| backup.journal.is_some() && self != Self::default();
         let last = backups.iter().take(self.last.map_or(0, NonZeroUsize::get));
@@ -104,7 +104,7 @@ pub(crate) fn is_sharp_drop(keys_before: u64, keys_after: u64) -> bool {
     keys_after.saturating_mul(2) < keys_before
 }
 
-/// Returns the backups before sharp drops in keys that `backup` must record, the oldest first.
+/// Returns the earlier backups after which the key count fell sharply, oldest first, for `backup`'s manifest.
 pub(super) fn peaks_before(backup: &Backup, earlier: &BTreeMap<String, Backup>) -> Vec<Peak> {
     let is_comparable = |other: &&Backup| other.cluster == backup.cluster && !other.is_partial();
     let Some(before) = earlier.values().rfind(is_comparable) else {

@@ -51,15 +51,15 @@ pub struct Order {
     pub wait: Duration,
     /// Which older backups stay.
     pub keep: Retention,
-    /// A folder for the file that is on its way to an object store.
+    /// A local folder in which each backup file is written before its upload to an object store.
     pub scratch: PathBuf,
     /// The interval of the backup schedule, if a schedule has made this request.
     pub every_ms: Option<u64>,
     /// The journal of changes that will build on this backup, if any.
     pub journal: Option<Arc<Producer>>,
-    /// True if the backup must fail unless the journal can build on it. It would only push older backups out.
+    /// True to fail if the journal cannot build on the backup, which would then only displace older ones.
     pub needs_base: bool,
-    /// The number of the operator's `ctl backup base` request that this backup answers.
+    /// The sequence number of the operator's `ctl backup base` request, if one has caused this backup.
     pub request: Option<u64>,
     /// True if the operator has confirmed that the location's previous cluster is gone.
     pub takes_over: bool,
@@ -68,7 +68,7 @@ pub struct Order {
 pub struct Made {
     pub backup: Backup,
     took: Duration,
-    /// Points to an earlier backup, if the number of keys has dropped sharply.
+    /// Advice to restore an earlier backup instead, if the number of keys has dropped sharply since then.
     pub warning: Option<String>,
     /// The names of the older backups that were removed, or why that failed.
     pub removed: Result<Vec<String>>,
@@ -278,7 +278,7 @@ fn check_schedule(
     every_ms: u64,
 ) -> Result<()> {
     if last.cluster != topology.cluster {
-        // This cluster's empty backups would hide the one that an operator is about to restore.
+        // Refuse: a new, empty cluster's backups would supersede the one that is about to be restored.
         let unread = folder.damaged.range(last.name()..).next_back();
         if let Some((_, why)) = unread {
             return Err(why.clone().into());

@@ -93,7 +93,7 @@ impl<'a> Builder<'a> {
                 self.add_placeholders(counters.last)?;
                 self.set_counters(counters.added.max(self.trimmed + self.len))
             }
-            // The first read of the value has already reported these problems.
+            // Skip unsupported and oversized parts: an earlier pass over the value has reported them.
             Part::Foreign(_) | Part::TooLarge => return Ok(()),
             _ => return self.put_behind_counters(part),
         };
@@ -158,7 +158,8 @@ impl<'a> Builder<'a> {
             Part::Request(producer, request, id) if id <= self.counters.last => {
                 args_from(&[b"XIDMPRECORD", name, producer, request, &text(&id)])
             }
-            // No command sets XADD IDMP's counters, or records an IDMP request beyond the last entry id.
+            // Skip the remaining parts: no command sets the counters of XADD IDMP, or records an IDMP request
+            // beyond the stream's last entry id.
             _ => return Ok(()),
         };
         (self.run)(command)

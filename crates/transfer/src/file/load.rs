@@ -345,7 +345,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Drops the bookkeeping that would otherwise grow with the file.
+    /// Forgets the key names kept for the comparison and trims the report, so that memory stays bounded.
     fn forget(&mut self) {
         self.import.excused.clear();
         self.import.report.trim();

@@ -30,7 +30,7 @@ pub(crate) struct Opened {
 
 enum Source {
     File(File),
-    /// A file from an offset on.
+    /// A section of a shared file, which begins at this offset.
     Part(Arc<File>, u64),
     Object(Object),
 }

@@ -34,7 +34,7 @@ pub(crate) struct Outline {
     group: u64,
     /// Entries that are pending in any group.
     pub(crate) pending: BTreeSet<Id>,
-    /// The expiry times of the fields in `args`. `first_end` is the earliest of the whole value.
+    /// The expiry times of the hash fields in `args`. `first_end` is the earliest of any field of the hash.
     pub(super) field_expiries: Vec<i64>,
     pub(super) first_end: Option<i64>,
 }
@@ -111,7 +111,7 @@ impl Outline {
         self.parts += 1;
         self.bytes += args.iter().map(|arg| arg.len() as u64).sum::<u64>();
         self.digest = self.digest.wrapping_add(digest_of((args, more)));
-        // A longer string is sent in chunks, which every cluster accepts.
+        // A string over `VALUE_BYTES_MAX` is not kept whole, but sent in chunks that any cluster accepts.
         let is_small = self.bytes
             <= if self.is_single {
                 VALUE_BYTES_MAX as u64

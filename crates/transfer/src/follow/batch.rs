@@ -92,7 +92,8 @@ impl Batch {
                 }
                 _ => args_from(command),
             }),
-            // kvorum has no such database. The comparison at the end reports it.
+            // Skip a write to a database that kvorum lacks; the final comparison reports that database. If
+            // the command moves or copies a key to another database, copy that key from the source.
             (_, None) => self.distrust(&Vec::from_iter(destination(command))),
             _ if is_too_long(command) => {
                 return Err(Error::NeedsSnapshot(format!(
@@ -136,7 +137,7 @@ impl Batch {
         self.cuts.push((self.transaction.end(), advance));
     }
 
-    /// Stops trying to recopy a key whose copy may be wrong. The final comparison will check it.
+    /// Stops trying to copy a possibly wrong key again from the source. The final comparison will check it.
     pub(super) fn abandon(&mut self, name: &[u8], why: &str) {
         self.tracker.overwrite(name, None);
         if self.abandoned.insert(name.to_vec()) && self.abandoned.len() <= NAMED_MAX {
@@ -188,7 +189,7 @@ impl Batch {
         let mut names = Vec::from_iter(kvorum_kv::keys_of(spec, args).map(name));
         names.extend(destination(&command));
         self.track(&command, &names);
-        // Otherwise each expired field would request a new copy of a key that cannot be copied.
+        // Forget the field TTLs of keys that cannot be recopied, or each expiry would request a new copy.
         for name in names.iter().filter(|name| self.abandoned.contains(*name)) {
             self.tracker.forget_field_expiries(name);
         }
@@ -210,7 +211,8 @@ impl Batch {
                 return tracker.add_field_expiries(&names[0], FieldExpiries::of_payload(payload));
             }
             [b"HDEL", ..] => tracker.expose(names, false),
-            // These ignore the old values of their fields, so an early expiry can lose only the hash's TTL.
+            // These commands ignore the old values of their fields. So if the cluster has expired a field too
+            // early, only the TTL of the whole key can be lost.
             [b"HSET" | b"HMSET", ..] | [b"HSETEX", _, b"PXAT" | b"FIELDS", ..] => {
                 tracker.expose(names, tracker.expiry(&names[0]).is_some());
             }
@@ -226,8 +228,8 @@ impl Batch {
             ([b"HSETEX", _, b"PXAT", end, ..] | [b"HPEXPIREAT", _, end, ..], [name]) => {
                 tracker.add_field_expiries(name, parsed(end).map(FieldExpiries::at));
             }
-            // The tracker does not know the keys that SORT reads. PFCOUNT leaves a cached count in the
-            // source's string, and none in kvorum's.
+            // Copy these keys again from the source: SORT reads other keys whose expiry is not tracked, and
+            // PFCOUNT leaves a cached count in the source's string, but none in kvorum's.
             ([b"SORT" | b"PFCOUNT", ..], _) => self.distrust(names),
             _ if has_capped_rate(command) => self.distrust(names),
             _ => {}

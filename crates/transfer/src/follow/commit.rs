@@ -17,8 +17,8 @@ use crate::units::now_ms;
 pub(super) struct Committer<'a> {
     ledger: &'a mut Ledger,
     source: &'a str,
-    /// The most source commands or MULTI blocks in one transaction. A refusal halves it; each batch raises
-    /// it.
+    /// The most source commands or MULTI blocks in one transaction. It is halved when the cluster refuses a
+    /// transaction, and grows by an eighth after each batch.
     units_max: usize,
 }
 
@@ -94,7 +94,7 @@ impl<'a> Committer<'a> {
             let (cuts, rest) = left.split_at(left.len().min(self.units_max));
             let to = cuts.last().map_or(from, |cut| cut.0);
             let mut part = batch.transaction.part(from, to);
-            // Store the keys to recopy first: after a kill that set must never be too small.
+            // Persist the keys that need recopying with the writes, so that a crash loses none of them.
             change_set(&mut part, b"SADD", stale);
             let mut next = Checkpoint::new(
                 self.source,

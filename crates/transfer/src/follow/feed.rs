@@ -81,12 +81,13 @@ impl Feed {
         }
     }
 
-    /// Returns only the offset and the selected database of the current position.
+    /// Returns the replication offset parsed so far, and the database that the stream has selected there.
     pub(super) fn feed_position(&self) -> (u64, u64) {
         (self.parser.offset, self.parser.database)
     }
 
-    /// Adds the recopied keys that are due to the batch. Returns the next command or MULTI block, if it fits.
+    /// Returns the replication stream's next command or MULTI block, unless the batch is full. First adds to
+    /// the batch the keys that were read again from the source at the current offset.
     pub(super) fn next(&mut self, batch: &mut Batch) -> Result<Option<Unit>> {
         while !batch.transaction.is_full() {
             let offset = self.parser.offset;

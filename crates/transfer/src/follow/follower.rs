@@ -22,19 +22,19 @@ use crate::store::{Cluster, Store, each_page};
 use crate::units::now_ms;
 
 /// The interval between transactions that are not full. At ten small ones a second, the cluster would move
-/// all their slots to one shard, to make them cheaper.
+/// all slots that they touch to one shard, to avoid cross-shard transactions.
 const STEP_INTERVAL: Duration = Duration::from_millis(125);
 /// How far the cluster's clock may be ahead of the source's.
 const CLOCK_MARGIN: Duration = Duration::from_secs(5);
-/// The interval at which long-passed expiry times are forgotten.
+/// The interval at which the importer drops long-passed expiry times from its table of keys' expiry times.
 const TIDY: Duration = Duration::from_secs(60);
 
 /// For which of the cluster's keys the importer knows the expiry times.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Knowledge {
-    /// For no key: the importer has resumed after a restart.
+    /// The importer knows no key's expiry time, because it has just restarted.
     None,
-    /// The keys that had not expired at this time.
+    /// The importer knows the expiry times of the keys that the cluster still had at this time.
     Since(Instant),
     All,
 }

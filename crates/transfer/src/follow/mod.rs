@@ -58,7 +58,7 @@ pub struct Order {
     pub from: Address,
     /// The encryption of the source's connections.
     pub tls: Tls,
-    /// The options for the target cluster. `prune` allows one that has other keys.
+    /// The options for the target cluster. Unless `prune` is set, the cluster must be empty at first.
     pub options: Options,
     /// True to catch up, compare both sides, and end the migration if they are equal.
     pub finish: bool,
@@ -72,7 +72,8 @@ pub struct Status {
     pub commands: u64,
     /// The bytes of the source's stream that are not applied; `None` while the source does not answer.
     pub lag_bytes: Option<u64>,
-    /// The oldest write that is not applied is at most this old, or older than this run.
+    /// The replication lag: an upper bound on the age of the oldest write that is not applied yet. A write
+    /// from before this importer started counts from that start.
     pub lag_ms: Option<u64>,
     /// The number of keys that must be copied again, because they may have expired too early in the cluster.
     pub stale_keys: usize,
@@ -172,7 +173,7 @@ fn finish(
             }
         }
     };
-    // Catch up twice: the second time detects active writers before the long comparison.
+    // Catch up twice: the second run fails early if clients still write, before the long comparison.
     catch_up()?;
     catch_up()?;
     let report = match order.options.no_verify {

@@ -16,7 +16,7 @@ pub(super) struct Position {
     pub(super) slots: Vec<(u16, u16)>,
     pub(super) id: String,
     pub(super) offset: u64,
-    /// The database that the stream has selected there.
+    /// The database that the replication stream has selected at `offset`.
     pub(super) database: u64,
 }
 

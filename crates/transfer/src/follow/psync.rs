@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// source would count it for WAIT, and could promote it in a FAILOVER. No source has the offset 1: a new one
 /// has 0, and every command is longer than one byte.
 const KEEP_ALIVE: &str = "REPLCONF ACK 1";
-/// After a read of fewer bytes, the thread sleeps briefly instead of waking for every command.
+/// After a socket read smaller than this, the receiver sleeps for 1 ms, so as not to wake for each command.
 const SHORT_READ_BYTES: usize = 4096;
 /// The length limit of a line. A longer one cannot be of this protocol.
 const LINE_BYTES_MAX: usize = 4096;

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use crate::dump::{scratch_file, unwritten};
 use crate::error::{Error, Result};
 
-/// Disk space is freed in files of this size.
+/// The size of each file that buffers the replication stream on disk. Space is freed a file at a time.
 const SEGMENT_BYTES: u64 = 64 << 20;
 /// The maximum number of bytes that one call dequeues.
 const READ_BYTES: u64 = 256 << 10;

@@ -23,7 +23,7 @@ use crate::file::outline::digest_of;
 
 /// How far the clocks of the shards may be ahead of the node whose time the importer reads.
 const CLOCK_MARGIN_MS: i64 = 1000;
-/// The longest time that a transaction may still take to commit after its importer was killed.
+/// How long after an importer is killed the cluster may still commit a transaction that it had sent.
 const HORIZON_MS: i64 = 120_000;
 /// A pseudo expiry time that has always passed, for a key that must be copied again in any case.
 const ALWAYS: i64 = i64::MIN;
@@ -138,8 +138,8 @@ impl Tracker {
         self.changed.extend(self.stored.drain());
     }
 
-    /// Returns the names that the open transaction must add to the stored set of keys to recopy, and may
-    /// remove.
+    /// Returns the keys that the open transaction must add to the cluster's set of keys to copy again from
+    /// the source, and the keys that it may remove from that set.
     pub(super) fn changes(&mut self, now_ms: i64) -> [Vec<Vec<u8>>; 2] {
         let soon = self
             .exposed
@@ -158,7 +158,8 @@ impl Tracker {
         [add, remove]
     }
 
-    /// Marks for recopying the keys that the transaction built on, if they may have expired by `now_ms`.
+    /// Marks the keys whose old values the committed transaction used to be copied again from the source, if
+    /// they may have expired by `now_ms`.
     pub(super) fn settle(&mut self, now_ms: i64) {
         for (name, expiry) in std::mem::take(&mut self.exposed) {
             if expiry <= now_ms + CLOCK_MARGIN_MS {

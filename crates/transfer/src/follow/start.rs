@@ -28,8 +28,8 @@ use crate::streams::texts;
 use crate::target::Target;
 use crate::transaction::Transaction;
 
-/// The interval at which an importer that loads a snapshot checks whether another one has taken over, since
-/// those writes are not fenced. The new importer waits three times as long before it writes.
+/// The interval at which an importer checks, while it loads a snapshot, whether another importer has taken
+/// over: nothing else blocks its writes then. A new importer waits three intervals before it writes.
 const POLL: Duration = Duration::from_millis(500);
 
 const OLDER_NODES: &str = "a node runs an older version: upgrade all nodes and routers first";

@@ -110,7 +110,7 @@ impl Archive {
         )
     }
 
-    /// Reads the file `idle`, which records the latest time at which nothing had changed since some batch.
+    /// Reads the heartbeat file `idle`: it names a batch, and a time up to which no write has followed it.
     pub(crate) fn idle(&self) -> Result<Option<Header>> {
         let bytes = files::read(&self.location, &self.idle_name())?;
         Ok(bytes.and_then(|bytes| Some(Batch::decode(String::new(), &bytes).ok()?.header)))
@@ -130,7 +130,7 @@ impl Archive {
         last.map(|header| self.with_idle(header)).transpose()
     }
 
-    /// Like [`Self::last_mark`], but accepts the heartbeat file `idle` even if the batch it names is missing.
+    /// Returns the header of the newest batch or heartbeat file, even if the heartbeat's batch is missing.
     pub(crate) fn last_readable_mark(&self) -> Result<Option<Header>> {
         let headers = self.last_header()?.into_iter().chain(self.idle()?);
         Ok(headers.max_by_key(|header| header.moment_ms))

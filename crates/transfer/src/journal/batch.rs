@@ -37,7 +37,7 @@ pub(crate) struct Header {
     pub(crate) id: BatchId,
     /// The previous batch; `None` for the first batch of an unbroken chain (a span), which has no commands.
     pub(crate) parent: Option<BatchId>,
-    /// The number of the first batch in this batch's unbroken chain.
+    /// The number of the first batch after the journal's last gap before this batch.
     pub(crate) span_start: u64,
     /// The time until which the previous batch's state is known to have lasted.
     pub(crate) previous_ms: u64,

@@ -43,7 +43,7 @@ pub struct Options {
     pub follows: bool,
 }
 
-/// Where the feed begins: at a time, or after the line with a position.
+/// Where the printing of changes begins: at a time, or after a position that an earlier run printed.
 #[derive(Clone, Copy, Debug)]
 pub struct Since(Start);
 
@@ -68,8 +68,8 @@ struct Feed<'a> {
 struct Watch<'a> {
     options: &'a Options,
     cluster: Option<String>,
-    /// The time of the journal's last entry and the interval between entries; `seen` is when it was first
-    /// read.
+    /// The time of the journal's last entry, and the interval between its entries, in milliseconds. `seen` is
+    /// when this process first read that entry.
     mark: (u64, u64),
     seen: Instant,
     /// No further warning is due until the journal has been silent for this long.
@@ -204,7 +204,7 @@ impl Feed<'_> {
                 while low < high {
                     let middle = low.midpoint(high);
                     let batch = sound(self.archive.batch(middle))?;
-                    // For a broken batch, use the time of the next one.
+                    // If this batch is missing or damaged, use the next batch's time for the search.
                     let batch =
                         batch.map_or_else(|| self.archive.batch((middle + 1).min(last)), Ok)?;
                     match batch.header.moment_ms < since_ms {

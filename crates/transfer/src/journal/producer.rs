@@ -39,7 +39,8 @@ const LAST_MARK_LIFE: Duration = Duration::from_secs(600);
 const SLACK_MS: u64 = 10_000;
 /// A failure that lasts is logged again after this time.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
-/// If the backup location refuses to overwrite the heartbeat file `idle`, empty batches serve for this long.
+/// After the backup location refuses to overwrite the heartbeat file `idle`, heartbeats are written as empty
+/// batches for this long.
 const IDLE_RETRY: Duration = Duration::from_secs(600);
 
 /// The interval at which the time is recorded in the cluster's history while the data changes. Each such
@@ -82,25 +83,26 @@ pub struct Status {
     pub every_ms: u64,
     /// The time of the journal's last durable restore point that this node knows, in Unix milliseconds.
     pub moment_ms: Option<u64>,
-    /// The system catalog's row that closes the cluster to clients, if it was closed at `moment_ms`.
+    /// The value of the system catalog's row that closes the cluster to clients, if closed at `moment_ms`.
     pub closed: Option<String>,
     /// True if the current chain of batches has no full backup to build on yet, and so cannot be restored.
     pub lacks_base: bool,
-    /// Why the last try has failed, if it has.
+    /// Why the last attempt to write the journal has failed, if it has.
     pub failure: Option<String>,
 }
 
 #[derive(Default, Debug)]
 struct Shared {
     status: Status,
-    /// The number of the first batch since the last gap; `base` is that of the last full backup's batch.
+    /// The number of the first batch since the journal's last gap. `base` is the number of the batch at which
+    /// the last full backup was made.
     span_start: u64,
     base: u64,
-    /// The number of this node's last batch. `bodies` lists those since `base` that have a separate data
-    /// file.
+    /// The number of the last batch that this node wrote. `bodies` lists the batches since the last full
+    /// backup whose commands are in a separate file.
     last: u64,
     bodies: Vec<BatchId>,
-    /// When this node took the journal's last snapshot, or first read of it.
+    /// When this node took the journal's latest cluster snapshot, or learned of one taken by another node.
     marked: Option<Instant>,
     /// The kind of the failure that was logged last, and when; `None` after a success.
     logged: Option<(&'static str, Instant)>,
@@ -118,10 +120,10 @@ struct Term<'a> {
     cluster: (&'a Runtime, &'a Connector),
     /// The time that this run last recorded in the cluster's history, or 0.
     stamp_ms: u64,
-    /// The header of the last durable batch. If it has no shard snapshots, the next batch begins a new chain.
+    /// The header of the last durable batch. If it names no shard snapshots, the journal has a gap after it.
     last: Header,
     definitions: Option<Definitions>,
-    /// When the location last refused to replace the file `idle`.
+    /// When the backup location last refused to overwrite the journal's heartbeat file `idle`.
     idle_refused: Option<Instant>,
 }
 
@@ -316,7 +318,8 @@ impl<'a> Term<'a> {
                     due = began + closed.map_or(every, |_| every.min(CLOSED_EVERY));
                 }
                 Err(Error::ViewLost) => {
-                    // The previous writer may have taken newer snapshots since the journal was read.
+                    // The snapshots to compare with are gone. That is no gap if the journal's previous writer
+                    // has taken newer ones since the journal was read; then start over from those.
                     if self.archive.with_idle(self.last.clone())?.moment_ms > self.last.moment_ms {
                         return Ok(());
                     }
@@ -333,7 +336,7 @@ impl<'a> Term<'a> {
     }
 
     fn publish(&mut self, mut mark: Mark, mut spools: [Spool; 2], is_for_base: bool) -> Result<()> {
-        // Query this after the snapshot, which may already show the state after a forced recovery.
+        // Read the id of the last forced recovery after taking the snapshot, which may already reflect one.
         let Duty::Produce {
             recovery,
             password_hash,
@@ -379,8 +382,9 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// Records the time in the cluster's history: after a gap, before this run's first changes, and then
-    /// periodically. So the writes after a restart carry a time that no copy of the stopped cluster has.
+    /// Stores the current time in the cluster's system catalog: after a gap in the journal, before this run's
+    /// first changes, and then periodically. A cluster restarted from an old copy of its disks lacks the
+    /// newer times, which reveals the rollback.
     fn maybe_stamp(&mut self, mark: &mut Mark, is_unchanged: bool) -> Result<()> {
         let (moment_ms, begins_span) = (mark.moment.clock_ms, self.last.views.is_empty());
         if begins_span || !is_unchanged && moment_ms >= self.stamp_ms + STAMP_EVERY_MS {
@@ -414,8 +418,8 @@ impl<'a> Term<'a> {
         published.is_ok()
     }
 
-    /// Writes a batch. A failed write may have arrived, so it retries the same batch, and keeps the snapshots
-    /// before and after it meanwhile.
+    /// Writes a batch, retrying with the same content, since a write that failed may still have been stored.
+    /// The shards keep the snapshots from before and after the batch meanwhile.
     fn write_batch(&self, header: &mut Header, spools: &mut [Spool; 2]) -> Result<()> {
         loop {
             match self.archive.publish(header, spools, &self.producer.scratch) {

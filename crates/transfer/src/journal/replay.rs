@@ -52,8 +52,8 @@ pub(crate) struct Replayed {
 }
 
 impl<'a> Changes<'a> {
-    /// Reads the batches up to the wanted time. `None` if they lead no further than the `last` backup.
-    /// `drops` sees the header of each batch.
+    /// Reads the journal's batches up to the time to restore. Returns `None` if they add nothing to the
+    /// backup `last`. `drops` gets each batch's header, to detect a sharp drop in the key count.
     pub(crate) fn read(
         folder: &'a Folder,
         last: &Backup,

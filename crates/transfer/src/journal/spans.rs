@@ -31,7 +31,7 @@ pub struct Span {
 /// The journal's batches from one full backup to the next.
 struct Stretch<'a> {
     archive: &'a Archive,
-    /// The numbers of all batches of the archive.
+    /// The sequence numbers of all batches in the cluster's journal.
     numbers: &'a [u64],
     first: BatchId,
     last_number: u64,
@@ -42,7 +42,7 @@ pub fn spans(folder: &Folder) -> Result<Vec<Span>> {
     each_base(folder, |_| true, |stretch, good| stretch.find_end(good))
 }
 
-/// Like [`spans`], but reads every batch. With `until_ms`, only those that a restore to it needs.
+/// Returns the restorable periods like [`spans`], but verifies every batch, or those needed for `until_ms`.
 pub fn verify(folder: &Folder, until_ms: Option<u64>) -> Result<Vec<Span>> {
     let needed = folder
         .bases()
@@ -146,7 +146,8 @@ impl Stretch<'_> {
         Ok(())
     }
 
-    /// Reads the batches up to the time `at`, if any. `backup_ms` is the time of the last backup up to then.
+    /// Verifies the batches up to the time `at`, if given. `backup_ms` is the time of the last backup that is
+    /// not later than `at`.
     fn read_all(
         &self,
         good: &mut Header,
@@ -159,7 +160,8 @@ impl Stretch<'_> {
             let batch = batch?;
             let previous_ms = batch.header.previous_ms;
             match batch.header.parent {
-                // A restore refuses a time in a gap, unless a backup was made in that gap.
+                // The journal has a gap before this batch. A restore to a time in the gap would fail unless a
+                // backup was made in the gap, so fail here too.
                 None if batch.header.id != self.first
                     && at > Some(previous_ms)
                     && backup_ms <= previous_ms =>

@@ -26,7 +26,7 @@ use crate::streams::args_from;
 use crate::target::is_unfinished;
 use crate::topology::{Connector, Shard};
 
-/// The pause after a failed attempt, in which clients write unhindered.
+/// The pause after a failed attempt at a cluster snapshot. Attempts block writes, so clients need a break.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Once attempts at a cluster snapshot have failed for this long, they may pause writes for longer.
 const LONGER_HOLD_AFTER: Duration = Duration::from_secs(3);
@@ -49,7 +49,7 @@ pub(crate) struct Tracker<'a> {
     scratch: &'a Path,
     link: Option<Link<'a>>,
     keeper: Keeper,
-    /// How long the shards keep the last accepted snapshot at least, if this tracker stops renewing it.
+    /// The minimum time that the shards keep the last cluster snapshot after this tracker stops renewing it.
     pub(super) life: Duration,
     /// The last accepted cluster snapshot, against which the next changes are computed.
     last: Option<Arc<Mark>>,
@@ -291,7 +291,8 @@ fn read_changes(
             &[b"SINCE", old.name.as_bytes()],
             &mut add,
         ) {
-            // No replica has both snapshots, since the slots have moved to another shard. Compare by digests.
+            // The slots have moved to another shard, so no replica has both snapshots. Fetch digests of the
+            // old snapshot's keys, and ask the new shard for the keys that differ from them.
             Err(Error::ViewLost) => {
                 each_page(nodes, "DIGESTS", old, run, &[], &mut |nodes, mut page| {
                     let digests = page.text().ok_or(Error::Protocol)?;

@@ -22,7 +22,7 @@ pub(crate) const OLDER_NODE: &str = "a node runs an older version: upgrade all n
 pub(crate) struct View {
     pub(crate) name: String,
     pub(crate) slots: Vec<(u16, u16)>,
-    /// The primary of the shard when the snapshot was taken. Readers prefer other nodes, which are less busy.
+    /// The shard's primary when the snapshot was taken. The snapshot is preferably read from another replica.
     #[serde(skip)]
     pub(crate) primary: String,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Moment {
     pub(crate) clock_ms: u64,
     /// About how many keys the shard snapshots have together.
     pub(crate) keys: u64,
-    /// The slots whose keys a cross-shard transaction had borrowed. They may miss a part of its writes.
+    /// The slots that a cross-shard transaction was using. The snapshot may have only some of its writes.
     pub(crate) uncertain: SlotSet,
 }
 
@@ -78,7 +78,7 @@ impl Moment {
         })
     }
 
-    /// Takes a partial snapshot of the shards that have a primary, even amid cross-shard transactions.
+    /// Snapshots only the shards that have a primary, without waiting for cross-shard transactions to end.
     pub(crate) fn force(nodes: &mut Nodes<'_>, connector: &Connector) -> Result<Self> {
         Self::take_of(nodes, true, |_| {
             let shards = connector.topology()?.shards;

@@ -60,7 +60,7 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Sets the client name of further connections. A cluster that is closed to clients admits tools by it.
+    /// Sets the client name of new connections. A cluster closed to clients still admits its tools' names.
     pub fn call(&mut self, name: &'static str) {
         self.cluster.set_name(name);
     }
@@ -136,8 +136,8 @@ impl<'a> Nodes<'a> {
                 .chain(ends.iter().map(Vec::as_slice))
                 .collect();
             let (address, reply) = self.query_primary(&args, TIMEOUT)?;
-            // Ignore the checksum that reveals keys moving between slots: snapshots have their own check, and
-            // a restore counts and empties a cluster that no client uses.
+            // Ignore the reply's checksum, which reveals keys that moved between slots meanwhile: snapshots
+            // check that themselves, and during a restore no client writes.
             let Covered { slots, result, .. } = Covered::read(&reply)
                 .filter(|covered| !covered.slots.is_empty())
                 .ok_or(Error::Protocol)?;

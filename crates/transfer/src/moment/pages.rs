@@ -65,7 +65,7 @@ impl<'a, 'r> Pages<'a, 'r> {
         Ok(Some(head))
     }
 
-    /// Hands the parts of the last key to `take`.
+    /// Passes to `take` the value of the key that [`Self::key`] returned last, part by part.
     pub(crate) fn value(&mut self, mut take: impl FnMut(Part<'_>) -> Result<()>) -> Result<()> {
         let mut begun = Vec::new();
         loop {

@@ -9,22 +9,22 @@ use std::collections::VecDeque;
 
 use crate::error::{Error, Result};
 
-/// The number of GETACK requests in each transaction. A replica's own acknowledgements, one a second, cannot
-/// add up to this number: no data stays in the sockets' buffers for that many seconds.
+/// The number of `REPLCONF GETACK` requests in each transaction; as many ACKs prove that the replica ran it.
+/// Its unsolicited ACKs, one a second, cannot add up to this: no data stays in the sockets for that long.
 pub(super) const REQUESTS: u32 = 16;
 
 #[derive(Default)]
 pub(super) struct Confirmations {
     /// The unacknowledged transactions: the end offset of each, and the error to report if it is discarded.
     pending: VecDeque<(u64, String)>,
-    /// The acknowledgements that count for the first pending transaction.
+    /// The number of ACKs that the replica has sent for the oldest transaction in `pending`.
     answers: u32,
     acknowledged: u64,
     failure: Option<String>,
 }
 
 impl Confirmations {
-    /// Registers a transaction, before its EXEC is sent.
+    /// Registers a transaction that ends at the replication offset `end`. Call it before sending its EXEC.
     pub(super) fn expect(&mut self, end: u64, failure: String) {
         self.pending.push_back((end, failure));
     }

@@ -14,7 +14,7 @@ use crate::moment::View;
 use crate::moment::nodes::Nodes;
 use crate::moment::pages::Pages;
 
-/// The bytes of a key that go into a search pattern, whose length is limited.
+/// How many leading bytes of a key go into the glob pattern that finds it. Patterns have a length limit.
 const PREFIX_BYTES: usize = 64;
 
 /// Returns true if a command of RedisJSON has a path that its versions read differently.

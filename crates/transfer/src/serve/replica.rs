@@ -59,7 +59,7 @@ struct Replica<'a> {
     database_max: u8,
     /// The names of the commands in the open transaction.
     queued: BTreeSet<Vec<u8>>,
-    /// The documents that the open transaction must set whole, by database and key.
+    /// The JSON documents that this transaction sends whole instead of as path updates, by database and key.
     rewritten: BTreeSet<(u8, Vec<u8>)>,
     libraries: Vec<Vec<u8>>,
     /// The kinds of data that the cluster has and the replica does not get.
@@ -193,7 +193,8 @@ impl Replica<'_> {
         }
         match dump.module_keys.first() {
             Some(_) if self.modules.skips_others => self.omit(MODULE_KEYS),
-            // Just warn if the RDB file is only saved. A replica would drop its keys, then fail to load.
+            // If the client only saves the RDB file, just warn of the missing module. A replica would delete
+            // its keys and then fail to load the file, so for it this is an error.
             Some(name) if wish.is_snapshot_only => notice(&format!(
                 "{}: warning: a server needs modules to load this snapshot, for keys such as {name}",
                 self.name
@@ -223,7 +224,8 @@ impl Replica<'_> {
         self.out.flush()
     }
 
-    /// Sends changes while another thread reads the acknowledgements. Either one ends the connection.
+    /// Sends changes to the replica while a second thread reads its ACKs. The thread that stops first closes
+    /// the connection.
     fn stream(
         &mut self,
         mut peer: Peer,
@@ -332,8 +334,8 @@ impl Replica<'_> {
         }
     }
 
-    /// Checks that the replica has this database. If it refuses the SELECT, the SET below hits a watched key
-    /// in database 0, so the replica discards the next transaction, which its acknowledgements reveal.
+    /// Checks that the replica has this database, although replicas send no replies. If SELECT fails, the SET
+    /// hits a watched key in database 0, so the replica discards the next transaction, which its ACKs reveal.
     fn check_database(&mut self, database: u8) -> Result<()> {
         let key = format!("kvorum-export:{}", to_hex(&random::<8>())).into_bytes();
         self.send(&[b"SELECT", b"0"])?;
@@ -370,8 +372,8 @@ impl Replica<'_> {
         if !matches(self.pattern.unwrap_or("*").as_bytes(), key) {
             return Ok(());
         }
-        // One unknown command would make the replica drop the whole transaction. A key that changes its type
-        // is deleted first, so the replica keeps no old value under the name of a skipped key.
+        // Send no command that the replica lacks, or it would discard the whole transaction. Skipping a key
+        // leaves no stale value there: a key that changes its type is preceded by a DEL.
         let name = || name_in(database.into(), key);
         let version = || self.server.version.ok_or_else(|| needs_server(&name()));
         match kind_of(args[0]) {
@@ -392,7 +394,7 @@ impl Replica<'_> {
                 && !self.server.has_extended_streams =>
             {
                 self.omit(SIMPLIFIED);
-                // As in the RDB file, an entry that XNACK released goes to the consumer with the empty name.
+                // Emulate XNACK as the RDB export does: give the entry to a consumer with an empty name.
                 if let [b"XNACK", _, group, _, _, _, id, _, times, _] = *args {
                     let command = claim([key, group, b""], id, 0, times);
                     self.queue_in(database, &Vec::from_iter(command.iter().map(Vec::as_slice)))?;

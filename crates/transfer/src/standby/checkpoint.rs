@@ -31,8 +31,8 @@ pub(super) struct Checkpoint {
     pub(super) work: Option<Work>,
     /// The first command of the journal that has failed here since the last full backup was loaded.
     pub(super) flaw: Option<String>,
-    /// True if the journal must not be applied: `ctl` has taken over, or the standby is paused. 0.4.0 obeys
-    /// it too.
+    /// True if no node may apply the journal, because a `ctl` command is changing the standby, or it is
+    /// paused. Version 0.4.0 obeys this field too.
     #[serde(rename = "is_promoting")]
     pub(super) is_resting: bool,
     /// True if the journal must not be applied until the operator resumes the standby.
@@ -41,20 +41,20 @@ pub(super) struct Checkpoint {
     /// True if the keys are still those that the cluster had before `ctl standby follow`.
     #[serde(default)]
     pub(super) has_old_keys: bool,
-    /// The cluster of which the old keys are a complete copy, if any.
+    /// The id of the cluster that this standby followed before, if its old keys are a complete copy of that.
     #[serde(default)]
     pub(super) old_source: Option<String>,
     /// The source's known [forced recoveries](Header::recovery). An unknown one pauses the standby.
     #[serde(default)]
     pub(super) recoveries: Vec<u32>,
-    /// The source's last forced recovery, if the standby has paused itself to avoid losing data. Version
-    /// 0.5.0 knows only this field, and then also waits for the operator's consent.
+    /// Set if the standby has paused itself to avoid losing data: the id of the source's last forced recovery
+    /// from a lost majority. Version 0.5.0 ignores `loss`, but stays paused while this is set.
     #[serde(default)]
     pub(super) new_recovery: Option<u32>,
     /// Why the standby has paused itself: the data that it would lose by going on.
     #[serde(default)]
     pub(super) loss: Option<String>,
-    /// The applied batch whose data the operator has agreed to lose.
+    /// The last applied batch when the operator accepted a loss, so that older data may replace that state.
     #[serde(default)]
     pub(super) given_up: Option<BatchId>,
 }
@@ -77,7 +77,8 @@ pub(super) struct Work {
     pub(super) leads_to: Position,
     /// True if the update is a full backup, and the old keys have yet to be deleted.
     pub(super) must_wipe: bool,
-    /// The number of command blocks with deletes. After them, databases may be switched to sorted keys.
+    /// The number of command blocks at the start of the update that only delete keys. After them, databases
+    /// can be switched to keeping their keys sorted, which needs them empty.
     pub(super) delete_frames: u64,
     /// The index of the next block of commands, and of the next command in it.
     pub(super) next: (u64, usize),

@@ -96,8 +96,8 @@ impl DataCopy<'_, '_> {
         }
     }
 
-    /// Runs a block of commands from index `done` on, halving the transaction while the cluster refuses it.
-    /// Records the progress in the checkpoint.
+    /// Runs a block of commands from index `done` on. If the cluster refuses a transaction, retries with half
+    /// as many commands. Records the progress in the checkpoint.
     pub(super) fn apply(&mut self, plain: &[u8], mut done: usize) -> Result<()> {
         let mut all = Transaction::default();
         let mut ends = vec![all.end()];

@@ -35,9 +35,9 @@ const LISTING_AFTER: Duration = Duration::from_secs(3);
 /// The interval at which the standby lists the backups, to find out why the journal has stopped growing.
 const EXPLANATION_PAUSE: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after running out of memory. It is long, so that a promotion mostly finds free memory.
+/// The pause after an OOM error. It is long, so that a promotion seldom finds the memory filled by a retry.
 const FULL_PAUSE: Duration = Duration::from_secs(60);
-/// A batch with more blocks of commands is stored in keys first, without trying it as one transaction.
+/// The most command blocks in a batch that is tried as one transaction. A larger one is first stored in keys.
 const DIRECT_FRAMES_MAX: u64 = 8;
 
 /// The part of a node that applies the source's journal to a standby.
@@ -57,7 +57,7 @@ struct Term<'a, 'r> {
     copy: DataCopy<'a, 'r>,
     archive: Archive,
     password_hash: &'a str,
-    /// When the journal was last known to be sound.
+    /// When the standby last found the next batch, or confirmed by a listing that no batch is missing.
     checked: Option<Instant>,
     explained: Option<Instant>,
 }
@@ -163,7 +163,7 @@ impl Follower {
         let position = checkpoint.reachable();
         self.update_status(|status| {
             if status.order != checkpoint.order {
-                // Reset the status after a new `follow` or `resume`, which waits for fresh progress.
+                // A new `ctl standby follow` or `resume` waits for progress, and must not see the old status.
                 *status = Status {
                     order: checkpoint.order,
                     ..Status::default()
@@ -319,8 +319,8 @@ impl Term<'_, '_> {
         loaded
     }
 
-    /// Replaces all keys by the commands that `read` yields. If the standby already has a copy of the source,
-    /// all commands are stored in keys first, so that an interruption leaves a complete state.
+    /// Replaces all keys by running the commands that `read` yields. If the standby already has a copy of the
+    /// source, it first saves all commands in temporary keys, so that it can finish after an interruption.
     fn replace(
         &mut self,
         header: &Header,
@@ -351,9 +351,9 @@ impl Term<'_, '_> {
         self.copy.finish()
     }
 
-    /// Pauses before a batch from after a forced recovery of the source, which may have lost writes. A
-    /// standby set up by 0.4.0 does not know which recoveries are old; it goes on if the batch `continues`
-    /// its data.
+    /// Pauses the standby if this batch follows a forced recovery of the source, which may have lost writes.
+    /// A standby set up by version 0.4.0 has no list of known recoveries, so it goes on if the batch directly
+    /// follows its data (`continues`).
     fn check_recovery(&mut self, header: &Header, continues: bool) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
         let is_new = |recovery: &u32| !checkpoint.recoveries.contains(recovery);
@@ -466,7 +466,7 @@ impl Term<'_, '_> {
         Ok(self.copy.frame_of(&new).filter(|_| old != new))
     }
 
-    /// Applies only the users and settings that the source has changed, so the standby keeps its other ones.
+    /// Applies the users and settings that differ between `old` and `new`. The standby keeps all others.
     fn follow_rows(&mut self, old: &Definitions, new: &Definitions) -> Result<()> {
         let mut wanted = BTreeMap::from_iter(old.rows.iter().map(|(name, _)| (&name[..], &[][..])));
         for row @ (name, value) in &new.rows {

@@ -28,7 +28,7 @@ use crate::progress::notice;
 use crate::topology::Connector;
 use crate::units::now_ms;
 
-/// A cluster at this feature level may run version 0.4.0, which misreports a pause, or go back to it.
+/// The highest feature level at which nodes may still run version 0.4.0, which misreports a paused standby.
 const LEVEL_WITHOUT_PAUSES: u32 = 4;
 
 const HAS_KEYS: &str =
@@ -57,7 +57,7 @@ pub struct Options<'a> {
 
 /// The result of `ctl standby follow` or `resume`.
 pub struct Ordered {
-    /// The number that [`Status::order`](super::Status::order) will show.
+    /// The id of this command, which appears in [`Status::order`](super::Status::order) once it takes effect.
     pub order: u32,
     /// The time of the last entry in the source's journal, in Unix milliseconds, if it is known.
     pub moment_ms: Option<u64>,
@@ -174,8 +174,8 @@ fn check_replacement(
         _ if keys == 0 => return Ok(None),
         Some(_) if last.recovery.is_some_and(is_recovered) => Loss::Recovered,
         Some(at) if theirs.has_lost(at.stamp_ms) || last.moment_ms < at.moment_ms => Loss::PutBack,
-        // A source before version 0.6.0 records no promotions. It can be known to have had none only if it is
-        // still closed to clients.
+        // Sources before version 0.6.0 do not record being promoted. Such a source has certainly not been
+        // promoted since only if it is still closed to clients.
         None if ours.has_left_behind(id, &theirs)
             && (last.stamp_ms > 0 || last.closed.is_some()) =>
         {
@@ -255,7 +255,7 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             if !found.has_old_keys {
                 copy.wipe()?;
             } else if copy.definitions()? != Definitions::default() {
-                // The keys are a complete copy of an earlier source, so open them as a promotion would.
+                // The keys are a complete copy of an earlier source: finish it as `promote` would.
                 load_functions(&mut copy)?;
                 end_sessions(copy.nodes, 0)?;
                 let history = copy.definitions()?.history;
@@ -263,7 +263,7 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             }
             copy.end()
         })?;
-        // Do not use the value that marks a promotion, or `promote` would finish it and report success.
+        // Keep the cluster closed, but not with the value `opening`, which `promote` would take for its own.
         let rows = [(CLOSED_ROW, &b"cancelling"[..]), (STANDBY_ROW, b"")];
         let catalog = nodes.put_rows(&[])?;
         nodes.set_rows(&catalog, &rows)?;
@@ -289,7 +289,7 @@ fn become_standby(
     deletes: bool,
 ) -> Result<u8> {
     let ordered = last.map_or(0, |last| last.ordered);
-    // Keep the checkpoint out of databases that must switch to sorted keys: only an empty one can.
+    // Put the checkpoint in no database that must switch to sorted keys: only an empty one can switch.
     let stays =
         |number: &u8| !is_among(ordered, *number) || access.topology.ordered.contains(number);
     let earlier = own_database(catalog).or(opening_database(catalog));

@@ -58,13 +58,13 @@ pub struct Status {
     /// A progress counter: the blocks of commands that were verified, plus the committed transactions.
     pub steps: u64,
     pub failures: u64,
-    /// How often the standby has confirmed the end of the source's journal by listing its files.
+    /// How many times the standby has confirmed, by listing the journal's files, that it has the last batch.
     pub ends_reached: u64,
-    /// How often the standby has found no next batch, without confirming that by listing the journal's files.
+    /// How many times the standby has polled for the next batch in vain, without listing the journal's files.
     pub waits: u64,
-    /// Why the last try has failed, if it has.
+    /// Why the standby's last attempt to apply the source's journal has failed, if it has.
     pub failure: Option<String>,
-    /// The first command that has failed since the last full backup was loaded, so that the copy may differ.
+    /// The first journal command that failed here since the last full load: the standby may now differ.
     pub flaw: Option<String>,
 }
 

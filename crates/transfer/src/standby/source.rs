@@ -29,7 +29,7 @@ use crate::progress::notice;
 use crate::topology::Connector;
 
 const POLL: Duration = Duration::from_millis(500);
-/// How much longer `follow` waits for a usable full backup while the source's journal keeps growing.
+/// How much longer `ctl standby follow` waits for a usable full backup while the source's journal grows.
 const BASE_TIMEOUT_MS: u64 = 50_000;
 
 /// The advice for a standby whose source has no full backup for the journal to build on.
@@ -108,9 +108,9 @@ pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>)
     (spans.iter().find_map(|span| span.error.as_ref())).map_or(Ok(()), |why| Err(refusal(why)))
 }
 
-/// Tests whether a standby could write backups to a location once promoted, and marks the full backup that it
-/// made there earlier as outdated. The inner result is the test's outcome; the outer one fails if the cluster
-/// does not answer or is no standby.
+/// Tests whether a standby could write its own backups to `location` once promoted, and marks any full backup
+/// that it made there before as outdated. The inner result is the test's outcome; the outer one fails if the
+/// cluster does not answer or is no standby.
 pub fn test_location(
     connector: &Connector,
     location: &Path,
@@ -124,7 +124,7 @@ pub fn test_location(
         Folder::read(location)
     };
     let (listed, runtime) = (list(), Runtime::new()?);
-    // Check this after the listing, so that a backup made after a promotion is never marked as outdated.
+    // Check for a promotion only after listing, so that a backup made after one is never marked outdated.
     let (mut nodes, topology) = Nodes::find(&runtime, connector)?;
     nodes.call(STANDBY_WRITER);
     if !nodes.put_rows(&[])?.is_standby() {

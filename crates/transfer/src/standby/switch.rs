@@ -28,14 +28,14 @@ use crate::store::{Store, parsed};
 use crate::topology::{Connector, Topology};
 use crate::units::now_ms;
 
-/// Marks a promotion's last steps, in the system catalog's row that closes the cluster to clients. The number
-/// of the checkpoint's database follows.
+/// The value of the system catalog's row that closes the cluster to clients, during a promotion's last steps.
+/// It is followed by the number of the database that holds the standby's checkpoint.
 const OPENING: &[u8] = b"opening ";
 /// How long a promotion waits for a standby that makes no progress in applying the journal.
 const STALL: Duration = Duration::from_secs(10);
 /// The number of failures to apply the journal after which a promotion stops waiting, despite any progress.
 const FAILURES_MAX: u32 = 8;
-/// A journal time that is further ahead of this machine's clock says nothing about the standby's lag.
+/// The tolerated clock skew. A journal time further in the future does not prove that the standby is current.
 const CLOCK_SKEW_MS: u64 = 1000;
 const POLL: Duration = Duration::from_millis(100);
 const NOTICE_PAUSE: Duration = Duration::from_secs(5);
@@ -58,7 +58,7 @@ pub struct Promoted {
     pub moment_ms: u64,
     /// Whether the source was closed during the promotion, and the cluster keeps all its writes.
     pub is_complete: bool,
-    /// A command of the journal that has failed here.
+    /// A command from the source's journal that failed on this cluster, so that its data may differ.
     pub flaw: Option<String>,
     /// Which nodes have too little memory for the data, and so evict keys or refuse writes.
     pub memory_shortage: Option<String>,
@@ -106,7 +106,7 @@ pub fn promote(
     if found.is_paused && is_planned {
         return Err(PAUSED.into());
     } else if found.is_resting && !found.is_paused {
-        // An interrupted promotion has stopped the standby. Restart it: the source may have had writes since.
+        // An interrupted promotion stopped the replication. Resume it: the source may have new writes.
         take_over(&mut access, database, &|_| Ok(()), |mut copy| {
             copy.update(|next| next.is_resting = next.is_paused)
         })?;
@@ -135,8 +135,8 @@ pub fn promote(
     leave_standby(&mut access, database).map(|()| Some(promoted))
 }
 
-/// Stops applying the journal and completes the standby's data, unless a planned promotion would lose a
-/// write.
+/// Stops following the source, and finishes any half-applied update. Fails instead if the promotion is
+/// planned and would lose a write.
 fn take_copy(
     copy: &mut DataCopy<'_, '_>,
     is_planned: bool,
@@ -193,7 +193,7 @@ fn await_follower(look: &dyn Fn() -> Option<Status>) -> (Status, bool) {
         let is_ahead = status.moment_ms > Some(now_ms() as u64 + CLOCK_SKEW_MS);
         status.moment_ms >= Some(began_ms) && (!is_ahead || status.waits > first_waits + 1)
     };
-    // Wait for the journal's end twice: the first may have been found before this call.
+    // Wait until the standby reports the journal's end twice: the first report may predate this call.
     while last.is_source_closed || ends < 2 && !is_current(&last) {
         if progressed.elapsed() > STALL || failures > FAILURES_MAX {
             let why = last.failure.as_deref().unwrap_or("no progress is reported");
@@ -236,7 +236,7 @@ fn is_due(told: &mut Instant) -> bool {
     is_due
 }
 
-/// Retries `work` until it changes the checkpoint before the node that applies the journal does.
+/// Runs `work`, and retries while it loses the race for the checkpoint to the node that applies the journal.
 pub(super) fn take_over<T>(
     access: &mut Access<'_>,
     database: u8,
@@ -248,7 +248,8 @@ pub(super) fn take_over<T>(
             Err(Error::TakenOver) => {}
             done => return done,
         }
-        // A busy standby would always win the checkpoint race against `ctl`. Changing this row stops it.
+        // A busy node that applies the journal would always beat `ctl` to the checkpoint. It stops when the
+        // system catalog's row that closes the cluster changes, so give that row a random value.
         let (catalog, row) = (access.nodes.put_rows(&[])?, random_row());
         if catalog.is_standby() {
             access

@@ -20,7 +20,7 @@ use super::SPREAD;
 use crate::error::Result;
 use crate::moment::nodes::Nodes;
 
-/// The system catalog's row with the phase and the lease token of the last restore. 0.4.0 ignores it.
+/// The system catalog's row with the phase and lease token of the last restore. Version 0.4.0 ignores it.
 const CLAIM_ROW: &[u8] = b"brestorer";
 /// The first phase: nothing is written yet, and the cluster may not be empty. Any keys belong to clients.
 const CLOSING: &str = "closing";
@@ -64,12 +64,12 @@ impl Claim {
         Ok(claim)
     }
 
-    /// Returns true if the cluster was found empty, so that all its keys are the restore's.
+    /// Returns true if the cluster was empty when the restore began, so the restore has written all its keys.
     pub(super) fn owns_keys(&self) -> bool {
         self.phase == WRITING
     }
 
-    /// Records that the closed cluster was found empty, so that the restore may write.
+    /// Records that the cluster, now closed to clients, was found empty, so the restore may write keys.
     pub(super) fn begin_writing(&mut self, nodes: &mut Nodes<'_>) -> Result<()> {
         self.advance(nodes, WRITING, &[]).map(drop)
     }

@@ -97,7 +97,7 @@ impl Swaps {
 
 type Take<'a> = &'a mut dyn FnMut(Change) -> Result<()>;
 
-/// Passes the changes to `take`, from `offset` in the first file on. `done` is the verb in the progress line.
+/// Parses AOF files from `offset` in the first one, and passes each change to `take`. `done` labels progress.
 pub(super) fn each(
     files: &[Opened],
     mut offset: u64,

@@ -32,7 +32,7 @@ const ARG_BYTES: u64 = 24;
 /// Bits of a [`KeySet`].
 const BITS: u64 = 1 << 27;
 
-/// A key set of fixed size with false positives, like a Bloom filter. Those only cause needless replays.
+/// A Bloom-like set of keys, of fixed size. A false positive only makes a key be replayed needlessly.
 pub(crate) struct KeySet(Vec<u8>);
 
 impl KeySet {
@@ -62,7 +62,7 @@ pub(super) struct Log<'a> {
     /// Keys that commands name, in any database, and those that they name together with other keys.
     named: KeySet,
     linked: KeySet,
-    /// The patterns of SORT. Keys that match count as named and linked.
+    /// The BY and GET patterns of SORT commands. A key that matches one counts as in `named` and `linked`.
     patterns: BTreeSet<Pattern>,
     bytes: u64,
     flushed: BTreeSet<u64>,
@@ -119,7 +119,8 @@ impl<'a> Log<'a> {
         self.bytes == 0
     }
 
-    /// Returns the final database of a key of the AOF's base file; `None` if a command flushes or names it.
+    /// Returns the database, after all SWAPDBs, of a key in the AOF's base file; `None` if a later command
+    /// may use or flush the key.
     pub(super) fn database_of_unchanged(&self, database: u64, key: &[u8]) -> Option<u64> {
         let is_flushed = self.is_all_flushed || self.flushed.contains(&database);
         (!is_flushed && self.pass_of(key, 1).is_none()).then(|| self.swaps.present(database))

@@ -193,7 +193,7 @@ impl Replay {
         self.translate(args).map_err(|error| {
             let name = name_of(args[0]);
             match error.is_reply("ERR unknown command") {
-                // The key was created by a command that kvorum does not have.
+                // The key is missing, so this unknown command has created it: report an unsupported type.
                 true if self.reply(&[b"EXISTS", args[1]]) == b":0\r\n" => {
                     Loss::Type(format!("\"made by {name}\""))
                 }

@@ -11,8 +11,8 @@ use crate::backup::{Backup, Folder, is_sharp_drop};
 use crate::journal::archive::Archive;
 use crate::journal::batch::{BatchId, Header};
 
-/// A fall in the key count continues if a batch loses more than one in this many keys. Expiry is mostly
-/// slower.
+/// A batch continues a fall in the key count if it loses more than `1 / FALL_SHARE` of the keys. Normal
+/// expiry usually removes fewer.
 const FALL_SHARE: u64 = 100;
 
 /// A restore point in the journal, and the cluster's number of keys then.
@@ -56,7 +56,7 @@ impl DropFinder {
     }
 }
 
-/// Returns the full backups that the journal of `state`'s cluster builds on, the newest first.
+/// Returns the time and journal batch of each full backup by the cluster of `state`, the newest first.
 fn bases_of<'a>(folder: &'a Folder, state: &'a Backup) -> impl Iterator<Item = (u64, BatchId)> {
     let own = folder
         .bases()
@@ -64,8 +64,8 @@ fn bases_of<'a>(folder: &'a Folder, state: &'a Backup) -> impl Iterator<Item = (
     own.map(|(base, id)| (base.moment_ms, id))
 }
 
-/// Searches the journal between the two full backups around `time_ms` for a sharp drop in keys, up to the
-/// moment of `state`. It stops at an unreadable batch, so the point that it finds can be restored.
+/// Searches the journal for a sharp drop in the key count, between the full backups before and after
+/// `time_ms`, up to the backup `state`. Stops at an unreadable batch, so the result can be restored.
 pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Option<CountedMark> {
     let (archive, mut finder) = (Archive::of(folder, state), DropFinder::default());
     let (_, first) = bases_of(folder, state).find(|(base_ms, _)| *base_ms <= time_ms)?;
@@ -92,7 +92,7 @@ pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Opti
 }
 
 /// Samples the journal before the last full backup for a time at which the cluster had more than `keys` keys.
-/// Keys that came and went between two backups show in no backup.
+/// The backups alone would miss keys that were created and deleted between two of them.
 pub(crate) fn sample_above(folder: &Folder, state: &Backup, keys: u64) -> Option<u64> {
     let archive = Archive::of(folder, state);
     let (_, end) = bases_of(folder, state).find(|(base_ms, _)| *base_ms <= state.moment_ms)?;
