@@ -118,7 +118,6 @@ impl Emit<'_> {
     }
 }
 
-/// The source behind [`Values`].
 pub(crate) trait ValueSource {
     fn next_value(&mut self) -> Result<Option<&[u8]>>;
 }

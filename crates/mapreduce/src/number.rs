@@ -14,7 +14,7 @@ const DIGITS_MAX: usize = 1000;
 /// The decimal places that a quotient has beyond those of its dividend.
 const QUOTIENT_PLACES: u32 = 15;
 
-/// A number. Equal values are equal, however they were written.
+/// An exact decimal number. Comparison is by value, so `1.5` equals `1.50`.
 #[derive(Clone, Debug)]
 pub(crate) enum Number {
     /// The digits, and how many of them follow the point. This holds nearly all numbers without allocating.
@@ -42,7 +42,7 @@ impl Number {
         number.ok_or_else(|| Error::bad_record(format!("not a number: {}", excerpt(text))))
     }
 
-    /// Returns the digits and the scale of up to 19 characters like `-1.50`, with this decimal mark.
+    /// Parses up to 19 characters like `-1.50` to `(-150, 2)`. `mark` is the decimal point or comma.
     #[inline]
     pub(crate) fn digits(text: &[u8], mark: u8) -> Option<(i128, u32)> {
         let unsigned = text.strip_prefix(b"-").unwrap_or(text);
@@ -134,7 +134,7 @@ impl Number {
         small.unwrap_or_else(|| Self::Large(self.large() + other.large()))
     }
 
-    /// Returns the digits of both at one scale, if they fit.
+    /// Returns both numbers' digits with equally many decimal places, and that count; `None` on overflow.
     fn aligned(&self, other: &Self) -> Option<(i128, i128, u32)> {
         let (&Self::Small(a, a_scale), &Self::Small(b, b_scale)) = (self, other) else {
             return None;

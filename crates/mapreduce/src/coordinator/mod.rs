@@ -199,7 +199,7 @@ impl Coordinator {
                 lasting,
             } => {
                 self.ended(worker, attempt);
-                // Only an attempt that still holds its task can fail the job.
+                // A permanent error fails the job only if its attempt is still assigned to the worker.
                 let ends_job = lasting && self.task(attempt.task).attempt(attempt).is_some();
                 self.give_up(attempt, &error, effects);
                 if ends_job {
@@ -534,7 +534,8 @@ impl Coordinator {
         self.recorded = self.recorded.max(seq);
         if !self.epoch_is_durable && self.epoch_seq <= seq {
             self.epoch_is_durable = true;
-            // Publish the outputs that earlier coordinators decided on. Renaming twice is harmless.
+            // Rename the reduce outputs that earlier coordinators accepted to their final names. Renaming a
+            // file a second time is harmless.
             for task in &self.reduces {
                 if let State::Committed(id) = task.state {
                     effects.push(Effect::Publish(id));
@@ -554,8 +555,8 @@ impl Coordinator {
         }
     }
 
-    /// Stops this coordinator after a takeover. If it went on, it would publish outputs beside those that the
-    /// other coordinator decides on.
+    /// Stops this coordinator because another one has taken over the job. If it went on, the two could
+    /// publish the outputs of different attempts of one task.
     fn deposed(&mut self, effects: &mut Vec<Effect>) {
         if self.planted.has(bugs::DEPOSED_GOES_ON) {
             self.recorded(self.issued, effects);

@@ -84,11 +84,11 @@ pub enum Event {
     Tick,
     /// This worker has nothing to do.
     Ask(WorkerId),
-    /// An attempt's heartbeat. If `units` has grown, it has also made progress.
+    /// A heartbeat of a running task attempt. If `units` has grown, the attempt has also made progress.
     Progress {
         worker: WorkerId,
         attempt: AttemptId,
-        /// Records or bytes done, in the attempt's own measure.
+        /// A progress counter: the records, keys, values and pipe reads that the attempt has handled.
         units: u64,
         /// The attempt's counters so far; only for display.
         counters: Counters,
@@ -110,25 +110,25 @@ pub enum Event {
     /// A reduce cannot read the output of a map: it is gone or damaged.
     InputLost {
         worker: WorkerId,
-        /// The reduce, which ends.
+        /// The reduce attempt that could not read its input, and so ends.
         attempt: AttemptId,
         /// The map attempt whose output is lost.
         input: AttemptId,
         error: String,
-        /// True if the worker that serves the output is unreachable, so that all its outputs are lost.
+        /// True if the worker that stores the map output is unreachable, so all its map outputs are lost.
         unreachable: bool,
     },
     /// This worker keeps its map outputs on its own disk, and serves them. Without this event, they are
     /// stored where every worker can read them.
     Serves {
         worker: WorkerId,
-        /// The address at which the worker serves them.
+        /// The address from which reduce tasks fetch this worker's map outputs.
         place: String,
     },
     /// The connection of a worker has ended.
     Gone {
         worker: WorkerId,
-        /// The reason, as far as it is known.
+        /// Why the worker's connection has ended, as far as that is known.
         why: String,
     },
     /// All journal records up to this sequence number are durable.
@@ -154,7 +154,7 @@ pub enum Event {
 pub enum Effect {
     /// Append a record to the job's journal and sync; then send [`Event::Recorded`].
     Record {
-        /// The sequence number for that event.
+        /// The record's sequence number, which [`Event::Recorded`] reports once the record is durable.
         seq: RecordSeq,
         record: Record,
     },

@@ -57,7 +57,7 @@ struct Driver {
     memory_bytes: u64,
     /// Writes the results as keys of the store, if the output is a `kv://` URL.
     exporter: Option<Exporter>,
-    /// The events for the coordinator that carrying out its effects has caused, in their order.
+    /// The queued events for the coordinator state machine, such as the results of its I/O requests.
     events: Vec<Event>,
     /// The sequence number of the last appended record, if it is not synced yet.
     unsynced: Option<u64>,
@@ -457,7 +457,8 @@ impl Driver {
             self.results.discard(attempt);
             return;
         }
-        // It is not known which worker ran an attempt that was never accepted, so tell all. This is rare.
+        // It is not known which worker ran an attempt that was never accepted, so ask all workers to delete
+        // the attempt's files. This is rare.
         let all: Vec<WorkerId> = self.connections.keys().copied().collect();
         for worker in all {
             self.say(worker, &ToWorker::Forget { attempt });
@@ -566,8 +567,8 @@ impl Driver {
         }
     }
 
-    /// Records the job's outcome in the store. This precedes the removal of the job's folder, so that a
-    /// successor finds one or the other.
+    /// Records the job's outcome in the store. Call it before removing the job's working folder, so that a
+    /// coordinator that takes over finds either the outcome or the folder.
     fn report_end(&mut self, report: &Report) -> Result<()> {
         let finish = match &self.outcome {
             Some(Outcome::Succeeded) => Finish::Succeeded {

@@ -82,7 +82,7 @@ impl Request {
 pub(crate) struct Report {
     pub(crate) output: PathBuf,
     pub(crate) maps: u32,
-    /// Reduce tasks, and output files.
+    /// The number of reduce tasks, which is also the number of output files.
     pub(crate) reduces: u32,
     /// The attempts assigned since the last start of the coordinator.
     pub(crate) attempts: u32,
@@ -96,7 +96,7 @@ pub(crate) struct Report {
     pub(crate) seconds: f64,
     /// The most memory that any worker had, in bytes.
     pub(crate) worker_memory_bytes: u64,
-    /// The counters, summed over the tasks.
+    /// The job's named counters, such as `map_input_records`, summed over all tasks.
     pub(crate) counters: Counters,
     /// Which attempt made each output file.
     pub(crate) winners: Vec<String>,

@@ -23,7 +23,7 @@ use crate::streaming::scripts;
 /// the bytes read at each.
 const SAMPLES: u64 = 200;
 const SAMPLE_BYTES: u64 = 16 << 10;
-/// The map tasks per worker when the input is keys, so that a slow worker delays little.
+/// The number of map tasks per worker if the input is keys. With several each, the load evens out.
 pub(crate) const TASKS_PER_WORKER: u32 = 4;
 /// How many input files of the app `count` are checked for being a table, and how many rows of each.
 const TABLES_CHECKED: usize = 100;

@@ -134,7 +134,8 @@ impl Results {
         fs::rename(fresh, self.layout.skipped())
     }
 
-    /// Writes `_SUCCESS`, after all results are durable. `skipping` are the maps that skipped bad records.
+    /// Writes the marker file `_SUCCESS`, once all results are durable. `skipping` lists the map attempts
+    /// that have skipped bad records.
     pub(crate) fn seal(&self, report: &Report, skipping: &[AttemptId]) -> Result<()> {
         let text =
             serde_json::to_vec_pretty(report).map_err(|error| Error::new(error.to_string()))?;
@@ -154,7 +155,7 @@ impl Results {
         sync_directory(self.layout.output())?;
         let path = self.layout.success();
         if path.exists() {
-            // Another coordinator has already got this far.
+            // Another coordinator of this job has already written `_SUCCESS`.
             return Ok(());
         }
         let fresh = self.layout.job().join(format!("success-{}", report.epoch));

@@ -125,7 +125,7 @@ fn text(value: impl Serialize) -> String {
 pub(crate) fn check(given: &Given, job: &Job) -> Result<()> {
     let recorded = Given::of(job);
     let (flags, mut differences) = (recorded.flags(), Vec::new());
-    // A stored job that lacks its original inputs cannot be compared on the key pattern or on `--reducers`.
+    // If the job did not record its `--input`, its key pattern and `--reducers` are unknown too: skip them.
     let is_known =
         |flag: &str| !recorded.inputs.is_empty() || !matches!(flag, "the keys" | "--reducers");
     for (flag, now) in given.flags() {

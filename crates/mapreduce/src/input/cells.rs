@@ -5,7 +5,7 @@
 pub(crate) enum CellKind {
     /// A cell of CSV without quotes. The spaces around it are not part of its text.
     Unquoted,
-    /// A cell of CSV in quotes, or a field of a hash.
+    /// A cell whose text is used unchanged: a quoted CSV cell, or a field of a Redis hash.
     Exact,
     JsonString,
     /// A number, boolean, array or object, as JSON.

@@ -69,7 +69,7 @@ impl Parser {
     #[inline]
     pub(crate) fn cut_in_place(&mut self, bytes: &[u8]) -> Option<usize> {
         let separator = self.separator;
-        // A run of spaces is one separator.
+        // This fast path cannot treat several spaces as one separator, so leave them to the full parser.
         if separator == b' ' {
             return None;
         }

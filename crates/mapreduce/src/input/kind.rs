@@ -34,7 +34,7 @@ const FOREIGN: &[(usize, &[u8], &str)] = &[
     (0, b"\0\0\xfe\xff", "UTF-32 text"),
 ];
 
-/// The outermost layer of a file.
+/// A file's compression or encoding, as detected from its first bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Gzip,
@@ -54,7 +54,7 @@ impl Kind {
     pub(crate) fn of(head: &[u8]) -> Self {
         match head {
             [0x1f, 0x8b, ..] => Self::Gzip,
-            // A frame with content, or a skippable one.
+            // The magic number of a normal zstd frame, or of a skippable one.
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
             // After the bzip2 signature and block size comes the magic of a block or of the stream's end.
             [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A', b'Y', ..]
@@ -78,7 +78,7 @@ impl Kind {
         // Ctrl-Z ends the text files of DOS.
         let has_controls = controls > usize::from(head.contains(&0x1a));
         let is_utf8 = !std::str::from_utf8(head).is_err_and(|error| error.error_len().is_some());
-        // Some signatures are words that a text may begin with.
+        // Plain text may begin with a printable signature such as `ORC`, so require binary bytes too.
         let signed = FOREIGN.iter().find(|(at, signature, _)| {
             head.get(*at..)
                 .is_some_and(|rest| rest.starts_with(signature))

@@ -48,7 +48,7 @@ pub(crate) fn files(inputs: &[PathBuf], output: Option<&Path>) -> Result<Vec<Pat
             paths.sort();
             paths.iter().try_for_each(|path| walk.enter(path, false))?;
         } else if inputs.len() > 1 && is_beside_results(input) {
-            // The shell has expanded `out/*`.
+            // Skip a finished job's `_SUCCESS`, `_logs` and `_SKIPPED`, which a shell's `out/*` includes.
             continue;
         } else {
             walk.enter(input, true)?;

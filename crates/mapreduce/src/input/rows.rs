@@ -22,7 +22,7 @@ use crate::input::source::{self, failure};
 use crate::input::split::{Chunk, Packing};
 use crate::input::window::Window;
 
-/// A longer row of several lines counts as a quote that is not closed.
+/// The size limit of a CSV row that spans several lines. A longer one is reported as an unclosed quote.
 pub(crate) const MULTILINE_BYTES_MAX: usize = 4 << 20;
 /// The bytes after a row that are kept in memory, to tell whether only footnotes follow.
 const LOOKAHEAD_BYTES: usize = 4 << 10;
@@ -39,10 +39,10 @@ pub(crate) struct Rows {
     window: Window,
     parser: Parser,
     keeps_marks: bool,
-    /// Bytes and lines of the current row.
+    /// The number of bytes, and of lines, in the current row.
     len: usize,
     lines: u64,
-    /// The number of its first line, if the reading began at the start of the file.
+    /// The line number at which the current row begins; `None` if the reading began mid-file.
     line: Option<u64>,
     /// Why the current row is a bad record.
     fault: Option<&'static str>,

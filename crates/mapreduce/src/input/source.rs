@@ -22,7 +22,7 @@ impl<T: Read + Seek> Source for T {}
 /// The metadata and the first bytes of an input.
 pub(crate) struct Head {
     pub(crate) stamp: Stamp,
-    /// Its first bytes, up to [`HEAD_BYTES`].
+    /// The first bytes of the input file or object, up to [`HEAD_BYTES`].
     pub(crate) bytes: Vec<u8>,
 }
 

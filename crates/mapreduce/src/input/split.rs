@@ -21,7 +21,7 @@ use crate::table::read::Layout;
 const SPLIT_BYTES_MIN: u64 = 1 << 20;
 /// The largest default size of a split, so that little work is lost with a worker.
 const SPLIT_BYTES_MAX: u64 = 64 << 20;
-/// The number of splits per worker, so that a slow worker delays little.
+/// The number of map tasks per worker. With several each, fast workers take over work from a slow one.
 const SPLITS_PER_WORKER: u64 = 4;
 
 /// A file's compression, as its first bytes show it.
@@ -30,9 +30,9 @@ const SPLITS_PER_WORKER: u64 = 4;
 pub(crate) enum Packing {
     /// Uncompressed text, which can be cut at any offset.
     Plain,
-    /// gzip, of one or more members.
+    /// A gzip file, or several concatenated ones.
     Gzip,
-    /// zstd, of one or more frames.
+    /// A zstd file, or several concatenated ones.
     Zstd,
     /// Any other packing, encoding or line end that has to be decoded from the start of the file.
     Other,

@@ -6,10 +6,10 @@ use std::io::Read;
 pub(super) struct Window {
     reader: Box<dyn Read>,
     bytes: Vec<u8>,
-    /// The number of consumed bytes in the window; `filled` is the number of valid ones.
+    /// `bytes[..used]` is already consumed, and `bytes[used..filled]` is read from the file but not consumed.
     used: usize,
     filled: usize,
-    /// The offset of `bytes[used]`.
+    /// The offset in the file of the first byte that is not consumed yet, `bytes[used]`.
     offset: u64,
     bytes_max: usize,
     over: bool,

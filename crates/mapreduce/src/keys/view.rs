@@ -27,7 +27,7 @@ const LIFE: Duration = Duration::from_secs(600);
 const RENEWAL: Duration = Duration::from_secs(60);
 /// The maximum number of attempts to snapshot all shards while keys keep moving between their slots.
 const TRIES_MAX: u32 = 16;
-/// The nominal size of a chunk of keys: the bytes that are sampled to learn how keys are distributed.
+/// The pretended size of a map task's range of keys. It limits the bytes that are sampled from that range.
 const SAMPLE_BYTES: u64 = 16 << 10;
 
 /// The names of shard snapshots that together have every key once, each with its slots.

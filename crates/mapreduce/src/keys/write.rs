@@ -43,20 +43,21 @@ const TIME: Duration = Duration::from_secs(3 * 24 * 3600);
 /// The maximum number of lines in one batch of writes.
 const BATCH_LINES: usize = 2000;
 const BATCH_BYTES: usize = 1 << 20;
-/// Turns a key into a hash if it holds the first argument. The other arguments are fields and values.
+/// A Lua script that replaces the string key by a Redis hash, but only if its value is the marker `ARGV[1]`.
+/// The other arguments are the fields and values of the hash.
 const MAKE_HASH: &[u8] = b"\
     if redis.pcall('GET', KEYS[1]) ~= ARGV[1] then return end \
     redis.call('DEL', KEYS[1]) \
     for at = 2, #ARGV, 2 do redis.call('HSET', KEYS[1], ARGV[at], ARGV[at + 1]) end";
 
-/// Where the results of a job go, if they become keys. A part of the job's description.
+/// The kvorum cluster into which a job writes its results as keys. Stored in the job's description.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Target {
     /// The URL as the user gave it: `kv://HOST:PORT/?prefix=PREFIX`.
     url: String,
     /// The unique prefix of the names of this job's fences, which block the writes of a replaced coordinator.
     job: String,
-    /// When the job's fencing tokens expire, in Unix milliseconds. It is a part of each fence's name.
+    /// When the cluster forgets this job's fencing tokens and refuses its writes, in Unix milliseconds.
     until_ms: u64,
     /// Whether the results are rows, which become hashes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -66,14 +67,14 @@ pub(crate) struct Target {
 /// The outcome of writing one reduce's output file as keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Written {
-    /// All of the file is in the store.
+    /// Every line of the output file has been written as a key.
     All,
     /// Another coordinator has taken over the writing of this file.
     ByAnother,
 }
 
 impl Target {
-    /// Creates the target for a new job, and checks that a node answers there.
+    /// Parses the `kv://` output URL of a new job, and checks that a node of that cluster answers.
     ///
     /// # Errors
     /// If the URL is wrong, or no node answers there.
@@ -98,8 +99,8 @@ pub(crate) struct Exporter {
 }
 
 impl Exporter {
-    /// Starts the thread. `said` gets the result of writing each output file, unless another coordinator has
-    /// taken over: the job's journal will reveal that.
+    /// Starts the thread that writes reduce outputs as keys. `said` gets the result for each file. It is not
+    /// called if another coordinator has taken over, which this one learns from the job's journal.
     pub(crate) fn start(
         target: Target,
         epoch: u32,
@@ -185,7 +186,7 @@ impl Writer {
         })
     }
 
-    /// Writes one reduce's output file as keys, from its beginning.
+    /// Writes all lines of one reduce task's output file to the cluster as keys.
     fn write(&mut self, part: u32, file: &Path) -> Result<Written> {
         let mut number = self.next_number();
         if !self.raise(part, number)? {
@@ -229,8 +230,8 @@ impl Writer {
         format!("mr:{}:{part}", self.target.job)
     }
 
-    /// Makes all slots refuse writes for this output file with a fencing token below `number`. Returns false
-    /// if another writer has set a higher token.
+    /// Sets the fencing token of the output file `part` to `number` on all shards, which then refuse that
+    /// file's writes with a lower token. Returns false if another writer has set a higher token.
     fn raise(&mut self, part: u32, number: u64) -> Result<bool> {
         let args = [
             "KVORUM.FENCE".to_owned(),

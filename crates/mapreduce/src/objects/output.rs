@@ -154,7 +154,7 @@ impl Objects {
     pub(crate) fn put(&self, attempt: AttemptId, file: &Path, pulse: &Arc<Pulse>) -> Result<()> {
         let (bucket, key) = self.key(&self.name(attempt))?;
         let content = File::open(file).map_err(Error::io(format!("read {}", file.display())))?;
-        // Each request has a time limit, so waiting for one counts as progress.
+        // Count waiting for the upload as progress. It cannot hang, since each request has a timeout.
         bucket.put_file(&key, content, || pulse.advance(1))?;
         pulse.beat()
     }

@@ -21,7 +21,7 @@ pub(crate) struct ObjectReader {
     url: PathBuf,
     /// The object's version, with which every response must agree.
     stamp: Option<Stamp>,
-    /// The offset of `block`.
+    /// The offset in the object at which the buffer `block` begins.
     at: u64,
     /// The offset of the next request; `wanted` is the end of the bytes that are certainly needed.
     next: u64,

@@ -19,11 +19,11 @@ use crate::shuffle::run::{RunFile, RunWriter};
 use crate::shuffle::sums::Sums;
 use crate::worker::pulse::Pulse;
 
-/// The size limit of the arena, whose offsets are `u32`.
+/// The size limit of the buffer that holds a map task's emitted keys and values. Its offsets are `u32`.
 const ARENA_BYTES_MAX: usize = u32::MAX as usize;
 /// The size limit of a pair, whatever the memory, since a block must hold it whole.
 const PAIR_BYTES_MAX: usize = 512 << 20;
-/// The size limit of the arena of sums, whose offsets are `u32` too.
+/// The size limit of the key buffer in a map task's table of sums by key. Its offsets are `u32`.
 const SUMS_BYTES_MAX: usize = 1 << 30;
 /// The maximum number of spills that a map merges itself; more are left to the reduce.
 const MERGE_DEPTH_MAX: usize = 64;
@@ -137,8 +137,8 @@ impl<'a> MapBuffer<'a> {
         let arena = &self.arena;
         self.entries.sort_unstable_by(|a, b| {
             let places = (a.partition, a.prefix).cmp(&(b.partition, b.prefix));
-            // Emission order breaks the last tie, since a reduce may rely on it. An empty pair has the same
-            // offset as the next one.
+            // Keep pairs with equal keys in the order of their emission, which a reduce may rely on. Their
+            // offsets show that order, except that an empty pair shares its offset with the next pair.
             places
                 .then_with(|| key_of(arena, a).cmp(key_of(arena, b)))
                 .then((a.at, a.value_len).cmp(&(b.at, b.value_len)))

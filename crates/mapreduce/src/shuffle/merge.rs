@@ -62,9 +62,9 @@ impl Source {
 enum At {
     /// The pair at the top of the heap has not been examined.
     Unseen,
-    /// The top pair is the first of `key`, and its value has not been returned.
+    /// The pair at the top of the heap is the first with the current key; its value is not returned yet.
     KeyFound,
-    /// The top pair's value has been returned.
+    /// The value of the pair at the top of the heap has been returned.
     Given,
 }
 

@@ -8,12 +8,12 @@ use crate::function::split_pair;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Partitioner {
-    /// By hash: even, in no order.
+    /// By a hash value of the key: the partitions are about equally large, but have no order among them.
     Hash(u32),
     /// By ranges: partition *i* has the keys from bound *i - 1* up to, not including, bound *i*; so the
     /// outputs one after the other are in order.
     Ranges(Vec<Vec<u8>>),
-    /// The key is the first `key` fields of a command's line, and its first `hashed` fields are hashed.
+    /// For shell commands: a line's first `key` fields are its key; the first `hashed` choose the partition.
     Fields { count: u32, key: u32, hashed: u32 },
     /// By the big-endian u32 that a key begins with, where the app `group` puts a hash bucket.
     Buckets(u32),

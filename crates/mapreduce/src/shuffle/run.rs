@@ -69,7 +69,7 @@ impl RunWriter {
         })
     }
 
-    /// Appends a pair to the open segment. The caller must keep the keys in order.
+    /// Appends a key and value to the sorted segment being written. The caller must keep the keys in order.
     pub(crate) fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         if !self.block.is_empty() && self.block.len() + key.len() + value.len() > BLOCK_BYTES {
             self.close_block()?;

@@ -20,14 +20,14 @@ const BATCH: usize = 256;
 struct Slot {
     /// The key's first bytes as a number: see [`word_of`].
     word: u64,
-    /// The offset of the key in the arena.
+    /// The offset of the key in `arena`, the buffer that holds all keys of the table.
     at: u32,
     /// Length of the key plus one; zero: the slot is free.
     len_and_one: u32,
     sum: u64,
 }
 
-/// A short key that was not looked up yet.
+/// A key of up to eight bytes and its amount, queued to be added to the hash table of sums later.
 #[derive(Clone, Copy)]
 struct Pending {
     word: u64,
@@ -70,7 +70,7 @@ impl Sums {
         true
     }
 
-    /// Looks up the pending short keys, and adds their amounts.
+    /// Adds the queued amounts of short keys to the hash table of sums.
     pub(crate) fn settle(&mut self) {
         let mut pending = std::mem::take(&mut self.pending);
         for one in &pending {
@@ -80,7 +80,7 @@ impl Sums {
         self.pending = pending;
     }
 
-    /// Adds an amount to a key's slot. `key` is needed only for keys of over eight bytes.
+    /// Adds an amount to a key's sum, inserting the key if it is new. `key` is empty if it fits in `one`.
     fn look_up(&mut self, one: Pending, key: &[u8]) {
         if self.used * 2 >= self.slots.len() {
             self.grow();
@@ -181,7 +181,7 @@ fn put_word(arena: &mut Vec<u8>, word: u64, len: usize) {
     }
 }
 
-/// Hashes eight bytes at a time, each folded in by a wide multiplication. Hostile keys can only cost time.
+/// Hashes a key, eight bytes at a time. Crafted collisions can slow a job down, but not change its result.
 fn hash(key: &[u8], word: u64) -> u32 {
     const K: u64 = 0x9e37_79b9_7f4a_7c15;
     let fold = |state: u64, word: u64| {

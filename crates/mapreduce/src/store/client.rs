@@ -33,7 +33,7 @@ pub(crate) struct Store {
     cluster: Cluster,
     /// How long one request is retried.
     timeout: Duration,
-    /// Started by the first request.
+    /// The async runtime for the connections, which the first request creates.
     runtime: Option<Runtime>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) enum Try {
     Reply(Reply),
     /// A redirect to this address.
     Elsewhere(String),
-    /// A retry may succeed; with the reason for the failure.
+    /// The request failed for this reason, but a retry may succeed.
     Again(String),
 }
 

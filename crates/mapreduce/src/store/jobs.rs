@@ -109,7 +109,7 @@ pub(crate) struct Detail {
     #[serde(flatten)]
     pub(crate) seen: Seen,
     pub(crate) partitions: Vec<Partition>,
-    /// The ends of the last logs.
+    /// The last bytes of the logs of the job's most recent task attempts.
     pub(crate) logs: Vec<AttemptLog>,
 }
 

@@ -39,7 +39,7 @@ use kvorum_secret::{random, to_hex};
 
 /// How long a request to the store is retried: longer than a shard's failover takes.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-/// The shorter timeout for interactive commands.
+/// How long an interactive command, for which a user waits, retries a request to the store.
 pub(crate) const BRIEFLY: Duration = Duration::from_secs(10);
 /// The key with the names of all jobs.
 pub(crate) const INDEX: &str = "{mr}:jobs";

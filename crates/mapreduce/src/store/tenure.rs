@@ -124,12 +124,12 @@ impl Tenure {
         }
     }
 
-    /// Returns the store and the job's name, for keys that decide nothing, such as logs.
+    /// Returns the store and the job's name, for writes that need no guard against a takeover, such as logs.
     pub(crate) fn store(&mut self) -> (&mut Store, &JobId) {
         (&mut self.store, &self.id)
     }
 
-    /// Adds the job to the index in which workers find it. Adding it twice is harmless.
+    /// Appends the job's name to the list of all jobs, which workers poll. A duplicate entry is harmless.
     pub(crate) fn list(&mut self) -> Result<()> {
         self.store
             .append(INDEX, format!("{}\n", self.id).as_bytes())

@@ -36,11 +36,11 @@ use crate::job::Job;
 use crate::worker::pulse::Pulse;
 
 const BLOCK_BYTES: usize = 64 << 10;
-/// The number of blocks that are buffered in each direction.
+/// The number of blocks that are buffered for a shell command's standard input, and again for its output.
 const BLOCKS: usize = 4;
-/// The interval at which a silent command is checked: is it still alive, and still wanted?
+/// The interval at which a shell command without output is checked for having exited or been cancelled.
 const POLL: Duration = Duration::from_millis(20);
-/// The environment variables about a map's input file. Hadoop has two names for the first.
+/// The environment variables that name a map task's input file (under two Hadoop names) and its byte range.
 const FILE_VARIABLES: [&str; 4] = [
     "mapreduce_map_input_file",
     "map_input_file",
@@ -99,7 +99,7 @@ pub(crate) struct Launch {
     environment: Environment,
     /// Whether a map's records have keys.
     keyed: bool,
-    /// Whether the input is one whole file, to which nothing is added.
+    /// True if the command's input is one whole file, byte for byte: no key or line end is added.
     pub(crate) exact: bool,
     /// True if all workers are on this machine, so that a missing program would be missing for a retry too.
     local: bool,
@@ -140,7 +140,7 @@ impl Launch {
         }
     }
 
-    /// Fails if the command is no longer wanted, or has passed its deadline.
+    /// Fails if the task attempt that runs this shell command was cancelled, or the deadline has passed.
     fn beat(&self) -> Result<()> {
         if self
             .deadline
@@ -172,7 +172,7 @@ impl Launch {
             ]);
         }
         Err(match code {
-            // The shell cannot find or run a program: no record is to blame.
+            // With these statuses the shell cannot find or run a program, so no input record is the cause.
             Some(126 | 127) if self.local => Error::Lasting(text),
             Some(126 | 127) => Error::new(text),
             _ => Error::Command(text),
@@ -310,7 +310,7 @@ impl Child {
     /// Waits until the standard error of a command that has ended is read.
     fn last_words(&mut self) -> io::Result<Errors> {
         if self.listener.is_some() {
-            // This fails only if the listener has ended, which then reports why.
+            // Ignore a failure: it means that the thread reading standard error has ended; `join` says why.
             let _ = self.stderr.write_all(END.as_bytes());
         }
         join(&mut self.listener)

@@ -8,7 +8,7 @@ use kvorum_base::crc::crc32c;
 use crate::input::stamp::Stamp;
 use crate::streaming::shell::words;
 
-/// A larger file is not treated as a script. Its size and time stand for its content.
+/// The size limit of a file that is read as a script. A larger file is compared only by size and mtime.
 const SCRIPT_BYTES_MAX: u64 = 8 << 20;
 /// The common suffixes of the environment variables about a map's input file.
 const VARIABLES: [&str; 3] = ["map_input_file", "map_input_start", "map_input_length"];
@@ -32,7 +32,7 @@ pub(crate) fn checksum(path: &Path) -> Option<u32> {
     content(path).map(|content| crc32c(&content))
 }
 
-/// Whether a command, a script that it names, or one that this script names, asks for its input's name.
+/// Returns true if a command, or its scripts two levels deep, mention a variable like `map_input_file`.
 pub(crate) fn needs_file(command: &str) -> bool {
     mentions_variable(command, 2)
 }

@@ -15,7 +15,7 @@ use crate::streaming::{Child, Launch};
 const BATCH_BYTES: usize = 2 << 20;
 /// A command that fails on this many first records, and on an empty input, is taken to fail on any input.
 const HOPELESS_RECORDS: usize = 8;
-/// The time limit of a search that only improves an error message.
+/// The time limit of a search for a bad record that is not to be skipped, only named in the error.
 const NAMING_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A record as the command gets it.
@@ -78,7 +78,7 @@ impl Search {
             Ok(()) | Err(Error::Abandoned) => launch.pulse.beat()?,
             Err(error) => return Err(error),
         }
-        // If the command fails on an empty input too, no record is to blame, unless it parses whole files.
+        // Blame no record if the command fails on empty input too, unless its input is a whole file.
         if search.first_good.is_none() && !launch.exact && !matches!(search.failure(&[]), Ok(None))
         {
             search.culprits.clear();
@@ -91,7 +91,7 @@ impl Search {
         if self.first_good.is_none() {
             let before = self.culprits.len();
             self.halve(std::slice::from_ref(&suspect))?;
-            // A command that cannot even start must not be run for every record that may be skipped.
+            // Stop early if the command fails on any input, instead of running it once for each record.
             if self.culprits.len() == HOPELESS_RECORDS && self.failure(&[])?.is_some() {
                 return Err(Error::Abandoned);
             }
@@ -125,8 +125,8 @@ impl Search {
             let (front, back) = suspects.split_at(suspects.len() / 2);
             return self.halve(front).and_then(|()| self.halve(back));
         };
-        // The cause may be external, such as a full disk or a service that is down: then the command fails
-        // without the record too, or does not fail twice.
+        // Do not blame the record for an external cause, such as a full disk: check that the command succeeds
+        // without the record, and fails with it a second time.
         if self.first_good.is_some() && self.failure(&[])?.is_some() {
             self.culprits.clear();
             return Err(Error::Abandoned);

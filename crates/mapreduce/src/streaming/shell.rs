@@ -106,7 +106,7 @@ pub(super) struct Pipeline<'a> {
     pub(super) start: usize,
     pub(super) writers: Vec<Stage<'a>>,
     pub(super) last: Stage<'a>,
-    /// Whether it follows `if`, `while` or the like.
+    /// True if the pipeline is the condition of an `if`, a `while` or the like.
     pub(super) is_condition: bool,
     pub(super) is_negated: bool,
     /// The two tokens after the pipeline, apart from `;` and line ends.

@@ -28,9 +28,10 @@ pub(super) fn watched(line: &str) -> String {
         return line.to_owned();
     }
     watcher.insertions.sort_by_key(|(at, _)| *at);
-    // Reports go to descriptor 7, since the line may redirect its standard error. The status 141, of SIGPIPE,
-    // is no failure; a test that says "no" gets it too. The lone `echo` checks whether the next stage has
-    // closed the pipe. If it has not, the task fails, so the extra empty line reaches no result.
+    // Define the shell functions by which pipeline stages report failures. They write to descriptor 7, since
+    // the command line may redirect standard error. Status 141 (SIGPIPE) is no failure, and a `test` that is
+    // merely false is given that status too. The lone `echo` checks whether the next stage has closed the
+    // pipe. If it has not, the task fails, so the extra empty line reaches no result.
     let mut text = format!(
         "exec 7>&2; kvorum_say() {{ echo {FAILED}$1 $2 >&7; }}; \
          kvorum_stage() {{ case $1:$2 in 0:*|141:*|1:test) ;; 123:greps) kvorum_say $1 $2;; \
@@ -48,9 +49,9 @@ pub(super) fn watched(line: &str) -> String {
 /// How the command line uses the exit status of the group around a pipeline.
 #[derive(Clone, Copy, Default)]
 struct Around {
-    /// True if the group writes to a pipe, and so reports its status.
+    /// True if the enclosing shell group writes to a pipe, so its exit status is checked as a stage's.
     reported: bool,
-    /// True if `&&` or `||` follows the group.
+    /// True if `&&` or `||` follows the enclosing shell group, such as `( ... )`.
     tested: bool,
     /// True if `|| true` follows the group.
     excused: bool,
@@ -59,14 +60,14 @@ struct Around {
 struct Watcher {
     /// The texts to insert, by offset in the line.
     insertions: Vec<(usize, String)>,
-    /// True if the line reads `$?`, and so would notice a changed status.
+    /// True if the shell command line reads `$?`, so the inserted code must not alter any exit status.
     reads_status: bool,
 }
 
 impl Watcher {
     fn list(&mut self, pipelines: &[Pipeline<'_>], around: Around) {
         for pipeline in pipelines.iter().filter(|pipeline| !pipeline.is_condition) {
-            // Excuse status 1 of the test alone, not of its group: in `test && b`, that of `b` is a failure.
+            // In `{ test && b; } | c`, status 1 from `test` is no failure, but status 1 from `b` is one.
             let marks = around.reported && !self.reads_status && ends_group_as_test(pipeline);
             if marks {
                 self.insertions.push((pipeline.start, " { ".to_owned()));
@@ -94,7 +95,7 @@ impl Watcher {
         }
         self.list(&last.inner, around);
         if is_grep(last) && !around.tested && !self.reads_status {
-            // The wrapped stage runs in a subshell, so an `exec` no longer ends the line: add an `exit`.
+            // Wrapping puts the stage in a subshell, where `exec` would not end the shell, so add `exit`.
             let exit = if last.is_run_by("exec") { "exit; " } else { "" };
             self.wrap(last, "kvorum_no $? 0", exit);
         }
@@ -123,8 +124,8 @@ impl Watcher {
         self.wrap(stage, &format!("kvorum_stage $? {kind} {voice}"), "");
     }
 
-    /// Wraps a stage to pass its status to `judge`. `( STAGE ) || JUDGE` would turn off a `set -e` in the
-    /// stage.
+    /// Wraps a pipeline stage in shell code that passes its exit status to the command `judge`. The simpler
+    /// `( STAGE ) || JUDGE` would turn off a `set -e` in the stage.
     fn wrap(&mut self, stage: &Stage<'_>, judge: &str, then: &str) {
         let open =
             " { ( kvorum_e=+e; case $- in *e*) kvorum_e=-e;; esac; set +e; ( set $kvorum_e; ";
@@ -165,13 +166,13 @@ fn may_end_in_test(group: &Stage<'_>) -> bool {
 pub(super) struct Verdict {
     /// The status of the first stage that has failed for certain.
     failed: Option<i32>,
-    /// The statuses of stages that may have hit a broken pipe. They count as failures unless the next stage
-    /// has closed its input, since the broken pipe may have been a socket.
+    /// The exit statuses of pipeline stages that may have failed on a broken pipe. Each counts as a failure
+    /// unless the next stage has closed its input, since EPIPE may also come from a socket.
     doubts: Vec<i32>,
 }
 
 impl Verdict {
-    /// Records a stage's report: an exit status and a keyword. `said` is the end of standard error so far.
+    /// Records a pipeline stage's failure message, `STATUS KEYWORD`. `said` is the tail of standard error.
     pub(super) fn receive(&mut self, report: &str, said: &[u8]) {
         let (status, word) = report.split_once(' ').unwrap_or((report, ""));
         let status = status.parse().unwrap_or(1);
@@ -183,7 +184,7 @@ impl Verdict {
                     self.doubts.remove(at);
                 }
             }
-            // xargs has one status for a `grep` without a match and one with an error.
+            // xargs exits with 123 both if `grep` finds nothing and if it fails, so check the error text.
             "greps" if !said.lines().any(is_error_of_grep) => {}
             _ if may_be_pipe && !matches!(status, 126 | 127) => self.doubts.push(status),
             _ => self.failed = self.failed.or(Some(status)),

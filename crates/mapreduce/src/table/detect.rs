@@ -23,7 +23,7 @@ pub(super) const FRONT_BYTES: u64 = 256 << 10;
 const ROWS_MAX: usize = 100;
 /// The maximum number of columns, as in a spreadsheet. Making their names unique takes quadratic time.
 const COLUMNS_MAX: usize = 16_384;
-/// The separators to try, in the order in which they win a tie.
+/// The cell separators that are tried on a CSV file. If several fit equally well, the earliest wins.
 const SEPARATORS: [u8; 4] = *b",\t;|";
 
 pub(super) struct Detected {
@@ -33,7 +33,7 @@ pub(super) struct Detected {
     pub(super) names: Vec<String>,
 }
 
-/// One of the first rows that are not empty.
+/// One of the first non-empty rows of a CSV file, which are examined to find its header.
 struct FrontRow {
     line: u64,
     /// The offset after the row.

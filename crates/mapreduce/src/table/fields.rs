@@ -16,7 +16,7 @@ use crate::table::row::Column;
 pub(super) const KEY: &str = "_key";
 /// The column with the key's name without the pattern's fixed prefix: `42` of `user:42` under `user:*`.
 pub(super) const ID: &str = "_id";
-/// The maximum number of field names that are collected. Beyond it, names are data, not columns.
+/// The maximum number of distinct field names that are collected from JSON documents as possible columns.
 pub(super) const NAMES_MAX: usize = 2000;
 
 /// Picks the job's columns out of documents. A field that a document lacks is NULL.

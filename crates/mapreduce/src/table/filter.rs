@@ -123,7 +123,7 @@ impl Condition {
             Operand::Number(number) => match row.number(column) {
                 Ok(Some(found)) => found.cmp(number),
                 Ok(None) => return Ok(false),
-                // A word differs from every number.
+                // For `=` and `!=`, a cell that is no number is simply unequal, and not an error.
                 Err(_) if tests_equality(self.accepted) && readings(cell) == [None, None] => {
                     Greater
                 }
@@ -165,7 +165,8 @@ impl Condition {
         if outcome.is_ok() || !tests_equality(self.accepted) {
             return outcome;
         }
-        // A word differs from every date, and `1/2/2024` is `01/02/2024` in any order.
+        // For `=` and `!=`, a cell that is no date is simply unequal. And an ambiguous date can be compared
+        // if the result is the same whether the day or the month comes first.
         match Timestamp::parse(row.cell(column).text)
             .map(|found| found.equals_in_any_order(operand))
         {

@@ -33,7 +33,8 @@ pub(super) fn is_ascii(text: &[u8]) -> bool {
     }
 }
 
-/// Hashes a key, equally on every machine, since that chooses its reduce. Hostile keys can only cost time.
+/// Hashes a key. The hash value chooses the key's reduce task, so it must be the same on every machine.
+/// Crafted collisions can slow a job down, but not change its result.
 #[inline(always)]
 pub(super) fn hash_of(key: &[u8]) -> u32 {
     const MIXER: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -129,7 +129,7 @@ impl Evidence {
         }
     }
 
-    /// Adds the evidence of a cell that need not be meant as a number.
+    /// Notes if a cell of any column looks like `2,50`, which hints that the file uses decimal commas.
     pub(crate) fn add_hint(&mut self, text: &[u8]) {
         self.comma_anywhere |=
             Number::digits(text, b',').is_some_and(|(_, scale)| !matches!(scale, 0 | 3));

@@ -75,7 +75,7 @@ impl Writer {
             .map_or(Ok(()), |header| out.line(&header))
     }
 
-    /// Writes a row. Its key names its hash, with a `serial` number if several rows may have that key.
+    /// Writes an output row. If rows become Redis hashes, `key` and any `serial` number form the key's name.
     pub(super) fn write(
         &mut self,
         key: &[u8],
@@ -86,7 +86,7 @@ impl Writer {
         self.maybe_write_header(out)?;
         self.line.clear();
         match self.format {
-            // Readers skip an empty line.
+            // Write a lone empty cell as `""`, since CSV readers would skip an empty line.
             OutputFormat::Csv if cells.is_empty() => return out.line(b"\"\""),
             OutputFormat::Csv => return out.line(cells),
             OutputFormat::Json => {}

@@ -221,7 +221,7 @@ impl<'a> Planner<'a> {
         let chunks = self.chunks(inputs)?;
         let take = |chunk: &Chunk| {
             let mut sample = sampler.take(chunk.clone())?;
-            // A join copies all fields, and the last document may have a new one.
+            // A join outputs every field, and any JSON document may add one, so read the whole input.
             if sample.has_documents() && sampler.query.is_join() {
                 sampler.read(&mut sample, Extent::All)?;
             }
@@ -275,7 +275,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Refuses a column that no document has. A rare field may come late, so a wrong name costs a full read.
+/// Fails if no JSON document has this column. Reads on until one has it, so a typo costs a full read.
 fn find_column(sampler: &Sampler<'_>, samples: &mut [Sample], column: usize) -> Result<()> {
     let name = &sampler.wanted[column].name;
     if samples.iter().any(|sample| sample.found[column]) {

@@ -25,7 +25,7 @@ const ROWS: u64 = 1000;
 pub(super) struct Sample {
     pub(super) chunk: Chunk,
     pub(super) layout: Layout,
-    /// All columns of CSV; the fields of the documents that were read.
+    /// The input's column names: all columns of a CSV file, or the fields of the documents read so far.
     pub(super) names: Vec<String>,
     /// For each wanted column, whether the input has it.
     pub(super) found: Vec<bool>,
@@ -40,8 +40,8 @@ impl Sample {
         !matches!(self.layout.syntax, Syntax::Csv(_))
     }
 
-    /// Finds a wrong or doubtful number in the first rows. The user can then correct the command and run it
-    /// again, with no output of a failed job in the way.
+    /// Aggregates an input's first rows as a trial, so that an invalid or ambiguous number is reported before
+    /// the job has created any output.
     pub(super) fn dry_run(
         &self,
         grouping: &Grouping,
@@ -73,9 +73,9 @@ impl Sample {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
     FirstRows,
-    /// Up to the first value of this column.
+    /// Until a row has a value in the column with this index.
     Column(usize),
-    /// Up to the first date of this column that shows the order of day and month.
+    /// Until a date in the column with this index reveals whether the day or the month comes first.
     DateOrder(usize),
     All,
 }
@@ -153,7 +153,7 @@ impl Sampler<'_> {
         sample.layout.notation = self.query.decimal.unwrap_or(match &sample.layout.syntax {
             Syntax::Csv(shape) => tally.evidence.notation(shape.separator == b';'),
             Syntax::Json => tally.evidence.notation(false),
-            // Keys of a cluster are split among tasks at random, so do not guess a decimal mark per task.
+            // Do not guess decimal point or comma for keys: each task's random share could guess differently.
             Syntax::Keys => Notation::Plain,
         });
         if sample.has_documents() {

@@ -8,7 +8,7 @@ use crate::input::rows::Rows;
 use crate::table::notation::readings;
 use crate::table::nulls::is_common_placeholder;
 
-/// Labels that nearly always mean a total in a last row with an empty cell.
+/// The labels that nearly always mark a row of totals, if it is a table's last row and has an empty cell.
 const CLEAR_LABELS: [&str; 8] = [
     "total",
     "totals",
@@ -47,7 +47,7 @@ const LABEL_WORDS: [&str; 25] = [
     "合计",
     "总计",
 ];
-/// Words that may stand beside a label word without making it a name.
+/// The words that may accompany a word like `total` in the label of a row of totals, as in `Grand Total`.
 const QUALIFIERS: [&str; 8] = [
     "grand",
     "sub",
@@ -89,7 +89,7 @@ const SENTENCE_WORDS: usize = 5;
 /// Why a row does not look like data.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extra {
-    /// The last row before any footnotes, with a clear label, numbers and an empty cell.
+    /// Surely a total: the last row except footnotes, with a label like `Total`, numbers and an empty cell.
     ClearTotal,
     /// Probably a total, but it may be the row of a company named Total.
     LikelyTotal,
@@ -101,7 +101,7 @@ pub(super) enum Extra {
 /// A fast pre-check for a total's label: false for nearly every other text, and cheap enough for every row.
 #[inline(always)]
 pub(super) fn may_be_label(text: &[u8]) -> bool {
-    /// For each hash of three bytes, whether a label word begins with them, and whether one ends with them.
+    /// Indexed by a hash value of three bytes: whether a word like `total` begins, or ends, with them.
     static ENDS: [[bool; 2]; 1 << 12] = {
         let (mut ends, mut at) = ([[false; 2]; 1 << 12], 0);
         while at < LABEL_WORDS.len() {

@@ -194,7 +194,7 @@ pub(super) struct Skipped {
     file: Option<BufWriter<File>>,
     count: u64,
     count_max: u64,
-    /// False if records are whole files.
+    /// True if a skipped record's text is saved with its position; false if records are whole files.
     keeps_text: bool,
 }
 
@@ -231,7 +231,7 @@ impl Skipped {
             flat(reason)
         )
         .into_bytes();
-        // The value of a key may have several lines.
+        // Escape line feeds, which a value from the store may contain, to keep one line for each record.
         line.extend(
             place
                 .text

@@ -220,7 +220,7 @@ impl<'a> Fetcher<'a> {
             .truncate(true)
             .open(&path)
             .map_err(what())?;
-        // The open descriptor keeps the bytes, and a crash of this task leaves nothing to clean up.
+        // Unlink the file now, so that a crash leaves nothing behind. It stays usable while it is open.
         std::fs::remove_file(&path).map_err(what())?;
         let file = Arc::new(file);
         self.file = Some(Arc::clone(&file));

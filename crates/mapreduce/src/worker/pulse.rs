@@ -15,7 +15,7 @@ use crate::worker::log::Log;
 pub(crate) struct Pulse {
     units: AtomicU64,
     abandoned: AtomicBool,
-    /// The number of reads from the pipes of commands, which other threads count.
+    /// The number of reads from a shell command's output pipes, which count as progress of the attempt.
     stirs: AtomicU64,
     log: Mutex<Log>,
 }

@@ -275,7 +275,7 @@ fn insist(pulse: Arc<Pulse>, timeout: Duration) {
     }
     std::thread::spawn(move || {
         std::thread::sleep(timeout);
-        // The task holds another reference until it is over.
+        // A second reference to `pulse` means that the task is still running.
         if Arc::strong_count(&pulse) > 1 {
             eprintln!("an abandoned task did not stop, so its worker exits");
             std::process::exit(1);
@@ -328,7 +328,7 @@ fn work(
         let pulse = Arc::new(Pulse::default());
         shared.set_at_work(Some((attempt, Arc::clone(&pulse))));
         if shared.is_over() {
-            // The reader thread has ended, and may not have seen this attempt, so cancel it here.
+            // The coordinator's connection ended before this attempt was registered, so cancel it here.
             pulse.abandon();
         }
         let task = Task {

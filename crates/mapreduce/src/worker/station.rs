@@ -20,12 +20,12 @@ pub(crate) struct Station {
 /// The settings of a worker that keeps its map outputs on its own disk.
 #[derive(Clone, Debug)]
 pub(crate) struct Own {
-    /// The folder of this job on its own disk.
+    /// The job's folder on the worker's own disk.
     pub(crate) folder: PathBuf,
-    /// The address at which the worker serves that folder.
+    /// The address from which other workers fetch the map outputs in `folder`.
     pub(crate) place: String,
     pub(crate) job: JobId,
-    /// The secret with which it authenticates to other workers.
+    /// The secret with which this worker authenticates to other workers.
     pub(crate) secret: Secret,
 }
 
@@ -39,7 +39,7 @@ impl Station {
         }
     }
 
-    /// Keeps only the reduces' output files in the job's folder, and the rest on the worker's own disk.
+    /// Creates file locations with reduce outputs in the job's folder, and other files on the worker's disk.
     pub(crate) fn with(layout: Layout, own: Own) -> Self {
         let sends_results = objects::is_url(layout.output());
         Self {

@@ -68,7 +68,7 @@ impl Task<'_> {
     }
 
     pub(super) fn table_reduce(&self, job: &TableJob) -> Result<Box<dyn Reduce + '_>> {
-        // Use a quarter: merging the map outputs may take half the memory, and a growing table doubles.
+        // Allow a quarter of the memory: merging map outputs may take half, and a hash table doubles to grow.
         let bytes_max = self.job.memory_bytes as usize / 4;
         let scratch = self.station.scratch(self.attempt, "spill");
         Ok(match job.operation {

@@ -39,7 +39,7 @@ impl DateOrder {
 pub(super) struct Timestamp {
     /// For each [`DateOrder`] in which the text is valid: nanoseconds since the year 1, or since midnight.
     readings: [Option<i128>; 3],
-    /// How many of [`DateOrder::ALL`] are customary for dates written this way; 1 if the order is evident.
+    /// How many leading entries of [`DateOrder::ALL`] are plausible for this date; 1 if it is unambiguous.
     customary_orders: usize,
     pub(super) has_date: bool,
     has_short_year: bool,
@@ -92,7 +92,7 @@ fn unanimous<T: PartialEq>(mut items: impl Iterator<Item = T>) -> Option<T> {
 pub(super) struct OrderEvidence {
     /// For each [`DateOrder`], whether a date rules it out.
     excluded: [bool; 3],
-    /// Whether a date depends on the order.
+    /// True if any date seen is written in an ambiguous form, such as `1/2/2024`.
     needs_order: bool,
     has_short_years: bool,
     has_dots: bool,

@@ -67,7 +67,7 @@ const WEEKDAYS: [&str; 14] = [
     "samstag",
     "sonntag",
 ];
-/// Words that add nothing to the numbers around them.
+/// The words that the date parser skips, such as the `th` of `4th` and the `at` before a time.
 const FILLERS: [&str; 13] = [
     "t", "st", "nd", "rd", "th", "er", "at", "of", "de", "uhr", "年", "月", "日",
 ];

@@ -11,13 +11,14 @@ use crate::table::key::hash_of;
 use crate::table::plan::TableJob;
 use crate::table::row::{Row, RowMap};
 
-/// The minimum number of hash buckets. With many more, their write buffers would not stay in the CPU cache.
+/// The minimum number of buckets into which a map task sorts rows by the hash value of their key. Each has a
+/// write buffer, and many more would not fit into the CPU cache.
 const BUCKETS_MIN: u32 = 512;
 const CHUNK_BYTES: usize = 2 << 10;
 /// The size limit of a map task's pre-aggregation table. Beyond it, a cache miss costs more than sending a
 /// row.
 const TABLE_BYTES_MAX: usize = 4 << 20;
-/// If pre-aggregating N rows has merged few of them, the next N times this many rows skip the table.
+/// If the last N rows had few equal keys, the next `N * BYPASS_FACTOR` are emitted without pre-aggregation.
 const BYPASS_FACTOR: usize = 64;
 
 pub(crate) struct GroupMap {
@@ -116,7 +117,7 @@ impl Chunks {
         put_block(chunk, key);
         chunk.extend_from_slice(partials);
         if chunk.len() >= CHUNK_BYTES {
-            // The chunk holds other rows too, so `--skip-bad` must not pass over its failure.
+            // This buffer holds many rows, so `--skip-bad` must not treat a failure here as one bad row.
             out.pair(&bucket.to_be_bytes(), chunk)
                 .map_err(|error| error.at("a group"))?;
             chunk.clear();
@@ -126,11 +127,11 @@ impl Chunks {
     }
 }
 
-/// Sends the values of `--distinct`.
+/// Emits each group's values for `--distinct`, so that the reduce task can count the different ones.
 struct Distinct {
-    /// For each such aggregate: its index, its column, and its pair for the current row.
+    /// For each `--distinct` aggregate: its index, its column, and a buffer for the pair that it emits.
     columns: Vec<(u64, usize, Vec<u8>)>,
-    /// The recently emitted combinations of group and value, which need not be emitted again.
+    /// The recently emitted combinations of group key and cell value, kept to avoid emitting duplicates.
     sent: Groups,
     bytes_max: usize,
 }

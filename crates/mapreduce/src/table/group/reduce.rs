@@ -31,7 +31,7 @@ pub(crate) struct GroupReduce<'a> {
     key_columns: usize,
     groups: Groups,
     bucket: [u8; 4],
-    /// Whether `groups` still holds all groups so far.
+    /// True while no group was spilled or written, so the whole output can still be sorted in memory.
     is_small: bool,
     bytes_max: usize,
     scratch: PathBuf,

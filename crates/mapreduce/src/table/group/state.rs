@@ -14,17 +14,17 @@ use crate::table::dates::Timestamp;
 use crate::table::notation::readings;
 use crate::table::row::{Content, Row};
 
-/// The tag of a missing value. Nothing follows.
+/// The type byte of an encoded missing value. No data follows it.
 const NULL: u8 = 0;
-/// The tag of a number: its scale as a byte, and its digits as an i32.
+/// The type byte of an encoded number: a byte with its decimal places and an i32 with its digits follow.
 const NUMBER_32: u8 = 1;
-/// The tag of a number: its scale as a byte, and its digits as an i64.
+/// The type byte of an encoded number: a byte with its decimal places and an i64 with its digits follow.
 const NUMBER_64: u8 = 2;
-/// The tag of any other number, as text with its length.
+/// The type byte of an encoded number that is too large for an i64: its length and its text follow.
 const NUMBER_TEXT: u8 = 3;
-/// The tag of a text with its length.
+/// The type byte of an encoded text value: its length and its bytes follow.
 const TEXT: u8 = 4;
-/// The tag of a date or time: its length, a sort key of [`SORT_KEY_BYTES`], and the text of its cell.
+/// The type byte of an encoded date or time: a length, [`SORT_KEY_BYTES`] to sort by, and its text follow.
 const TIMESTAMP: u8 = 5;
 const SORT_KEY_BYTES: usize = size_of::<i128>();
 
@@ -64,7 +64,7 @@ impl Aggregate {
         match function {
             Function::Rows => out.push(1),
             Function::Count => out.push(u8::from(!row.cell(column).text.is_empty())),
-            // Only the reduce can tell whether a value is new.
+            // Write a count of 0: distinct values are emitted separately, and counted by the reduce task.
             Function::Distinct => out.push(0),
             Function::Min | Function::Max if is_text(row, column) => put_text(row, column, out)?,
             Function::Sum | Function::Average | Function::Min | Function::Max => {
@@ -136,7 +136,7 @@ fn put_number(number: &Number, out: &mut Vec<u8>) {
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Value {
     Number(Number),
-    /// A sort key, and the text of the cell.
+    /// A date or time: bytes that sort chronologically, followed by the original text of the cell.
     Timestamp(Vec<u8>),
     Text(Vec<u8>),
     #[default]
