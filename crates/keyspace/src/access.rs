@@ -151,7 +151,7 @@ impl KeyAccess {
         entry.is_expired_at(self.expiry_clock())
     }
 
-    /// Returns the logical size of a key and its value, or `None` if the key is absent or expired.
+    /// Returns the bytes that a live key and its value count against the shard's memory limit.
     #[must_use]
     pub fn bytes_of(&self, key: &[u8]) -> Option<u64> {
         let entry = self.entry(self.locate(key))?;
@@ -328,7 +328,7 @@ impl KeyAccess {
         self.effects.note_besides(event, name);
     }
 
-    /// Records that a consumer has just polled a stream.
+    /// Records that a consumer's XREADGROUP has just checked for new entries, outside the Raft log.
     pub fn note_poll(&self, stream: &[u8], group: u64, consumer: &Consumer) {
         let poller = (self.locate(stream).position, group, consumer.number);
         (self.polls.borrow_mut()).note(poller, self.reading_clock().get());

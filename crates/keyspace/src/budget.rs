@@ -15,9 +15,9 @@ use crate::limits::{ELEMENT_UNITS, LOOKUP_UNITS, STRING_BYTES_PER_UNIT};
 /// Counts the work that commands have done so far, in units of about a nanosecond.
 #[derive(Default, Debug)]
 pub struct Meter {
-    /// The deterministic work, which is the same on every replica.
+    /// The work that every replica counts alike, in units of about a nanosecond.
     certain: Cell<u64>,
-    /// The work that only this replica had to do.
+    /// The work that only this replica had to do, such as copying a string that its snapshot shares.
     own: Cell<u64>,
 }
 

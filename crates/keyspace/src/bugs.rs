@@ -37,7 +37,7 @@ kvorum_base::bugs! {
     LOCK_STAYS_BEHIND = "lock-stays-behind",
     /// A range split or join moves keys to another slot, but not the replies stored for their retries.
     WALK_LEAVES_REPLIES = "walk-leaves-replies",
-    /// A range split or join loses the versions at which keys were removed.
+    /// A range split or join forgets when keys were last removed, which WATCH of an absent key relies on.
     WALK_LEAVES_REMOVALS = "walk-leaves-removals",
     /// A new range takes a slot that its shard does not serve.
     RANGE_IN_FOREIGN_SLOT = "range-in-foreign-slot",

@@ -310,7 +310,7 @@ impl<'a> CollectionRef<'a> {
         (splices(Row::EMPTY, self.row()), false)
     }
 
-    /// Returns true if the untrusted elements `fresh` are valid, and in order, in place of the removed ones.
+    /// Returns true if the collection stays valid when the untrusted `fresh` replaces `removed` elements.
     pub fn fits(self, locator: &Locator, index: u64, removed: u64, fresh: &[u8]) -> bool {
         let len = self.len();
         let Some(end) = index.checked_add(removed).filter(|end| *end <= len) else {
@@ -375,8 +375,8 @@ impl fmt::Debug for CollectionRef<'_> {
     }
 }
 
-/// Reorders splices so that all removals precede all additions. A member whose score changes, or that is
-/// removed from an unsorted collection and added again, changes its index, and must never be at both indexes.
+/// Reorders a collection's edits so that all removals precede all additions. A member whose score changes, or
+/// that is removed from an unsorted collection and added again, moves, and must never be at both indexes.
 fn removals_first(splices: &VecDeque<Splice>) -> VecDeque<Splice> {
     let mut passed = 0;
     let removals = splices.iter().map(|splice| {

@@ -18,7 +18,7 @@ use crate::position::Position;
 pub struct Compaction {
     /// The position of the next key; `None` at the end.
     pub(crate) next: Option<Position>,
-    /// How many elements of that key's collection and its index are done.
+    /// How many elements of the collection at the key `next`, and of its index, are already defragmented.
     pub(crate) elements_done: u64,
     /// The work done in the current slice of the defragmentation.
     step_units: u64,

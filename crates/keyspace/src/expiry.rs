@@ -92,7 +92,7 @@ impl Clock {
 /// The expiry times of the unlocked keys in this shard's own slots. It is derived, so snapshots omit it.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct ExpiryIndex {
-    /// The times at which keys expire: [`Due::end`].
+    /// The time at which each key expires: by its own TTL, or with the last of its hash fields.
     at: Moments,
     /// For each hash with field TTLs, the time at which its first field expires.
     fields: Moments,

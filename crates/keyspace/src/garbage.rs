@@ -19,7 +19,7 @@ pub(crate) struct Garbage {
     batches: Vec<Batch>,
     /// The sorted keys of dropped ranges.
     names: Vec<btree_set::IntoIter<Box<[u8]>>>,
-    /// The number of batches of garbage that have become due so far: one per fixed amount of work.
+    /// How many steps of freeing garbage have become due so far: one per fixed amount of commands' work.
     steps_paid: u64,
 }
 
@@ -87,7 +87,7 @@ impl Garbage {
         }
     }
 
-    /// Frees up to `buckets` buckets, and some nodes of large collections.
+    /// Frees a bounded part of the garbage: `buckets` groups of keys, and some nodes of large collections.
     pub(crate) fn free(&mut self, buckets: usize) {
         (self.names).pop_if(|names| names.nth(buckets * BUCKET_ITEMS_MAX).is_none());
         self.batches.pop_if(|batch| !batch.free(buckets));
@@ -95,7 +95,7 @@ impl Garbage {
 }
 
 impl Batch {
-    /// Frees a part of the batch. Returns false once nothing is left.
+    /// Frees up to `buckets` groups of removed keys, and some tree nodes. Returns false once nothing is left.
     fn free(&mut self, buckets: usize) -> bool {
         let mut steps = tree::free(&mut self.nodes, GARBAGE_NODES_AT_ONCE);
         let mut left = buckets;
@@ -110,7 +110,7 @@ impl Batch {
                     for entry in Bucket::into_values(bucket) {
                         entry.into_garbage(&mut self.nodes);
                     }
-                    // A dropped snapshot owns a tree node or two in nearly every bucket written after it.
+                    // Free the collections' nodes right away: in a dropped snapshot most buckets add a few.
                     steps = tree::free(&mut self.nodes, steps);
                 }
             }

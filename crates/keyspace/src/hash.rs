@@ -20,9 +20,9 @@ const KEYS: [u64; 4] = [
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Weight {
     pub(crate) hash: u64,
-    /// The logical size.
+    /// The size that counts against the memory limit. It is the same on every replica.
     pub(crate) bytes: u64,
-    /// The bytes that packing saves in memory, compared with the logical size. Replicas may differ in this.
+    /// How much less memory than `bytes` the value takes in its compact form. Replicas may differ in this.
     pub(crate) saved_bytes: u64,
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn blocks(data: &[u8], numbers_of: Range<usize>) -> u64 {
         .fold(0, u64::wrapping_add)
 }
 
-/// Returns the summand of one block in the hash of a [`value`].
+/// Returns what the block at index `number`, with this hash, adds to the hash of a long [`value`].
 pub(crate) fn share_of_block(number: usize, hash: u64) -> u64 {
     if number == 0 {
         hash

@@ -122,7 +122,7 @@ impl KeysAt {
         }
     }
 
-    /// Looks up a key, even one that is expired or in a slot that is not served.
+    /// Looks up a stored key, even if it has expired or its slot is not owned by this shard.
     pub fn get(&self, name: &[u8]) -> Option<StoredKey<'_>> {
         let slot = self
             .ranges

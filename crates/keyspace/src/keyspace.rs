@@ -116,7 +116,7 @@ impl<D> Keyspace<D> {
         &self.derived
     }
 
-    /// Returns the slots whose keys commands see and change.
+    /// Returns the slots that this shard serves: it owns them, and runs commands on their keys.
     pub fn served(&self) -> &Arc<SlotSet> {
         self.table().served()
     }

@@ -97,10 +97,10 @@ pub const FENCE_NAME_BYTES_MAX: usize = 128;
 /// change and each slot move. A change beyond the limit is refused with an error reply.
 pub const CATALOG_BYTES_MAX: usize = 2 << 20;
 
-/// One bucket of garbage is freed each time this many keys are added. Most buckets hold more keys.
+/// Each time this many keys are added, one bucket of removed keys (usually more than this) is freed.
 pub(crate) const KEYS_PER_FREED_BUCKET: u64 = 32;
 
-/// The buckets of garbage that one step frees: a fraction of a millisecond.
+/// How many buckets (up to 256 removed keys each) one step of cleanup frees: a fraction of a millisecond.
 pub(crate) const GARBAGE_BUCKETS_AT_ONCE: usize = 16;
 
 /// The inner nodes of large collections that one step frees, each with up to 64 leaves.
@@ -128,22 +128,22 @@ pub(crate) const SPLICE_REMOVED_MAX: u64 = 1024;
 /// The reply size that is stored for retries even when memory is full, so that deletes still get replies.
 pub(crate) const SHORT_REPLY_BYTES: u64 = 1024;
 
-/// The work of a command without keys, in units: it reads the counters of up to 16384 slots.
+/// The estimated nanoseconds for a command without keys, which reads the counters of up to 16384 slots.
 pub const KEYLESS_UNITS: u64 = 10_000;
 
-/// The bytes of a string that one unit of work copies and hashes.
+/// How many bytes of a string are copied and hashed in one unit of work, which is about a nanosecond.
 pub(crate) const STRING_BYTES_PER_UNIT: u64 = 4;
 
-/// The work to visit one element during an iteration, in units.
+/// The estimated nanoseconds to visit one element during an iteration.
 pub const ELEMENT_UNITS: u64 = 20;
 
-/// The work to skip one element in a linear search, in units.
+/// The estimated nanoseconds to skip one element in a linear search.
 pub const PASSED_UNITS: u64 = 3;
 
-/// The work to find or to sort an element, in units.
+/// The estimated nanoseconds to find or to sort an element.
 pub const LOOKUP_UNITS: u64 = 200;
 
-/// The work of one change of a collection, and of each element in the second tree of a sorted set, in units.
+/// The estimated nanoseconds for one edit of a collection, or to index one member of a sorted set.
 pub(crate) const SPLICE_UNITS: u64 = 400;
 
 /// The work to copy a bucket of keys that a snapshot shares, in units of about a nanosecond.
@@ -192,8 +192,8 @@ pub(crate) const EVENT_COPIES: u64 = 4;
 /// The memory of the counters of all slots, which undo saves at each flush.
 pub(crate) const SAVED_SLOTS_BYTES: usize = SLOT_COUNT as usize * 64;
 
-/// The assumed number of requests that grow a shard's borrowed keys concurrently. One that uses less than its
-/// share of the free memory need not add up what the others have used.
+/// The assumed number of concurrent requests that write to keys borrowed from one shard. A request that adds
+/// less than that shard's free memory divided by this skips summing up what the other requests have added.
 pub(crate) const LOANS_AT_ONCE: u64 = 8192;
 
 const _: () = assert!(SLOT_COUNT.is_power_of_two());
@@ -208,10 +208,11 @@ pub const SESSION_COUNT_BITS: u32 = 40;
 /// transaction that WATCHes an absent key in the same partition.
 pub(crate) const REMOVAL_PARTS: usize = 256;
 
-/// Units of work that count as a millisecond.
+/// Work is estimated in units of about a nanosecond; this many count as a millisecond.
 pub const UNITS_PER_MS: u64 = 1_000_000;
 
-/// The work limit for commands run for another shard's transaction. Beyond it the value is sent there.
+/// The work limit for the commands that a shard runs on its keys for another shard's transaction. Beyond it
+/// the shard sends the values instead, and the other shard runs the commands.
 pub(crate) const TRIAL_UNITS_MAX: u64 = 200 * UNITS_PER_MS;
 
 /// How long a request that is rerun to reach other shards' keys keeps its first timestamp, in milliseconds.
@@ -226,7 +227,8 @@ pub(crate) const MISSES_MIN: u64 = 1024;
 /// are sent instead. After that it tries no further keys, since its event loop is blocked meanwhile.
 pub(crate) const TRIAL_STOPS_MAX: u32 = 2;
 
-/// Each command with a real reply raises [`MISSES_MIN`] by this much, so a long loop needs few round trips.
+/// Each real reply from another shard lets a script run this many more commands on guessed replies than
+/// [`MISSES_MIN`], so that a long loop needs few round trips.
 pub(crate) const MISSES_PER_MATCH: u64 = 16;
 
 /// The work limit for a batch of pipelined commands. Beyond it the commands run one by one.
@@ -272,13 +274,13 @@ pub(crate) fn allocation_size(bytes: usize) -> usize {
 /// more.
 pub const RETAINED_SECONDS_MAX: u64 = 86_400;
 
-/// The most requests that a stream remembers of one producer, as in Redis. XCFGSET refuses more.
+/// The most idempotent XADDs that a stream remembers per producer, as in Redis. XCFGSET refuses more.
 pub const RETAINED_REQUESTS_MAX: u64 = 10_000;
 
-/// The idle producers that one XADD removes. It adds at most one, so they cannot pile up.
+/// The most idle producers of idempotent XADDs that one XADD forgets. It adds at most one, so none pile up.
 pub(crate) const PRODUCERS_FORGOTTEN_AT_ONCE: usize = 16;
 
-/// The most producers whose expired requests XINFO subtracts from its count. Each costs two searches.
+/// The most producers whose expired idempotent XADDs XINFO leaves out of its count. Each costs two searches.
 pub(crate) const PRODUCERS_INSPECTED_MAX: usize = 1000;
 
 /// The cells in a replica's hash table of the log index of each key's last write: 384 KiB. If a thousand keys

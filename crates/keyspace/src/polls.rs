@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use crate::limits::POLLS_MAX;
 use crate::position::Position;
 
-/// The position of a stream, and the numbers of a group and of its consumer.
+/// Identifies a stream consumer: the position (slot and hash) of the key, the group and consumer numbers.
 type Poller = (Position, u64, u64);
 
-/// When each stream consumer last read nothing, in two generations. A full newer one replaces the older.
+/// The time of each stream consumer's last XREADGROUP that found nothing. To bound the memory, `newer`
+/// replaces `older` when it is full.
 #[derive(Default, Debug)]
 pub(crate) struct Polls {
     newer: BTreeMap<Poller, u64>,

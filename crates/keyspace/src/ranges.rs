@@ -60,21 +60,21 @@ pub struct Range {
 
 /// Which databases are sharded by key range, and the range in each slot that this shard stores.
 ///
-/// Invariant: the ranges of served slots do not overlap. Those of migrating, unserved slots may overlap any.
+/// Invariant: the ranges of the slots that this shard owns do not overlap. Those of migrating slots may.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct RangeTable {
     ordered: u16,
     by_slot: BTreeMap<Slot, Range>,
 }
 
-/// The ranges of the served slots, sorted by key. Derived.
+/// The key ranges of the slots that this shard owns, sorted by key. Derived from [`RangeTable`].
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 struct ServedRanges {
     in_order: Vec<(Bounds, Slot)>,
     stray: Slot,
 }
 
-/// The replicated table of ranges, with its indexes.
+/// The replicated table of a shard's key ranges, with indexes that find a key's range and a range's keys.
 #[derive(Clone, Default, Debug)]
 pub struct Ranges {
     table: Arc<RangeTable>,
@@ -134,7 +134,7 @@ impl RangeTable {
         ranges.map(|(slot, range)| (*slot, range))
     }
 
-    /// Encodes the set of ordered databases, and the ranges that `is_wanted` accepts.
+    /// Encodes which databases are sharded by key range, and the ranges that `is_wanted` accepts.
     pub(crate) fn encode(&self, is_wanted: impl Fn(Slot, &Range) -> bool) -> Vec<u8> {
         let mut out = Vec::new();
         put_varint(&mut out, self.ordered.into());
@@ -206,7 +206,7 @@ impl Ranges {
         &self.table
     }
 
-    /// Returns the ordered databases, as bits.
+    /// Returns a bit mask of the databases that are sharded by key range instead of by hash.
     #[inline]
     pub fn ordered(&self) -> u16 {
         self.table.ordered
@@ -217,7 +217,7 @@ impl Ranges {
         is_among(self.table.ordered, database)
     }
 
-    /// Returns true if a key's slot is the hash of its name, that is, if its database is not ordered.
+    /// Returns true if a key's slot is the hash of its name, that is, its database is not sharded by range.
     #[inline]
     pub(crate) fn is_hashed(&self, name: &[u8]) -> bool {
         self.table.ordered == 0 || !is_among(self.table.ordered, database_of(name))
@@ -232,7 +232,7 @@ impl Ranges {
         found.map_or(self.served.stray, |(_, slot)| slot)
     }
 
-    /// Returns the bounds and slot of the served range that contains `position`.
+    /// Returns the bounds and slot of the key range that contains `position`, if this shard owns it.
     #[inline]
     pub fn at(&self, position: KeyPosition<'_>) -> Option<(&Bounds, Slot)> {
         let ranges = &self.served.in_order;
@@ -271,15 +271,16 @@ impl Ranges {
         Some(seams.chain(closings).fold(0, u64::wrapping_add))
     }
 
-    /// Returns true if the key may be stored in `slot`. A key that had expired when its database became
-    /// ordered may still be in its hash slot.
+    /// Returns true if the key may be stored in `slot`. A key that had expired when its database switched to
+    /// key ranges may still be in its hash slot.
     pub(crate) fn may_lie_in(&self, slot: Slot, name: &[u8]) -> bool {
         let range = self.table.by_slot.get(&slot);
         range.is_some_and(|range| range.bounds.has(KeyPosition::of_name(name)))
             || slot_of(name) == slot
     }
 
-    /// Returns the version of the last removal in the key's hash partition, if the key is in a served range.
+    /// Returns the version that the key has if it is absent, provided that it lies in a key range of this
+    /// shard. The range keeps the version of the last removal for each partition of the keys' hashes.
     #[inline]
     pub(crate) fn last_removal(&self, at: Located<'_>, served: &SlotSet) -> Option<u64> {
         let range = self.table.by_slot.get(&at.slot())?;
@@ -292,7 +293,7 @@ impl Ranges {
         removals[at.position.0 as usize % REMOVAL_PARTS] = version;
     }
 
-    /// Records that all keys of a served slot were removed at this version.
+    /// Records that all keys of a slot's key range were removed, at this version of the slot.
     pub(crate) fn clear_slot(&mut self, slot: Slot, version: u64, garbage: &mut Garbage) {
         if let Some(sorted) = self.sorted.get_mut(&slot) {
             sorted.clear(garbage);
@@ -305,7 +306,7 @@ impl Ranges {
         range.expect("a slot with a range")
     }
 
-    /// Returns the slot of a key that arrives in a move of `slots`.
+    /// Returns which slot a key belongs to, when it arrives with the migration of `slots` to this shard.
     pub(crate) fn slot_among(&self, slots: &SlotSet, name: &[u8]) -> Slot {
         let ranges = (!self.is_hashed(name)).then(|| self.table.of(slots));
         let has_it = |(_, range): &(Slot, &Range)| range.bounds.has(KeyPosition::of_name(name));
@@ -313,8 +314,8 @@ impl Ranges {
         found.map_or_else(|| slot_of(name), |(slot, _)| slot)
     }
 
-    /// Returns the served slots without a range, beginning at a random one. Ranges are scattered, so that a
-    /// new shard gets its share of them with its share of the slots.
+    /// Returns this shard's slots that hold no key range, beginning at a random one. Ranges are scattered
+    /// over the slots, so that a new shard gets its share of them with its share of the slots.
     pub(crate) fn free_slots(&self, random: u64, served: &SlotSet) -> impl Iterator<Item = Slot> {
         let first = random as u16 % SLOT_COUNT;
         let slots = (first..SLOT_COUNT).chain(0..first).map(Slot);
@@ -336,7 +337,8 @@ impl Ranges {
         }
     }
 
-    /// Updates the served ranges, and the slot that stands for other shards' keys, after `slot` came or left.
+    /// Updates the list of this shard's key ranges after it has gained or lost `slot`, and also the
+    /// placeholder slot to which it maps the keys of other shards' ranges.
     pub(crate) fn set_served(&mut self, slot: Slot, served: &SlotSet) {
         let stray = self.served.stray;
         let moves_stray = self.table.ordered != 0 && (slot <= stray || served.contains(stray));
@@ -345,8 +347,8 @@ impl Ranges {
         }
     }
 
-    /// Adds the ranges of a snapshot or a move. Returns false, and changes nothing, if the bytes are
-    /// malformed or a slot does not fit.
+    /// Adds the key ranges from a snapshot or a slot migration. Returns false, and changes nothing, if the
+    /// bytes are malformed, the ranges overlap, or `fits` refuses one of their slots.
     pub(crate) fn load(
         &mut self,
         bytes: &[u8],

@@ -14,16 +14,16 @@ use kvorum_base::{Prng, Slot, UnixMillis};
 use crate::loans::Fixed;
 use crate::table::Table;
 
-/// The counters that make successive draws differ.
+/// The counters that are mixed into the seed, so that successive commands get different random numbers.
 #[derive(Default, Debug)]
 pub(crate) struct Rng {
-    /// Draws by reads in the log since the entry began.
+    /// Counts the random draws of the reads in the log entry that is being applied.
     logged: u64,
-    /// Draws by reads outside the log.
+    /// Counts the random draws of reads that bypass the Raft log.
     asked: Cell<u64>,
     is_logged: bool,
     fixed: Cell<Option<Fixed>>,
-    /// Set while a read runs that must draw the same when it is repeated.
+    /// The seed of the running read, if it must get the same random numbers when it is repeated.
     pub(crate) seed_of_read: Cell<Option<u64>>,
 }
 
@@ -33,12 +33,12 @@ impl Rng {
         self.fixed.set(fixed);
     }
 
-    /// Advances the counter before a request that may use other shards' keys, so that its draws differ.
+    /// Changes the random numbers for the next request, which may use other shards' keys.
     pub(crate) fn next_step(&mut self) {
         self.logged += 1;
     }
 
-    /// Returns the number of logged draws in this entry.
+    /// Returns the counter of random draws within the log entry that is being applied.
     pub(crate) fn position(&self) -> u64 {
         self.logged
     }
@@ -60,7 +60,7 @@ impl Rng {
         self.fixed.get()
     }
 
-    /// Returns the counter that distinguishes a read's draw from others at the same version and clock.
+    /// Returns a counter for a read's random seed, so that two reads of unchanged data get different numbers.
     pub(crate) fn next_of_read(&self) -> u64 {
         if self.is_logged {
             return self.logged;

@@ -28,9 +28,9 @@ const CLOCK_LAG_MS_MAX: u64 = SESSION_LIFE_MS_MAX;
 pub enum NotRun {
     /// The command ran before, with this reply.
     Answered(Bytes),
-    /// Another command ran under this number.
+    /// A different command has already run under this sequence number of the session.
     OtherCommand,
-    /// The number is below the session's window.
+    /// The sequence number is so far below the session's newest that its reply is no longer stored.
     Forgotten,
     /// The session has expired.
     Expired,
@@ -81,7 +81,7 @@ impl Sessions {
         }
     }
 
-    /// Returns a copy of the counts without the rows.
+    /// Returns a copy that reports the same number and size of session records, but holds none.
     pub(crate) fn count_only(&self) -> Self {
         Self {
             rows: self.rows.count_only(),
@@ -90,8 +90,8 @@ impl Sessions {
         }
     }
 
-    /// Returns the next id and the open sessions: the replicated state beside the rows. The pattern names
-    /// every field, so that a new one cannot be left out of snapshots by accident.
+    /// Returns the next session id and the open sessions, which snapshots carry besides the stored replies.
+    /// The pattern names every field, so that a new one cannot be left out of snapshots by accident.
     pub(crate) fn meta(&self) -> (SessionId, &BTreeMap<UnixMillis, u64>) {
         let Self {
             next_id,
@@ -252,7 +252,7 @@ impl Sessions {
         true
     }
 
-    /// Removes up to `limit` rows that expired before `clock`, and returns their number.
+    /// Removes up to `limit` records of sessions that expired before `clock`, and returns their number.
     pub(crate) fn expire(&mut self, clock: UnixMillis, limit: usize, slots: &mut Slots) -> usize {
         let mut removed = 0;
         while removed < limit
@@ -266,7 +266,7 @@ impl Sessions {
         removed
     }
 
-    /// Adds a slot's rows to the expiry index, or removes them: only the rows of served slots expire.
+    /// Starts or stops expiring a slot's session records, when this shard gains or loses the slot.
     pub(crate) fn set_served(&mut self, slot: Slot, is_served: bool) {
         for item in self.rows.in_slot(slot) {
             let end = (item.value.end, item.position, item.value.session);
@@ -277,7 +277,7 @@ impl Sessions {
         }
     }
 
-    /// Drops the stored replies of a slot that is not served here. The caller resets the slot's counters.
+    /// Drops the replies stored for retries in a slot that this shard does not own; not the slot's counters.
     pub(crate) fn drop_slot(&mut self, slot: Slot, state: &SlotState) {
         self.bytes -= state.row_bytes;
         drop(self.rows.take_slot(slot));
@@ -291,7 +291,7 @@ impl Sessions {
         drop(self.rows.take_replaced());
     }
 
-    /// Verifies the invariants, and adds all rows to the sums in `recounted`.
+    /// Verifies the invariants, and adds each session record to its slot's totals in `recounted`.
     pub(crate) fn check(&self, served: &SlotSet, recounted: &mut Slots) {
         self.rows.check();
         let (mut bytes, mut ends) = (0, BTreeSet::new());

@@ -34,7 +34,7 @@ pub struct Point {
 #[derive(Default, Debug)]
 pub(crate) struct Stamps {
     applied: Point,
-    /// The entry that is being applied, or else the last one.
+    /// The index of the log entry that is being applied, or else of the one applied last.
     current: Index,
     table: OnceCell<Cells>,
 }

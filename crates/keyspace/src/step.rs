@@ -57,7 +57,7 @@ impl From<Reach> for Terms {
 pub enum Reach {
     /// The keys of the shard that runs the request, as for a cluster client.
     Shard,
-    /// The keys of all shards.
+    /// The request may use the keys of all shards.
     Cluster,
 }
 
@@ -72,7 +72,7 @@ pub enum TakenBack {
     TooLarge,
     /// The request could not run to its end, and must not stay half done.
     Abandoned,
-    /// The step has exceeded a limit.
+    /// The request has exceeded a limit on its work, memory or reply size.
     Limit(Limit),
     /// The request is too long for the event loop, and has left no trace. It must run again on another
     /// thread.
@@ -122,7 +122,8 @@ impl Step {
         }
     }
 
-    /// As [`Self::end_read`], then keeps the changes to borrowed keys, if their shards have the memory.
+    /// Ends a request. If its result is valid ([`Self::end_read`]), keeps its writes to keys borrowed from
+    /// other shards, provided that those shards have the memory.
     pub(crate) fn end(
         &mut self,
         stop: Option<TakenBack>,
@@ -211,7 +212,7 @@ impl Step {
         }
     }
 
-    /// Records a missing key, so that the request will be rolled back.
+    /// Records that a key is locked or in another shard, so that the request will be rolled back.
     fn want(&self, name: &[u8], needs_value: bool, table: &Table, guard: &Guard) {
         if guard.is_on() && self.wants.borrow().keys.is_empty() {
             match self.finds_all.get() {

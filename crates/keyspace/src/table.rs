@@ -83,7 +83,7 @@ impl Table {
         }
     }
 
-    /// Returns a copy of the counts, slots and ranges. It shares the keys if it `shows_keys`.
+    /// Returns a read-only copy of the key counts, slots and key ranges; with `shows_keys`, also of the keys.
     pub(crate) fn for_summary(&self, shows_keys: bool) -> Self {
         let summary = Self {
             locator: self.locator.clone(),
@@ -204,8 +204,8 @@ impl Table {
             .find_guessed(at.position, guess, |entry| entry.compare(at.key))
     }
 
-    /// Returns the version of the last removal from the key's slot, or from its hash partition of a key
-    /// range.
+    /// Returns the version that the key has if it is absent: that of the last removal from its slot or, in a
+    /// key range, from the keys in the same partition of hashes.
     pub(crate) fn last_removal(&self, at: Located<'_>) -> u64 {
         let in_range = self.ranges.last_removal(at, &self.served);
         in_range.unwrap_or_else(|| self.slots.get(at.slot()).last_removal)
@@ -225,7 +225,7 @@ impl Table {
         self.counts.bytes() + self.sessions.bytes()
     }
 
-    /// Returns the bytes that packed collections save, compared with their logical size.
+    /// Returns how much less memory collections take in their compact form than their counted size.
     #[inline]
     pub(crate) fn saved_bytes(&self) -> u64 {
         self.counts.saved_bytes()

@@ -18,7 +18,7 @@ use crate::value::ValueRef;
 pub(crate) struct UndoLog {
     is_on: bool,
     records: Vec<Record>,
-    /// The keys that are saved whole.
+    /// The keys whose whole old entry is already in the undo log, so that further writes save nothing.
     saved: indexmap::IndexSet<Name>,
 }
 

@@ -35,9 +35,9 @@ pub enum Text<'a> {
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fresh<'a> {
-    /// A string that is still to be copied.
+    /// Borrowed bytes, which are copied when they are stored under a key.
     Text(&'a [u8]),
-    /// A value to be shared.
+    /// An existing value, which the key shares by reference count if it is large.
     Value(&'a Value),
 }
 

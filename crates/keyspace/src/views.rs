@@ -29,13 +29,13 @@ use crate::storage::{Difference, Directory, Entry, Side, StoredKey};
 /// The replicated metadata of a pinned view: a named snapshot that every replica keeps until it expires.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PinnedItem {
-    /// The name, which clients never use twice.
+    /// The snapshot's name, which clients never use twice.
     pub name: Bytes,
     /// The timestamp of the log entry that took the snapshot. Keys that had expired by then are not in it.
     pub taken: UnixMillis,
     /// The snapshot is dropped once a log entry has a later timestamp than this.
     pub end: UnixMillis,
-    /// The view's slots, all of which were served here.
+    /// The slots that the snapshot covers. This shard owned all of them when it took the snapshot.
     pub slots: Arc<SlotSet>,
 }
 
@@ -92,12 +92,12 @@ pub struct PinnedKeys<'a> {
     pub(crate) keys: &'a Directory<Entry>,
     /// The cluster-wide metadata (settings, users and so on) when the snapshot was taken.
     pub catalog: &'a Arc<Catalog>,
-    /// The databases that were ordered at that time, as bits.
+    /// A bit mask of the databases that were sharded by key range when the snapshot was taken.
     pub ordered: u16,
 }
 
 impl<'a> PinnedKeys<'a> {
-    /// Returns the number of keys, including expired ones and those in slots that were not served.
+    /// Returns the snapshot's number of keys, even expired ones and those in slots of other shards.
     pub fn stored_len(self) -> u64 {
         self.keys.len()
     }

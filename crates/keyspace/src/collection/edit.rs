@@ -18,16 +18,16 @@ use crate::position::Locator;
 /// The number of new elements that are unpacked at a time: one splice may insert millions.
 const ELEMENTS_AT_ONCE: usize = 4096;
 
-/// Removing more than `1 / REBUILD_PART` of a sorted set at once rebuilds its index: inserting a member takes
-/// about as long as removing one.
+/// Removing more than `1 / REBUILD_PART` of a sorted set at once rebuilds its member-to-score index, since
+/// inserting the remaining members is then quicker than removing the others.
 const REBUILD_PART: u64 = 2;
 
 /// The expiry that a key or a hash field has after a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Lifetime {
-    /// Never expires.
+    /// The key or field never expires.
     Endless,
-    /// Expires at this time.
+    /// The key or field expires at this time.
     Until(UnixMillis),
     /// Keeps the previous expiry time, like KEEPTTL.
     AsBefore,
@@ -136,7 +136,7 @@ impl<'a> Edit<'a> {
         self.splice_elements(index, removed, &[block], encoded_bytes);
     }
 
-    /// As [`Self::splice`], with elements whose encoded size is known.
+    /// Replaces `removed` elements at `index` with `fresh`, whose encoded size is `bytes`.
     pub(super) fn splice_elements(
         &mut self,
         index: u64,
@@ -240,7 +240,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Removes the elements at these descending indexes. Adjacent elements share one splice.
+    /// Removes the elements at these descending indexes. Each run of adjacent indexes is removed in one edit.
     pub fn take_indexes(&mut self, falling: impl Iterator<Item = u64>) {
         let (mut first, mut count) = (0, 0);
         for index in falling {

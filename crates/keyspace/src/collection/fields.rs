@@ -106,7 +106,7 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// Returns the work that [`Fields::numbered`] needs to skip expired fields.
+    /// Estimates the nanoseconds that [`Fields::numbered`] needs to skip a hash's expired fields.
     pub fn numbering_units(self) -> u64 {
         (self.expired_len() * LOOKUP_UNITS).min(self.hash.len() * ELEMENT_UNITS)
     }

@@ -78,7 +78,7 @@ impl CollectionRef<'_> {
         if row.form().has_hashes() {
             return row.search(Rank::Hash(hash), member);
         }
-        // Before `Rule::MembersInOrder`, a small collection is sorted by hashes that it does not store.
+        // Old feature levels sort small collections by hash values without storing them, so compute each.
         let (mut low, mut high) = (0u64, row.len());
         while let Some(middle) = row.get(low.midpoint(high)).filter(|_| low < high) {
             match (middle.hash(locator), &*middle.member()).cmp(&(hash, member)) {

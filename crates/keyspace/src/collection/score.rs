@@ -50,7 +50,7 @@ pub(super) fn word(rank: u64, bytes: &mut [u8; SCORE_BYTES]) -> Word<'_> {
     }
 }
 
-/// Decodes a rank that [`word`] has stored.
+/// Decodes a score that [`word`] has stored, into its order-preserving integer form: see [`rank`].
 #[inline]
 pub(super) fn rank_in(word: Word<'_>) -> u64 {
     match word {

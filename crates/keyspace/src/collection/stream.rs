@@ -94,7 +94,7 @@ pub struct Entry<'a> {
 pub struct Group {
     /// The number that replaces the group's name in the elements that refer to the group.
     pub number: u64,
-    /// The last delivered id.
+    /// The id of the last entry that was delivered to the consumer group.
     pub last: Id,
     /// The number of entries ever added up to `last`, if known.
     pub read: Option<u64>,
@@ -113,11 +113,11 @@ pub struct Consumer {
 /// An entry that was delivered to a consumer and not acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pending {
-    /// The number of the consumer.
+    /// The number that identifies the consumer to which the entry was delivered.
     pub consumer: u64,
     /// The time of the last delivery, in milliseconds of the logged clock; 0 if XNACK has released the entry.
     pub delivered_ms: u64,
-    /// The number of deliveries.
+    /// How many times the entry has been delivered to a consumer.
     pub times: u64,
 }
 

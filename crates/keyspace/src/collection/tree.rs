@@ -83,7 +83,7 @@ impl Tree {
         Self { root, form }
     }
 
-    /// Creates a tree with the elements of a row. Only the root is copied.
+    /// Creates an owned tree from a borrowed one. It copies only the root, and shares the other nodes.
     pub(crate) fn of_row(row: Row<'_>) -> Self {
         let (form, root) = match row.root {
             Part::Leaf(packed) => (row.form, Child::of_leaf(row.form, packed, row.sums)),

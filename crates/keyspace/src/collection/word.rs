@@ -30,9 +30,9 @@ const DIGITS_MAX: usize = 20;
 /// A member, a field or a value. Two words from [`Word::of`] are equal exactly if their bytes are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Word<'a> {
-    /// Any bytes.
+    /// A member, field or value that is stored as its bytes, not as an integer.
     Text(&'a [u8]),
-    /// The decimal digits of this number.
+    /// A member, field or value that is the decimal form of this number, and is stored as the number.
     Integer(i64),
 }
 

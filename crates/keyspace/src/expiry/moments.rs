@@ -81,7 +81,7 @@ impl Moments {
         true
     }
 
-    /// Merges the short run with the map key `bound` into the next run, if that is short too.
+    /// Merges the sorted vector of expiry times stored under `bound` into the next one, if both are short.
     fn maybe_join(&mut self, bound: Moment, len: usize) {
         let later = (Bound::Excluded(bound), Bound::Unbounded);
         let next = self.0.range(later).next();

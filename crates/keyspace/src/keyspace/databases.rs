@@ -14,7 +14,7 @@ use crate::ranges::{Founding, NotOrdered};
 use crate::storage::StoredKey;
 
 impl<D> Keyspace<D> {
-    /// Returns the number of unexpired keys in served slots.
+    /// Returns the number of unexpired keys in the slots that this shard owns.
     pub fn len(&self) -> u64 {
         self.table().live_len(self.expiry_clock())
     }
@@ -40,7 +40,7 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// Returns the number of all [`Self::candidates`].
+    /// Returns how many keys [`Self::candidates`] visits to list a whole database.
     pub fn candidates_len(&self, database: u8) -> u64 {
         let table = self.table();
         if !self.skips_slots(database) {
@@ -56,7 +56,7 @@ impl<D> Keyspace<D> {
         is_large && !self.table().is_only(database) && self.follows(Rule::ListingSkipsSlots)
     }
 
-    /// Removes all keys of served slots in O(slots). Their memory is freed later.
+    /// Removes all keys in this shard's own slots, in O(slots). Their memory is freed later.
     pub fn clear(&mut self) {
         // One log entry may hold a hundred thousand flushes, so each frees the garbage of the previous one.
         self.meter().add(KEYLESS_UNITS);

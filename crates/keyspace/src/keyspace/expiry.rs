@@ -28,7 +28,7 @@ impl<D> Keyspace<D> {
     }
 
     /// Returns the newest timestamp in the applied log, even while a request is rerun at an earlier time.
-    /// Sessions and fencing tokens expire by this clock, since their records may have been removed already.
+    /// Sessions and fencing tokens expire by it, since their records may already be gone by this time.
     pub fn logged_clock(&self) -> UnixMillis {
         self.access.step.logged_clock().unwrap_or(self.clock())
     }

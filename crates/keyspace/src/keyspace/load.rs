@@ -45,7 +45,7 @@ pub struct Loader {
     slot: Option<SlotItem>,
     /// The last key, if it holds a collection: elements follow.
     collection: Option<Vec<u8>>,
-    /// The last key, if it began as an empty string: chunks may follow.
+    /// The key that was loaded last, if its value was an empty string: chunks of a long string may follow.
     string: Option<Vec<u8>>,
     /// The latest keys, buffered so that the directory and the slot's sums are updated once for many keys.
     /// Invariant: they are in the slot being loaded, in ascending positions.
@@ -269,7 +269,7 @@ impl Loader {
         (self.slot).map_or_else(|| refuse("an item before the first slot"), Ok)
     }
 
-    /// Compares the loaded counts and hash of the last slot with its slot item.
+    /// Checks the counts and the hash of the slot just loaded against the slot's header in the snapshot.
     fn close_slot(&mut self) -> Result<(), LoadError> {
         self.end_run();
         let Some(SlotItem {

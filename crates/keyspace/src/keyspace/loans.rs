@@ -39,7 +39,7 @@ impl<D> Keyspace<D> {
         self.access.table.lock(id, lock, &mut self.access.effects);
     }
 
-    /// Iterates over the keys whose values this shard would send for `wants`, with their logical sizes.
+    /// Iterates over the keys whose values another shard requests in `wants`, with their sizes in bytes.
     pub fn values_wanted<'a>(&'a self, wants: &'a Wants) -> impl Iterator<Item = (&'a Name, u64)> {
         let keys = wants.keys.iter();
         let valued = keys.filter(|(name, needs_value)| **needs_value && self.serves(name));

@@ -42,7 +42,7 @@ impl<D> Keyspace<D> {
         self.guard().own_headroom
     }
 
-    /// Returns how many logical bytes the keys may still grow by under the current log entry's limit.
+    /// Returns how many bytes the data may still grow by before it reaches the shard's memory limit.
     pub fn room_below_ceiling(&self) -> u64 {
         (self.guard().memory.ceiling()).saturating_sub(self.logical_bytes())
     }
@@ -118,13 +118,14 @@ impl<D> Keyspace<D> {
         bytes + share as u64
     }
 
-    /// Returns the bytes saved by packing, or 0 while a replica may run an older version without packing.
+    /// Returns `saved_bytes` if the feature level lets memory limits count collections at their compact size,
+    /// else 0: an older replica may not store them compactly.
     #[inline]
     pub(super) fn counted_savings(&self, saved_bytes: u64) -> u64 {
         saved_bytes * u64::from(self.follows(Rule::PackedSizes))
     }
 
-    /// Applies the eviction of a key, if it is served here, unlocked and still at `version`. True if removed.
+    /// Evicts a key if this shard owns it, and it is unlocked and still at `version`. True if it was removed.
     pub fn evict(&mut self, name: &[u8], version: u64) -> bool {
         let at = self.locate(name);
         self.meter().on_lookups(1);

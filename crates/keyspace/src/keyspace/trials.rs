@@ -48,7 +48,8 @@ impl<D> Keyspace<D> {
         let logged_clock = self.access.clock.replace(clock);
         let memory = std::mem::take(&mut self.access.guard.memory);
         self.access.rng.fix(Some(fixed));
-        // Count a key access once for eviction: in a pipelined batch at commit, else at locking.
+        // These commands run twice, but eviction must count each key access once: for a pipelined batch when
+        // it commits, and for other requests when their keys are locked.
         let counts_uses = trial_of_burst(trial).is_some() && !self.is_undoable();
         let uses = (!counts_uses).then(|| self.effects_mut().replace_uses(None));
         let replies = run(self, trial);

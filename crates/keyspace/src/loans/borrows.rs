@@ -77,7 +77,7 @@ impl Borrows {
         &self.by_id
     }
 
-    /// Returns the keys that commands may use. Their order differs between replicas.
+    /// Returns the keys borrowed from other shards that commands may use, in an order that varies by replica.
     pub(crate) fn names(&self) -> &ByName<KeyIndex> {
         &self.by_name
     }
@@ -166,7 +166,7 @@ impl Borrows {
         for ((id, index), entry, version) in changes {
             let key = &mut self.parcel_mut(id).keys[index];
             match std::mem::replace(&mut key.entry, entry) {
-                // The owning shard does not have a placeholder value, so no diff may be based on one.
+                // Keep the old value, to send its shard only a diff; unless it was a mere placeholder.
                 Some(before) if !key.is_changed && !key.is_hollow => key.as_lent = Some(before),
                 before => garbage.add_entries(before),
             }

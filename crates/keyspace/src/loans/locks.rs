@@ -30,7 +30,8 @@ pub struct Lock {
     pub(crate) has_expiries: bool,
 }
 
-/// Invariants: a key is in one lock at most; a lock on all keys is the only lock; locked keys are served.
+/// The locks on keys that this shard has lent to other shards. Invariants: a key is in one lock at most; a
+/// lock on all keys is the only lock; this shard owns every locked key.
 #[derive(Default, Debug)]
 pub(crate) struct Locks {
     by_id: BTreeMap<LoanId, Lock>,

@@ -80,7 +80,7 @@ pub(crate) struct LentKey {
     /// True if the value stayed at the shard that owns it, and the entry is a placeholder from [`hollow`].
     pub(crate) is_hollow: bool,
     pub(super) is_changed: bool,
-    /// The original entry of a changed key, if this replica has it. Not replicated.
+    /// The key's entry as it was lent, once it has changed, if this replica has it. Not replicated.
     pub(crate) as_lent: Option<Entry>,
 }
 
@@ -111,14 +111,14 @@ pub(crate) struct Parcel {
 }
 
 impl ParcelChunk {
-    /// Returns true if this is the next chunk for a receiver whose progress is `received`.
+    /// Returns true if a receiver that has `received` (sender's term, bytes so far) needs this chunk next.
     pub fn follows(&self, received: (Term, u64)) -> bool {
         (self.stream, self.offset) == received || self.offset == 0 && self.stream > received.0
     }
 }
 
 impl LentKey {
-    /// Returns the logical bytes of the key with its value.
+    /// Returns the size of the key and its value, even if only a placeholder for the value was sent here.
     pub(crate) fn bytes(&self) -> u64 {
         let Some(entry) = &self.entry else { return 0 };
         let size = match entry.value() {

@@ -47,7 +47,7 @@ pub struct Fixed {
 /// The commands that a request asks other shards to run tentatively on their keys, to get the replies.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct RemoteTrial {
-    /// The request's time and seed. The time is zero until its first run.
+    /// The timestamp and random seed that all reruns of the request share. The time is zero before it runs.
     pub fixed: Fixed,
     /// The logged commands of each key, in order.
     pub commands: BTreeMap<Name, Vec<Vec<u8>>>,
@@ -59,7 +59,7 @@ pub(crate) struct TriedCommand {
     pub(crate) command: Vec<u8>,
     /// The encoded reply; empty if the shard reached a work or size limit first.
     pub(crate) reply: Vec<u8>,
-    /// The change of the key's logical bytes.
+    /// The number of bytes by which the command has grown the key's value; negative if it shrank.
     pub(crate) growth: i64,
 }
 

@@ -31,7 +31,7 @@ use crate::storage::{Directory, Entry};
 /// Why a split or join of ranges is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unchanged {
-    /// No served range has the key.
+    /// None of this shard's key ranges contains the key.
     NotHere,
     /// No range ends at the key.
     NoBoundary,
@@ -112,8 +112,8 @@ impl Ranges {
         Ok(SlotPair { lower, upper })
     }
 
-    /// Returns the slots for the next step of a split or join, if it can proceed now. Abandons it if the
-    /// range above has left the shard.
+    /// Returns the slots for the next step of a split or join, if it can proceed now. Abandons it if the next
+    /// higher key range, which receives the keys, has migrated to another shard.
     pub(crate) fn resume(&mut self, lower: Slot, all_locked: bool) -> Option<SlotPair> {
         let walks = |range: &&Range| range.goal.is_some() && self.is_still(lower, all_locked);
         let bounds = &self.table.by_slot.get(&lower).filter(walks)?.bounds;

@@ -23,16 +23,16 @@ use crate::storage::{Directory, Entry, Slots, VERSION_MAX};
 /// The most ranges that a shard starts with: one of uppercase letters and one of lowercase letters.
 pub(crate) const RANGES_EACH: u64 = 2;
 
-/// One shard's initial ranges for a database that becomes ordered.
+/// One shard's initial key ranges for a database that switches from hash slots to key ranges.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Founding {
     database: u8,
-    /// The initial version, above any that a key of the database had in any shard: a client may WATCH one.
+    /// The ranges' initial version. It exceeds every version that a client may have WATCHed in any shard.
     version: u64,
     ranges: Vec<Bounds>,
 }
 
-/// Why a database cannot be made ordered.
+/// Why a database cannot be switched from hash slots to sorted key ranges.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotOrdered {
     /// The database has this many keys.
@@ -96,7 +96,7 @@ impl Founding {
 }
 
 impl Ranges {
-    /// Marks a database as ordered, and puts this shard's first ranges into free slots.
+    /// Marks a database as sharded by key range, and puts this shard's first ranges into free slots.
     pub(crate) fn found(
         &mut self,
         founding: Founding,
@@ -141,7 +141,7 @@ fn first_ranges(database: u8, shards: usize) -> impl Iterator<Item = (usize, Bou
     })
 }
 
-/// Decodes a shard's answer. A malformed answer counts as reporting a key, which prevents the ordering.
+/// Decodes a shard's key count, free slots and version. Malformed numbers become 1, as if it held a key.
 fn numbers_of(answer: &[u8]) -> [u64; 3] {
     let mut reader = Reader::new(answer);
     [(); 3].map(|()| reader.varint("answer").unwrap_or(1))

@@ -16,7 +16,7 @@ use crate::garbage::Garbage;
 use crate::position::Located;
 use crate::storage::{Directory, Entry};
 
-/// The sorted keys of one slot's range, and their logical size.
+/// The sorted keys of the key range in one slot, and their total size with their values.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Sorted {
     database: u8,
@@ -74,7 +74,7 @@ impl Ranges {
         }
     }
 
-    /// Returns the number of keys in a slot's range, including expired ones, and their logical bytes.
+    /// Returns the number of keys in a slot's key range, expired ones too, and their size with their values.
     pub fn size(&self, slot: Slot) -> (u64, u64) {
         let sorted = self.sorted.get(&slot);
         sorted.map_or((0, 0), |sorted| (sorted.keys.len() as u64, sorted.bytes))

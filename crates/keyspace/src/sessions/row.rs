@@ -27,10 +27,10 @@ use crate::hash::{self, Weight};
 use crate::limits::{ROW_OVERHEAD_BYTES, SESSION_WINDOW};
 use crate::storage::Compared;
 
-/// The answer to one sequence number.
+/// The reply to one command of a client session, stored for retries.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Recorded {
-    /// The sequence number, from 1.
+    /// The command's sequence number within its client session, starting at 1.
     pub sequence: u64,
     /// The hash of the command, to detect a different command that reuses the sequence number.
     pub command_hash: u64,

@@ -40,7 +40,7 @@ use crate::value::{Text, ValueRef};
 /// One difference between two snapshots of the slots that are migrating to another shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change<'a> {
-    /// The new versions of a slot. The receiver computes counts and hash itself.
+    /// A slot's new version counters. The receiving shard computes the slot's key count and hash itself.
     Slot(SlotItem),
     /// The replies that a client session now has stored in a slot, if they have changed.
     Session(Slot, Cow<'a, SessionRow>),
@@ -81,7 +81,7 @@ pub enum Change<'a> {
     },
     /// A newer version of the cluster-wide metadata, encoded. Every slot migration carries it.
     Catalog(&'a [u8]),
-    /// The ordered databases, and the ranges that are new or changed, encoded.
+    /// Which databases are sharded by key range, and the new or changed key ranges, encoded.
     Ranges(&'a [u8]),
 }
 
@@ -101,17 +101,17 @@ pub struct Delta {
     passages: VecDeque<Passage>,
     /// The edits to the last key's collection that are still to be returned.
     splices: VecDeque<Splice>,
-    /// The elements of the last splice that was returned.
+    /// The buffer for the encoded elements of the [`Change::Splice`] that was returned last.
     encoded: Vec<u8>,
     /// The offsets of the remaining chunks of the last key's string.
     chunks: VecDeque<usize>,
-    /// The number of items examined in the runs of slots that are finished.
+    /// The number of keys and session records examined in the slot ranges that are fully compared.
     examined: u64,
 }
 
 #[derive(Debug)]
 struct Passage {
-    /// The next slot to examine, and the last slot of the run.
+    /// The next slot to compare, in a range of adjacent slots that ends with `last_slot`.
     next_slot: u16,
     last_slot: u16,
     rows: Difference<Arc<SessionRow>>,
@@ -186,8 +186,8 @@ impl Delta {
         }
     }
 
-    /// Returns the next change, borrowed until the next call, or `None` at the end. It examines only written
-    /// data, and one node's children at each of the few levels above; never shared data.
+    /// Returns the next change, borrowed until the next call, or `None` at the end. It skips the data that
+    /// both snapshots share, so it examines only what was written between them and the trie nodes above that.
     pub fn next_change(&mut self) -> Option<Change<'_>> {
         if !self.splices.is_empty() {
             return self.next_splice();
@@ -262,7 +262,7 @@ impl Delta {
         })
     }
 
-    /// Returns the next splice of the last key's collection.
+    /// Returns the next edit, a replacement of some elements, to the collection of the last returned key.
     fn next_splice(&mut self) -> Option<Change<'_>> {
         let entry = &self.passages.front()?.keys.item(Side::New).value;
         let (key, row) = (entry.key(), entry.collection()?.row());

@@ -18,16 +18,16 @@ use crate::sessions::SessionRow;
 use crate::storage::{Entry, Slots, Span};
 use crate::table::Table;
 
-/// A point-in-time view of some slots. A clone costs a few reference counts per run of slots. It is `Send`.
+/// A point-in-time view of some slots. It is `Send`, and cloning it copies no keys.
 #[derive(Clone, Debug)]
 pub struct Frozen {
     pub(super) slots: Slots,
-    /// One for each run of slots, in order.
+    /// The data of each range of adjacent slots in this view, in slot order.
     pub(super) stretches: Vec<Stretch>,
     /// Fencing tokens and cluster metadata apply to all slots of a shard, so every migration carries them.
     pub(super) fences: Arc<Fences>,
     pub(super) catalog: Arc<Catalog>,
-    /// The ranges of all slots.
+    /// The key ranges of all the shard's slots, not only of the slots in this view.
     pub(super) ranges: Arc<RangeTable>,
     pub(super) locator: Locator,
 }

@@ -37,12 +37,12 @@ use crate::views::PinnedItem;
 pub enum Item<'a> {
     Meta(&'a MetaItem),
     Catalog(&'a [u8]),
-    /// The ordered databases and the ranges, encoded.
+    /// Which databases are sharded by key range, and their key ranges, encoded.
     Ranges(&'a [u8]),
     Slot(SlotItem),
-    /// A session's row in the last slot.
+    /// The replies that a client session has stored for retries, in the slot of the preceding `Slot` item.
     Session(&'a SessionRow),
-    /// A key of the last slot.
+    /// A key in the slot of the preceding `Slot` item.
     Key(KeyItem<'a>),
     /// The next elements of the last key's collection: few, or one that is long.
     Elements(&'a [u8]),
@@ -73,13 +73,13 @@ pub struct SlotItem {
     pub slot: Slot,
     /// The number of changes that were applied to the slot.
     pub version: u64,
-    /// The version at the last removal of a key.
+    /// The slot's version when a key was last removed from it.
     pub last_removal: u64,
     /// How many session items follow.
     pub sessions: u64,
     /// The number of key items that follow the session items.
     pub keys: u64,
-    /// The sum of the hashes of these sessions and keys.
+    /// The sum of the hashes of the slot's session records and keys.
     pub hash: u64,
 }
 
@@ -102,7 +102,7 @@ impl SlotItem {
 }
 
 impl KeyItem<'_> {
-    /// Returns the entry without the elements or chunks that follow.
+    /// Returns the key's entry; a collection or chunked string is still empty, since later items fill it.
     pub(crate) fn to_entry(self) -> Entry {
         let Self {
             key,
@@ -138,7 +138,7 @@ pub struct View {
     meta_is_due: bool,
     catalog: Arc<Catalog>,
     catalog_is_due: bool,
-    /// `None` once the ranges have been returned.
+    /// The key ranges, until the iterator has returned them as an item.
     ranges: Option<Arc<RangeTable>>,
     slots: Slots,
     next_slot: u32,

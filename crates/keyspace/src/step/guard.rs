@@ -27,22 +27,23 @@ pub enum Pace {
     /// A short limit, the same on every replica: for a pipelined batch, whose commands can run singly
     /// instead.
     Brief,
-    /// A longer limit, for commands run for another shard's transaction. Beyond it the value is sent there.
+    /// A longer limit, for commands that this shard runs for another shard's transaction. Beyond it this
+    /// shard sends the values instead.
     Trial,
     /// On the event loop, for at most this many units of work.
     Inline(u64),
-    /// Off the event loop, up to the configured request limits.
+    /// The request runs on another thread than the event loop, up to the configured request limits.
     Long,
 }
 
 /// The limit that a request has exceeded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Limit {
-    /// [`RequestLimits::work_ms`].
+    /// The configured limit on a request's work: [`RequestLimits::work_ms`].
     Work,
-    /// [`RequestLimits::reply_bytes`].
+    /// The configured limit on the size of a reply: [`RequestLimits::reply_bytes`].
     Reply,
-    /// [`RequestLimits::script_bytes`].
+    /// The configured limit on the memory of a script's variables: [`RequestLimits::script_bytes`].
     ScriptMemory,
     /// The shard's memory limit, by more than a script or transaction that has started may exceed it.
     Memory,
@@ -94,7 +95,7 @@ impl Limit {
 /// How much memory the running command may take.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Memory {
-    /// The logical size at which commands that need memory are refused.
+    /// The shard's memory limit: the data size in bytes at which commands that need memory are refused.
     pub(crate) ceiling: Option<u64>,
     /// True if a transaction or script has passed the memory check as a whole.
     pub(crate) is_admitted: bool,
@@ -229,7 +230,7 @@ impl Guard {
         self.footprint.script.set(bytes as u64);
     }
 
-    /// Counts the logical bytes of values that undo has saved.
+    /// Adds the size of an old value that the undo log keeps to the running request's memory.
     pub(crate) fn note_saved(&self, bytes: u64) {
         (self.footprint.saved).update(|saved| saved.wrapping_add(bytes));
     }
@@ -278,7 +279,7 @@ impl Guard {
         let ceiling = self.memory.ceiling();
         match self.pace.get() {
             None => u64::MAX,
-            // Tentative and batched runs get a fixed amount. A command that needs more is retried otherwise.
+            // Tentative and batched runs get a fixed amount. A command that needs more is rerun normally.
             Some(Pace::Trial | Pace::Brief) => scratch_min_of(0),
             Some(Pace::Inline(_) | Pace::Long) => ceiling
                 .saturating_sub(table.logical_bytes())
@@ -286,7 +287,7 @@ impl Guard {
         }
     }
 
-    /// Returns the memory limit under which an empty table has the same [`Self::scratch_room`].
+    /// Returns the memory limit that gives commands in an empty keyspace as much temporary memory as here.
     pub(crate) fn blank_ceiling(&self, table: &Table) -> Option<u64> {
         let ceiling = self.memory.ceiling?;
         let room = ceiling.saturating_sub(table.logical_bytes());
@@ -321,7 +322,7 @@ impl Guard {
         }
     }
 
-    /// Records how far tentatively run commands may grow the data. Returns the size that it may then have.
+    /// Records the memory left for commands that another shard has sent. Returns the data's size limit.
     pub(crate) fn allow_trial(&mut self, table: &Table) -> u64 {
         let bytes_max = self.memory.ceiling().max(table.logical_bytes());
         self.room_for_trial = bytes_max - table.logical_bytes();

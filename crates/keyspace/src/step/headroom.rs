@@ -44,12 +44,12 @@ impl Default for Headroom {
 #[derive(Default, Debug)]
 pub(super) struct Footprint {
     pub(super) headroom: Cell<Headroom>,
-    /// The logical bytes of the keys that were in memory before the request, borrowed ones included.
+    /// The size in bytes of the data before the request, including keys borrowed from other shards.
     pub(super) data: Cell<u64>,
     /// The bytes of published messages and undo records, which are held until the request ends.
     pub(super) kept: Cell<u64>,
     pub(super) script: Cell<u64>,
-    /// The logical bytes of the values that undo has saved.
+    /// The size in bytes of the old values that the undo log keeps.
     pub(super) saved: Cell<u64>,
     /// The bytes that commands have written into values.
     pub(super) written: Cell<u64>,

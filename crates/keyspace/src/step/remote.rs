@@ -42,7 +42,7 @@ struct RemoteKey {
     tried: Vec<TriedCommand>,
     /// The number of replies from the key's shard that the request has used.
     used: usize,
-    /// The number of used commands up to and including the last write.
+    /// How many of this key's commands its shard must commit: those up to the request's last write.
     written: usize,
     /// The request's commands on this key, from the first one that the key's shard has sent no reply for.
     missed: Vec<Vec<u8>>,
@@ -102,9 +102,9 @@ impl Remote {
 }
 
 impl Step {
-    /// Gives the next request the replies that other shards sent with `loans`. Returns whether a key has
-    /// expired since they were made. Its replies are dropped, or the request would see it alive while other
-    /// keys with the same expiry time are gone.
+    /// Gives the next request the replies that other shards sent with `loans`. Returns true if a key has
+    /// expired since then. That key's replies are dropped, or the request would still see it while other keys
+    /// with the same expiry time are gone.
     pub(crate) fn begin_remote(
         &mut self,
         loans: &[LoanId],

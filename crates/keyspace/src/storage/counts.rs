@@ -15,12 +15,12 @@ use crate::hash::Weight;
 pub(crate) struct KeyCounts {
     /// The keys of databases other than 0 in each slot. Copied on write, so that a clone is quick.
     by_slot: Arc<BTreeMap<(u8, Slot), u64>>,
-    /// The keys of databases other than 0 in all served slots.
+    /// The number of keys of each database other than 0, in the slots that this shard owns.
     served: [u64; DATABASES as usize],
-    /// The number of keys in slots that are stored here but not served, as during a migration.
+    /// The number of keys that are stored here in slots that this shard does not own, as during a migration.
     hidden: u64,
     bytes: u64,
-    /// The bytes that packing saves in memory, compared with `bytes`.
+    /// How much less memory than `bytes` the keys take, because collections are stored compactly.
     saved_bytes: u64,
 }
 
@@ -95,7 +95,7 @@ impl KeyCounts {
         self.saved_bytes = self.saved_bytes - before.saved_bytes + after.saved_bytes;
     }
 
-    /// Subtracts all keys of a slot.
+    /// Subtracts the number and size of a slot's keys from the shard's totals.
     pub(crate) fn forget(&mut self, slot: Slot, state: &SlotState, is_served: bool) {
         self.bytes -= state.bytes;
         self.saved_bytes -= state.saved_bytes;

@@ -53,7 +53,8 @@ pub(crate) struct Item<T> {
     pub(crate) value: T,
 }
 
-/// A child of a trie node. A bucket has a depth: the number of leading bits that all its positions share.
+/// A child of a trie node: a sorted array of items (a bucket), or another node. The `u8` is the bucket's
+/// depth: the number of leading bits that the positions of all its items share.
 #[derive(Clone, Debug)]
 enum Child<T> {
     Bucket(u8, Arc<Bucket<T>>),
@@ -141,7 +142,8 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// Edits a bucket in place, also for the snapshots `views`. Returns false if anything else shares it.
+    /// Edits a bucket of items in place, in this map and in the snapshots `views` that share the bucket.
+    /// Returns false, and does nothing, if anything else shares it.
     fn edit_in_place(
         &mut self,
         at: Position,
@@ -376,12 +378,12 @@ impl<T: Clone> Directory<T> {
     }
 }
 
-/// Returns the last position of the bucket that contains `at`.
+/// Returns the last position that shares its first `depth` bits with `at`, and so lies in the same bucket.
 fn last_in_bucket(at: Position, depth: u8) -> Position {
     Position(at.0 | u64::MAX.checked_shr(depth.into()).unwrap_or(0))
 }
 
-/// Returns a position's bucket for writing, and its depth. Splits a full bucket until there is room.
+/// Returns the bucket (trie leaf) in which to insert at `at`, and its depth. A full one is split first.
 fn with_room<'a, T: Clone>(
     root: &'a mut Arc<Node<T>>,
     at: Position,

@@ -152,7 +152,8 @@ impl Entry {
         }
     }
 
-    /// Applies a splice that [`CollectionRef::fits`] has accepted. Returns its garbage and its work.
+    /// Replaces `removed` elements of the key's collection at `index` with `fresh`, which must have passed
+    /// [`CollectionRef::fits`]. Returns the tree nodes to free, and the work done.
     pub(crate) fn splice(
         &mut self,
         locator: &Locator,
@@ -208,7 +209,7 @@ impl Entry {
                 if !collection.compact(pass) {
                     return false;
                 }
-                // The clone shares the trees only until the original is dropped.
+                // Cloning moves the collection's box to a new allocation. Its trees are not copied.
                 *collection = collection.clone();
             }
             Value::String(_) | Value::Chunked(_) => {}
@@ -380,7 +381,7 @@ impl Entry {
         self.weight_with(hash::bytes(self.key()))
     }
 
-    /// As [`Self::weight`], for a write: it weighs the entry twice, but hashes its key once.
+    /// As [`Self::weight`], given the key's hash: a write needs the weight twice, but hashes the key once.
     #[inline]
     pub(crate) fn weight_with(&self, key_hash: u64) -> Weight {
         let held = self.value();

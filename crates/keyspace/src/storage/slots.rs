@@ -26,10 +26,10 @@ pub(crate) struct SlotState {
     /// The number of keys, including expired keys that are not removed yet.
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
-    /// The bytes that packing saves in memory, compared with `bytes`. Not replicated.
+    /// How much less memory than `bytes` the keys take, since collections are compact. Not replicated.
     pub(crate) saved_bytes: u64,
-    /// The version at the last removal of a key, which is the version of every absent key. Without it, a key
-    /// that was set and deleted between two reads would seem untouched.
+    /// The slot's version when a key was last removed, which every absent key has as its version. Without it,
+    /// a key that was set and deleted between two reads would seem untouched.
     pub(crate) last_removal: u64,
     pub(crate) rows: u64,
     pub(crate) row_bytes: u64,
@@ -88,7 +88,7 @@ impl Page {
         }
     }
 
-    /// Iterates over the slots that may have changed, with their indexes in the page.
+    /// Iterates over those slots of this array that may ever have changed, with their indexes in it.
     fn touched(&self) -> impl Iterator<Item = (usize, &SlotState)> {
         let mut left = self.touched;
         std::iter::from_fn(move || {

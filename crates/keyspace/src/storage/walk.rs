@@ -76,7 +76,7 @@ impl KeyBucket {
         }
     }
 
-    /// Returns true if [`Self::with_prefix`] has to check all names.
+    /// Returns true if these keys have no index by name, so that [`Self::with_prefix`] must check each.
     pub fn lacks_index(&self) -> bool {
         self.0.lacks_index()
     }

@@ -24,12 +24,12 @@ pub(crate) struct SavedKeys {
 }
 
 impl Table {
-    /// Returns the number of keys in served slots that have not expired by this clock.
+    /// Returns the number of keys in this shard's own slots that have not expired by `clock`.
     pub(crate) fn live_len(&self, clock: UnixMillis) -> u64 {
         self.keys.len() - self.counts.hidden() - self.expired_len(clock)
     }
 
-    /// Returns how many keys of served slots are expired and not removed yet.
+    /// Returns how many keys in this shard's own slots have expired but are not removed yet.
     pub fn expired_len(&self, clock: UnixMillis) -> u64 {
         self.expiries.passed_where(clock, |_| true)
     }
@@ -79,7 +79,7 @@ impl Table {
         keys - self.expiries.passed_where(clock, is_in)
     }
 
-    /// Returns the non-empty databases other than 0, with their numbers of served keys, expired or not.
+    /// Returns each non-empty database other than 0, with its key count in this shard, expired keys included.
     #[must_use]
     pub fn other_databases(&self) -> Vec<(u8, u64)> {
         let numbered = (0..DATABASES).zip(self.counts.served(self.keys.len()));
@@ -120,7 +120,7 @@ impl Table {
             if database.is_some_and(|database| self.counts.in_slot(database, slot, state) == 0) {
                 continue;
             }
-            // A flush examines all keys of a slot.
+            // A slot is never flushed partly, and all its keys count, whatever their database.
             if keys > 0 && keys + state.keys > keys_max {
                 for behind in slots.iter().filter(|other| *other >= slot) {
                     fitting.remove(behind);
@@ -132,12 +132,12 @@ impl Table {
         fitting
     }
 
-    /// Returns true if no other database has any key.
+    /// Returns true if `database` is 0 and all other databases are empty.
     pub(crate) fn is_only(&self, database: u8) -> bool {
         database == 0 && self.counts.has_only_database_0()
     }
 
-    /// Returns true if all served keys are in `slots`.
+    /// Returns true if `slots` includes every slot that this shard owns and has keys in.
     pub(crate) fn holds_only(&self, slots: &SlotSet) -> bool {
         (self.slots.with_keys(&self.served)).all(|(slot, _)| slots.contains(slot))
     }
@@ -152,7 +152,7 @@ impl Table {
             .collect()
     }
 
-    /// Removes all keys of served slots in O(slots). Their memory is freed later.
+    /// Removes all keys in this shard's own slots, in O(slots). Their memory is freed later.
     pub(crate) fn clear(&mut self) {
         self.indexing.note_all();
         self.stamps.raise_floor(self.planted);
@@ -177,8 +177,8 @@ impl Table {
         }
     }
 
-    /// Saves the served keys, if any, for undo before [`Self::clear`]. Moves the expiry index into the
-    /// result.
+    /// Saves all keys, so that [`Self::clear`] can be undone; `None` if this shard's slots have none. Moves
+    /// the expiry index into the result.
     pub(crate) fn save_all(&mut self) -> Option<SavedKeys> {
         (self.keys.len() > self.counts.hidden()).then(|| SavedKeys {
             keys: self.keys.share(),

@@ -32,7 +32,7 @@ impl Table {
         locks.any(|lock| self.wants_any_of(&lock.wants, slots))
     }
 
-    /// Returns true if this shard serves all of these keys.
+    /// Returns true if this shard owns all the keys that another shard wants to borrow.
     pub fn can_lend(&self, wants: &Wants) -> bool {
         let is_served = |name: &Name| self.serves(name);
         wants.keys.keys().all(is_served) && !(wants.is_all() && self.served.is_empty())

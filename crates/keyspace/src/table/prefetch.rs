@@ -19,8 +19,8 @@ const WORTHWHILE_KEYS: u64 = 4096;
 /// The longest key whose position is cached. A longer key is hashed again.
 const REMEMBERED_KEY_BYTES_MAX: usize = 256;
 
-/// The keys that were prefetched last, in order, with their cached positions. Invariant: a cached position
-/// depends only on the key's name, so it stays valid as long as the key's database is not ordered.
+/// The keys that were prefetched last, in order, with their cached positions (slot and hash). Invariant: a
+/// cached position depends only on the key's name, so it is valid unless the database switches to key ranges.
 #[derive(Default, Debug)]
 pub(super) struct Prefetched {
     names: Vec<u8>,
@@ -122,7 +122,7 @@ impl Table {
     /// Returns the position of a key, if it was prefetched and is among the next expected keys.
     #[inline(always)]
     pub(super) fn prefetched_position(&self, name: &[u8]) -> Option<Position> {
-        // The key's database may have become ordered since the prefetch.
+        // The key's database may have switched to key ranges since the prefetch, which changes its slot.
         let position = self.prefetched.borrow_mut().position_of(name);
         position.filter(|_| self.ranges.is_hashed(name))
     }

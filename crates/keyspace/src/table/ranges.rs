@@ -28,7 +28,7 @@ impl Table {
         found.unwrap_or_else(|| panic!("slot {slot} lacks a key of its range"))
     }
 
-    /// Sets the served slots that are moving to another shard. Call it before each change of a boundary.
+    /// Sets which slots are migrating to another shard. Call it before each step of a range split or join.
     pub fn set_leaving(&mut self, slots: SlotSet) {
         self.ranges.set_leaving(slots);
     }
@@ -111,7 +111,7 @@ impl Table {
         out
     }
 
-    /// Creates this shard's ranges of a database that has no keys here.
+    /// Creates this shard's first key ranges for a database, which must have no keys here.
     pub(crate) fn found_ranges(&mut self, founding: Founding) {
         self.stamps.raise_floor(self.planted);
         let (keys, slots) = (&self.keys, &mut self.slots);

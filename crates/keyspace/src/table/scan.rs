@@ -70,7 +70,7 @@ impl Table {
         self.keys.range(from).map(StoredKey)
     }
 
-    /// As [`Table::keys_from`], but only in the slots that hold a key of a database.
+    /// Iterates over the keys from `from` on, skipping the slots that have no key of `database`.
     pub(crate) fn keys_in_slots_of(
         &self,
         database: u8,
@@ -231,7 +231,7 @@ impl Table {
         })
     }
 
-    /// Returns, for each database, its number of keys in served slots and how many of those have a TTL.
+    /// Returns, for each database, its number of keys in this shard's own slots, and how many have a TTL.
     pub fn residents(&self) -> [(u64, u64); DATABASES as usize] {
         let all = self.counts.served(self.keys.len());
         std::array::from_fn(|database| (all[database], self.expiries.by_database()[database]))
@@ -244,7 +244,7 @@ impl Table {
         self.keys.range(from).chain(before).map(Resident::of)
     }
 
-    /// Random keys of served slots, one for every `spacing` keys. O(slots).
+    /// Returns a random sample of this shard's keys, one for every `spacing` keys. O(slots).
     pub fn sample_residents(&self, spacing: u64, prng: &mut Prng) -> Vec<Resident<'_>> {
         let (mut sample, mut passed) = (Vec::new(), prng.below(spacing));
         for (slot, state) in self.slots.with_keys(&self.served) {
@@ -263,7 +263,7 @@ impl Table {
         sample
     }
 
-    /// Returns a key of a served slot, expired or not.
+    /// Looks up a key, expired or not. Returns `None` if this shard does not own its slot.
     pub fn served_key(&self, name: &[u8]) -> Option<StoredKey<'_>> {
         let at = self.locator.locate(self.ranges.slot_of(name), name);
         find_stored(&self.keys, at).filter(|_| self.served.contains(at.slot()))
@@ -275,7 +275,7 @@ impl Table {
     }
 }
 
-/// Returns the first live key among the first few items.
+/// Returns the first unexpired key among the first [`EXPIRED_PASSED_MAX`] of `items`.
 fn first_live<'a>(
     items: impl Iterator<Item = &'a Item<Entry>>,
     clock: UnixMillis,

@@ -31,7 +31,7 @@ const CHECKS_AT_ONCE: usize = 256;
 /// How many session records the deliberate bug [`bugs::SESSION_EVICTED`] does not evict.
 const EVICTING_ROWS: u64 = 4;
 
-/// The number of keys that an estimate samples, for an error of about two percent.
+/// The number of keys that [`Table::percent_older_than`] samples, for an error of about two percent.
 const SAMPLES: u64 = 512;
 
 /// The versions of all slots at one moment. A key with a higher version was written later.
@@ -46,7 +46,7 @@ impl Versions {
 }
 
 impl Table {
-    /// Starts or stops serving a slot. At most O(rows and keys of the slot).
+    /// Makes this shard own a slot, or stop owning it. At most O(keys and session records of the slot).
     pub fn set_served(&mut self, slot: Slot, served: bool) {
         if self.served.contains(slot) == served {
             return;
@@ -67,10 +67,10 @@ impl Table {
         }
     }
 
-    /// Drops all data of a slot that is not served. Its keys' memory is freed later, in bounded steps.
+    /// Drops all data of a slot that this shard does not own. The keys' memory is freed later, in steps.
     ///
     /// # Panics
-    /// If the slot is served.
+    /// If this shard owns the slot.
     pub fn drop_slot(&mut self, slot: Slot) {
         assert!(!self.served.contains(slot), "slot {slot} is served");
         let state = *self.slots.get(slot);
@@ -136,7 +136,7 @@ impl Table {
         }
     }
 
-    /// Puts a session's row back to an earlier state.
+    /// Rolls the replies that a client session has stored in a slot back to `row`.
     pub(crate) fn restore_row(&mut self, slot: Slot, session: SessionId, row: Option<SessionRow>) {
         self.sessions.remove(slot, session, &mut self.slots);
         if let Some(row) = row {

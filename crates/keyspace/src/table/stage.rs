@@ -16,7 +16,7 @@ use crate::sessions::{SessionRow, Sessions};
 use crate::storage::{Entry, Item};
 
 impl Table {
-    /// Sets the served slots and the open sessions of an empty table.
+    /// Sets the owned slots and the open client sessions of an empty table, when a snapshot is loaded.
     pub(crate) fn load_meta(
         &mut self,
         served: Arc<SlotSet>,
@@ -27,7 +27,7 @@ impl Table {
         self.served = served;
     }
 
-    /// Adds encoded key ranges, if `fits` accepts the slot of each. `fits` also gets the served slots.
+    /// Adds encoded key ranges, if `fits` accepts the slot of each. `fits` also gets this shard's own slots.
     pub(crate) fn stage_ranges(
         &mut self,
         bytes: &[u8],
@@ -37,7 +37,7 @@ impl Table {
         self.ranges.load(bytes, fits, &self.keys, &self.served)
     }
 
-    /// Sets the versions of a slot, unless its version would fall.
+    /// Sets the version counters of a slot. Returns false, and does nothing, if its version would decrease.
     pub(crate) fn stage_slot(&mut self, slot: Slot, version: u64, last_removal: u64) -> bool {
         let fits = version >= self.slot_version(slot);
         if fits {

@@ -18,7 +18,7 @@ pub(crate) enum Edited {
     Emptied,
 }
 
-/// The counters that a write to one key may raise.
+/// The version counters that a write to one key may raise, saved so that the write can be undone.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SavedVersions {
     version: u64,
@@ -160,7 +160,7 @@ impl Table {
         }
     }
 
-    /// Removes a key without counting a change of its slot. Returns whether the key existed.
+    /// Removes a key without raising its slot's version. Returns whether the key existed.
     pub(crate) fn take_out(&mut self, at: Located<'_>) -> bool {
         let Some(entry) = self.take_entry(at) else {
             return false;

@@ -123,7 +123,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
             return consumer;
         }
         self.made_consumer = true;
-        // One more than the largest number in use. Reuse is safe: a deleted consumer leaves nothing.
+        // A new consumer's number is the largest in use plus one. A deleted one's number is safe to reuse.
         let row = self.view().row;
         let numbered = of_group(group, HELD);
         let indexes = indexes_of(row, numbered.clone());

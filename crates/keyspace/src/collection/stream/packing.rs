@@ -35,7 +35,7 @@ fn number_in(packed: &mut &[u8]) -> u64 {
 }
 
 impl<'a> Shared<'a> {
-    /// Returns the shared data for a leaf that begins with `first`.
+    /// Returns the milliseconds and field names of `first`, relative to which its leaf stores stream entries.
     pub(crate) fn of(first: &Element<'a>) -> Self {
         match first.rank {
             Rank::Id(id) => Self {

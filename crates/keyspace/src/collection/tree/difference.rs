@@ -39,7 +39,7 @@ struct Shared {
     len: u64,
 }
 
-/// Returns the splices that turn `old` into `new`, in order.
+/// Returns the edits, each replacing a range of elements, that turn `old` into `new`, in order.
 pub(crate) fn splices(old: Row<'_>, new: Row<'_>) -> VecDeque<Splice> {
     splices_within(old, new, usize::MAX)
 }
@@ -73,7 +73,7 @@ pub fn splices_within(old: Row<'_>, new: Row<'_>, compared_max: usize) -> VecDeq
     splices
 }
 
-/// Returns the shared ranges, in the order of the new version.
+/// Returns the ranges of elements whose tree nodes `old` and `new` share, in the order of `new`.
 fn shared(old: Row<'_>, new: Row<'_>) -> Vec<Shared> {
     let mut found = Vec::new();
     let mut olds = vec![Placed::root(old)];
@@ -201,7 +201,8 @@ fn address(part: Part<'_>) -> usize {
     }
 }
 
-/// Returns the splice for a gap, without the common prefix and suffix; `None` if nothing differs.
+/// Returns the edit that turns the elements `old_gap` into the elements `new_gap`, leaving out their common
+/// prefix and suffix; `None` if they are equal.
 fn trimmed(
     old: Row<'_>,
     old_gap: std::ops::Range<u64>,

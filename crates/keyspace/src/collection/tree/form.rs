@@ -18,11 +18,11 @@ pub(crate) enum Form {
     Members,
     /// A name, a value and an optional expiry time, as in a small hash. Serializing adds the name's hash.
     Fields,
-    /// The hash, then as `Members`.
+    /// A member of a large set: the hash value of its name, then the name.
     HashedMembers,
-    /// The hash, then as `Fields`.
+    /// A field of a large Redis hash: the hash value of its name, the name, the value and any expiry time.
     HashedFields,
-    /// A score and a name.
+    /// A member of a sorted set: its score, then its name.
     Scored,
     /// A stream's element: one packed string, which [`packing`] splits into id, field names and values.
     Stream,

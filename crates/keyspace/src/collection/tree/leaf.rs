@@ -169,7 +169,7 @@ impl<'a> Elements<'a> {
         Err(index)
     }
 
-    /// Skips the elements of lower ranks without unpacking them, and returns their number.
+    /// Skips the leading elements that sort before `rank` without unpacking them, and returns their number.
     fn pass_lower(&mut self, rank: Rank) -> u64 {
         let (mut passed, mut rest) = (0, self.rest);
         by_form!(self.form, form => {

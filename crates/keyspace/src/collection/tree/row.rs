@@ -97,7 +97,7 @@ impl<'a> Row<'a> {
         self.seek(rank, name).map(|(index, _)| index)
     }
 
-    /// Returns the index of the first element that is not below a sort key. The row must be sorted.
+    /// Returns the index of the first element that sorts at or after `(rank, name)`, in sorted elements.
     #[inline]
     pub fn lower_bound(self, rank: Rank, name: &[u8]) -> u64 {
         self.search(rank, name).unwrap_or_else(|index| index)
@@ -147,7 +147,7 @@ impl<'a> Row<'a> {
     #[inline]
     fn child_with(self, children: &[Child], rank: Rank, name: &[u8]) -> usize {
         let beginning = beginning_of(rank, name);
-        // This search needs no branch and no call. Leaves are read only if children have equal key prefixes.
+        // Search the cached eight-byte key prefixes first, which is fast. Read leaves only to break a tie.
         let at = children[1..].partition_point(|child| child.beginning <= beginning);
         if children[at].beginning != beginning {
             return at;

@@ -34,7 +34,7 @@ pub(crate) struct Tools<'a> {
     scratch: Vec<u8>,
 }
 
-/// The state of one splice while it descends a tree.
+/// The state of one edit, which replaces a range of elements, while it descends a collection's tree.
 struct Splicing<'t, 'a> {
     tools: &'t mut Tools<'a>,
     form: Form,
@@ -129,7 +129,7 @@ fn grouped(mut children: Vec<Child>) -> Vec<Child> {
 }
 
 impl Splicing<'_, '_> {
-    /// Replaces the elements `from..to` of a subtree. Returns new right siblings for what no longer fits.
+    /// Replaces the elements `from..to` of a subtree. If its root overflows, returns the new right siblings.
     fn splice(
         &mut self,
         child: &mut Child,
@@ -144,7 +144,7 @@ impl Splicing<'_, '_> {
             };
         };
         let children = Arc::make_mut(children);
-        // Between two children, an insertion goes to the first, and a removal begins in the second.
+        // At the boundary of two children, an insertion goes to the left one, and a removal to the right one.
         let index = from.saturating_sub((from == to).into());
         let (at, before) = child_at(children, child.sums.count, index);
         let (old, old_memory) = (children[at].sums, children[at].memory_bytes);
@@ -226,7 +226,7 @@ impl Splicing<'_, '_> {
         true
     }
 
-    /// Splices a leaf by building new leaves. The first replaces `child`; the others are returned.
+    /// Replaces elements `from..to` of a leaf by building new leaves. Returns those that follow `child`.
     fn rebuild(
         &mut self,
         child: &mut Child,

@@ -72,8 +72,8 @@ impl Sums {
         }
     }
 
-    /// Returns the sums after `new` has replaced `old`, which had `before` elements in front of it. If
-    /// elements shift, `sums_of` recomputes the shorter side, and the other side's hash is derived from that.
+    /// Returns a sequence's count, size and hash after the part `new` has replaced `old` at index `before`.
+    /// If elements shift, `sums_of` rehashes those before or behind the change, whichever are fewer.
     #[inline]
     pub(super) fn replaced(
         self,

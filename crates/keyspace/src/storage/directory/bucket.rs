@@ -42,14 +42,15 @@ pub(crate) struct Bucket<T> {
     pub(super) index: OnceLock<Index>,
 }
 
-/// An overlay on a shared bucket. Invariants: the base has no layer; each own item appears once in `indexes`.
+/// The writes to a bucket of items that a snapshot shares, stored as an overlay to avoid copying the bucket.
+/// Invariants: `base` has no overlay itself; each written item appears once in `indexes`.
 #[derive(Clone, Debug)]
 struct Layer<T> {
     base: Arc<Bucket<T>>,
     indexes: Vec<Source>,
     /// Counts this overlay's copies. If `base` has no more references than that, no snapshot holds it.
     family: Arc<()>,
-    /// How often the overlay may still be copied, while only overlays hold `base`, before they are merged.
+    /// How many more times this overlay may be copied, once no snapshot holds `base`, before it absorbs it.
     copies_left: u8,
 }
 
@@ -65,13 +66,13 @@ const _: () = assert!(BUCKET_ITEMS_MAX <= 256, "a place is one byte");
 /// A directory's copy-on-write bookkeeping.
 #[derive(Debug)]
 pub(super) struct Copies<T> {
-    /// The number of buckets that were copied or overlaid with a layer.
+    /// The number of times that a write has copied or overlaid a bucket of items that a snapshot shared.
     pub(super) count: u64,
     /// A key position in each bucket that is a copy-on-write overlay, and in some that were.
     pub(super) layered: BTreeSet<Position>,
-    /// The position in `layered` that was checked last.
+    /// The position in `layered` at which the background merging of overlays stopped last.
     pub(super) examined: Position,
-    /// Items that overlays have replaced. They may be large, so the owner frees them in steps.
+    /// Old items that writes to overlays have replaced. They may be large, so the table frees them in steps.
     pub(super) replaced: Vec<T>,
 }
 
@@ -189,7 +190,7 @@ impl<T> Bucket<T> {
         low
     }
 
-    /// Returns how many items from `index` and `later_index` on two versions of a bucket share in memory.
+    /// Counts the consecutive items that this bucket from `index` shares with `later` from `later_index`.
     pub(super) fn shared_run(&self, index: usize, later: &Self, later_index: usize) -> usize {
         let Some(layer) = &later.layer else {
             return 0;
@@ -238,7 +239,7 @@ impl<T> Bucket<T> {
         Err(index)
     }
 
-    /// Returns the item's index. A correct guess saves the search.
+    /// Returns the index of the item at position `at`. It tries the index `guess` before it searches.
     #[inline]
     pub(super) fn index_of(
         &self,
@@ -280,7 +281,7 @@ impl<T> Bucket<T> {
         self.step_to(at, self.corrected(depth, at, self.interpolated(depth, at)))
     }
 
-    /// As [`Self::first_at_least`], starting from a guess.
+    /// Returns the index of the first item at or after position `at`, stepping from the guess `index`.
     #[inline(always)]
     pub(super) fn step_to(&self, at: Position, mut index: usize) -> usize {
         let len = self.len();
@@ -352,9 +353,9 @@ impl<T: Clone> Bucket<T> {
             self.items.push(item);
             return true;
         }
-        // Grow to the allocator's next size, not twofold: half-empty tables are the largest overhead of a
-        // key. Never beyond a full bucket, or each would move once more just before its split, and leave a
-        // hole.
+        // Grow the vector to the allocator's next size class instead of doubling it: unused capacity is a
+        // key's largest overhead. Stop at a full bucket's size, or the vector would be reallocated just
+        // before the bucket is split, and leave a hole in the heap.
         if len == self.items.capacity() {
             let bytes = (len + if is_last { 32 } else { 4 }) * size_of::<Item<T>>();
             let room = (allocation_size(bytes) / size_of::<Item<T>>()).min(BUCKET_ITEMS_MAX);
@@ -411,7 +412,7 @@ impl<T: Clone> Bucket<T> {
         true
     }
 
-    /// Returns all items for a split or merge. Merges any layer, and drops the name index.
+    /// Returns all items, to split or merge the bucket. Folds in any overlay, and drops the index by name.
     pub(super) fn rearrange(&mut self, copies: &mut Copies<T>) -> &mut Vec<Item<T>> {
         self.flatten(copies);
         self.index.take();

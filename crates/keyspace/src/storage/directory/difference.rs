@@ -24,11 +24,11 @@ use triomphe::Arc;
 use super::{Bucket, Child, Directory, Item, NODE_BITS, Walk, children_of};
 use crate::position::Position;
 
-/// One past the last position.
+/// One past the largest 64-bit position of an item.
 const END: u128 = 1 << u64::BITS;
 
-/// A copy-on-write snapshot of the items between two positions, both included. It holds little else, so that
-/// writes elsewhere copy nothing for it.
+/// A copy-on-write snapshot of the items between two positions, both included. It references few other items,
+/// so that writes outside the range need not copy anything.
 #[derive(Clone, Debug)]
 pub(crate) struct Span<T> {
     /// The children that overlap the range, in order, from the deepest node that covers all of it.
@@ -40,22 +40,22 @@ pub(crate) struct Span<T> {
     last: Position,
 }
 
-/// Where a difference was found.
+/// Which of two compared snapshots holds the item that differs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Side {
-    /// The last old item is gone.
+    /// The item that the old snapshot's iterator passed last is absent from the new snapshot.
     Old,
-    /// The last new item was added or changed.
+    /// The item that the new snapshot's iterator passed last was added or changed.
     New,
 }
 
-/// The differences between two spans of the same range, in order.
+/// An iterator over the items that differ between two snapshots of the same range of positions.
 #[derive(Debug)]
 pub(crate) struct Difference<T> {
     old: Passage<T>,
     new: Passage<T>,
     examined: u64,
-    /// Whether the last difference is an item that exists in both states.
+    /// True if the difference found last is a changed item, not an added or a removed one.
     is_changed: bool,
 }
 
@@ -74,7 +74,7 @@ struct Passage<T> {
     until: usize,
 }
 
-/// The comparisons that a diff needs.
+/// How the items of two snapshots are compared, to find those that were added, changed or removed.
 pub(crate) trait Compared: Clone {
     /// Orders two values at the same position. `Equal` means two states of the same item.
     fn order(&self, other: &Self) -> Ordering;
@@ -124,7 +124,7 @@ impl<T> Span<T> {
 }
 
 impl<T: Compared> Difference<T> {
-    /// Compares two spans of the same range. Without an old one, everything is new.
+    /// Starts comparing two snapshots of the same range. Without `old`, every item counts as added.
     pub(crate) fn between(old: Option<Span<T>>, new: &Span<T>) -> Self {
         if let Some(old) = &old {
             assert_eq!((old.first, old.last), (new.first, new.last), "the range");
@@ -215,7 +215,7 @@ impl<T: Compared> Difference<T> {
         passage.passed().expect("an item was passed")
     }
 
-    /// Returns the old state of the last difference's new item, if it had one.
+    /// Returns the item's old state, if the difference found last is a changed item.
     pub(crate) fn replaced(&self) -> Option<&Item<T>> {
         self.old.passed().filter(|_| self.is_changed)
     }
@@ -292,13 +292,13 @@ impl<T: Clone> Passage<T> {
         self.bucket.as_ref()?.get(index)
     }
 
-    /// Returns the next child, and the shift of the node that it is in.
+    /// Returns the next child to visit, and the number of position bits below its trie node's level.
     fn first_child(&self) -> Option<(u32, &Child<T>)> {
         let (shift, children) = self.levels.last()?;
         Some((*shift, children.as_slice().first()?))
     }
 
-    /// Drops finished levels and children before the range. Past the range, the walk ends.
+    /// Skips exhausted trie nodes, and children before the compared range. Past the range, ends the walk.
     fn settle(&mut self) {
         loop {
             if self.low > u128::from(self.last.0) {
@@ -327,7 +327,7 @@ impl<T: Clone> Passage<T> {
         }
     }
 
-    /// Opens the next child: a node to its children, a bucket to its items.
+    /// Descends into the next child of the trie: a node's children or a bucket's items are visited next.
     fn open(&mut self) {
         self.settle();
         let Some((shift, children)) = self.levels.last_mut() else {

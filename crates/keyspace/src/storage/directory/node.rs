@@ -26,7 +26,7 @@ impl<T: Clone> Node<T> {
         self.children[child] = Child::Node(Arc::new(below));
     }
 
-    /// Splits a bucket by the next bit of the positions.
+    /// Splits the bucket `child` in two, by the first bit in which its items' positions may differ.
     pub(super) fn split(&mut self, child: usize, copies: &mut Copies<T>) {
         let Child::Bucket(depth, bucket) = &mut self.children[child] else {
             unreachable!("only a bucket is split");
@@ -133,7 +133,7 @@ impl<T: Clone> Node<T> {
                 }
             }
         }
-        // Backwards, since a join renumbers the later children.
+        // Iterate backwards, since merging two buckets renumbers the later children.
         for child in (0..self.children.len()).rev() {
             if child < self.children.len() && matches!(self.children[child], Child::Bucket(..)) {
                 self.maybe_join(child, copies);
