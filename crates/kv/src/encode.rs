@@ -116,7 +116,7 @@ impl<'a> Decoded<'a> {
         decoded.read(bytes).map(|()| decoded)
     }
 
-    /// Decodes another command in place.
+    /// Decodes the command in `bytes` into `self`, reusing the allocation of the previous command.
     #[inline]
     pub(crate) fn read(&mut self, bytes: &'a [u8]) -> Result<(), Malformed> {
         let mut reader = Reader::new(bytes);

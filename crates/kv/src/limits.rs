@@ -69,10 +69,11 @@ pub(crate) const FETCHED_BYTES_MAX: usize = 2 << 20;
 /// A request that needs more goes through the log.
 pub(crate) const COPIED_BYTES_MAX: u64 = 2 << 20;
 
-/// The work of restoring one byte of a key that was copied from another node, in units.
+/// The estimated nanoseconds to restore one byte of a key that was copied from another node.
 pub(crate) const COPIED_BYTE_UNITS: u64 = 20;
 
-/// The work for which an optimistic run goes on after a read that needs another node, to find more such.
+/// How long, in estimated nanoseconds, a script or transaction that runs outside the log continues after a
+/// read that needs another node, to find further such reads and fetch them together.
 pub(crate) const UNITS_AFTER_MISS_MAX: u64 = 100_000_000;
 
 /// The byte limit for the key names that a failed optimistic run of a script passes to the logged request, so
@@ -196,8 +197,8 @@ pub(crate) const COMMAND_UNITS: u64 = 300;
 /// The work counted for starting a long read: as much as the node runs of it before it first yields.
 pub const BEGIN_UNITS: u64 = 50_000;
 
-/// A blocking XREADGROUP that finds nothing is logged if its consumer's last logged poll is older than this.
-/// Transactions, scripts and new primaries know only that poll, and must not consider the consumer dead.
+/// A blocking XREADGROUP that finds nothing is still logged if the consumer's last logged one is older than
+/// this. Transactions, scripts and new primaries see only logged reads, and would take the consumer for dead.
 pub(crate) const POLL_UNLOGGED_MS_MAX: u64 = 60_000;
 
 /// The most entries of streams that one request reads or claims: tens of milliseconds of work, and nobody
@@ -219,7 +220,7 @@ pub(crate) const PENDING_LET_GO_MAX: u64 = 100_000;
 /// refused: they would take longer than a primary may go without heartbeats.
 pub(crate) const COMBINED_ELEMENTS_MAX: u64 = 2_000_000;
 
-/// A DUMP payload up to this size holds at most [`VALUE_BYTES_MAX`], since LZF expands less than 128-fold.
+/// The largest DUMP payload whose value surely fits [`VALUE_BYTES_MAX`]: LZF expands less than 128-fold.
 pub(crate) const SMALL_PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX / 128;
 
 /// The copies of a large value that DUMP or RESTORE holds in its working memory.
@@ -229,10 +230,10 @@ pub(crate) const PAYLOAD_COPIES: u64 = 3;
 /// are locked meanwhile. Beyond it KEYS is refused with an error that suggests SCAN, and SCAN queries again.
 pub(crate) const LISTED_KEYS_MAX: u64 = 100_000;
 
-/// As [`LISTED_KEYS_MAX`], in bytes of keys.
+/// The most bytes of keys that one shard lists for a script or transaction that runs in another shard.
 pub(crate) const LISTED_BYTES_MAX: usize = 16 << 20;
 
-/// As [`LISTED_KEYS_MAX`], in units of work: about two million keys that do not match.
+/// The most work for which one shard lists keys for another: about two million keys that do not match.
 pub(crate) const LISTING_UNITS_MAX: u64 = 150_000_000;
 
 /// The fewest keys that a multi-shard SCAN returns to a script, if there are that many. Lua can unpack them.
@@ -257,7 +258,7 @@ pub const RANGE_KEYS_DEFAULT: u64 = 1000;
 /// the client then requests the next part.
 pub(crate) const RANGE_PART_KEYS: u64 = 2048;
 
-/// The bytes of keys and values at which one part of KVORUM.RANGE is full.
+/// The bytes of keys and values at which a shard ends its reply to one request of KVORUM.RANGE.
 pub(crate) const RANGE_PART_BYTES: u64 = 1 << 20;
 
 /// In a database sharded by key range, a shard with at most this many keys with SCAN's prefix returns them in
@@ -286,8 +287,8 @@ pub const INDEXES_MAX: usize = 1024;
 /// The most dictionaries of FT.DICTADD. Every change of the cluster-wide metadata copies all of them.
 pub const DICTIONARIES_MAX: usize = 1024;
 
-/// With more dirty (not yet indexed) keys than this, indexing precedes the next writes. Searches scan these
-/// keys.
+/// If more written keys than this await indexing, they are indexed before the next writes run, since every
+/// search must scan such keys one by one.
 pub(crate) const DIRTY_KEYS_FEW: usize = 128;
 
 /// The most indexing work at a time. It is several times what writes may do meanwhile, so it keeps up.

@@ -54,7 +54,7 @@ pub trait Work: Debug + Send {
     }
 }
 
-/// A read that was refused at its start is complete.
+/// An error acts as a long read that is already finished, with the error as its reply.
 impl Work for Refusal {
     fn step(&mut self, _: u64) -> bool {
         true
@@ -82,8 +82,8 @@ pub fn step_contained(work: &mut Box<dyn Work>, units: u64) -> bool {
     })
 }
 
-/// Runs a long read to its end, where the reply cannot be deferred. The steps double in size, so that the
-/// counted work is at most twice the real work.
+/// Runs a long read to its end, for a caller that cannot defer the reply. The steps double in size, so that
+/// the counted work is at most twice the real work.
 pub(crate) fn finish(keyspace: &KeyAccess, mut work: Box<dyn Work>, replies: &mut Replies<'_>) {
     let (mut units, mut left) = (COMMAND_UNITS, WORK_UNITS_AT_ONCE);
     while left > 0 {

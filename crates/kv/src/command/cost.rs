@@ -59,7 +59,7 @@ fn names_several(spec: &Spec, args: Args<'_>) -> bool {
     spec.group != Generic && keys_of_applied(spec, args).nth(1).is_some()
 }
 
-/// Returns the logical size of a command's values. A key of another shard counts as infinitely large.
+/// Returns the total size of a command's keys and values. A key of another shard counts as infinite.
 fn bytes_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> u64 {
     let bytes = |name| keyspace.bytes_of(name).unwrap_or(0);
     keys_of_applied(spec, args)

@@ -26,8 +26,8 @@ impl<'a> Poll<'a> {
         spec.has(Traits::POLLS).then_some(Self { spec, args })
     }
 
-    /// As [`Self::of`], for a request that reaches a primary alone and does not block. That includes
-    /// XREADGROUP, since a primary tracks when consumers last polled.
+    /// Returns a request that the primary may answer as a read if it finds nothing: a non-blocking pop, or an
+    /// XREADGROUP, for which the primary itself records when the consumer last read.
     #[must_use]
     #[inline]
     pub fn at_primary(spec: &'static Spec, args: Args<'a>) -> Option<Self> {

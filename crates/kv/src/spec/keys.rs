@@ -53,27 +53,24 @@ pub enum Keys {
     },
 }
 
-/// The number of keys is argument 1, and they follow.
+/// The key layout of a command whose argument 1 is the number of keys, which follow it.
 pub(crate) const COUNTED_KEYS: Keys = Keys::Counted {
     at: 1,
     has_target: false,
     step: 1,
 };
-/// A destination key, then a count of keys and the keys.
+/// The key layout of ZUNIONSTORE and the like: a destination key, a count of keys, and those keys.
 pub(crate) const TARGET_AND_COUNTED_KEYS: Keys = Keys::Counted {
     at: 2,
     has_target: true,
     step: 1,
 };
-/// The first two arguments are keys.
 pub(crate) const TWO_KEYS: Keys = Keys::range(1, 2, 1);
-/// The key is argument 1.
 pub(crate) const ONE_KEY: Keys = Keys::range(1, 1, 1);
 /// The key is argument 2, after a subcommand.
 pub(crate) const SECOND_KEY: Keys = Keys::range(2, 2, 1);
-/// All arguments are keys.
 pub(crate) const ALL_KEYS: Keys = Keys::range(1, -1, 1);
-/// Keys and values alternate.
+/// The key layout of MSET: keys and values alternate.
 pub(crate) const KEYS_AND_VALUES: Keys = Keys::range(1, -1, 2);
 
 impl Keys {

@@ -162,7 +162,7 @@ pub enum Spread {
     Walk,
     /// All shards are queried, and their lists are concatenated.
     Join,
-    /// One shard is drawn at random, weighted by its keys, and is given a random number for its answer.
+    /// One shard is picked at random, weighted by its key count, and returns a random key (RANDOMKEY).
     Draw,
 }
 
@@ -321,7 +321,7 @@ impl Spec {
         Self::logged(operation, name, arity, Run::Read(Handler::Keys(read)))
     }
 
-    /// As [`Self::read`], with the whole keyspace.
+    /// Creates the spec of a read whose handler gets the shard's whole state, not only its keys.
     pub(crate) const fn shard_read(
         operation: u16,
         name: &'static str,
@@ -347,7 +347,7 @@ impl Spec {
         Self::logged(operation, name, arity, Run::Write { resolve, apply })
     }
 
-    /// As [`Self::write`], with the whole keyspace.
+    /// Creates the spec of a write whose handler gets the shard's whole state, not only its keys.
     pub(crate) const fn shard_write(
         operation: u16,
         name: &'static str,
@@ -379,7 +379,7 @@ impl Spec {
         Self::write(OPERATION, name, arity, as_it_is::<OPERATION>, apply)
     }
 
-    /// As [`Self::verbatim`], with the whole keyspace.
+    /// Creates the spec of a write that is logged unchanged, and whose handler gets the shard's whole state.
     pub(crate) const fn shard_verbatim<const OPERATION: u16>(
         name: &'static str,
         arity: i32,

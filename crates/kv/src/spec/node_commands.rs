@@ -130,7 +130,7 @@ pub enum SearchCommand {
     Aggregate,
     Hybrid,
     Explain,
-    /// FT.EXPLAINCLI.
+    /// The command FT.EXPLAINCLI, which returns the plan of a search as a list of lines.
     ExplainLines,
     Cursor,
     Add,

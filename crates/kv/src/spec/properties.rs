@@ -17,9 +17,9 @@ pub(crate) enum Clock {
     Unused,
     /// The command may store or report a time. A transaction with several of these runs on one shard's clock.
     Used,
-    /// As `Used`, but only if this function returns true for the logged arguments.
+    /// The command may store or report a time, but only if this function accepts its logged arguments.
     UsedIf(fn(Args<'_>) -> bool),
-    /// As `Used`, and the reply is relative to now: a TTL or an idle time. Only a primary may answer.
+    /// The reply is relative to the current time, such as a TTL or an idle time. Only a primary may answer.
     UsedWithTime,
 }
 
@@ -27,18 +27,18 @@ pub(crate) enum Clock {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cost {
     Nothing,
-    /// The command's reply: its cost is at most the size of the stored values that it reads.
+    /// The work is proportional to the reply, which is at most as large as the stored values that are read.
     Reply,
-    /// The command's values. The command checks its work limit once it knows how much it needs.
+    /// The work is proportional to the keys' values. The command checks its work limit once it knows them.
     Values,
-    /// The command's values, through which it may search from end to end.
+    /// The work is proportional to the keys' values, which the command may search from end to end.
     Search,
-    /// As `Values` from feature level 5 on, and nothing before.
+    /// The command copies a stored value. Its size counts from feature level 5 on, and nothing before.
     Copy,
-    /// As `Values` from feature level 5 on, and as `Reply` before.
+    /// As for DUMP: the work counts as `Values` from feature level 5 on, and as `Reply` before.
     Payload,
-    /// From feature level 6 on, a reply that may have one value for each argument. Before, `Reply` for a read
-    /// and nothing for a write.
+    /// The reply may repeat a stored value for each argument. That counts from feature level 6 on; before, a
+    /// read counts as `Reply` and a write as `Nothing`.
     Repeats,
     Anything,
 }
@@ -74,24 +74,24 @@ impl Cost {
 pub enum Split {
     /// The command runs for each key independently.
     Each(Merge),
-    /// The command runs for one key after the other, until one has an element.
+    /// The command is a pop that tries its keys in order, until one of them has an element.
     FirstFound,
     /// The command runs for each stream with its id, and the replies are concatenated.
     Streams,
-    /// A pop from the first key, and a push to the second.
+    /// The command splits into a pop from the first list and a push to the second, as LMOVE does.
     ListMove,
-    /// A removal from the first key, and an addition to the second.
+    /// The command splits into a removal from the first set and an addition to the second, as SMOVE does.
     SetMove,
 }
 
 /// How the replies to the parts of a split command are merged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Merge {
-    /// A list of values in the order of the keys.
+    /// The replies form one array, in the order of the keys, as for MGET.
     Values,
-    /// A single OK.
+    /// The replies become a single OK, as for MSET.
     Ok,
-    /// The sum of counts.
+    /// The integer replies are summed, as for DEL.
     Sum,
 }
 

@@ -19,9 +19,9 @@ pub struct GraphJob {
 }
 
 pub enum GraphTask {
-    /// Read this number of files, for [`restore_graphs`](super::indexes::restore_graphs).
+    /// Read this many HNSW cache files, for [`restore_graphs`](super::indexes::restore_graphs).
     Load(usize),
-    /// Replace the file of each field that has a graph.
+    /// Overwrite the cache file of each vector field that has an HNSW graph.
     Store(Vec<Option<CacheEncoder>>),
     /// Delete the files, since the index was dropped.
     Remove,
@@ -39,7 +39,7 @@ impl Graphs {
         matches!(self, Self::Linking { .. })
     }
 
-    /// Links vectors into the graphs for about `units` of work, and returns the work done.
+    /// Inserts pending vectors into the HNSW graphs for about `units` nanoseconds. Returns the work done.
     pub(crate) fn link(&mut self, index: &mut Index, units: u64) -> u64 {
         let Self::Linking { unsaved_units } = self else {
             return 0;

@@ -42,7 +42,7 @@ pub(crate) struct Indexes {
     /// The indexes with pending work, by name. Each index is either here or in `idle`.
     busy: BTreeMap<Vec<u8>, Box<Maintained>>,
     idle: BTreeMap<Vec<u8>, Box<Maintained>>,
-    /// The sum of [`Maintained::memory_bytes`] over `idle`.
+    /// The total memory of the search indexes in `idle`, in bytes.
     idle_bytes: usize,
     prefixes: Prefixes,
     /// How short of memory the node was at the last background work. Idle indexes have not been told yet.
@@ -90,7 +90,7 @@ pub struct Upkeep {
     /// The work budget, in units of about a nanosecond. Indexing newly written keys may exceed it.
     pub units: u64,
     pub memory: Memory,
-    /// Whether the indexes stay empty.
+    /// True if this node builds no search indexes, so that they stay empty.
     pub is_off: bool,
 }
 
@@ -102,7 +102,7 @@ pub enum Memory {
     Ample,
     /// Deleted documents must release their memory immediately, or eviction would remove too many keys.
     Scarce,
-    /// No further key is indexed.
+    /// Memory is exhausted, so no further key is added to an index.
     Full,
 }
 
@@ -216,7 +216,7 @@ impl Indexes {
         self.idle_bytes = 0;
     }
 
-    /// Moves indexes without work to `idle`. Only right after [`Maintained::keep_up`], which may add a job.
+    /// Moves indexes without work to `idle`. Call it only after [`Maintained::keep_up`], which may add work.
     fn set_idle_aside(&mut self) {
         for (name, one) in self.busy.extract_if(.., |_, one| one.is_idle()) {
             self.idle_bytes += one.memory_bytes();
@@ -389,7 +389,7 @@ impl Maintained {
     fn note_slots(&mut self, slots: &BTreeSet<Slot>) {
         for slot in slots {
             self.stale.insert(*slot);
-            // The slot that is being reindexed may have left and come back with other keys.
+            // Restart if this slot is being reindexed: it may have migrated away and back with new keys.
             if !matches!(self.refresh, Some(Refresh::Filling(at)) if at.slot() != *slot) {
                 self.refresh = Some(Refresh::Purging(*slot));
             }
@@ -421,7 +421,7 @@ impl Maintained {
                 .served_key(&name)
                 .and_then(|key| document_of(key, keyspace.locator()));
             spent += match stored {
-                // Purge one tombstone per added document, so that tombstones do not pile up.
+                // For each added document, free one that is only marked as deleted, so none pile up.
                 Some(stored) if may_grow => {
                     self.index.put(stored, keyspace.expiry_clock()) + self.index.purge(1)
                 }
@@ -438,7 +438,7 @@ impl Maintained {
         spent
     }
 
-    /// Works on the stale slots, and returns the work.
+    /// Reindexes the slots that this shard has gained or lost, within the budget. Returns the work done.
     fn refresh(&mut self, keyspace: &Keyspace, upkeep: Upkeep) -> u64 {
         let mut spent = 0;
         while let Some(refresh) = self.refresh.filter(|_| spent < upkeep.units) {
@@ -455,7 +455,7 @@ impl Maintained {
                     (slot, old.map(|_| refresh).or(filling))
                 }
                 Refresh::Filling(at) if !upkeep.memory.may_grow() => {
-                    // Slots that have left are still purged, since that frees memory.
+                    // Memory is full, but still remove the documents of slots that have migrated away.
                     let mut gone = self.stale.clone();
                     gone.remove_all(keyspace.served());
                     let Some(slot) = gone.next_from(0) else { break };
@@ -503,7 +503,7 @@ pub(crate) fn visit_slot<'a>(
     let mut last = None;
     *spent += LOOKUP_UNITS;
     for key in keys.take_while(|key| key.position().slot() == slot) {
-        // Keys with the same position are visited together, or some would be visited twice.
+        // Never stop between keys whose hashes collide: resuming at their position would repeat some.
         if last
             .replace(key.position())
             .is_some_and(|last| last != key.position())

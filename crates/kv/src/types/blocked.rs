@@ -22,13 +22,13 @@ pub static PROBE: Spec = Spec::read(0, "kvorum.look", -2, |_, _, replies| replie
 /// What a client waits for in one key. Clients with equal demands compete for the same elements.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Demand {
-    /// An element of a list.
+    /// The client waits for an element of a list, as with BLPOP.
     List,
-    /// A member of a sorted set.
+    /// The client waits for a member of a sorted set, as with BZPOPMIN.
     SortedSet,
     /// An entry of a stream that the consumer group of this name has not read.
     UnreadBy(Vec<u8>),
-    /// As `UnreadBy`, or an entry that XNACK has released in that group.
+    /// The client waits for a stream entry that this group has not read, or that XNACK has released in it.
     ClaimableBy(Vec<u8>),
     /// An entry of a stream after this id; `None` while the id is `$` or `+`.
     After(Option<Id>),
@@ -176,7 +176,7 @@ impl<'a> Blocked<'a> {
         !preview.must_run && preview.supplies.iter().all(|supply| *supply == Some(0))
     }
 
-    /// Records for XINFO that XREADGROUP's consumer has polled, although the poll is not logged.
+    /// Records for XINFO that an XREADGROUP has checked for new entries without going through the Raft log.
     pub fn note_poll(self, keyspace: &KeyAccess) {
         if self.reads_all_keys() {
             streams::note_poll(self, keyspace);

@@ -28,9 +28,10 @@ const REWRITING: u64 = 1 << 62;
 
 /// Why the diff of a value stopped early.
 pub(crate) enum Stop {
-    /// The page is full.
+    /// The page of generated commands is full; the next page resumes the diff.
     Full,
-    /// The difference cannot be expressed, or costs more than the value. Never for an empty old value.
+    /// The key must be deleted and written whole, since commands cannot express the difference, or would cost
+    /// more than the value. Never returned for an empty old value.
     Rewrite,
 }
 
@@ -127,7 +128,7 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Counts a key, or fails if the page is full.
+    /// Charges the page of the diff for examining one more key. Fails if the page is full.
     pub(crate) fn begin_key(&mut self) -> Result<(), Option<PartPosition>> {
         self.count(ELEMENTS_PER_KEY);
         self.visit().map_err(|_| None)
@@ -138,7 +139,8 @@ impl<'a> Changes<'a> {
         self.deletes.put(database, &[b"DEL", key]);
     }
 
-    /// Writes the commands for a key, resuming at `begun`. On a full page, `Err` is the position reached.
+    /// Writes the commands that turn `before` into `key`, resuming at `begun`. If the page fills up, `Err` is
+    /// the position within the value at which the next page resumes.
     pub(crate) fn put(
         &mut self,
         before: Before<'_>,

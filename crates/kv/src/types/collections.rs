@@ -28,7 +28,7 @@ use crate::refusal::{
 
 /// The most elements of a hash, set or sorted set that Redis keeps as a listpack.
 const PACKED_ELEMENTS_MAX: u64 = 128;
-/// The longest member, field or value in such a listpack, in bytes.
+/// The longest member, field or value, in bytes, with which Redis keeps a collection as a listpack.
 const PACKED_ELEMENT_BYTES_MAX: usize = 64;
 
 const TOO_MANY_DRAWS: Refusal = fixed("ERR one request is told at most 16384 random members");
@@ -262,7 +262,7 @@ enum Draws {
     One,
     /// Up to this many distinct members.
     Distinct(u64),
-    /// Exactly this many members, which may repeat.
+    /// A negative count: exactly this many random members, which may repeat.
     Any(u64),
 }
 
@@ -477,7 +477,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Scans a collection in the order in which it is stored.
+/// Replies with one page of HSCAN, SSCAN or ZSCAN, going through the elements in their stored order.
 fn walk(
     keyspace: &KeyAccess,
     collection: CollectionRef<'_>,

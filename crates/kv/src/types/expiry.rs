@@ -59,13 +59,13 @@ impl Unit {
 pub(crate) mod conditions {
     use kvorum_base::UnixMillis;
 
-    /// Only if there is no expiry yet.
+    /// Set the expiry time only if there is none yet.
     pub(crate) const NX: u8 = 1;
-    /// Only if there is an expiry already.
+    /// Set the expiry time only if there is one already.
     pub(crate) const XX: u8 = 2;
-    /// Only if the new expiry time is later; no expiry counts as infinite.
+    /// Set the expiry time only if it is later than the current one, which is infinite without a TTL.
     pub(crate) const GT: u8 = 4;
-    /// Only if the new expiry time is earlier.
+    /// Set the expiry time only if it is earlier than the current one.
     pub(crate) const LT: u8 = 8;
 
     pub(crate) fn of(arg: &[u8]) -> Option<u8> {

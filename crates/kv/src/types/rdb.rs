@@ -16,7 +16,7 @@ pub(crate) struct PartPosition {
     /// XADD there is a fourth for released entries, and two after the groups, for the settings and remembered
     /// XADDs.
     pub(crate) step: u64,
-    /// Within that element: the number of a consumer, released entry or XADD, or the id of a pending entry.
+    /// The position within `step`: the number of a consumer, released entry or XADD, or a pending entry's id.
     pub(crate) within: (u64, u64),
 }
 

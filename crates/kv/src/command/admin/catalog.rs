@@ -37,10 +37,10 @@ const PUT: u16 = 327;
 const AGAIN: &[u8] = b"AGAIN";
 const TOO_LARGE: &str =
     "ERR users, settings and libraries together have at most 2 MiB; nothing was changed";
-/// A row name that is sent with an index that has a FILTER, and is never stored. Release 0.4.0 refuses it,
-/// and so never stores a FILTER that it cannot read.
+/// A marker row that is sent with the definition of a search index that has a FILTER, and is never stored.
+/// Release 0.4.0 refuses the marker, and so never stores a FILTER that it cannot read.
 const NEEDS_FILTERS: &[u8] = b"?filters";
-/// Like [`NEEDS_FILTERS`], for release 0.5.0 and synonyms.
+/// A marker row that is sent with synonyms, so that release 0.5.0, which cannot read them, refuses them.
 const NEEDS_SYNONYMS: &[u8] = b"?synonyms";
 const NO_CATALOG: Refusal = fixed("ERR this is no catalog, or one of a time that is far ahead");
 

@@ -130,7 +130,7 @@ pub(super) fn digests(
 /// The hashes of all keys that an earlier snapshot had between two SCAN cursors.
 struct Digests<'a> {
     cursors: (u64, u64),
-    /// The cursor and the hash, by name.
+    /// Each key's SCAN cursor and the hash of its state in the earlier snapshot, by key name.
     keys: BTreeMap<&'a [u8], (u64, u64)>,
 }
 
@@ -153,7 +153,7 @@ impl<'a> Digests<'a> {
         })
     }
 
-    /// Returns the keys of a later snapshot between the same cursors, from `from` to the end of slot `last`.
+    /// Returns the keys of `view` within `self.cursors`, from position `from` to the end of slot `last`.
     fn covered<'v>(
         &self,
         view: PinnedKeys<'v>,

@@ -12,7 +12,7 @@ use crate::types::rdb::PartPosition;
 #[derive(Clone, Copy, Default)]
 struct Beginning {
     cursor: u64,
-    /// The number of keys with this cursor that are already written.
+    /// How many keys with this SCAN cursor, which several keys can share, earlier pages have returned.
     passed: u64,
     /// The position within the next key's value, if a part of it is already written.
     position: Option<PartPosition>,
@@ -21,7 +21,7 @@ struct Beginning {
 /// The progress of one page through the keys.
 pub(super) struct Cursor {
     from: Beginning,
-    /// The key that comes next.
+    /// The position of the next key to write to the page.
     at: Beginning,
     is_stopped: bool,
 }
@@ -72,7 +72,7 @@ impl Cursor {
         ControlFlow::Continue(())
     }
 
-    /// Ends the page before all keys with the cursor of this position.
+    /// Ends the page, so that the next one begins with the first key that has the SCAN cursor of `position`.
     pub(super) fn stop_before(&mut self, position: Position) {
         (self.at, self.is_stopped) = (Beginning::default(), true);
         self.at.cursor = position.cursor();

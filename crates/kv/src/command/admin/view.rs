@@ -213,7 +213,7 @@ pub(crate) fn shown<'a>(
     keyspace.content_of(view).ok_or_else(why)
 }
 
-/// As [`shown`], for a snapshot that must have these slots.
+/// Returns a named snapshot and its keys, or an error if it does not cover all of `slots`.
 pub(super) fn shown_with<'a>(
     keyspace: &'a Keyspace,
     view: &[u8],

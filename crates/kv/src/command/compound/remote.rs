@@ -26,13 +26,13 @@ const NOTHING: &[u8] = b"*-1\r\n";
 /// How a command runs if a value stays at another shard, so that the command must be sent there.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plan<'a> {
-    /// Has one key, and goes to that key's shard unchanged.
+    /// The command has one key, and is sent to that key's shard unchanged.
     Whole,
-    /// Runs for each key, and the replies are added.
+    /// The command runs separately for each key, and the integer replies are summed.
     Sum,
-    /// Runs for one key after the other, until one has an element.
+    /// The command is a pop that tries its keys in order, until one of them has an element.
     FirstFound,
-    /// Runs for each stream, with this consumer group, and the replies are joined.
+    /// XREAD, or XREADGROUP with this group, runs separately for each stream; the replies are merged.
     Streams(Option<&'a [u8]>),
     ListMove,
     SetMove,
@@ -237,7 +237,7 @@ fn parts_of_smove(args: Args<'_>) -> [(&[u8], Vec<u8>); 3] {
     })
 }
 
-/// Runs SMOVE in parts. The type of the target matters only if the source exists.
+/// Runs SMOVE as one-key commands. A target of the wrong type is an error only if the source exists.
 fn move_member(keyspace: &mut Keyspace, args: Args<'_>) -> Vec<u8> {
     let [(_, check), (source, remove), (_, add)] = parts_of_smove(args);
     let checked = run_part(keyspace, &check);
@@ -283,7 +283,7 @@ fn read_streams(
         };
         bytes += reply.len();
         replies.push(reply);
-        // As on a single shard, entries beyond the size limit are left for the next request.
+        // Once the reply is full, skip the remaining streams, as a single shard would.
         if bytes >= VALUE_BYTES_MAX {
             break;
         }

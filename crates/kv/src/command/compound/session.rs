@@ -272,7 +272,7 @@ fn run_stored(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, stored: &mut
     !replies.is_cut()
 }
 
-/// Shrinks a reply for storage; the commonest reply needs no allocation.
+/// Trims the spare capacity of a reply that is stored for retries. `+OK` needs no allocation.
 fn kept(stored: Vec<u8>) -> Bytes {
     const OK: &[u8] = b"+OK\r\n";
     if stored == OK {

@@ -117,7 +117,6 @@ pub enum Part<'a> {
 pub struct Transaction<'a> {
     /// The names of the watched keys, and the version that each must have.
     pub versions: Vec<(&'a [u8], i64)>,
-    /// The queued items, in order.
     pub parts: Vec<Part<'a>>,
 }
 
@@ -268,7 +267,7 @@ pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     keys
 }
 
-/// Returns the keys of a logged transaction, in the same order.
+/// Returns the keys of a transaction in its logged form, the watched ones first.
 pub(crate) fn keys_of_logged(args: Args<'_>) -> Vec<&[u8]> {
     let watched = number(args.get(0)) as usize;
     let mut keys: Vec<&[u8]> = (0..watched).map(|pair| args.get(1 + 2 * pair)).collect();
@@ -277,7 +276,7 @@ pub(crate) fn keys_of_logged(args: Args<'_>) -> Vec<&[u8]> {
             Logged::Command(spec, decoded) => {
                 keys.extend(decoded.keys(spec.keys, name_of(spec)));
             }
-            // The keys follow the reply.
+            // A command whose reply is already known is logged as that reply, followed by its keys.
             Logged::Answered(decoded) => keys.extend(decoded.keys(ALL_KEYS, 0)),
         }
     }

@@ -68,7 +68,7 @@ impl Listing<'_> {
         question
     }
 
-    /// One shard's limits for this listing: units of work, and bytes of keys.
+    /// Returns one shard's limits for listing keys: its work in estimated nanoseconds, and bytes of keys.
     fn bounds(self, keyspace: &Keyspace) -> (u64, usize) {
         match self.most {
             ALL => (
@@ -83,7 +83,7 @@ impl Listing<'_> {
         }
     }
 
-    /// Returns the candidate keys, with their cursors.
+    /// Iterates over the stored keys that the listing must examine, each with its SCAN cursor.
     fn stored<'k>(
         self,
         keyspace: &'k Keyspace,
@@ -153,7 +153,7 @@ impl Listing<'_> {
         page
     }
 
-    /// Adds this shard's own and borrowed keys to those of the others, in the order of their cursors.
+    /// Adds this shard's own and borrowed matching keys to the other shards' keys in `page`, in SCAN order.
     fn complete<'k>(
         self,
         keyspace: &'k Keyspace,

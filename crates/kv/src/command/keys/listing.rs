@@ -65,10 +65,10 @@ const _: () = assert!(PATTERN_BYTES_MAX == 65_536, "the text says so");
 /// The reply to an abandoned request. No client receives it.
 const GIVEN_UP: &str = "ERR nobody waits for it";
 
-/// The cost of matching and copying a key, or of finding a bucket.
+/// The estimated nanoseconds to match and copy a key, or to find the next bucket of keys.
 const UNITS_PER_KEY: u64 = 60;
 
-/// The cost of a key that is skipped without matching.
+/// The estimated nanoseconds to skip a key that lacks the pattern's literal prefix.
 const UNITS_PER_KEY_PASSED: u64 = 15;
 
 /// The state of a running KEYS command, with the matching keys found so far.
@@ -78,7 +78,7 @@ pub(crate) struct Matching {
     /// The current bucket and its remaining keys. `trial` holds the progress of matching the first of them.
     bucket: Option<(KeyBucket, VecDeque<usize>)>,
     trial: Trial,
-    /// The slots to scan, among the slots served at the start.
+    /// The slots to scan. This shard owned all of them when the command began.
     slots: Arc<SlotSet>,
     /// The slots that the request named, and the checksum of their key ranges. The reply reports both.
     named: Option<(SlotSet, Option<u64>)>,
@@ -94,7 +94,7 @@ pub(crate) struct Matching {
     /// The error to return, if any. The rest of the snapshot is still released in steps: it holds an old copy
     /// of everything written meanwhile, and freeing that at once would stall the node.
     refusal: Option<&'static str>,
-    /// Upper bound of the work.
+    /// An upper bound of the whole command's work, in estimated nanoseconds.
     units: u64,
     bytes: u64,
     /// The memory limit for the matching keys.
@@ -147,7 +147,7 @@ impl Matching {
         }
     }
 
-    /// Returns the next bucket, with its keys that may match.
+    /// Returns the next group of stored keys, with the indexes of those that have the pattern's prefix.
     fn next_bucket(&mut self, left: &mut u64) -> Option<(KeyBucket, VecDeque<usize>)> {
         let bucket = self.walk.next_bucket()?;
         let len = bucket.keys_len() as u64 + 1;

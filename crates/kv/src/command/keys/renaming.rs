@@ -64,9 +64,9 @@ fn refuse_swapdb(_: Args<'_>, replies: &mut Replies<'_>) {
 mod mode {
     /// Only if the destination is absent; replies 1 or 0.
     pub(crate) const IF_ABSENT: u8 = 1;
-    /// Keeps the source; replies 1 or 0.
+    /// COPY: the source key is kept, and the reply is 1 or 0.
     pub(crate) const COPY: u8 = 2;
-    /// Replies 0 if the source is absent.
+    /// MOVE: an absent source key gives the reply 0 instead of an error.
     pub(crate) const IF_THERE: u8 = 4;
 }
 
@@ -118,7 +118,7 @@ fn encode(from: &[u8], to: &[u8], mode: u8, out: &mut Encoder<'_>) -> Result<(),
     Ok(())
 }
 
-/// Returns the keyspace event for the source or the destination, by the key's index.
+/// Returns the keyspace event of RENAME, MOVE or COPY for its source (`at` is 0) or its destination.
 fn event_for(args: Args<'_>, at: usize) -> &'static str {
     let mode = args.get(2)[0];
     match (mode & mode::COPY != 0, mode & mode::IF_THERE != 0, at) {

@@ -25,7 +25,7 @@ const SCAN: u16 = 128;
 
 const COUNT_DEFAULT: u64 = 10;
 
-/// The size of the first range of keys that a call searches for its pattern's prefix: about a bucket.
+/// How many keys a SCAN first searches for its pattern's literal prefix; later searches cover more.
 const SKIPPED_FIRST: u64 = 256;
 
 /// For every this many skipped keys, a page may return one key more than COUNT. With only ten rare keys per
@@ -52,7 +52,6 @@ pub(crate) struct Request<'a> {
     pub(crate) pattern: Option<&'a [u8]>,
     pub(crate) count: u64,
     pub(crate) type_name: Option<&'a [u8]>,
-    /// The last slot to scan.
     pub(crate) last_slot: Slot,
     /// The cursor to return after `last_slot`.
     pub(crate) beyond: u64,
@@ -94,7 +93,7 @@ pub fn scan_within(args: Args<'_>, cursor: u64, last: Slot, beyond: u64) -> Args
     let is_bounded = args.len() >= 5 && args.get(2).eq_ignore_ascii_case(WITHIN);
     let options = if is_bounded { 5 } else { 2 };
     let (cursor, last, beyond) = (cursor.to_string(), last.to_string(), beyond.to_string());
-    // Put it before the client's options, so that an incomplete last option stays an error.
+    // Put WITHIN before the client's options, so that an incomplete last option stays an error.
     let bound = [WITHIN, last.as_bytes(), beyond.as_bytes()];
     let mut bounded = vec![args.get(0), cursor.as_bytes()];
     bounded.extend(bound.into_iter().chain(args.iter().skip(options)));
@@ -179,7 +178,7 @@ struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    /// Examines keys up to the given total. Returns the position of the first remaining key.
+    /// Matches keys until the page has examined `count` in all. Returns the position of the next key, if any.
     fn examine(
         &mut self,
         keys: impl Iterator<Item = StoredKey<'a>>,
@@ -214,7 +213,7 @@ impl<'a> Page<'a> {
         let fixed = glob::prefix_of(request.pattern.unwrap_or_default());
         let prefix = name_of(request.database, &fixed);
         let skips = keyspace.follows(Rule::ScanSkips) && !prefix.is_empty();
-        // The searched ranges grow, so that a script's cost is about proportional to the keys skipped.
+        // Search ever larger ranges, so that the work charged stays proportional to the keys skipped.
         let mut skipped = 0;
         while skips
             && skipped < SCAN_SKIPPED_MAX

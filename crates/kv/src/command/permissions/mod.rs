@@ -44,11 +44,11 @@ pub struct Permissions {
 /// The reason for an ACL refusal. If there are several, Redis reports the greatest in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Denial<'a> {
-    /// The command of this name.
+    /// The user may not run the command of this name.
     Command(&'static str),
-    /// A key, with its index among the request's keys.
+    /// The user may not access this key, which is given with its index among the request's keys.
     Key(usize, &'a [u8]),
-    /// A channel, with its position.
+    /// The user may not use this channel, which is given with its position in the request.
     Channel(usize, &'a [u8]),
 }
 

@@ -27,10 +27,10 @@ pub struct Question<'a> {
     pub(super) request: &'a [u8],
 }
 
-/// A shard's answer.
+/// A shard's answer to its part of a search.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict<'a> {
-    /// The result for its slots.
+    /// The encoded search result for the shard's own slots, to be merged with those of the other shards.
     Partial(&'a [u8]),
     /// The shard has these newer index definitions. The sender must adopt them, and restart the search.
     Catalog(&'a [u8]),

@@ -133,7 +133,7 @@ impl Pass {
         let room = (keyspace.own_headroom().step_bytes / 2).max(HEADROOM_BYTES_MIN);
         search.limit_memory(usize::try_from(room).unwrap_or(usize::MAX));
         search.set_building(!unindexed.is_empty());
-        // Before this feature level, searches read JSON numbers as text, and all shards must agree.
+        // All shards must read JSON numbers alike, so they stay text until every node is upgraded.
         if !keyspace.follows(Rule::IndexFilters) {
             search.keep_json_as_text();
         }
@@ -146,7 +146,7 @@ impl Pass {
         })
     }
 
-    /// Works for about `units`, and returns whether the pass is finished.
+    /// Evaluates the search for about `units` nanoseconds of work. Returns true once it is finished.
     fn step(&mut self, keys: &KeysAt, units: u64) -> bool {
         self.position = self.position.filter(|_| self.search.wants_keys());
         let units = self

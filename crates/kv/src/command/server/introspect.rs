@@ -129,7 +129,7 @@ enum Found {
     },
     /// A key count, followed by keys with this step.
     Counted(i32),
-    /// The first half of the arguments after a keyword.
+    /// The keys are the first half of the arguments after a keyword, as in XREAD.
     Halved,
     /// The argument after this keyword.
     Behind(&'static str),
@@ -153,7 +153,7 @@ fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
         }
         Keys::Counted { at, step, .. } => (at as i32, Found::Counted(step as i32)),
         Keys::Streams { from } => (from, Found::Halved),
-        // The second key is described by the spec's hints.
+        // The destination key of STORE has a key specification of its own, in `spec.hints`.
         Keys::Storing { .. } => (1, one),
         Keys::Wrapped { .. } | Keys::Transaction | Keys::Burst => (0, Found::Unknown),
     };

@@ -88,8 +88,8 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
     rows.collect()
 }
 
-/// Writes the commands that update a filter. Redis refuses a header for an existing filter, so a filter with
-/// a new layer is written whole; a Redis replica then misses only the item counts.
+/// Writes the BF.LOADCHUNK commands that update a Bloom filter. Redis refuses a header for an existing one,
+/// so a filter that has grown a layer is written whole; a Redis replica then misses only the item counts.
 fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
     let Versions { old, new } = versions;
     let header = header_of(new).expect("a stored filter has a header");

@@ -101,7 +101,7 @@ pub(super) fn block_name(offset: u64) -> [u8; 4] {
     ((offset / BLOCK_BYTES) as u32).to_be_bytes()
 }
 
-/// Returns the offset of a block's first byte; `None` for the header.
+/// Returns the byte offset of a stored block within the filter's bit array; `None` for the header.
 pub(super) fn block_offset(block: &Element<'_>) -> Option<u64> {
     Some(u64::from(u32::from_be_bytes(block.name.text().try_into().ok()?)) * BLOCK_BYTES)
 }

@@ -79,7 +79,7 @@ pub(super) const SQUARE: Map = Map {
     },
 };
 
-/// The map of geohash strings.
+/// The coordinate ranges of standard geohash strings, which include the poles, unlike those of scores.
 pub(super) const WHOLE: Map = Map {
     longitudes: SQUARE.longitudes,
     latitudes: Span {

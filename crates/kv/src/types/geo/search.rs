@@ -423,7 +423,7 @@ impl Request {
     }
 }
 
-/// Parses and runs a search. An error is answered here.
+/// Parses and runs a geo search. On an error it writes the error reply and returns `None`.
 fn search<'k>(
     keyspace: &'k KeyAccess,
     key: &[u8],

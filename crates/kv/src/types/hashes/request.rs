@@ -74,7 +74,7 @@ impl<'a> Expire<'a> {
 }
 
 pub(super) struct Change<'a> {
-    /// `None` without an expiry option.
+    /// The expiry that an option such as EX sets on the fields; `None` without such an option.
     pub(super) expiry: Option<LoggedExpiry>,
     /// `Some(true)` if all fields must exist, `Some(false)` if none may.
     pub(super) needs_fields: Option<bool>,

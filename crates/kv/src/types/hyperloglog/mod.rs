@@ -76,7 +76,7 @@ fn register_of(element: &[u8]) -> (u16, u8) {
     (register as u16, 1 + zeros as u8)
 }
 
-/// How many bytes a register and its count have in the log.
+/// The size of one register update in a logged PFADD: the register's index, and its new value.
 const RAISE_BYTES: usize = 3;
 
 fn resolve_pfadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -126,7 +126,7 @@ fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64)
         None => (Counter::new(count), true),
         Some(text) => {
             let registers = text.flat().and_then(Registers::of).ok_or(NO_COUNTER)?;
-            // Most elements do not change a well-filled counter, and then nothing is copied.
+            // Most elements raise no register of a well-filled HyperLogLog; then skip copying it.
             if registers.are_as_high(raises.clone()) {
                 return Ok((None, count as u64));
             }

@@ -158,7 +158,7 @@ impl<'a> Registers<'a> {
         self.text[FORM] == 0
     }
 
-    /// Returns the estimate that Redis has cached in the header.
+    /// Returns the cardinality estimate that Redis has cached in the HyperLogLog's header, if it is valid.
     pub(super) fn known_estimate(self) -> Option<i64> {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&self.text[ESTIMATE..HEADER_BYTES]);

@@ -167,7 +167,7 @@ impl<'a> Target<'a> {
         apply(keyspace, at, plan).map(|()| result)
     }
 
-    /// Changes each selected value of a type. `Type::Double` stands for any number.
+    /// Changes each JSON value of type `wanted` that the path selects. `Type::Double` means any number.
     pub(super) fn change_each<'t, T>(
         &self,
         keyspace: &mut KeyAccess,
@@ -240,7 +240,7 @@ impl<'a> Target<'a> {
         Ok(values)
     }
 
-    /// Fails if a legacy path has selected nothing.
+    /// Fails if a path in the legacy syntax, which has no leading `$`, has selected nothing.
     pub(super) fn found<T>(&self, results: Results<T>) -> Done<Results<T>> {
         match results.all[..] {
             [None] if results.is_legacy => Err(self.missing()),

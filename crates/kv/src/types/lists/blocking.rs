@@ -18,9 +18,9 @@ use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout, resolve
 const BLPOP: u16 = 240;
 const BRPOP: u16 = 241;
 
-/// All but the last argument are keys.
+/// The key layout of BLPOP and the like: all arguments are keys, except the timeout at the end.
 pub(crate) const KEYS_AND_TIME: Keys = Keys::range(1, -2, 1);
-/// A timeout, then a count of keys and the keys.
+/// The key layout of BLMPOP and BZMPOP: a timeout, a count of keys, and those keys.
 pub(crate) const TIME_AND_COUNTED_KEYS: Keys = Keys::Counted {
     at: 2,
     has_target: false,

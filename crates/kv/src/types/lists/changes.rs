@@ -17,7 +17,7 @@ const INSERTS_MAX: u64 = 64;
 const COMPARED_MAX: usize = 1024;
 /// The longest list that is searched for a shift (pushes at one end and pops at the other).
 const SHIFTED_LEN_MAX: u64 = 1024;
-/// The number of offsets at which a shift is tried.
+/// How many alignments of the old and the new list the diff tries, to detect pushes and pops at the ends.
 const SHIFT_TRIES: usize = 4;
 
 struct Edit<'a, 'c> {

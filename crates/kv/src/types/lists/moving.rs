@@ -112,7 +112,7 @@ pub(super) fn apply_lmove(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mu
     replies.bulk(&element);
 }
 
-/// Parses counted keys, followed by the end to pop from and the count.
+/// Parses the arguments of LMPOP or ZMPOP, and returns the keys, the end to pop from, and the count.
 pub(crate) fn taken_of<'a>(
     args: Args<'a>,
     check: impl Fn(&[u8]) -> Result<bool, Refusal>,

@@ -294,7 +294,7 @@ fn sets<'a>(
         .map(|(_, key)| look_up(keyspace, key, Kind::Set, replies))
         .collect::<Option<_>>()?;
     match &sets[..] {
-        // A single set is only copied to the reply.
+        // The union or difference of one set is that set, so charge only for copying it to the reply.
         [alone] if is_told && operation != INTERSECTION => {
             keyspace.meter().on_elements(alone.len());
         }

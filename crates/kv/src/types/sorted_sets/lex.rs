@@ -50,7 +50,7 @@ impl<'a> Bytes<'a> {
                 let rank = row.get(0).map_or(Rank::None, |first| first.rank);
                 let mut member = member.to_vec();
                 if is_outside != is_end {
-                    // Appending a zero byte gives the smallest greater member.
+                    // Appending a zero byte gives the first string that sorts after `member`.
                     member.push(0);
                 }
                 row.lower_bound(rank, &member)

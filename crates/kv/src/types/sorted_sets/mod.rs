@@ -236,7 +236,7 @@ fn encode_zadd(args: Args<'_>, mut flags: u8, out: &mut Encoder<'_>) -> Result<(
 struct Done {
     added: i64,
     updated: i64,
-    /// The score that a member has now, unless an option kept it as it was.
+    /// The member's score after the command, for ZADD INCR; `None` if an option prevented the update.
     score: Option<f64>,
     is_not_a_number: bool,
 }

@@ -30,9 +30,9 @@ const LIMIT: u64 = 100 * NODE_ENTRIES_MAX;
 /// The id that XADD requests for its entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wanted {
-    /// An id from the clock.
+    /// `*`: an id that is generated from the clock.
     Next,
-    /// The next free id in this millisecond.
+    /// `<ms>-*`: an id with these milliseconds and the next free sequence number.
     Within(u64),
     /// An explicit id.
     This(Id),

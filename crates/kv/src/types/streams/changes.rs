@@ -140,7 +140,7 @@ impl<'a> Edit<'a, '_> {
             before.consumer_indexes(group.number),
             self.new.consumer_indexes(group.number),
         );
-        // A deleted consumer's number may be used again. Then equal elements may mean different owners.
+        // A new consumer may reuse a deleted one's number, so equal pending entries may differ in owner.
         let is_renumbered =
             self.comparison
                 .pairs(olds.clone(), news.clone(), &mut (0, 0), |pair| {

@@ -368,7 +368,7 @@ fn apply_xclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
     Ok(())
 }
 
-/// Claims the eligible entries while the reply has room.
+/// Runs XCLAIM for each id that meets its conditions, until the reply is full. Returns the claimed ids.
 fn claim_all(
     stream: &mut StreamEdit<'_, '_>,
     group: u64,
@@ -383,7 +383,7 @@ fn claim_all(
         stream.count_lookups(2);
         let index = stream.view().index(*id);
         let Some(entry) = index.and_then(|index| stream.view().entry(index)) else {
-            // A deleted entry cannot be processed.
+            // The entry was deleted from the stream, so drop it from the pending list instead of claiming it.
             stream.take_pending(group, *id);
             continue;
         };

@@ -61,7 +61,7 @@ pub(super) enum References {
     Kept,
     /// The references are deleted with the entry (DELREF).
     Deleted,
-    /// The entry stays while any group refers to it (ACKED).
+    /// The entry stays until every consumer group has read and acknowledged it (ACKED).
     Awaited,
 }
 
@@ -75,7 +75,7 @@ impl References {
         }
     }
 
-    /// Returns the groups whose references must be checked.
+    /// Returns the consumer groups to check before an entry is deleted: all, or none for KEEPREF.
     fn groups(self, stream: StreamRef<'_>) -> Vec<Group> {
         let groups = stream.groups().take_while(|_| self != Self::Kept);
         groups.map(|(_, group)| group).collect()
@@ -96,8 +96,8 @@ impl References {
         true
     }
 
-    /// Removes up to `most` of the oldest entries, none after `last`, and returns their number. The entries
-    /// between two pending ones take one splice.
+    /// Removes up to `most` of the oldest entries, none after `last`, and returns their number. All entries
+    /// between two pending ones are removed in one edit.
     pub(super) fn trim(self, stream: &mut StreamEdit<'_, '_>, most: u64, mut last: Id) -> u64 {
         let groups = self.groups(stream.view());
         if self == Self::Awaited {

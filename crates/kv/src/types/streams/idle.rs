@@ -99,7 +99,7 @@ fn among_lowest_ids<'a>(
         .filter(|(_, pending)| !pending.is_released() && pending.is_idle_for(idle_ms, now_ms))
         .map(|(id, pending)| Reverse((pending.delivered_ms, id)))
         .collect();
-    // A blocked client that was woken for an entry that XNACK released last must find that entry.
+    // Always include the entries that XNACK released last: a blocked client may have been woken for them.
     let older = (stream.released_len(group)).saturating_sub(RELEASED_WAKES_MAX);
     let first = stream.released(group, 0).take(looks.min(older) as usize);
     let released = first.chain(stream.released(group, older));

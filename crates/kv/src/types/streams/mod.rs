@@ -180,7 +180,7 @@ fn stream_or_empty<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<StreamRef<'a
     Ok(typed(keyspace.get(key), Kind::Stream)?.as_stream())
 }
 
-/// Looks up a stream for a write. Returns its location, and its length as a collection: 0 if it is absent.
+/// Looks up a stream for a write. Returns the located key, and a count that is 0 only if the key is absent.
 fn settle<'a>(keyspace: &mut KeyAccess, key: &'a [u8]) -> Done<(Located<'a>, u64)> {
     let at = keyspace.locate(key);
     Ok((at, typed(keyspace.settled(at), Kind::Stream)?.len()))

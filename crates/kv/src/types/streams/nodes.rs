@@ -12,12 +12,14 @@ use kvorum_keyspace::collection::stream::{Entry, StreamRef};
 pub(super) const NODE_ENTRIES_MAX: u64 = 100;
 /// An entry that would fill a node to this size begins the next node: Redis's `stream-node-max-bytes`.
 const NODE_BYTES_MAX: u64 = 4096;
-/// The most fields whose sizes one command adds up: a millisecond of work. The rest is trimmed by hundreds.
+/// The most fields that one approximate trim measures to find Redis's node boundaries: a millisecond of work.
+/// Beyond them it assumes nodes of 100 entries.
 const MEASURED_FIELDS_MAX: usize = 20_000;
 
-/// Returns the number of entries in the whole nodes among the first `surplus` entries, which are not all.
+/// Returns how many of the oldest `surplus` entries fill whole nodes as Redis would store them, since `~`
+/// trims only whole nodes. The stream must have more than `surplus` entries.
 pub(super) fn in_whole_nodes(stream: StreamRef<'_>, surplus: u64) -> u64 {
-    // Most commands end here, since their surplus is far from filling a node.
+    // Usually the entries to trim are far too few to fill one of Redis's stream nodes.
     let is_short = (surplus + 2) * (stream.bytes() / stream.len()) < NODE_BYTES_MAX;
     if is_short && surplus < NODE_ENTRIES_MAX {
         return 0;

@@ -60,7 +60,7 @@ pub(crate) fn count(blocked: Blocked<'_>) -> u64 {
     request_of(blocked).count.min(STREAM_ENTRIES_AT_ONCE)
 }
 
-/// Returns the available entries for [`Demand::After`]: 0 or unlimited, since all readers get the same ones.
+/// Returns how many blocked XREADs a stream can serve: all if it has an entry after `id`, else none.
 pub(crate) fn supply_after(keyspace: &KeyAccess, key: &[u8], id: Option<Id>) -> Option<u64> {
     let stream = stream_at(keyspace, key)?;
     let has_more = id.is_some_and(|id| !stream.indexes_behind(id).is_empty());

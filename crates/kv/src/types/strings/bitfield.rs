@@ -54,7 +54,7 @@ enum Verb {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Overflow {
-    /// Keeps the lowest bits.
+    /// On overflow, the field keeps the lowest bits of the result.
     Wrap = 0,
     /// Clamps to the nearest value that fits.
     Saturate = 1,

@@ -196,7 +196,7 @@ enum Wanted {
 #[derive(Debug)]
 struct BitScan {
     string: Value,
-    /// The first and the last bit.
+    /// The offsets of the first and the last bit to scan.
     bits: (usize, usize),
     /// The offset of the next byte to scan.
     at: usize,
@@ -218,7 +218,7 @@ impl BitScan {
             result: otherwise,
         };
         if wanted == Wanted::Count {
-            // Whole bytes are counted, so subtract the bits of the first and last byte outside the range.
+            // The scan counts whole bytes, so subtract the edge bytes' set bits outside the range.
             let (first, last) = (bits.0 / 8, bits.1 / 8);
             let edges = if first == last {
                 &[first][..]
@@ -320,7 +320,7 @@ impl Work for BitScan {
     }
 
     fn bytes(&self) -> u64 {
-        // Of a chunked string, the scan holds extra memory only for chunks overwritten meanwhile.
+        // The scan shares a long string, and holds extra memory only for chunks overwritten meanwhile.
         self.string.text().len().min(VALUE_BYTES_MAX) as u64
     }
 }
@@ -402,13 +402,13 @@ mod operation {
     pub(super) const OR: u8 = 1;
     pub(super) const XOR: u8 = 2;
     pub(super) const NOT: u8 = 3;
-    /// Bits of the first string that no other has.
+    /// BITOP DIFF: the result has the bits that are set in the first string and in no other.
     pub(super) const DIFF: u8 = 4;
-    /// Bits of any other string that the first has not.
+    /// BITOP DIFF1: the result has the bits that are set in any other string but not in the first.
     pub(super) const DIFF1: u8 = 5;
-    /// Bits of the first string that another has too.
+    /// BITOP ANDOR: the result has the bits that are set in the first string and in any other.
     pub(super) const ANDOR: u8 = 6;
-    /// Bits that exactly one string has.
+    /// BITOP ONE: the result has the bits that are set in exactly one string.
     pub(super) const ONE: u8 = 7;
 }
 
@@ -457,7 +457,7 @@ fn apply_bitop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
     replies.integer(len as i64);
 }
 
-/// Combines `first` with the union of `others`, none of which is longer.
+/// Computes BITOP DIFF, DIFF1, ANDOR or ONE of `first` and `others`, none of which is longer than `first`.
 fn against_others(operation: u8, mut first: Vec<u8>, others: &[&[u8]]) -> Vec<u8> {
     let (mut any, mut several) = (vec![0; first.len()], vec![0; first.len()]);
     for other in others {

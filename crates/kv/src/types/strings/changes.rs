@@ -9,7 +9,7 @@ use crate::types::changes::{Changes, Steps, Stop, digits};
 
 /// A string is compared in chunks of this size. A shorter string is always set whole.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The granularity of a change within a chunk.
+/// The diff of a string finds changed bytes in blocks of this size, and writes them with SETRANGE.
 const BLOCK_BYTES: usize = 128;
 /// The longest string that is ever sent whole with SET, since the receiver's transaction has a limited size.
 const WHOLE_BYTES_MAX: usize = 8 << 20;

@@ -95,7 +95,7 @@ struct Run {
 /// Below this feature level, an LCS table that is too large rolls the whole request back.
 const LEVEL_LCS_ERROR: u32 = 4;
 
-/// The cost of a pair of bytes, and of a step of backtracking.
+/// The estimated nanoseconds to fill one cell of the LCS table, or to backtrack one step through it.
 const UNITS_PER_PAIR: u64 = 2;
 
 impl Table {
@@ -137,8 +137,8 @@ impl Table {
         self.texts[0].len() * self.texts[1].len()
     }
 
-    /// Fills up to `most` further cells, and returns their number. A row may have millions, so a step can end
-    /// within a row.
+    /// Fills up to `most` further cells of the LCS table, and returns their number. A row may have millions,
+    /// so a call can end within a row.
     fn fill(&mut self, most: usize) -> usize {
         let [row, start] = self.next;
         let [first, second] = &self.texts;

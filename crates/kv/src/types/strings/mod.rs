@@ -294,7 +294,7 @@ mod set_flags {
     pub(crate) const IF_ABSENT: u8 = 1;
     /// Only if the key exists.
     pub(super) const IF_PRESENT: u8 = 2;
-    /// Reply the old value.
+    /// SET replies with the key's old value (the option GET).
     pub(super) const REPLY_OLD: u8 = 4;
     /// Reply 1 or 0, as SETNX does.
     pub(super) const REPLY_NUMBER: u8 = 8;
@@ -529,7 +529,7 @@ pub(crate) fn lifetime(keyspace: &KeyAccess, expiry: LoggedExpiry) -> Lifetime {
 
 /// The actions of a logged GETEX on the key's expiry.
 mod getex {
-    /// Set the expiry, which follows.
+    /// GETEX sets the key's expiry to the one that is encoded after this byte.
     pub(crate) const CHANGE: u8 = 1;
     /// The given time is not an integer.
     pub(super) const NO_NUMBER: u8 = 2;

@@ -168,7 +168,7 @@ pub fn position_of<'a>(spec: &Spec, args: Args<'a>) -> Option<KeyPosition<'a>> {
     }
 }
 
-/// Returns the error for a database that is not ordered.
+/// Returns the error for a range command on a database that is not sharded by key range.
 fn not_ordered(database: u8) -> String {
     format!(
         "ERR database {database} is not ordered: start with 'kvorum up --keys ordered', or run 'kvorum ctl \

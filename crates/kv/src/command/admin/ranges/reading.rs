@@ -164,7 +164,7 @@ impl<'a> Part<'a> {
             || self.bytes >= RANGE_PART_BYTES
     }
 
-    /// Reads consecutive ranges while this shard owns them. Returns where the next part begins.
+    /// Reads adjacent key ranges while this shard owns them. Returns the key at which the query continues.
     fn fill(
         &mut self,
         keyspace: &'a Keyspace,
@@ -291,7 +291,7 @@ fn page_of<'a>(
     )
 }
 
-/// Examines the given number of keys, plus any that share the last key's cursor.
+/// Matches `count` keys against a SCAN's filters, plus any further keys with the same cursor as the last.
 fn examine<'a>(
     keyspace: &Keyspace,
     request: &Request<'_>,
@@ -341,7 +341,7 @@ pub(super) fn page(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         Err(refusal) => return refusal.reply(replies),
     };
     if seam.is_none() {
-        // The sender knows that the database has key ranges; this shard has not applied that yet.
+        // The sender knows that the database has switched to key ranges, but this shard lags behind.
         return replies.error(NOT_IN_RANGES);
     }
     sweep::covers_ranges(&slots, seam, replies);

@@ -32,13 +32,13 @@ pub(super) enum Marker {
     Tried = 1,
     /// The replies of the next `count` commands form one array.
     List = 2,
-    /// The next `count` commands each reply with a one-element array, and these are concatenated.
+    /// The next `count` commands each reply with a one-element array; these are merged into one array.
     Elements = 3,
     /// The integer replies of the next `count` commands are summed.
     Sum = 4,
     /// The next `count` commands share one reply, OK.
     Ok = 5,
-    /// These tentative replies are valid only until the first expiry time of the next command's keys.
+    /// The shard's tentative replies are valid only until the first of the next command's keys expires.
     Expiries = 6,
 }
 
@@ -219,7 +219,7 @@ pub(super) fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> 
                 continue;
             }
         };
-        // Only the coordinating shard has a memory limit here. An OOM error could leave half of an MSET.
+        // Give up the whole batch: refusing one command for memory could leave half of a split MSET.
         if keyspace.is_full() && takes_memory(keyspace, spec, decoded.args()) {
             return None;
         }

@@ -49,11 +49,11 @@ pub static EPOCH: Spec = Spec::shard_write(
 /// Which share of a command a fragment is, when the command is split by shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fragment {
-    /// The whole command.
+    /// The command is not split: this shard gets all of it.
     Whole = 0,
-    /// The command for its keys in the first shard. This fragment counts as the client's request.
+    /// The part of a split command for its first shard. Only this part is counted as a client's request.
     First = 1,
-    /// The command for its keys in a further shard.
+    /// The part of a split command for any shard but its first.
     Further = 2,
 }
 

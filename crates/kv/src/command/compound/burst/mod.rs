@@ -86,15 +86,15 @@ pub static TRIED: Spec = Spec::shard_read(0, "kvorum.try", -5, |_, _, replies| {
 /// How a command in a pipelined batch uses its keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// Reads the keys that it names.
+    /// The command only reads, and only the keys that it names.
     Read,
-    /// Changes the keys that it names.
+    /// The command may write, but only the keys that it names.
     Write,
     /// A transaction of reads and writes that name their keys.
     Transaction {
         /// True to send the commands to their keys' shards. For a few strings it is better to fetch the
-        /// values: the shard that runs the transaction can then keep a hot counter, and needs only one
-        /// commit.
+        /// values: the shard that runs the transaction can then keep a much-written key for the next one, and
+        /// needs only one commit.
         splits: bool,
     },
     /// May use keys that it does not name, as a script does.

@@ -22,7 +22,7 @@ const WISHES_REPLIES: u8 = 1;
 const WISHES_VERSIONS: u8 = 2;
 const HAS_LONG_READS: u8 = 4;
 pub(super) const WISHES_TIMES: u8 = 8;
-/// This bit and the next are ignored by nodes before feature level 6.
+/// Nodes before feature level 6 ignore `IS_SHARED` and `RETURNS_TIME`.
 const IS_SHARED: u8 = 16;
 const RETURNS_TIME: u8 = 32;
 

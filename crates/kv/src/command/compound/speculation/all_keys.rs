@@ -95,8 +95,8 @@ fn read_shards(
     Some(())
 }
 
-/// Visits the shards in the order of their slots from a cursor on, each once. `visit` returns the cursor up
-/// to which slots still matter. Returns the visited replicas, or `None` if a slot has none here.
+/// Calls `visit` once for each shard's local replica, in slot order from the SCAN cursor `from`. `visit`
+/// returns the cursor at which to stop. Returns the visited replicas, or `None` if a shard has none here.
 fn each_shard<'a>(
     reader: &Reader<'a>,
     from: u64,
@@ -120,7 +120,7 @@ fn each_shard<'a>(
     Some(visited)
 }
 
-/// Returns the first keys of a listing, in the order of their cursors.
+/// Lists the first matching keys of all shards from the local replicas, in SCAN order.
 fn list<'a>(reader: &Reader<'a>, listing: Listing<'_>) -> Option<Page<'a>> {
     let mut page = Page {
         keys: Vec::new(),

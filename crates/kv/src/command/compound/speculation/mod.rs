@@ -75,9 +75,8 @@ pub trait Replicas {
 /// One client's requests that run together optimistically, outside the log, as long as they only read.
 #[derive(Clone, Default, Debug)]
 pub struct Requests {
-    /// Each is a [candidate](is_candidate) or a [plain read](is_plain_read).
+    /// The requests. Each [may turn out to only read](is_candidate), or is a [plain read](is_plain_read).
     pub all: Vec<(&'static Spec, ArgsBuf)>,
-    /// The RESP version of the replies.
     pub version: Version,
     /// True if the requests come from a cluster client, and may use only the shard of the first key.
     pub has_one_shard: bool,
@@ -105,7 +104,7 @@ pub enum Stop {
 /// The result of running some requests optimistically, outside the log. It has yet to be validated.
 #[derive(Debug)]
 pub struct Run {
-    /// The replies to the first requests. There is at least one, unless the run has a `stop`.
+    /// The replies to as many leading requests as have run: at least one, unless `stop` is set.
     pub replies: Vec<Vec<u8>>,
     /// Why the first request has no reply.
     pub stop: Option<Stop>,
@@ -157,8 +156,8 @@ impl Requests {
         keys_of(spec, args.as_args()).next().unwrap_or_default()
     }
 
-    /// Runs the first request, and further ones while there is time. `blank` is kept between runs, since its
-    /// interpreter is costly to create.
+    /// Runs the first request outside the log, and further ones while there is time. The caller keeps the
+    /// empty keyspace `blank` between runs, since its Lua interpreter is costly to create.
     pub fn run(
         &self,
         blank: &mut Option<Box<Keyspace>>,
@@ -197,7 +196,7 @@ impl Requests {
             });
             stop = match (reader.take_stop(), result) {
                 (None, Ok(())) => (is_cut || out.len() > room).then_some(Stop::NeedsLog),
-                // Retry through the log: that path copies no keys, so it may stay within the limit.
+                // Copying keys from other nodes may have caused the excess. The log needs no copies.
                 (None, Err(TakenBack::Limit(_))) if reader.has_copied() => Some(Stop::NeedsLog),
                 (None, Err(TakenBack::Limit(limit))) => {
                     out = OutBuf::new();

@@ -21,7 +21,7 @@ pub struct ReadSet {
     pub local: Vec<LocalReads>,
     /// The commands that no replica here could answer.
     pub remote: BTreeSet<Fetch>,
-    /// The number of `remote` commands not fetched yet. If there are any, the run only served to find them.
+    /// How many `remote` commands lack a fetched reply. If any do, the run must be repeated with them.
     pub misses: u64,
     /// The requests to other nodes whose replies were used.
     pub(super) fetches: BTreeSet<u32>,
@@ -38,7 +38,7 @@ pub struct ReadSet {
 #[derive(Debug)]
 pub struct LocalReads {
     pub group: GroupId,
-    /// A slot that the replica served.
+    /// Any one slot of the replica's shard, by which the shard is found again to validate the reads.
     pub slot: Slot,
     names: ArgsBuf,
     versions: Vec<u64>,
@@ -61,7 +61,6 @@ pub(crate) struct Times {
 /// A read that an optimistic run of a request must fetch from another node.
 #[derive(Clone, Debug)]
 pub struct Fetch {
-    /// The RESP version of the reply.
     pub version: Version,
     pub spec: &'static Spec,
     /// The command's arguments, with full names (database and key) in place of keys.
@@ -72,7 +71,7 @@ pub struct Fetch {
 #[derive(Default, Debug)]
 pub struct Fetched {
     replies: BTreeMap<Fetch, FetchedReply>,
-    /// The clocks and the earliest expiry time that each of those requests returned.
+    /// For each request to another node: the shard's clocks, and the first expiry time of the keys read.
     times: Vec<Times>,
 }
 
@@ -106,7 +105,7 @@ impl ReadSet {
         self.written.as_args().iter().chain(local).chain(remote)
     }
 
-    /// Returns the reads at a replica, adding a record if needed. `blank` is the run's scratch keyspace.
+    /// Returns the record of what the run has read at a replica, and creates it on first use.
     pub(super) fn at(
         &mut self,
         replica: Replica<'_>,
@@ -147,7 +146,7 @@ impl ReadSet {
         self.times.add(Times::until(keyspace, expiry));
     }
 
-    /// Returns the fetched reply to a command, and adds its request to this read set.
+    /// Returns the reply to a command that was fetched from another node, and records that the run used it.
     pub(super) fn use_fetched<'a>(
         &mut self,
         fetched: &'a Fetched,
@@ -177,7 +176,7 @@ impl LocalReads {
         }
     }
 
-    /// Returns true if `keyspace` still serves everything that was read, at the same versions.
+    /// Returns true if the shard still owns all keys and slots that were read, and none of them has changed.
     #[must_use]
     pub fn is_unchanged_in(&self, keyspace: &Keyspace) -> bool {
         let ignores_owner = keyspace.has_planted(bugs::SPECULATION_IGNORES_OWNER);
@@ -258,7 +257,8 @@ impl Times {
         Self::until(keyspace, expiries.min())
     }
 
-    /// Returns a shard's clocks with the expiry time `expiry`. A standby ignores it: nothing expires.
+    /// Returns a shard's clocks, with the time `expiry` at which the keys that were read begin to expire. A
+    /// standby cluster ignores `expiry`, since it expires nothing itself.
     fn until(keyspace: &Keyspace, expiry: Option<UnixMillis>) -> Self {
         let expiry = expiry.filter(|_| {
             !keyspace.is_standby() && !keyspace.has_planted(bugs::SPECULATION_IGNORES_DEADLINES)
@@ -270,7 +270,7 @@ impl Times {
         }
     }
 
-    /// As [`Self::of`], with the earliest expiry time of any key, even an expired one that is still counted.
+    /// Returns a shard's clocks, with the earliest expiry time of all its stored keys, even if that is past.
     pub(super) fn of_all_keys(replica: Replica<'_>) -> Self {
         let (keyspace, none) = (replica.keyspace, Self::of(replica.keyspace, []));
         let expiry = replica.expiry_of_view.or_else(|| keyspace.next_expiry());

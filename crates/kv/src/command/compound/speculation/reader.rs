@@ -147,7 +147,7 @@ impl<'a> Reader<'a> {
         let Some(first) = keys_of(spec, args).next() else {
             return match spec.all_keys {
                 Some(job) if spec.is_read() => all_keys::read(self, job, spec, args, replies),
-                // Wrong arguments can leave a read without keys.
+                // A read whose keys cannot be found among invalid arguments only replies with an error.
                 _ if spec.is_read() && spec.keys != Keys::None => {
                     read_contained(spec, args, self.blank, replies);
                 }

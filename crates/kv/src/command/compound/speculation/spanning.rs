@@ -59,7 +59,7 @@ impl Reader<'_> {
                 }
                 _ => {}
             }
-            // As on a single shard, entries beyond the size limit are left for the next request.
+            // Once the reply is full, skip the remaining streams, as a single shard would.
             if rows.len() >= VALUE_BYTES_MAX {
                 break;
             }

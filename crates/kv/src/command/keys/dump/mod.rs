@@ -117,7 +117,7 @@ fn dump(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 mod restore {
     /// An existing key is replaced.
     pub(crate) const REPLACE: u8 = 1;
-    /// The request has an error that Redis reports only if the key is absent; its text replaces the value.
+    /// The logged value is an error text, which is the reply unless the key exists (BUSYKEY comes first).
     pub(crate) const REFUSED: u8 = 2;
     /// The value is a whole payload of Redis, and the logged type is ignored.
     pub(super) const OF_REDIS: u8 = 4;

@@ -561,7 +561,7 @@ fn admitted(args: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8
     if is_too_new || !may_call(spec) {
         return refuse("ERR This Redis command is not allowed from script");
     }
-    // The only possible error left is a key that is too long.
+    // `find` can now fail only for an overlong key, so a short request skips it.
     if args.payload_bytes() <= KEY_BYTES_MAX {
         return Ok(spec);
     }

@@ -256,7 +256,7 @@ pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &m
         .meter()
         .add(spent.saturating_sub(by_commands).min(limits.units + 1));
     keyspace.derived().end_script(interpreter);
-    // Check the work limit first: whatever else stopped the script, a longer run may end differently.
+    // Check the work limit first: a script beyond it may be rerun with more time, and end differently.
     if keyspace.affords(0) {
         match reply {
             Err(Failed::Limit(_))

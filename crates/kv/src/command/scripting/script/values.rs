@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
             }
             (b'(', true) => self.heap.new_record("big_number", Value::text(line)),
             (b',' | b'(', false) => Value::text(line),
-            // A pair that is a nested two-element array in this RESP version.
+            // A pair, such as a member and its score, that this RESP version sends as a two-element array.
             (b'p', true) | (b't', false) => self.list(2),
             (b'P', false) => {
                 let id = self.heap.new_table();
