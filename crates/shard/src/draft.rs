@@ -16,16 +16,15 @@ pub struct Draft {
     pub stored: Vec<u8>,
     /// True if the reply was too long to keep, and is truncated.
     pub is_cut: bool,
-    /// True if the reply exceeds `REPLY_BYTES_MAX`, and not only the free memory.
+    /// True if the reply was truncated for exceeding `REPLY_BYTES_MAX`, and not for lack of free memory.
     pub is_too_long: bool,
     /// True if the bytes are the same in RESP2 and RESP3.
     pub is_plain: bool,
 }
 
 impl Draft {
-    /// Buffers the reply that `write` produces. `room` is the reply size at which the command is stopped and
-    /// rolled back. That check only estimates the size, so the buffer takes a little more before it
-    /// truncates.
+    /// Buffers the reply that `write` produces. A command is rolled back when its reply is estimated to reach
+    /// `room` bytes. The buffer allows a little more before it truncates, in case that estimate is too low.
     pub fn of(room: Option<usize>, write: impl FnOnce(&mut Replies<'_>)) -> Self {
         Self::within(
             room.map_or(REPLY_BYTES_MAX, |room| {
@@ -35,7 +34,7 @@ impl Draft {
         )
     }
 
-    /// Buffers a reply that no local client awaits. It is only stored, for a query after a failover.
+    /// Buffers a reply that no local client awaits, to be stored so that it can be fetched after a failover.
     pub fn for_receipt(write: impl FnOnce(&mut Replies<'_>)) -> Self {
         Self::within(RECEIPT_REPLY_BYTES_MAX, write)
     }

@@ -12,17 +12,17 @@ use crate::moves::Whereabouts;
 /// The result of executing a command.
 #[derive(Debug)]
 pub enum Executed {
-    /// The command has not run yet, and cannot need a rollback. The caller runs it and directs its reply.
+    /// The command has not run yet, and cannot need a rollback. The caller runs it, and sends its reply.
     Plain,
     /// The command has run in the mode that allows a rollback.
     Ran(Ran),
     /// The command needs more work than [`Runner::timeout_units`] allows, and has had no effect.
     Long,
-    /// The command's slot is not served here.
+    /// The command has not run, because this shard does not own its slot, or is handing it over.
     NotServed(NotServed),
     /// The command has not run: its sender allowed only one Raft term, and the entry is from another.
     TooLate,
-    /// The command was refused, because the shard is closed to clients.
+    /// The command was refused, because the cluster is a standby or is becoming one.
     Closed,
     /// The command is a front end's query for the stored reply (receipt) of an earlier write.
     ReceiptQuery(Box<Question>),
@@ -32,17 +32,17 @@ pub enum Executed {
     Lent(LoanId),
     /// The replies to cross-shard batches of pipelined commands that commit together; `None` if none has run.
     Epoch(Option<EpochReplies>),
-    /// The command is a placeholder. It receives the next reply of the `Epoch` that precedes it in the entry.
+    /// A no-op that stands for one waiting client. It gets the next reply of the preceding `Epoch` command.
     EpochReply,
     /// A step in borrowing keys between shards was applied. It has no reply.
     LoanStep,
 }
 
-/// Why a command must not be applied: its slot is not served here as of this entry.
+/// The refusal of a command whose slot this shard does not own, or is handing over, as of this entry.
 #[derive(Debug)]
 pub struct NotServed {
     pub slot: Slot,
-    /// The slot's owner, if this log knows.
+    /// The slot's owner, if this shard's log has recorded where the slot went.
     pub whose: Option<Whereabouts>,
 }
 

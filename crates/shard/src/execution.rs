@@ -192,7 +192,8 @@ fn refusal_of(
     }
     let gone = match reach {
         Reach::Shard => command.slot_not_served(keyspace),
-        // Keys may be on other shards. But a session's state is in the first key's slot, which must be here.
+        // A cross-shard command may use other shards' keys. But if it belongs to a client session, the
+        // session's state is in the first key's slot, which this shard must own.
         Reach::Cluster if !matches!(command.spec().keys, Keys::Wrapped { .. }) => None,
         Reach::Cluster => command
             .keys()
@@ -201,7 +202,7 @@ fn refusal_of(
             .filter(|slot| !keyspace.served().contains(*slot)),
     };
     if let Some(slot) = gone {
-        // Name no owner for a key of an ordered database: its range decides the shard, not this slot.
+        // Report no new owner for a key of an ordered database: key ranges, not slots, decide its shard.
         let is_ordered = command
             .keys()
             .any(|name| keyspace.ranges().is_ordered(database_of(name)));

@@ -37,5 +37,5 @@ pub const EXPIRED_UNITS: u64 = 500;
 /// with the most loses its oldest replies, and gets "unknown" if it queries them.
 pub const RECEIPTS_BYTES_MAX: usize = 16 << 20;
 
-/// The work units for recording which command runs, a precaution after a crash. It takes a system call.
+/// The cost (about nanoseconds) of the system call that records which command runs, after an earlier crash.
 pub(crate) const RECORDING_UNITS: u64 = 2_000;

@@ -239,7 +239,7 @@ impl Moves {
     }
 }
 
-/// Returns whether the stream's first block is still incomplete. A long element spans thousands of chunks.
+/// Returns whether the stream's first change is still incomplete. A large one spans thousands of chunks.
 fn lacks_rest(stream: &Rope) -> bool {
     let head = Vec::from_iter(stream.bytes().take(VARINT_BYTES_MAX));
     let mut reader = Reader::new(&head);

@@ -38,7 +38,7 @@ use crate::rope::Rope;
 pub struct Outgoing {
     pub slots: SlotSet,
     pub to: GroupId,
-    /// The attempt number of the current stream.
+    /// The number of the current attempt to send the slots' data.
     pub attempt: u32,
     /// Set once the source has stopped serving the slots, to hand them over.
     pub sealed: Option<Sealed>,
@@ -47,7 +47,7 @@ pub struct Outgoing {
 /// The hash and clock of a move's slots at the moment when the source stopped serving (sealed) them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sealed {
-    /// The additive hash of the slots' contents.
+    /// A hash of the slots' data: the sum of the hashes of their keys and session records.
     pub hash: u64,
     /// The source's clock when it stopped serving the slots. The target advances its own at least that far.
     pub clock: UnixMillis,
@@ -58,11 +58,11 @@ pub struct Sealed {
 pub struct Incoming {
     pub slots: SlotSet,
     pub from: GroupId,
-    /// The attempt number of the staged stream.
+    /// The number of the source's attempt whose data is being received.
     pub attempt: u32,
     /// The number of the next expected chunk.
     pub next: u64,
-    /// The first bytes of a change that continues in the next chunk.
+    /// The first bytes of an encoded change to the slots, whose rest comes in the next chunk.
     pub partial: Rope,
     /// True if the received stream is complete but does not match the source's data, and must be sent again.
     pub broken: bool,
@@ -91,17 +91,17 @@ pub enum Ended {
 pub struct Moves {
     pub outgoing: BTreeMap<MoveId, Outgoing>,
     pub incoming: BTreeMap<MoveId, Incoming>,
-    /// The outcomes of finished moves, from `floor` on.
+    /// The outcomes of the finished moves whose ids are at least `floor`.
     pub ended: BTreeMap<MoveId, Ended>,
     /// Moves below this id are finished everywhere. Further entries about them are stale.
     pub floor: MoveId,
     /// The slots that this group has given away, each with its move and the receiving group.
     pub given: BTreeMap<Slot, (MoveId, GroupId)>,
-    /// True if a move has ever taken a slot out of service here. Until then, apply need not check ownership.
+    /// True if this shard has ever begun to hand a slot over. Until then, apply need not check ownership.
     pub has_sealed: bool,
 }
 
-/// The owner of a slot that is not served here, according to this group's log.
+/// The owner of a slot that this shard does not serve, according to this shard's log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Whereabouts {
     /// The source has stopped serving the slot, and the target has not yet accepted or refused it.

@@ -39,17 +39,17 @@ pub trait Recorder: Debug + Send + Sync {
     /// work.
     fn begin(&self, position: LogPosition, logged: &[u8]);
 
-    /// Records that the group's work has returned without a crash.
+    /// Records that the group has finished applying without a crash.
     fn end(&self, group: GroupId);
 }
 
-/// The precautions that apply takes because of the node's earlier crashes. Usually there are none.
+/// The commands that apply must record, pause before or skip, because the node has crashed. Usually none.
 #[derive(Clone, Default, Debug)]
 pub struct Precautions {
     /// For each group, the entries whose commands are recorded before they run.
     pub watched: BTreeMap<GroupId, RangeInclusive<Index>>,
     pub recorder: Option<Arc<dyn Recorder>>,
-    /// The log positions of commands suspected of a crash. After startup, replicas pause before them.
+    /// The log positions of commands that may have caused a crash. After startup, replicas pause before them.
     pub paused: BTreeSet<LogPosition>,
     /// The log positions of the commands that an operator has skipped. No replica runs them.
     pub skipped: BTreeSet<LogPosition>,

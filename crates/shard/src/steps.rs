@@ -177,7 +177,7 @@ pub fn run_read(
             Some(bytes_max) => Draft::within(bytes_max, write),
             None => Draft::of(keyspace.reply_room(1), write),
         };
-        // Charge even for a discarded reply, or the event loop could build any number without a pause.
+        // Count the cost of a discarded reply too, or the event loop could build many without yielding.
         keyspace.meter().on_own_copy(draft.stored.len());
         ran = Ran::Replied(draft);
     };

@@ -19,7 +19,7 @@ use crate::moves::Moves;
 #[derive(Debug)]
 pub struct Summary {
     pub(crate) header: SnapshotHeader,
-    /// The real keyspace inside a `Shard`; otherwise a copy from `Keyspace::for_summary`.
+    /// In a `Shard`, the real keyspace. In a standalone summary, a copy from `Keyspace::for_summary`.
     pub(crate) keyspace: Keyspace,
     pub(crate) shows_keys: bool,
 }
@@ -132,13 +132,13 @@ impl Summary {
         self.keyspace.loans().lock_on(name).is_some()
     }
 
-    /// Returns the next expiry time. While another thread has the shard, keys are hidden, so only the expiry
-    /// times of pinned snapshots count.
+    /// Returns the earliest expiry time. While another thread is applying entries, the keys are not visible
+    /// here, so only the expiry times of pinned snapshots count.
     pub fn next_known_expiry(&self) -> Option<UnixMillis> {
         self.keyspace.next_expiry()
     }
 
-    /// Samples about every `spacing`th key. Returns none while the keys are hidden from this summary.
+    /// Samples about one key in `spacing`. Returns none if this summary was made without the keys.
     pub fn sample_visible(&self, spacing: u64, prng: &mut Prng) -> Vec<Resident<'_>> {
         self.keyspace.table().sample_residents(spacing, prng)
     }
@@ -156,7 +156,7 @@ impl Summary {
         kvorum_kv::read_view(&self.keyspace, args, replies);
     }
 
-    /// Removes the contents of pinned snapshots, to be freed. A shard on another thread keeps its copy.
+    /// Takes out the data of the pinned snapshots, for the caller to free. Other copies are not affected.
     pub fn take_view_contents(&mut self) -> impl Send + use<> {
         self.keyspace.views_mut().take_contents()
     }
@@ -176,7 +176,7 @@ impl Summary {
         self.keyspace.set_local_clock(wall);
     }
 
-    /// Panics unless the moves agree with the served slots.
+    /// Panics unless the state of the slot moves agrees with the set of slots that the shard serves.
     pub fn check(&self) {
         self.moves().check(&self.keyspace);
     }

@@ -66,7 +66,7 @@ pub struct SnapshotHeader {
     pub group: GroupId,
     pub index: Index,
     pub term: Term,
-    /// The members as of `index`, not as last appended.
+    /// The membership as of `index`. The log may already hold a newer one.
     pub membership: Arc<Membership>,
     /// The last membership change from the shard manager that the group has accepted or refused.
     pub taken: Taken,
@@ -101,7 +101,7 @@ pub(super) enum Subject {
         slot: Slot,
         version: u64,
     },
-    /// A chunk of the elements of the collection whose key came before.
+    /// Some elements of a collection whose key an earlier snapshot item has introduced.
     Elements,
     Other,
 }
@@ -340,7 +340,7 @@ pub struct ChunkReader {
     bytes: u64,
 }
 
-/// The partial state built from the items read so far.
+/// The part of a shard's state that has been rebuilt from the snapshot items read so far.
 #[derive(Debug)]
 struct Building {
     group: GroupId,

@@ -376,7 +376,8 @@ pub fn encode_order(term: Term, index: Index, clock: UnixMillis, taken: Taken) -
     seal(bytes, term, index, clock, ORDER)
 }
 
-/// Appends the group's last decision on a requested membership change: its number (8 bytes), a refused flag.
+/// Appends the group's decision on the last membership change that the shard manager has requested: the
+/// request's number (8 bytes), and a byte that is 1 if it was refused.
 pub(crate) fn put_taken(out: &mut Vec<u8>, taken: Taken) {
     out.extend_from_slice(&taken.order.get().to_le_bytes());
     out.push(u8::from(taken.refused));
@@ -673,7 +674,7 @@ impl<'a> Commands<'a> {
         self.headroom.unwrap_or_default()
     }
 
-    /// Returns the limit on the keyspace's logical bytes for these commands; `None` for no limit.
+    /// Returns the limit on the shard's data size (before packing) for these commands; `None` for no limit.
     #[must_use]
     pub fn ceiling(&self) -> Option<u64> {
         self.ceiling

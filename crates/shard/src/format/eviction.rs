@@ -86,7 +86,8 @@ pub enum Hint {
     Holdings(Vec<Holding>),
     /// A request for the LRU and LFU data of this group's keys, which the sender lacks.
     UsageWanted(GroupId),
-    /// A part of the reply to `UsageWanted`. While no policy evicts, it lists the keys that were just read.
+    /// One part of the reply to `UsageWanted`: LRU and LFU data of a group's keys. While no eviction policy
+    /// is on, the primary instead sends it to report the keys that were just read.
     Usage(GroupId, Vec<UsageCell>),
     /// The sender's replica of this group has expired keys left, and needs more log entries to remove them.
     ExpiryBacklog(GroupId),

@@ -83,7 +83,7 @@ pub struct EpochStep<'a> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EpochBurst {
     pub id: Option<ReceiptId>,
-    /// For each part of the batch: its shard (0 coordinates, 1 is the first in `trials`) and its reply count.
+    /// For each part of the batch: its shard (0 is the coordinator, 1 the first in `trials`) and reply count.
     pub parts: Vec<(u64, u64)>,
 }
 
@@ -104,8 +104,8 @@ pub struct LoanMessage {
 /// The body of a [`LoanMessage`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoanNote {
-    /// Asks the owner to lock and send keys, for a request of this age. The flag is true if the sender
-    /// already knows which of the values are large.
+    /// Asks the owner to lock keys and send them, for a request with this priority. The flag is true if the
+    /// sender already knows which of the values are large.
     Request(Age, bool, Arc<Wants>),
     /// The owner reports the keys with large values and their sizes, so the borrower can avoid copying them.
     Large(Vec<(Name, u64)>),
@@ -113,15 +113,17 @@ pub enum LoanNote {
     NotHere,
     /// The wanted keys or values are too large to be sent to another shard.
     TooLarge,
-    /// The owner has locked the keys, and sends a chunk of them. It repeats this to ask what became of them.
+    /// The owner has locked the requested keys, and sends a chunk of them. It also resends this message to
+    /// find out whether the borrowing shard is done with them.
     Offer(LockedAt, ParcelChunk),
-    /// The owner wants its locked keys back, because a request of this age waits for them there.
+    /// The owner wants its lent keys back, because a request with this priority is waiting for them.
     Recall(Age),
     /// The borrowing shard returns the keys to their owner, with a chunk of its changes.
     Return(LockedAt, ParcelChunk),
     /// The owner of the keys confirms that it has applied the borrower's changes.
     Returned(LockedAt),
-    /// Requests the next chunk of keys: the sender has applied this number of bytes of this stream.
+    /// Requests the next chunk of lent or returned keys. Holds the term that identifies the stream of chunks,
+    /// and the number of the stream's bytes that the requester has applied.
     More(Term, u64),
 }
 

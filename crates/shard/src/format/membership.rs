@@ -18,7 +18,7 @@ use kvorum_raft::Membership;
 const VOTER: u8 = 1;
 const OUTGOING: u8 = 2;
 const LEARNER: u8 = 4;
-/// Flag in the replica count: the next field is the id below which a recovery expelled non-members.
+/// A flag in the replica count: a replica id follows, below which a forced recovery expelled all non-members.
 const HAS_FLOOR: u16 = 1 << 15;
 
 /// The most replicas that a membership can have here. Far above any practical group size.
@@ -75,7 +75,7 @@ pub fn read_membership(reader: &mut Reader<'_>) -> Result<Membership, Malformed>
     Ok(membership)
 }
 
-/// Reads the membership at the base of a log, which may also be wholly empty.
+/// Reads the membership that was in force before a log's first entry. It may have no replicas at all.
 pub fn read_base_membership(reader: &mut Reader<'_>) -> Result<Membership, Malformed> {
     let mut membership = Membership {
         id: super::read_index(reader)?,

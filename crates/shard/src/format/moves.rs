@@ -108,7 +108,7 @@ pub enum MoveEntry<'a> {
     Dropped { id: MoveId },
     /// Forgets the moves that are finished everywhere.
     Forget {
-        /// The first move that may still be open.
+        /// The lowest id of a move that may still be open. All lower ones are forgotten.
         below: MoveId,
     },
 }
@@ -141,8 +141,8 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
     }
 }
 
-/// Appends a chunk's kind and its source's level (feature version). The first level has a kind of its own,
-/// without a level field.
+/// Appends a chunk's kind byte and the feature version (`level`) of its source. The first version writes only
+/// the kind `first`; any other writes `later` and the version.
 fn put_kind_and_level(out: &mut Vec<u8>, first: u8, later: u8, level: u32) {
     match level {
         LEVEL_FIRST => out.push(first),
@@ -273,7 +273,7 @@ pub struct MoveMessage {
 /// The body of a [`MoveMessage`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MoveNote {
-    /// The next chunk of the stream.
+    /// The next chunk of the moving slots' data.
     Chunk {
         /// The source's level (feature version).
         level: u32,
@@ -282,7 +282,7 @@ pub enum MoveNote {
         /// The encoded chunk.
         bytes: Bytes,
     },
-    /// The stream is complete.
+    /// The source has sent all chunks of the moving slots' data.
     Finish(StreamSummary),
     /// The source asks for the target's progress.
     Query {
@@ -309,7 +309,7 @@ pub enum Progress {
         /// The number of the next expected chunk.
         next: u64,
     },
-    /// A whole stream was staged and does not match the source's data.
+    /// The target has received all chunks, but they do not match the source's data.
     Broken { attempt: u32 },
     /// The target has the slots.
     Received,

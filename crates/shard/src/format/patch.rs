@@ -45,12 +45,12 @@ struct Run {
 #[derive(Debug)]
 pub struct PatchWriter {
     items: ItemWriter,
-    /// Whether the current item is still to be looked up in the base.
+    /// True if the item being written has yet to be looked up in the base snapshot.
     is_seeking: bool,
     chunks: ChunkCutter,
     base_number: u64,
     base: ItemReader,
-    /// The versions of the slots in the base.
+    /// The version of each slot when the base snapshot was written.
     versions: Versions,
     run: Run,
 }
@@ -113,9 +113,10 @@ impl PatchWriter {
         feed(&mut self.base, bytes)
     }
 
-    /// Searches the base for the current item, and consumes a match. `None` if more of the base is needed.
+    /// Returns whether the base snapshot has the item being written; `None` if it needs more of its bytes.
     fn seek(&mut self) -> Result<Option<bool>, Malformed> {
-        // Keys have the same order as in the base. Collection elements can match only the base's next item.
+        // Keys come in the same order as in the base snapshot, so scan forward for them. A chunk of a
+        // collection's elements can match only the base snapshot's next item.
         let slot = match self.items.subject {
             Subject::Key { slot, version } if version <= self.versions.of(slot) => Some(slot),
             Subject::Elements if self.run.kept > 0 => None,
@@ -167,7 +168,7 @@ fn feed(base: &mut ItemReader, bytes: &[u8]) -> Result<(), ChunkError> {
 pub(super) struct Patching {
     number: Option<u64>,
     base: ItemReader,
-    /// The base items that are still to be skipped and reused for the patch's last `KEPT` item.
+    /// The numbers of base snapshot items that the patch's last `KEPT` item has yet to skip and to reuse.
     run: Run,
 }
 
@@ -220,7 +221,7 @@ impl Patching {
 pub enum SnapshotWriter {
     /// Writes the whole state.
     Whole(ChunkWriter),
-    /// Writes the changes since a base.
+    /// Writes only the changes since an earlier snapshot.
     Patch(PatchWriter),
 }
 

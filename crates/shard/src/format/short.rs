@@ -53,7 +53,7 @@ pub fn seal_short(
 /// checksum fields are invalid.
 ///
 /// # Panics
-/// If the state lacks a text. Continuing without the command would change the order of a pipeline.
+/// If `kept` lacks a text. Skipping the command instead would let later pipelined commands run without it.
 pub(crate) fn expand(entry: &Entry, short: ShortForm<'_>, kept: &mut KeptTexts) -> Entry {
     with_payload(entry, |out| {
         if let Err(error) = kept.expand(short, out) {

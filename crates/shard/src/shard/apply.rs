@@ -42,7 +42,8 @@ use crate::summary::Summary;
 
 /// Receives the results of apply as they arise, so that a reply goes straight into its client's output.
 pub trait Host {
-    /// Runs some commands with a [`Runner`], takes them out of `commands`, and charges the budget.
+    /// Runs one or more commands with a [`Runner`], removes them from the front of `commands`, and deducts
+    /// their cost (about nanoseconds) from `budget`.
     fn run(
         &mut self,
         keyspace: &mut Keyspace,
@@ -183,8 +184,8 @@ impl Shard {
         }
     }
 
-    /// Runs commands one at a time, recording each before it is decoded. The host would otherwise decode
-    /// ahead, and a crash could be blamed on the wrong command.
+    /// Runs commands one at a time, and records each one's log position before decoding it. Otherwise later
+    /// commands would be decoded ahead, and a crash could be blamed on the wrong command.
     #[cold]
     fn run_singly(
         &mut self,

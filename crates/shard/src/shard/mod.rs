@@ -24,9 +24,9 @@ use crate::summary::Summary;
 #[derive(Debug)]
 pub struct Shard {
     state: Summary,
-    /// The offset in the next entry up to which its commands are applied, or zero.
+    /// The offset of the first unapplied command, if an entry is applied in part; otherwise zero.
     begun: usize,
-    /// The keyspace's logical size before the commands of the entry that is being applied.
+    /// The shard's data size (before in-memory packing) just before the current entry's commands ran.
     bytes_before: u64,
     /// The full form of the entry that is being applied, if it omits script texts or ends a multi-part batch.
     joined: Option<Entry>,

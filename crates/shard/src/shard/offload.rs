@@ -24,7 +24,7 @@ pub struct ApplyJob {
     /// Two limits in work units: the total after which no further command begins, and the most for one
     /// command.
     pub bounds: (u64, u64),
-    /// The commands to record or skip because they may have crashed the node, as when the entry began.
+    /// The commands to record or skip because they may have crashed the node, fixed when the entry began.
     pub precautions: Arc<Precautions>,
 }
 
@@ -48,7 +48,7 @@ pub struct CommandResult {
 }
 
 impl ApplyJob {
-    /// Runs the commands. The next [`Host`](crate::Host) must deliver their results, not rerun them.
+    /// Runs the commands. The next call of `apply` must only deliver their results, not run them again.
     pub fn run(&self, shard: &mut Shard) -> Applied {
         let keyspace = &mut shard.state.keyspace;
         let entry = shard.joined.as_ref().unwrap_or(&self.entry);
