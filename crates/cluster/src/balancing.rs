@@ -34,11 +34,12 @@ pub enum BalanceMode {
     /// Not enabled yet, because a node may still run a version without balancing.
     #[default]
     NotBegun,
-    /// The cluster was upgraded, and no operator has decided. Only ordered key ranges are balanced.
+    /// The cluster was upgraded, and no operator has turned balancing on or off. Only the key ranges of
+    /// ordered databases are balanced.
     Undecided,
     /// The balancer moves primaries, slots and replicas to even out CPU load.
     On,
-    /// An operator has turned it off. Only a lack of memory, or the size of shards, still moves anything.
+    /// An operator has turned balancing by load off. Data still moves if memory is short or a shard too big.
     Off,
 }
 
@@ -114,7 +115,7 @@ pub enum Cause {
     RangeNeighbours,
 }
 
-/// One step of balancing.
+/// One action of the balancer, with its sequence number and its reason.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
     /// The step's sequence number, from 1 on.
@@ -123,7 +124,7 @@ pub struct Step {
     pub cause: Cause,
 }
 
-/// A primary that an operator or the balancer has chosen. Evening out primaries per node leaves it alone.
+/// A primary that an operator or the balancer has chosen. It is not moved to even out the primaries per node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PlacedPrimary {
     /// The replica that leads whenever it can.
@@ -169,7 +170,7 @@ impl Balancing {
         placed.from.is_none().then_some(placed.replica)
     }
 
-    /// Returns whether the balancer has moved this replica, or it or an operator has made it the primary.
+    /// Returns whether the balancer has moved this replica, or the replica was chosen as a fixed primary.
     pub(crate) fn has_placed(&self, group: GroupId, replica: ReplicaId) -> bool {
         let primary = self.primaries.get(&group);
         self.replicas.contains_key(&replica) || primary.is_some_and(|it| it.replica == replica)
@@ -180,8 +181,8 @@ impl Balancing {
         self.primaries.retain(|_, placed| placed.replica != replica);
     }
 
-    /// Unpins the operator's primaries for a rebalancing. Also forgets the balancer's placements, unless
-    /// balancing by load is on.
+    /// Unpins the primaries that an operator has chosen, before a rebalancing. Unless balancing by load is
+    /// on, also forgets which slots, primaries and replicas the balancer has moved.
     pub(crate) fn release(&mut self) {
         self.primaries.retain(|_, placed| placed.from.is_some());
         if self.mode != BalanceMode::On {
@@ -251,7 +252,8 @@ impl State {
         Ok(reply)
     }
 
-    /// Records a chosen primary. If the balancer moves it again, it is still counted at its original node.
+    /// Records a primary that an operator or the balancer has chosen. If the balancer moves it repeatedly,
+    /// `from` stays the node from which it was first moved.
     fn remember_primary(&mut self, group: GroupId, replica: ReplicaId, from: Option<NodeId>) {
         let primaries = &mut self.balancing.primaries;
         let first = primaries.get(&group).and_then(|placed| placed.from);
@@ -259,7 +261,7 @@ impl State {
         primaries.insert(group, PlacedPrimary { replica, from });
     }
 
-    /// Applies a step of the balancer, if it has the next number and the mode still allows it.
+    /// Applies a step of the balancer, unless its sequence number is stale or balancing was turned off.
     pub(crate) fn balance(&mut self, step: &Step) -> Result<Reply, Refusal> {
         self.check_begun()?;
         let is_for_load = matches!(step.cause, Cause::Load { .. } | Cause::Writes { .. });

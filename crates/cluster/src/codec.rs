@@ -41,7 +41,7 @@ use crate::reported::ReportedState;
 use crate::runs::{SlotRuns, SlotTable};
 use crate::state::State;
 
-/// The version of the layout.
+/// The version of the encoding of the shard manager's state, requests and replies.
 pub const VERSION: u8 = 2;
 
 /// A value that can be serialized in the shard manager's format.

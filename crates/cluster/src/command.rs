@@ -137,7 +137,7 @@ pub enum Command {
     BeginTogether,
     /// Turns the automatic colocation of co-accessed slots on or off.
     SetTogether {
-        /// True to turn it on.
+        /// True to move co-accessed slots to one shard automatically.
         is_on: bool,
     },
     /// Makes co-accessed slots a bundle, which is kept on one shard, and creates the next config.
@@ -150,7 +150,7 @@ pub enum Command {
     },
     /// Dissolves all bundles of co-accessed slots. Creates the next config if slots move back.
     ForgetTogether,
-    /// Enables the next three commands, for the balancer. Proposed once every node's version knows them.
+    /// Enables `SetBalancing`, `PlacePrimary` and `Balance`. Proposed once every node's version knows them.
     BeginBalancing {
         /// True if the cluster is new, and so balances by load from the start.
         is_on: bool,
@@ -264,7 +264,7 @@ pub enum Command {
     },
     /// Allocates a block of client session ids for a node to hand out.
     IssueSessions {
-        /// The number of ids in the block.
+        /// The number of session ids to allocate.
         count: u64,
     },
     /// Registers an issuer: a client that numbers its commands to make retries safe. The reply has its id.

@@ -25,7 +25,7 @@ use crate::numbers::ConfigNumber;
 use crate::rebalance::{Kept, rebalance, rebalance_around};
 use crate::runs::{SlotRuns, SlotTable};
 
-/// A shard's name and initial nodes. They never change, so they hold in every version of the slot map.
+/// A shard's name and the nodes of its first replicas. Neither ever changes.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Founding {
     /// The shard's name for operators. It may be reused once the shard has left.
@@ -219,8 +219,8 @@ impl Configs {
         self.push_slots(differences(before, &after));
     }
 
-    /// Returns the slots that were explicitly assigned since the last rebalancing, as far as the history
-    /// shows.
+    /// Returns the slots that `Assign` commands have moved since the last rebalancing, as far as the kept
+    /// history of the slot map shows.
     pub(crate) fn assigned(&self) -> SlotRuns {
         let reshapes = |change: &ConfigChange| !change.joined.is_empty() || !change.left.is_empty();
         let reshaped = self.changes.iter().rposition(reshapes);

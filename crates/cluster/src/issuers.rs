@@ -18,7 +18,7 @@ use crate::reply::{Refusal, Reply};
 pub(crate) struct Issuer {
     /// The sequence number of the client's last command; 0 before the first.
     pub(crate) sequence: u64,
-    /// The reply to that command, for a retry.
+    /// The reply to the client's last command, which a retry of that command gets again.
     pub(crate) reply: Reply,
     /// The index of the client's last logged command, for LRU eviction.
     pub(crate) last_index: Index,

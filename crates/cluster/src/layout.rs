@@ -278,7 +278,8 @@ impl Wire for Together {
     }
 }
 
-/// Comes last in the state, and is empty until `BeginBalancing`, so that release 0.4.0 can read the state.
+/// Encodes the balancer's state, as the last part of the shard manager's. It encodes nothing until
+/// `BeginBalancing`, so that release 0.4.0, which has no balancer, can read the rest.
 impl Wire for Balancing {
     fn put(&self, out: &mut Vec<u8>) {
         let Self {

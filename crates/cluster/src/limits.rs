@@ -76,8 +76,8 @@ pub const BUNDLED_SHARE_DIVISOR: u32 = 16;
 /// plus [`BYTES_OVER_MEAN_FREE`].
 pub const BYTES_OVER_MEAN_DIVISOR: u64 = 4;
 
-/// The extra bytes above the mean that a shard may gain by colocating slots. In a small cluster any large
-/// value is far from the mean; this fits a few values that are too large to copy for cross-shard requests.
+/// The bytes by which colocating slots may always make a shard larger than the mean shard. They fit a few
+/// values that are too large to copy for cross-shard requests, even if the cluster holds little data.
 pub const BYTES_OVER_MEAN_FREE: u64 = 512 << 20;
 
 const _: () = assert!(MOVES_OPEN_DEFAULT <= MOVES_OPEN_MAX);
@@ -90,7 +90,8 @@ pub const NEARLY_FULL_PERCENT: u64 = 85;
 /// A new replica fills a node to at most this percentage of its limit. Its shards must still take writes.
 pub const NEW_REPLICA_PERCENT_MAX: u64 = 90;
 
-/// The fewest percentage points of memory that a move must gain, so that data does not move back and forth.
+/// A move off a nearly full node must leave the target's memory at least this many percentage points emptier
+/// than the source's was, so that data does not move back and forth.
 pub const RELIEF_PERCENT_MIN: u64 = 5;
 
 /// A node that hosts both shards of a move briefly holds the slots twice. For that it may exceed its memory
@@ -141,10 +142,11 @@ pub const STEPS_REMEMBERED_MS: u64 = 1_800_000;
 /// The fewest percentage points of CPU that a balancing step must save the busy node.
 pub const GAIN_PERCENT_MIN: f64 = 10.0;
 
-/// The fewest percentage points of CPU that adding shards must save. Higher, since shards are never merged.
+/// The fewest percentage points of a busy node's CPU that adding shards must save. It is higher than
+/// [`GAIN_PERCENT_MIN`], since shards are never merged again.
 pub const SPLIT_GAIN_PERCENT_MIN: f64 = 20.0;
 
-/// The CPU utilization that a node needs before shards are added. One shard serves most loads faster.
+/// The CPU utilization at which a node's shards may be split. Below it, one shard is usually faster than two.
 pub const SPLIT_BUSY_PERCENT: f64 = 85.0;
 
 /// The percentage of a node's CPU below which a change is measurement noise.
@@ -175,8 +177,8 @@ pub const FOLLOWED_WRITES_MIN: u32 = 20;
 /// For how long writes must enter at a node without a replica before the only shard is copied there.
 pub const WRITES_COPY_LASTING_MS: u64 = 300_000;
 
-/// A shard that is added for load also gets cold slots: the number of all slots divided by this. It needs
-/// them because a key range of an ordered database can split only into a free slot of its own shard.
+/// A shard that is added for CPU load also gets nearly idle slots: the number of all slots divided by this. A
+/// key range of an ordered database occupies one slot, and needs a free slot of the same shard to split.
 pub const COLD_SLOTS_DIVISOR: u16 = 64;
 
 /// The pause after a move until the reported sizes and request rates of key ranges reflect it.

@@ -24,7 +24,7 @@ pub struct Work {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct HotSlot {
     pub work: Work,
-    /// The key that causes most of that work, if there is one: its stored name, with the database.
+    /// The key that causes most of the slot's CPU time, if any, with its database prefix.
     pub key: Option<Vec<u8>>,
 }
 
@@ -36,8 +36,8 @@ pub struct ShardLoad {
     /// The CPU time of the slots that are not hot, keyed by the slot number divided by
     /// [`BUCKET_SLOTS`](crate::limits::BUCKET_SLOTS).
     pub buckets: BTreeMap<u16, Work>,
-    /// The percentage of the work for requests with keys in several slots. A split makes these more
-    /// expensive.
+    /// The percentage of the shard's CPU time that goes to requests with keys in several slots. Splitting the
+    /// shard makes these more expensive.
     pub multi_slot_percent: u8,
 }
 
@@ -47,18 +47,19 @@ pub struct NodeLoad {
     pub capacity: u32,
     /// The CPU time that the node has spent, also on work that belongs to no shard.
     pub used: u32,
-    /// The writes per second from clients that are not cluster-aware. Other clients connect to the primary.
+    /// The writes per second that this node receives from clients that are not cluster-aware. Cluster-aware
+    /// clients are not counted, since they connect to the primary wherever it is.
     pub entering_writes: u32,
     /// The load of each of the node's replicas that had work.
     pub shards: BTreeMap<GroupId, ShardLoad>,
 }
 
-/// A single key that keeps a busy node busy. No placement can divide its work.
+/// A hot key: one whose requests alone keep a node busy. Moving slots cannot spread its load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HotKey<'a> {
     pub group: GroupId,
     pub slot: Slot,
-    /// The key's stored name.
+    /// The key, with its database prefix.
     pub key: &'a [u8],
     /// The percentage of the node's CPU capacity that the key's slot takes.
     pub percent: u8,

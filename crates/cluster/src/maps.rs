@@ -54,21 +54,21 @@ pub enum Evidence {
     Received {
         /// The target shard.
         by: GroupId,
-        /// The index of that entry in the target's log.
+        /// The index of the entry in the target's log that accepts the move.
         at: Index,
     },
     /// The target has applied the log entry that refuses the move, and will never get the slots by it.
     Refused {
         /// The target shard.
         by: GroupId,
-        /// The index of that entry in the target's log.
+        /// The index of the entry in the target's log that refuses the move.
         at: Index,
     },
     /// The source has applied the log entry that cancels the move, while it still served the slots.
     Cancelled {
         /// The source shard.
         by: GroupId,
-        /// The index of that entry in the source's log.
+        /// The index of the entry in the source's log that cancels the move.
         at: Index,
     },
 }

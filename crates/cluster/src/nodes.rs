@@ -31,7 +31,7 @@ impl fmt::Display for Address {
 /// The addresses that a node announces. They may differ from those on which it listens.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Addresses {
-    /// The client address of the node in its role as a primary.
+    /// The address at which clients reach the primaries on this node.
     pub client: Address,
     /// The address for clients that read from replicas. It has a port of its own, since Redis clients cannot
     /// handle one address in two roles.

@@ -107,7 +107,7 @@ pub enum Outcome {
     Created,
     /// The node deleted the replica, and remembers that it is gone.
     Deleted,
-    /// The group committed these members.
+    /// The group has committed this new membership.
     Members(Members),
     /// The chosen replica has become the primary.
     Transferred,

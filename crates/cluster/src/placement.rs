@@ -152,7 +152,7 @@ impl<'a> Board<'a> {
         board
     }
 
-    /// Returns the node at which a replica is counted: its original node, if the balancer moved it for load.
+    /// Returns the node whose replica count includes a replica: its former one, if the balancer moved it.
     fn counts_at(&self, replica: ReplicaId, node: NodeId) -> NodeId {
         let from = self.state.balancing().replicas.get(&replica);
         *from
@@ -166,7 +166,8 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Returns the groups that could begin a replica change, the shard manager first: repairs need it.
+    /// Returns the groups that could begin a replica change. The shard manager comes first, since no other
+    /// group can be repaired without it.
     fn idle(&self) -> Vec<(GroupId, &'a Shard)> {
         self.state
             .shards()
@@ -230,8 +231,8 @@ impl<'a> Board<'a> {
             .map(|(node, _)| *node)
     }
 
-    /// Returns whether a node is receiving its maximum of new replicas. Further ones wait for it, since
-    /// another node would be a permanently worse choice.
+    /// Returns whether a node is receiving its maximum of new replicas. Further replicas wait for this node,
+    /// rather than go to a less suitable one for good.
     fn is_busy(&self, node: NodeId) -> bool {
         let receiving = self.receiving.iter().filter(|other| **other == node);
         self.state.settings().changes_open_max == Settings::PER_NODE.changes_open_max
@@ -290,8 +291,9 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Resizes a shard manager group of five replicas when the cluster shrinks to three nodes. Its replicas
-    /// on drained nodes would otherwise have nowhere to go. Dead nodes count, since they may come back.
+    /// Resizes the shard manager's group (from four or five replicas) to the number of nodes that are not
+    /// draining, within 3 to 5. Otherwise a drained node's replica would have nowhere to go. Dead nodes
+    /// count, since they may come back.
     fn resize_manager(&mut self) {
         let staying = self.state.nodes().values().filter(|node| !node.draining);
         let (group, now) = (MANAGER, self.state.shards()[&MANAGER].wanted);
@@ -378,7 +380,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Moves one replica of each group to a node that shares a zone or host with fewer of the others.
+    /// Moves one replica of each group to a node that shares a zone or host with fewer of its replicas.
     fn spread(&mut self) {
         for (group, shard) in self.idle() {
             let steps = shard.replicas.iter().filter_map(|(id, replica)| {

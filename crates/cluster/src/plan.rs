@@ -101,7 +101,8 @@ impl OpenMoves {
             .collect()
     }
 
-    /// Counts an open move. One whose group lacks a majority is stuck, and does not count for its nodes.
+    /// Counts an open slot move for its two shards and their nodes. If either shard lacks a majority, the
+    /// move is stuck, and does not count for the nodes.
     fn add(&mut self, state: &State, from: Option<GroupId>, to: GroupId) {
         let mut is_at_work = true;
         for group in from.into_iter().chain([to]) {

@@ -23,7 +23,7 @@ use kvorum_base::{GroupId, Slot};
 /// Marks a slot that has no owner yet in the plan being built.
 const FREE: usize = usize::MAX;
 
-/// Marks a slot that counts toward its shard's share, and must not move.
+/// Marks a slot that the rebalancing must not move. It still counts toward its shard's number of slots.
 const KEPT: usize = usize::MAX - 1;
 
 /// The slots that a rebalancing must put on a given shard, each with that shard.
@@ -153,7 +153,8 @@ impl Balance {
         }
     }
 
-    /// Frees the rest of a shard's surplus from one end of one of `runs`, all of which are longer than that.
+    /// Takes the slots that a shard still has in excess from one end of one of its slot ranges, `runs`. Each
+    /// of these ranges is longer than the excess.
     fn cut(&mut self, shard: usize, runs: &[(usize, usize)]) {
         let surplus = self.surplus(shard) as usize;
         if surplus == 0 {
@@ -178,8 +179,8 @@ impl Balance {
         self.counts[shard] -= (last - first + 1) as u32;
     }
 
-    /// Rates how good it is to free the slots next to this neighbouring slot, so that ranges stay long: 2 if
-    /// the neighbour is free or its shard needs slots, 1 if it may be freed later, else 0.
+    /// Scores taking slots from a shard next to the slot `neighbour`, so that slot ranges stay long: 2 if
+    /// that slot is unassigned or its shard needs slots, 1 if its shard has too many, else 0.
     fn pull(&self, neighbour: Option<&usize>) -> u32 {
         match neighbour {
             None | Some(&KEPT) => 0,
@@ -220,7 +221,7 @@ impl Balance {
         }
     }
 
-    /// Gives the ends of a run of freed slots to the two adjacent shards, as far as they need slots.
+    /// Gives each end of a range of unassigned slots to the adjacent shard, if that shard needs slots.
     fn take_beside(&mut self, mut first: usize, last: usize) {
         let left = first.checked_sub(1).map_or(FREE, |left| self.owners[left]);
         if left < KEPT {

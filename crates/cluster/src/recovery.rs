@@ -27,7 +27,7 @@ use crate::shards::{MANAGER, Members};
 use crate::state::State;
 
 /// The number of node and group ids that a recovered shard manager skips, since lost entries may have used
-/// some. More than one command allocates, yet small enough to keep ids readable.
+/// some. It exceeds the number that one command can allocate, yet keeps ids short enough to read.
 const IDS_SKIPPED: u64 = 10_000;
 /// The number of instruction numbers and replica ids that the shard manager skips after its forced recovery.
 const NUMBERS_SKIPPED: u64 = 1_000_000;
@@ -77,7 +77,7 @@ impl State {
         found.map(|(number, _)| *number)
     }
 
-    /// Orders a replica to continue as the only voter. Only its node can check that the majority is silent.
+    /// Orders a replica to continue as the only voter. Its node checks that no majority is reachable.
     pub(crate) fn recover(
         &mut self,
         group: GroupId,

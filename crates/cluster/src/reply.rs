@@ -15,7 +15,7 @@ pub enum Reply {
     Node(NodeId),
     /// The number of the newest config, which this command made unless nothing had to change.
     Config(ConfigNumber),
-    /// The shards have joined.
+    /// The new shards were added to the desired slot map.
     Joined {
         /// The number of the config that added the shards.
         config: ConfigNumber,
@@ -24,12 +24,12 @@ pub enum Reply {
     },
     /// The slot move was opened with this id.
     MoveOpened(MoveId),
-    /// The shard manager has issued the order with this number.
+    /// The shard manager has issued an instruction to a group or node, with this number.
     Ordered(OrderNumber),
     /// A block of consecutive session ids was allocated.
     Sessions {
         first: u64,
-        /// The number of ids in the block.
+        /// The number of consecutive session ids that were allocated.
         count: u64,
     },
     /// The id under which the client can now number its commands.
@@ -45,7 +45,7 @@ pub enum Refusal {
     OtherCluster,
     /// A text is empty or too long, or a number out of its range.
     Malformed,
-    /// A limit is reached.
+    /// The command would exceed a limit, such as the number of nodes or shards.
     TooMany,
     /// There never was such a node.
     NoSuchNode(NodeId),
@@ -61,9 +61,9 @@ pub enum Refusal {
     HoldsReplicas(NodeId),
     /// Too few primaries confirm that the node is silent to declare it dead.
     Unproven {
-        /// The number of groups that confirm it.
+        /// The number of groups whose primary confirms that the node is silent.
         have: u32,
-        /// The number of groups required.
+        /// The number of groups that must confirm that the node is silent.
         need: u32,
     },
     /// There is no such shard.
@@ -90,7 +90,7 @@ pub enum Refusal {
     Busy,
     /// The move is already closed, or never existed.
     NoSuchMove(MoveId),
-    /// The reported outcome comes from the wrong group, or does not fit the order or move.
+    /// The reported outcome of an instruction or slot move does not fit it, or comes from the wrong group.
     WrongEvidence,
     /// The group is changing its replicas already.
     Changing(GroupId),
@@ -104,16 +104,16 @@ pub enum Refusal {
     NodeTaken(NodeId),
     /// The change would leave the shard with fewer replicas than it should have.
     BelowWanted,
-    /// The replicas of this other node are being replaced, and only one node is emptied at a time.
+    /// The given node's replicas are being replaced, and only one node is emptied at a time.
     OneNodeAtATime(NodeId),
-    /// The order is already closed, or was never issued.
+    /// The shard manager's instruction with this number is already closed, or was never issued.
     NoSuchOrder(OrderNumber),
     /// An earlier, conflicting instruction for the group is still outstanding. Holds its number.
     OrderOutstanding(OrderNumber),
     /// The id under which the client numbers its commands is unknown or was evicted. This command was not
     /// applied; the outcome of the client's earlier commands is unknown.
     NoSuchIssuer,
-    /// A command or balancing step with a later number was applied already, and this one's reply is not kept.
+    /// A command or balancing step with a later number was applied already, so this one's reply is lost.
     Outdated,
     /// A majority of the group's voters is alive, so it needs no forced recovery.
     HasMajority(GroupId),

@@ -24,12 +24,12 @@ pub struct Primary {
 /// The phase of a slot move.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Phase {
-    /// The source has not begun.
+    /// The source shard has not begun to send the slots.
     #[default]
     Opened,
     /// The source still serves the slots, and streams them to the target.
     Sending,
-    /// The source does not serve the slots any more; the target decides.
+    /// The source has stopped serving the slots, and waits for the target to accept or refuse them.
     Sealed,
     /// The target or the source has logged the move's outcome.
     Decided,
@@ -40,9 +40,9 @@ pub struct Progress {
     /// The source's attempt number. Of two reports, the higher attempt wins, and then the further progress.
     pub attempt: u64,
     pub phase: Phase,
-    /// The number of slots that have been sent in full once.
+    /// The number of slots whose first full copy has been sent to the target.
     pub slots_done: u32,
-    /// Bytes sent.
+    /// The number of bytes that the source has sent to the target.
     pub bytes_done: u64,
     /// The total bytes to send, as far as known.
     pub bytes_total: u64,
@@ -53,9 +53,9 @@ pub struct Progress {
 pub struct ReportedState {
     pub primaries: BTreeMap<GroupId, Primary>,
     pub moves: BTreeMap<MoveId, Progress>,
-    /// Logical bytes of each shard.
+    /// The size of each shard's data in bytes, before in-memory packing.
     pub group_bytes: BTreeMap<GroupId, u64>,
-    /// The logical bytes of the slots whose size was reported.
+    /// The data size in bytes (before in-memory packing) of each slot whose size was reported.
     pub slot_bytes: BTreeMap<Slot, u64>,
     /// The nodes whose disks are full. They get no new data.
     pub full: BTreeSet<NodeId>,

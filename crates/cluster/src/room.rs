@@ -15,7 +15,8 @@ use crate::limits::{
 use crate::reported::ReportedState;
 use crate::state::State;
 
-/// Returns the size above which a slot that must move is reported singly, given its shard's bytes and slots.
+/// Returns the size above which a primary reports the size of a single slot that has to move, given the total
+/// bytes and the number of slots of its shard.
 #[must_use]
 pub fn reported_slot_bytes(bytes: u64, slots: u64) -> u64 {
     (REPORTED_SLOT_FACTOR * bytes.div_ceil(slots.max(1)))

@@ -29,7 +29,7 @@ use crate::state::State;
 pub enum Reason {
     /// Many requests have used the slots together.
     Often {
-        /// The rate of such requests.
+        /// The number of requests per second that use the slots together.
         per_second: u32,
     },
     /// Requests had to send large values between the slots' shards, or were refused for that.
@@ -53,7 +53,7 @@ pub enum Mode {
     NotBegun,
     /// The shard manager moves slots that requests use together to one shard.
     On,
-    /// An operator has turned it off. Slots that are already together stay together.
+    /// An operator has turned colocation off. Slots that are already on one shard stay there.
     Off,
 }
 
@@ -294,8 +294,8 @@ impl State {
 }
 
 /// Moves each bundle (a set of co-accessed slots) to the shard with the fewest bundled slots, if it has no
-/// shard or that evens them out. Returns whether any moved. Repeating this terminates: each move places a
-/// bundle for the first time, or lowers the sum of the squared loads.
+/// shard or that evens the shards out. Returns whether any moved. Repeating this terminates: each move places
+/// a bundle for the first time, or lowers the sum of the squares of `loads`.
 fn reseat(
     seated: &mut [(Bundle, Option<GroupId>)],
     loads: &mut BTreeMap<GroupId, u32>,

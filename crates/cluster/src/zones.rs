@@ -138,13 +138,13 @@ fn with_half<'a>(
 }
 
 impl State {
-    /// Returns the zones whose single failure would cost some group its majority.
+    /// Returns each zone whose failure alone would cost some group its majority.
     #[must_use]
     pub fn vital_zones(&self) -> BTreeSet<&str> {
         self.vital(vital_zones)
     }
 
-    /// Returns the hosts whose single failure would cost some group its majority.
+    /// Returns each host whose failure alone would cost some group its majority.
     #[must_use]
     pub fn vital_hosts(&self) -> BTreeSet<&str> {
         self.vital(vital_hosts)

@@ -24,7 +24,7 @@ use crate::state::State;
 
 pub(super) fn step(state: &State, reported: &ReportedState) -> Option<(Action, Cause)> {
     let room = Room::new(state, reported);
-    // Slots that wait to move may lack free memory. Then only try to free some, by moving a large slot.
+    // While slots wait to move, perhaps for lack of memory, add no shard: only move a large slot away.
     let owners = state.slots().cells().iter().map(|owned| &owned.owner);
     let is_in_place = owners.eq(state.newest().slots.cells());
     is_in_place
@@ -141,8 +141,8 @@ fn with_even_shares(state: &State, shards: Vec<NewShard>) -> Option<Action> {
     Some(Action::AddShards { shards })
 }
 
-/// Returns the slots that must not move singly: those in bundles (groups of co-accessed slots) and those that
-/// an operator has placed. Until balancing begins, `placed` also has automatic moves, and is ignored.
+/// Returns the slots that must not move singly: those kept together with co-accessed slots, and those that an
+/// operator has pinned. Before `BeginBalancing`, pins are ignored, since automatic moves set them too.
 pub(super) fn staying(state: &State) -> SlotRuns {
     let bundled = state.together().bundled_slots();
     match state.balancing().mode {

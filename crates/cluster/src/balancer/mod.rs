@@ -113,7 +113,7 @@ impl Balancer {
         {
             step = self.step_for_load(model, watched, now_ms);
         }
-        // Moving a key range invalidates the load figures. Do it less often while a busy node needs them.
+        // Moving a key range invalidates the CPU measurements, so do it less often while a node is busy.
         let is_due = matches!(self.verdict, Verdict::Settling | Verdict::Watching(_))
             && model.as_ref().is_some_and(|it| !it.busy_nodes().is_empty());
         let pause_ms = if is_due {
@@ -203,7 +203,8 @@ impl Watched {
         Some(Self::new(node, action, cause, since_ms))
     }
 
-    /// Returns whether the step is still useful. The thresholds are lower than for a new step, against noise.
+    /// Returns whether the planned step still helps. Its thresholds are lower than a new step's, so that
+    /// measurement noise does not cancel it.
     fn still_helps(&self, model: &Model<'_>) -> bool {
         let Cause::Load { node, .. } = self.cause else {
             return writes::step(model).is_some_and(|(_, (action, _))| action == self.action);
@@ -222,8 +223,8 @@ fn is_split(action: &Action) -> bool {
     matches!(action, Action::AddShards { .. })
 }
 
-/// Returns whether the shard manager awaits no instruction's result, and all replicas' nodes are in service:
-/// a node that replaces another adds no capacity. Instructions to dead nodes do not count, since they linger.
+/// Returns whether no instruction of the shard manager is outstanding, and all replicas' nodes are in service
+/// (else a new node only replaces a lost one). Instructions to dead nodes linger, and so are ignored.
 fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
     let is_in = |node: &NodeId| state.nodes().get(node).is_some_and(|node| node.is_in());
     let mut replicas = (state.shards().values()).flat_map(|shard| shard.replicas.values());

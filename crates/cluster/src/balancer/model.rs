@@ -205,8 +205,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Returns a slot's CPU cost. Only hot slots are measured singly; others get an equal share of their
-    /// bucket.
+    /// Returns a slot's CPU cost. A hot slot is measured singly. Any other gets an equal share of the cost
+    /// measured for its block of `BUCKET_SLOTS` slots.
     pub(super) fn slot_cost(&self, slot: Slot) -> Cost {
         let costs = self.slot_costs.get_or_init(|| {
             let mut costs = vec![Cost::default(); self.state.slots().cells().len()];
@@ -295,13 +295,13 @@ impl<'a> Model<'a> {
         !self.reported.unfit.contains(&node) && self.has_room(node, 1)
     }
 
-    /// Returns whether a node can take `bytes` more and stay clear of nearly full, which would undo the step.
+    /// Returns whether a node can take `bytes` more without getting so full that data would be moved away.
     fn has_room(&self, node: NodeId, bytes: u64) -> bool {
         let percent = self.room.percent_with(node, bytes) + RELIEF_PERCENT_MIN;
         !self.reported.full.contains(&node) && (bytes == 0 || percent < NEARLY_FULL_PERCENT)
     }
 
-    /// Predicts the CPU effect of moving each set of slots to new nodes, at `factor` times the cost.
+    /// Predicts each node's CPU change if the slots move to the given nodes and cost `factor` times as much.
     fn effect_of_slots(&self, parts: &[(Site, &SlotRuns)], factor: f64) -> Option<Effect> {
         let mut by_source: BTreeMap<GroupId, BTreeMap<usize, Vec<Slot>>> = BTreeMap::new();
         for (part, (_, slots)) in parts.iter().enumerate() {
@@ -315,7 +315,7 @@ impl<'a> Model<'a> {
         for (group, moving) in by_source {
             let source = self.shards.get(&group)?;
             let bytes_of = self.room.bytes_likely_in(group);
-            // Skip slots that move together with their co-accessed slots, since that splits no request.
+            // Leave out slots that move with their co-accessed slots: no request will span shards for them.
             let share_of = |slots: &Vec<Slot>| {
                 let loose = slots.iter().filter(|slot| !bundled.contains(**slot));
                 self.cost_of(loose.copied()).total() / source.cost.total().max(1.0)
@@ -360,8 +360,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Returns the gain in percentage points for a node that sheds this CPU time. It is scaled up to
-    /// threefold if the node has only light shards, or no single move would gain enough.
+    /// Returns the percentage points of CPU that a node gains by shedding `time`. If all its shards are
+    /// light, this is scaled up (at most threefold), since no single move would reach the minimum gain.
     pub(super) fn relief(&self, node: NodeId, time: f64) -> f64 {
         let shards = self
             .nodes

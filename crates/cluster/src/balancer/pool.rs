@@ -13,7 +13,7 @@ type Unit = (Vec<Slot>, f64);
 
 /// The slots of one shard that may still move.
 pub(super) struct Pool {
-    /// The hot slots and bundles, the hottest first.
+    /// The hot slots and the sets of co-accessed slots, those with the highest CPU cost first.
     hot: Vec<Unit>,
     warm: Vec<(Slot, f64)>,
     cold: Vec<Slot>,
@@ -40,7 +40,7 @@ impl Pool {
         let (bundled, slots) = (state.together().bundled_slots(), state.slots_of(group));
         let loose = (slots.slots()).filter(|slot| may_move(*slot) && !bundled.contains(*slot));
         let mut warm: Vec<_> = (loose.map(|slot| (slot, model.slot_cost(slot).total()))).collect();
-        // Raise the bar for hot slots if the slot map, which every client holds, is already fragmented.
+        // If the slot map, which every client holds, is fragmented, move only much hotter slots singly.
         let hot_percent = match state.owners().count() < MAP_RUNS_MAX {
             true => NOISE_PERCENT,
             false => 5.0 * NOISE_PERCENT,
@@ -54,7 +54,7 @@ impl Pool {
         Self { hot, warm, cold }
     }
 
-    /// Removes and returns up to `count` cold slots, but at most half of those in the pool.
+    /// Removes and returns up to `count` nearly idle slots, but at most half of those in the pool.
     pub(super) fn take_cold(&mut self, count: usize) -> Vec<Slot> {
         let len = self.cold.len();
         self.cold.split_off(len - count.min(len / 2))
@@ -71,7 +71,7 @@ impl Pool {
             }
             !fits
         });
-        // Skip the lukewarm slots unless they matter: thousands should not move for a small remainder.
+        // Add slots of moderate load only if they supply a quarter of `wanted`: it may take thousands.
         let warm: f64 = self.warm.iter().map(|(_, work)| work).sum();
         if lacking.min(warm) >= wanted / 4.0 {
             while lacking > 0.0

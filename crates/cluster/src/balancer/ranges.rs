@@ -30,13 +30,13 @@ use crate::state::State;
 pub struct Range {
     pub slot: Slot,
     pub group: GroupId,
-    /// The range's logical size.
+    /// The size of the key range's data in bytes, before in-memory packing.
     pub bytes: u64,
     /// The range's requests per second.
     pub load: u64,
     /// True if the range is small and has long been quiet, so it may be merged with a neighbour.
     pub may_join: bool,
-    /// True if the range begins where the previous one ends, and no operator has set that boundary.
+    /// True if the key range begins where the previous one ends, and no operator has set that boundary.
     pub follows_last: bool,
 }
 
@@ -134,7 +134,7 @@ fn even_out<'a>(
     let mut ranked: Vec<(u64, GroupId)> = sums.iter().map(|(shard, sum)| (*sum, *shard)).collect();
     ranked.sort_unstable();
     ranked.iter().rev().find_map(|(sum, from)| {
-        // The required gap grows with the shard's total, since large totals differ more by chance alone.
+        // Require a gap of a quarter of the source shard's total: large totals differ more by chance.
         let difference =
             Some(sum - lowest).filter(|difference| *difference >= least.max(sum / 4))?;
         let helps = |range: &&Range| {

@@ -80,7 +80,7 @@ fn heaviest_shards(model: &Model<'_>, node: NodeId) -> Vec<GroupId> {
     shards.into_iter().map(|(_, group)| group).collect()
 }
 
-/// Returns whether a shard's primary may move between these nodes. With a hot key, `to` must have more CPU.
+/// Returns whether a primary may move from `from` to `to`. If its shard has a hot key, `to` needs more CPU.
 fn may_pass_primary(model: &Model<'_>, group: GroupId, from: NodeId, to: NodeId) -> bool {
     let has_hot_key = (model.hottest_key(from)).is_some_and(|hot| hot.group == group);
     let is_larger = model.nodes[&to].capacity / 3 >= model.nodes[&from].capacity / 2;
@@ -145,7 +145,8 @@ fn slot_moves(model: &Model<'_>, node: NodeId, from: GroupId) -> Vec<Action> {
     targets.into_iter().filter_map(action).collect()
 }
 
-/// Returns the fraction of the load change `all` that makes `node` as busy as a node that gains work.
+/// Returns the fraction of the load change `all` at which `node`, which loses work, becomes as busy as one of
+/// the nodes that gain work.
 fn share_to_even_out(model: &Model<'_>, node: NodeId, all: &Effect) -> Option<f64> {
     let relief = Some(-model.percent_of(node, all.on(node))).filter(|relief| *relief > 0.0)?;
     let meets = |other: NodeId| {

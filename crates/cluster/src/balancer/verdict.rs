@@ -18,11 +18,11 @@ pub enum Verdict {
     Off,
     /// A node is silent, or has not reported its load.
     Unmeasured(NodeId),
-    /// Slots, replicas or primaries are moving, or the figures do not show the last change yet.
+    /// Slots, replicas or primaries are moving, or the load reports do not show the last move yet.
     Settling,
     /// No node is busy.
     Idle,
-    /// Nodes are busy, and no other node has clearly less to do.
+    /// Some nodes are busy, but no other node has so much less load that moving work would help.
     Even,
     /// The balancer has found an action that would relieve this node, and carries it out if the load lasts.
     Watching(NodeId),
