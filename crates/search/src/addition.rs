@@ -9,8 +9,9 @@ use crate::text::Language;
 /// The hash fields for the score, the language and the payload of FT.ADD. FT.GET omits them, as in Redis.
 pub(crate) const OPTION_FIELDS: [&[u8]; 3] = [b"__score", b"__language", b"__payload"];
 
-/// ARGV has REPLACE, PARTIAL and NOCREATE as 0 or 1, and then the fields. The shebang makes a shard that is
-/// out of memory refuse the script before its DEL. The loop keeps each HSET within the limit of `unpack`.
+/// The Lua script that implements FT.ADD. ARGV has REPLACE, PARTIAL and NOCREATE as 0 or 1, and then the
+/// fields. The shebang makes a shard that is out of memory refuse the script before its DEL. The loop keeps
+/// each HSET within the limit of Lua's `unpack`.
 const SCRIPT: &str = "#!lua
 local kind = redis.call('TYPE', KEYS[1]).ok
 if kind == 'none' then

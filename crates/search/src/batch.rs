@@ -27,7 +27,8 @@ impl Batch {
         })
     }
 
-    /// Returns the next batch's row count from the last one's size, capped since few rows are a poor sample.
+    /// Returns how many rows a cursor should fetch next, if its last `rows` rows took `bytes`. The number
+    /// grows at most fourfold, since a few rows are a poor sample.
     pub(crate) fn rows_after(rows: usize, bytes: usize) -> usize {
         (rows * BATCH_BYTES / bytes.max(1))
             .min(4 * rows)

@@ -43,7 +43,7 @@ struct DeepPage {
 /// The outcome of a phase: one round of requests to all shards.
 #[derive(Debug)]
 pub enum Next {
-    /// All shards must get the new [`Coordinator::request`].
+    /// The search needs another round: send the new [`Coordinator::request`] to all shards.
     Again,
     /// The search is complete.
     Done(Answer),
@@ -53,7 +53,8 @@ impl Coordinator {
     /// Parses and plans the arguments after the name of the index.
     pub fn new(command: Command, args: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
         let mut coordinator = Self::direct(command, args, definition)?;
-        // Never true for BM25STD.NORM: a search for only one page's keys would divide by another best score.
+        // Fetch a page at a large offset in two searches: one for its keys, one for their content. Never with
+        // BM25STD.NORM, whose second search would divide the scores by a different best score.
         if coordinator.plan.is_deep {
             let args = args.iter().map(|word| word.to_vec()).collect();
             coordinator.search_page(DeepPage {
@@ -101,12 +102,13 @@ impl Coordinator {
         (self.plan.spelling.as_mut()).map_or(Ok(()), |spelling| spelling.read_dictionaries(find))
     }
 
-    /// Returns the request of this phase, for [`ShardSearch::begin`](crate::ShardSearch::begin).
+    /// Returns the request that each shard gets in this round, for
+    /// [`ShardSearch::begin`](crate::ShardSearch::begin).
     pub fn request(&self) -> &[u8] {
         &self.request
     }
 
-    /// Merges a shard's partial result. A phase must cover each slot once. An error ends the search.
+    /// Merges one shard's reply. The replies to one request must cover each slot once. An error is final.
     pub fn add(&mut self, partial: &[u8]) -> Result<()> {
         let mut reader = request::open(partial)?;
         if let Some(counts) = &mut self.counts {
@@ -137,7 +139,7 @@ impl Coordinator {
             .sum()
     }
 
-    /// Ends the phase, when the partial results cover all slots.
+    /// Ends a round of requests to the shards, once their replies cover all slots.
     pub fn end_phase(&mut self) -> Result<Next> {
         match (self.counts.take(), self.plan.format) {
             (Some(counts), Format::Info) => Ok(Next::Done(Answer::of_report(
@@ -169,7 +171,7 @@ impl Coordinator {
             Some(located) if located.keys().count() == answer.keys().count() => {
                 return Ok(Next::Done(answer.with_total(located.total())));
             }
-            // A key of the page no longer matches. Retry: a client would take a short page for the last one.
+            // A document of this page no longer matches. Retry: a client takes a short page for the last.
             Some(_) => page.tries += 1,
         }
         self.search_page(page).map(|()| Next::Again)

@@ -30,7 +30,7 @@ pub(crate) type FieldId = usize;
 #[derive(Clone, Debug)]
 pub(crate) struct Identifier {
     pub(crate) text: Vec<u8>,
-    /// `None` in an index of hashes, and for a name that is no path.
+    /// The parsed JSON path; `None` in an index of hashes, or if `text` is not a JSON path.
     pub(crate) path: Option<Path>,
 }
 
@@ -47,7 +47,7 @@ pub struct Definition {
     language: Language,
     /// The stop words, or `None` for the default list.
     stopwords: Option<BTreeSet<Vec<u8>>>,
-    /// Options that only tune Redis's memory. FT.INFO repeats them.
+    /// The FT.CREATE options that only tune memory use in Redis. They are kept for FT.INFO to list.
     hints: BTreeSet<String>,
     fields: Vec<Field>,
     /// The groups of FT.SYNUPDATE. They affect only queries, and are not among `args`.
@@ -94,7 +94,7 @@ impl Definition {
             args.end()?;
         }
         args.expect("ADD")?;
-        // Refuse arguments that begin with an option: they are appended, so it would change the last field.
+        // Refuse an option right after ADD: appended to the schema, it would change the last old field.
         let mut last = self.fields.last().expect("a schema has a field").clone();
         if !args.has(1) || last.parse_option(&mut args)? {
             return Err(bad_arguments("ADD"));

@@ -37,13 +37,13 @@ const BYTE_UNITS: u64 = 40;
 /// The cost of reading and storing one element of a vector, in work units of about a nanosecond.
 const ELEMENT_UNITS: u64 = 20;
 
-/// The kind of an encoded word that is its own stem. Kinds are in the low two bits of the length's varint.
+/// The tag of an encoded word that is its own stem. Tags are in the low two bits of the length's varint.
 const PLAIN: u64 = 0;
-/// The kind of an encoded word whose stem is a prefix of it. A byte with the length to cut off follows.
+/// The tag of an encoded word whose stem is a prefix of it. A byte with the length to cut off follows.
 const CUT: u64 = 1;
-/// The kind of an encoded word that is followed by its stem, with a length prefix.
+/// The tag of an encoded word that is followed by its stem, with a length prefix.
 const STEMMED: u64 = 2;
-/// The kind of an item that is no word: its length field holds the position of the next word.
+/// The tag of an item in a field's encoded words that holds no word, but the next word's position.
 const POSITION: u64 = 3;
 
 #[derive(Clone, Debug)]
@@ -235,7 +235,7 @@ impl Extractor<'_> {
         )
     }
 
-    /// Returns `None` if the item has the wrong type.
+    /// Appends one value of a field to `data` in its indexed form. Returns `None` if it has the wrong type.
     fn item(&mut self, field: &Field, item: &Item<'_>, data: &mut Vec<u8>) -> Option<()> {
         match field.kind() {
             FieldType::Numeric => data.extend(item.to_number()?.to_le_bytes()),
@@ -311,7 +311,7 @@ impl Document {
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
-        // The allocator's size classes are up to an eighth apart.
+        // Add an eighth, since the allocator rounds sizes up by at most that much.
         ALLOCATION_BYTES + self.buffer.len() * 9 / 8
     }
 }
@@ -335,7 +335,7 @@ impl<'a> FieldData<'a> {
         self.0.len()
     }
 
-    /// Returns the field's first value if the index has a copy, which saves reading the key to sort by it.
+    /// Returns the index's copy of the field's first value, for sorting; `None` if the key must be read.
     pub(crate) fn sort_value(self, field: &Field) -> Option<Value> {
         match blocks(self.0).next() {
             None => Some(Value::Null),

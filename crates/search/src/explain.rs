@@ -194,7 +194,7 @@ impl<'a> Printer<'a> {
         self.text.push('\n');
     }
 
-    /// Continues the last line.
+    /// Appends `text` to the last line of the FT.EXPLAIN output.
     fn append(&mut self, text: &str) {
         self.text.pop();
         self.text += &text.replace(['\r', '\n'], " ");

@@ -11,11 +11,11 @@ use libm::{asin, cos, sin};
 use crate::error::Result;
 use crate::syntax::{bad_arguments, magnitude, named, number};
 
-/// The radius that GEODIST uses.
+/// The Earth's radius, as Redis's GEODIST assumes it.
 const EARTH_RADIUS_METERS: f64 = 6_372_797.560_856;
 /// The resolution of the grid. A cell is about a kilometre high, and its row and column fit 16 bits each.
 const CELLS_PER_DEGREE: f64 = 100.0;
-/// The most grid rows that are looked up separately. A taller circle uses one range, to plan faster.
+/// The most rows of the geo grid that a radius query looks up one by one. A larger circle uses one range.
 const SEPARATE_ROWS: u32 = 128;
 const UNITS: &[(&str, f64)] = &[("m", 1.0), ("km", 1000.0), ("mi", 1609.34), ("ft", 0.3048)];
 
@@ -57,7 +57,7 @@ impl Point {
         cell(grid_line(self.latitude), grid_line(self.longitude))
     }
 
-    /// The haversine formula.
+    /// Returns the great-circle distance in metres, by the haversine formula.
     pub(crate) fn meters_to(self, other: Self) -> f64 {
         let north = sin((other.latitude - self.latitude).to_radians() / 2.0);
         let east = sin((other.longitude - self.longitude).to_radians() / 2.0);
@@ -84,7 +84,7 @@ impl Circle {
         self.center.meters_to(point) <= self.radius_meters
     }
 
-    /// Ranges of cells that hold every point of the circle.
+    /// Returns ranges of geo grid cells that together contain the whole circle.
     pub(crate) fn cover(self) -> Vec<RangeInclusive<u32>> {
         let Point {
             longitude,

@@ -343,9 +343,10 @@ impl Snapshot {
             version.map_or_else(Vec::new, |document| words_of(document, &self.definition))
         });
         let old_length = old.map_or(0, Document::length) as u32;
-        // The score bounds in posting lists depend on document lengths, so a new length touches every word.
+        // Posting lists store score bounds that depend on the document's length, so if that has changed, the
+        // lists of all its words need an update.
         let has_same_length = old_length == self.records.length_of(id);
-        // Charge twice for the new words: they were also read to find the highest word frequency.
+        // Count the new words' cost twice: they were also read to find the highest word frequency.
         let mut units = (old_words.len() + 2 * new_words.len()) as u64 * COMPARE_UNITS;
         let (mut old_runs, mut positions) = (runs(&old_words).peekable(), Vec::new());
         let mut set = |term: &Term, run: &[(Term, u32)]| {
@@ -409,8 +410,8 @@ impl Snapshot {
 }
 
 impl Garbage {
-    /// Whether a search still reads the index. That search would free all shared memory in one step when it
-    /// ends, so [`Self::free`] should wait.
+    /// Returns whether a search still reads the dropped index. [`Self::free`] should then wait, or that
+    /// search would be left to free all the memory in one step.
     pub fn is_in_use(&self) -> bool {
         Arc::strong_count(&self.readers) > 1
     }

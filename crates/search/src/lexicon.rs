@@ -21,9 +21,9 @@ use crate::text::lowercase;
 #[derive(Clone, Default, Debug)]
 pub struct Synonyms {
     encoded: Vec<u8>,
-    /// The groups of each word, in the order in which the word joined them.
+    /// The synonym groups of each word, in the order in which the word joined them.
     groups: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
-    /// The words of each group.
+    /// The words of each synonym group.
     members: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
 }
 
@@ -40,9 +40,9 @@ impl Synonyms {
         &self.encoded
     }
 
-    /// Adds words to a group, as FT.SYNUPDATE does.
+    /// Adds words to a synonym group, as FT.SYNUPDATE does.
     pub fn with_words(mut self, group: &[u8], words: &[&[u8]]) -> Result<Self> {
-        // The encoding repeats the group for each word.
+        // Count the synonym group's name once per word, since it is stored with each.
         let bytes = words.iter().map(|word| group.len() + word.len() + 1).sum();
         check_limit(bytes, REQUEST_BYTES_MAX, "bytes of arguments")?;
         for word in words {
@@ -60,7 +60,7 @@ impl Synonyms {
         }
     }
 
-    /// Returns the members of each group that contains `word`.
+    /// Returns the words of each synonym group that contains `word`.
     pub(crate) fn groups_of(&self, word: &[u8]) -> impl Iterator<Item = &BTreeSet<Vec<u8>>> {
         let groups = self.groups.get(word).into_iter().flatten();
         groups.map(|group| &self.members[group])
@@ -93,7 +93,7 @@ pub fn edit_dictionary(encoded: &[u8], words: &[&[u8]], adds: bool) -> Result<(V
     Ok((edited, count))
 }
 
-/// Returns the contents of consecutive blocks, such as the words of an encoded dictionary.
+/// Splits `encoded` into its length-prefixed byte strings, such as the words of a dictionary.
 pub fn blocks_in(encoded: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut reader = Reader::new(encoded);
     iter::from_fn(move || reader.block("word").ok())

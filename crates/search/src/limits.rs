@@ -61,10 +61,12 @@ pub const GROUPS_PER_ROW_MAX: usize = 64 * 1024;
 /// The most memory for the rows or groups of one search, at a shard or at the node that merges them.
 pub const RESULT_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// The most bytes of property names in one reply. Rows hold no names, so [`RESULT_BYTES_MAX`] misses them.
+/// The most bytes of property names in one reply, which repeats them for each row. Rows in memory hold no
+/// names, so [`RESULT_BYTES_MAX`] does not limit them.
 pub const NAMES_BYTES_MAX: usize = RESULT_BYTES_MAX;
 
-/// The bytes of property names after which a cursor's page ends, since a cursor read reserves no memory.
+/// The bytes of property names after which a cursor's page ends early. FT.CURSOR READ reserves no memory for
+/// its reply, so the reply must stay small.
 pub const PAGE_NAMES_BYTES: usize = 4 << 20;
 
 /// The most bytes of vectors, arrays and sort values in one document, over all fields; many fields may select
@@ -114,8 +116,8 @@ pub const DOCUMENT_VECTORS_MAX: usize = 4096;
 /// estimated. No clock is used: clients request 10 ms, which a round trip between zones may take.
 pub(crate) const UNITS_PER_TIMEOUT_MS: u64 = 2_000_000;
 
-/// The most rows that a shard sorts before it sends them; more would stall it. Sorting makes its reply the
-/// same bytes with and without the index.
+/// The most rows that a shard sorts before it sends them; more would stall it. Sorting makes the reply
+/// identical whether the shard used its index or scanned its keys.
 pub(crate) const COMPARABLE_ROWS_MAX: usize = 10_000;
 
 /// The most rows that a cursor fetches at once, unless a page has more. They are merged without a pause.

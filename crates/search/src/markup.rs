@@ -41,7 +41,7 @@ struct Hit {
     bytes: Range<usize>,
     /// The number of words before this one in the text, not counting stop words.
     position: usize,
-    /// A position in [`Query::terms`].
+    /// The index of the matching term in [`Query::terms`].
     term: usize,
     /// The matched word, if the query term is a pattern and so can match several different words.
     expansion: Vec<u8>,
@@ -129,7 +129,7 @@ impl Markup {
                     let mut entries = value.elements().to_vec();
                     for entry in entries.chunks_mut(2) {
                         if let [Value::Text(name), value] = entry {
-                            // The SORTBY field appears under its schema name, so look up its stored name.
+                            // The SORTBY field has its schema name here: find its hash field or JSON path.
                             let field = order.filter(|field| *field.name() == **name);
                             let stored = field.map_or(&**name, |field| &field.identifier().text);
                             rewrite(name, stored, value)?;
@@ -200,7 +200,7 @@ impl Marker<'_> {
         Ok(hits)
     }
 
-    /// The inverse document frequency of a term, in whole bits.
+    /// Returns a term's inverse document frequency, as a base-2 logarithm that is rounded down.
     fn rarity(&self, term: usize) -> u32 {
         let matching = self.statistics.frequencies[term].max(1);
         (self.statistics.documents / matching)

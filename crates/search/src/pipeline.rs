@@ -92,7 +92,7 @@ pub(crate) struct Table {
 
 #[derive(Debug)]
 pub(crate) struct Pipeline {
-    /// The columns of a document's row.
+    /// The columns that each document's row has when it enters the pipeline.
     pub(crate) input: Vec<Column>,
     /// The stages in order. [`Builder::build`] makes at least one.
     pub(crate) stages: Vec<Stage>,
@@ -101,7 +101,7 @@ pub(crate) struct Pipeline {
 
 #[derive(Debug)]
 pub(crate) struct Builder<'a> {
-    /// The columns before the first GROUPBY, once there is one.
+    /// The columns of the rows that enter the first GROUPBY; `None` until a GROUPBY is added.
     input: Option<Vec<Column>>,
     columns: Columns<'a>,
     stages: Vec<Stage>,
@@ -217,7 +217,8 @@ impl<'a> Builder<'a> {
         self.end_stage(Sink::Top(TopRows::new(sort)));
     }
 
-    /// Narrows the preceding sort if no filter lies between, so that shards send fewer rows.
+    /// Adds a LIMIT. It is merged into the preceding sort unless a FILTER follows that sort, so that shards
+    /// send fewer rows.
     pub(crate) fn limit(&mut self, offset: usize, count: usize) {
         match self.stages.last_mut().map(|stage| &mut stage.sink) {
             Some(Sink::Top(top)) if !has_filter(&self.steps) => top.limit(offset, count),
@@ -277,7 +278,7 @@ impl Stage {
         }
     }
 
-    /// Returns how many rows the stage keeps, if they are simply those with the first document keys.
+    /// Returns how many rows this pipeline stage keeps, if it has no filter and orders them by document key.
     pub(crate) fn wanted_by_key(&self) -> Option<usize> {
         match &self.sink {
             Sink::Top(top) if !has_filter(&self.steps) => top.wanted_by_key(),
@@ -315,7 +316,7 @@ impl Stage {
         }
     }
 
-    /// Returns whether a key lies outside the rows that a continued cursor fetches, and so must not be added.
+    /// Returns whether a document's key is outside the batch of rows that a cursor is fetching.
     pub(crate) fn passes_over(&self, key: &[u8]) -> bool {
         matches!(&self.sink, Sink::Top(top) if top.passes_over(key))
     }

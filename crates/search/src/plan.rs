@@ -27,7 +27,7 @@ pub(crate) use hybrid::Fusion;
 use options::Options;
 use spelling::Spelling;
 
-/// The rows of FT.SEARCH and FT.HYBRID without LIMIT.
+/// The number of rows that FT.SEARCH and FT.HYBRID return without LIMIT.
 const DEFAULT_LIMIT: usize = 10;
 
 /// A command that queries all shards.
@@ -191,7 +191,7 @@ impl Plan {
         self.branches[0].scorer == Some(Scorer::Bm25Normalized)
     }
 
-    /// Returns a plan whose only row ends with the highest BM25STD score among this plan's matches.
+    /// Returns a plan that finds the highest BM25STD score of this plan's matches, as its last column.
     pub(crate) fn for_best_score(mut self, definition: &Definition) -> Result<Self> {
         let (query, mut builder) = (self.branches.swap_remove(0).query, Builder::new(definition));
         add_distances(&query, &mut builder, false)?;
@@ -310,7 +310,7 @@ fn group_by_tag(name: &[u8], definition: &Definition, builder: &mut Builder<'_>)
 /// Groups the documents by each item of a list. `reducers` has the syntax of GROUPBY.
 fn group_by(list: Source, reducers: &[&str], builder: &mut Builder<'_>) -> Result<()> {
     builder.columns().add_hidden(b"item", list)?;
-    // Documents with an empty list would form the group of null.
+    // Drop documents with an empty list, which would otherwise form a group with the value null.
     builder.add(&Clause::Filter(b"@item"), &Parameters::default())?;
     let words = ["1", "item"].iter().chain(reducers);
     let words = Vec::from_iter(words.map(|word| word.as_bytes()));

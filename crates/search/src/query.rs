@@ -47,7 +47,7 @@ pub(crate) enum Node {
     /// `~`: matches every document, and adds to the score of those that match the operand.
     Optional(Box<Node>),
     Weighted(f64, Box<Node>),
-    /// A position in [`Query::terms`].
+    /// A text term, by its index in [`Query::terms`].
     Text(usize),
     /// Matches any of these tags. It is a set, because applications list thousands of ids.
     Tags(FieldId, BTreeSet<Vec<u8>>),

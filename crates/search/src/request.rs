@@ -20,9 +20,9 @@ use crate::limits::REQUEST_BYTES_MAX;
 use crate::plan::{Command, Plan};
 use crate::query::Statistics;
 
-/// The version of the messages. It must rise when their format changes. That fails every search during an
-/// upgrade, so it stays when only the meaning of some arguments is corrected. Such a query may then fail, or
-/// mean something different at each shard.
+/// The version of the search messages between nodes. It must rise when their format changes. A rise fails
+/// every search during an upgrade, so do not raise it for merely correcting what an argument means. A query
+/// with such an argument may then fail, or mean something different at each shard.
 pub(crate) const VERSION: u8 = 1;
 
 pub(crate) fn encode(command: Command, words: &[&[u8]]) -> Vec<u8> {
@@ -32,7 +32,8 @@ pub(crate) fn encode(command: Command, words: &[&[u8]]) -> Vec<u8> {
     request
 }
 
-/// Decodes the plan, and the statistics for scoring. A request without them asks a shard for its own.
+/// Decodes a search request into its plan and the statistics for scoring. The statistics are `None` if the
+/// request asks the shard to count its own documents and words.
 pub(crate) fn decode(
     request: &[u8],
     definition: &Definition,

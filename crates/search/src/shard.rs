@@ -126,7 +126,8 @@ impl ShardSearch {
         self.is_building = is_building;
     }
 
-    /// Makes aggregations read JSON values as text, as release 0.4.0 does, so that groups from both merge.
+    /// Makes aggregations read JSON values as text, as release 0.4.0 does, so that the GROUPBY results of old
+    /// and new nodes can be merged during an upgrade.
     pub fn keep_json_as_text(&mut self) {
         if let Task::Select(loader, _) = &mut self.task {
             loader.keeps_json_as_text = true;
@@ -177,7 +178,7 @@ impl ShardSearch {
         }
     }
 
-    /// The partial result for [`Coordinator::add`](crate::Coordinator::add).
+    /// Returns this shard's encoded result, for [`Coordinator::add`](crate::Coordinator::add).
     pub fn finish(self) -> Result<Vec<u8>> {
         assert!(self.outcome?, "the search has steps left");
         let mut partial = vec![request::VERSION];
@@ -190,7 +191,8 @@ impl ShardSearch {
         Ok(partial)
     }
 
-    /// Does some work unless the search has ended, and returns the units spent.
+    /// Runs `work` with a budget of `units` (about nanoseconds), unless the search has ended. Returns the
+    /// units that it has spent.
     fn slice(
         &mut self,
         units: u64,

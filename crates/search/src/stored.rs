@@ -84,7 +84,8 @@ impl<'a> Content<'a> {
         Some(content)
     }
 
-    /// Whether FILTER excludes the key until its next write. An expiring field may end that sooner.
+    /// Returns whether the index's FILTER excludes the key until its next write. False if a hash field will
+    /// expire, since that may change the FILTER's result.
     pub(crate) fn stays_left_out(&self) -> bool {
         self.is_left_out && self.field_expiry().is_none()
     }
@@ -242,7 +243,7 @@ impl Item<'_> {
         }
     }
 
-    /// The value that a client gets.
+    /// Converts the hash or JSON value to the form in which a reply shows it.
     pub(crate) fn to_value(&self) -> Value {
         match self {
             Self::Bytes(bytes) => Value::text(bytes),

@@ -208,7 +208,7 @@ pub(crate) fn named<T: Copy>(table: &[(&str, T)], kind: &str, word: &[u8]) -> Re
         .ok_or_else(|| Error::unsupported(kind, word))
 }
 
-/// The reverse of [`named`].
+/// Returns the name of a value in a table of names; the reverse of [`named`].
 pub(crate) fn name_of<T: PartialEq>(table: &[(&'static str, T)], value: &T) -> &'static str {
     let found = table.iter().find(|(_, other)| other == value);
     found.expect("a value from this table").0

@@ -9,14 +9,14 @@ use crate::error::Result;
 use crate::limits::PATTERN_BYTES_MAX;
 use crate::syntax::{Scanner, name_of, named, unescape};
 
-/// Redis's default list, in sorted order.
+/// Redis's default stop words, in sorted order.
 pub(crate) const STOPWORDS: &[&str] = &[
     "a", "an", "and", "are", "as", "at", "be", "but", "by", "for", "if", "in", "into", "is", "it",
     "no", "not", "of", "on", "or", "such", "that", "the", "their", "then", "there", "these",
     "they", "this", "to", "was", "will", "with",
 ];
 
-/// Greek is missing, since its stemmer panics on some words.
+/// The languages that have a stemmer. Greek is left out, since its stemmer panics on some words.
 const LANGUAGES: &[(&str, Algorithm)] = &[
     ("arabic", Algorithm::Arabic),
     ("danish", Algorithm::Danish),

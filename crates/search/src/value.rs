@@ -37,7 +37,7 @@ pub(crate) enum Value {
 /// A JSON array or long integer: its exact text, and the simpler value that expressions compute with.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Json {
-    /// A null, a number or a text.
+    /// The value that expressions and sorts use in place of the JSON text: a null, a number or a text.
     operand: Value,
     text: Box<[u8]>,
 }
@@ -101,7 +101,7 @@ impl Value {
         Self::Json(Json { operand, text }.into())
     }
 
-    /// The value that sorts and expressions see.
+    /// Returns the value that sorts and expressions use. It differs from `self` only for a JSON value.
     pub(crate) fn operand(&self) -> &Self {
         match self {
             Self::Json(json) => &json.operand,

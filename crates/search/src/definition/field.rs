@@ -240,7 +240,7 @@ impl VectorOptions {
                 "EF_CONSTRUCTION" if has_graph => ef_construction = args.integer_of(&option)?,
                 "EF_RUNTIME" if has_graph => ef_runtime = args.integer_of(&option)?,
                 "EPSILON" if has_graph => epsilon = args.magnitude_of(&option)?,
-                // These only tune Redis's allocations.
+                // Ignore these attributes, which only tune memory allocation in Redis.
                 "INITIAL_CAP" | "BLOCK_SIZE" => _ = args.integer_of::<u64>(&option)?,
                 _ => return Err(Error::unsupported("vector attribute", option)),
             }

@@ -64,7 +64,7 @@ impl Block {
             let pairs = runs.clone().zip(runs.clone().skip(1));
             pairs.map(|(run, next)| (next.first - run.last() - 1, next))
         };
-        // Give positions a width of at least one byte: their count is derived from their array's size.
+        // Store word positions in at least one byte each: their count is derived from the array's size.
         let (mut bits, mut len, mut numbers) = ([0, 0, 1], 0, 0);
         links().for_each(|(gap, _)| bits[0] |= gap);
         for run in runs.clone() {
@@ -234,7 +234,7 @@ impl<'a> Array<'a> {
         self.fold(0, u32::wrapping_add)
     }
 
-    /// Replaces the content of `sums` by `first`, and then the running sums of each number plus one.
+    /// Decodes the array as gaps: `sums` gets `first`, then each previous value plus the next gap plus one.
     pub(super) fn decode_sums(self, first: u32, sums: &mut Vec<u32>) {
         sums.clear();
         sums.reserve(1 + self.len);

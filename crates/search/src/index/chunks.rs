@@ -12,7 +12,7 @@ type Chunk<T> = Option<Arc<[Option<T>]>>;
 #[derive(Clone, Debug)]
 pub(super) struct Chunks<T> {
     chunks: Arc<Vec<Chunk<T>>>,
-    /// The sum of the chunks' lengths.
+    /// The number of items for which all chunks together have allocated space.
     capacity: usize,
 }
 

@@ -22,7 +22,7 @@ use crate::text::lowercase;
 use crate::value::{Number, Value};
 
 const NO_CODE: u16 = u16::MAX;
-/// The sort prefix for a value that is not text, and whose position in the sort order is therefore unknown.
+/// Stands for the first bytes of a text, by which it is sorted, if the value is not text and has none.
 const NO_PREFIX: u64 = u64::MAX >> u16::BITS;
 /// The size of the largest value that gets a code: a 16-bit number that stands for it in GROUPBY.
 const CODED_BYTES_MAX: usize = 192;
@@ -47,7 +47,7 @@ pub(super) struct Codes {
 struct FieldCodes {
     /// The code of each value, and the number of documents that have that value.
     used: BTreeMap<Value, (u16, u32)>,
-    /// The released codes. Together with `used`, they form a range that starts at 1.
+    /// The 16-bit codes that no value has any more. With those in `used`, they form a range from 1 on.
     free: Vec<u16>,
 }
 
@@ -127,7 +127,7 @@ impl Codes {
         self.memory_bytes
     }
 
-    /// Returns an iterator that frees some codes per item.
+    /// Returns an iterator that frees the map from values to codes, a few entries with each `next`.
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> + Send {
         let entries = self.fields.into_values().flat_map(|codes| codes.used);
         entries.step_by(CODES_MIN).map(drop)
@@ -200,7 +200,7 @@ impl<'a> Column<'a> {
         Some(if is_descending { !ascending } else { ascending })
     }
 
-    /// The value of a numeric field.
+    /// Returns a document's value of this numeric field; null if it has none.
     #[inline]
     pub(crate) fn number(&self, id: u32) -> Value {
         match self.cell(id) {

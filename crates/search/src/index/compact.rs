@@ -42,7 +42,7 @@ impl Compact {
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Self::Inline(..) => 0,
-            // The allocator's size classes are up to an eighth apart.
+            // Add an eighth, since the allocator rounds sizes up by at most that much.
             Self::Shared(bytes) => ALLOCATION_BYTES + bytes.len() * 9 / 8,
         }
     }

@@ -15,7 +15,7 @@ const NODE_ENTRIES_MAX: usize = 64;
 const NODE_ENTRIES_MIN: usize = NODE_ENTRIES_MAX / 4;
 /// A node grows by this many entries. Doubling would leave too much of the tree unused.
 const SPARE_ENTRIES: usize = 4;
-/// The memory of a term, with its share of spare entries and inner nodes.
+/// The memory per term of the dictionary, including its share of unused capacity and inner B-tree nodes.
 const ENTRY_BYTES: usize = size_of::<Entry>() * 5 / 4;
 
 #[derive(Clone, Default, Debug)]

@@ -28,7 +28,7 @@ struct Group {
     cursors: Vec<Cursor>,
     /// The sorted word positions in the current document, merged if there are several posting lists.
     merged: Vec<u32>,
-    /// The number of word positions that are too early to be part of a phrase match.
+    /// The number of leading word positions that were skipped, as no phrase match can include them.
     passed: usize,
 }
 
@@ -157,8 +157,8 @@ impl Group {
     }
 }
 
-/// Returns whether two words, given by their positions, occur less than `width` apart. This merge has no
-/// branch that is hard to predict, and decides most phrases alone.
+/// Returns whether two words, given by their positions, occur less than `width` apart. The loop has no
+/// hard-to-predict branch, and for most phrase queries no further check is needed.
 fn has_near_pair(first: &[u32], second: &[u32], width: i64, is_in_order: bool) -> bool {
     let least = if is_in_order { 1 } else { 1 - width };
     let (mut left, mut right) = (0, 0);

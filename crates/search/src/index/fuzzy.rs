@@ -11,10 +11,10 @@ use crate::text::characters;
 pub(super) struct Automaton<'a> {
     /// The word's distinct characters, sorted. Each has a mask with bit `i + 1` set if it is at position `i`.
     positions: Vec<(&'a [u8], u64)>,
-    /// The masks of `positions` for ASCII characters, indexed by the character.
+    /// A faster form of `positions` for ASCII: each character's bitmask of its positions in the query word.
     ascii_positions: [u64; 128],
     edits: usize,
-    /// The bit of a state that says that the whole word has matched.
+    /// The bit of the automaton's state that is set once the whole query word has matched.
     end: u64,
 }
 
@@ -24,15 +24,15 @@ type State = [u64; EDITS_MAX + 1];
 pub(super) enum Verdict<'a> {
     Match,
     Miss,
-    /// Skip ahead: the next possible match begins with this many bytes of the word, followed by the slice.
+    /// No match. The next word that may match begins with this many bytes of this word, then the slice.
     SkipTo(usize, &'a [u8]),
 }
 
 impl<'a> Automaton<'a> {
     /// Builds the automaton, or returns `None` if the word has more characters than a state has bits.
     pub(super) fn new(word: &'a [u8], edits: usize) -> Option<Self> {
-        // Text need not be valid UTF-8: bytes from 0x80 to 0xbf may follow any character, and make it a
-        // different one. These two entries keep the dictionary scan from skipping such words.
+        // Text need not be valid UTF-8: a byte from 0x80 to 0xbf turns the character before it into a
+        // different one. The entries 0x80 and 0xff keep the dictionary scan from skipping such words.
         let mut positions = BTreeMap::from([(&[0x80][..], 0), (&[0xff][..], 0)]);
         let (mut ascii_positions, mut end) = ([0; 128], 1_u64);
         for character in characters(word) {
@@ -80,8 +80,8 @@ impl<'a> Automaton<'a> {
         found.map_or(0, |(_, positions)| *positions)
     }
 
-    /// Finds the next prefix that could match once `len` bytes have used up all edits. The next character
-    /// must then be one that follows a `reached` position in the query's word.
+    /// Finds the next dictionary prefix that could match, after a word's first `len` bytes have used up all
+    /// allowed edits. The next character must follow one of the query word's positions in `reached`.
     fn skip(&self, reached: u64, len: usize, rest: &[u8]) -> Verdict<'a> {
         for &(character, positions) in &self.positions {
             let fits = reached << 1 & positions != 0 || matches!(character, [0x80 | 0xff]);

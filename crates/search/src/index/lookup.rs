@@ -306,7 +306,7 @@ impl Lookup {
 }
 
 /// Returns the posting lists with word positions for each operand of a phrase or SLOP query. Returns `None`
-/// if there are too many, or if only the document itself shows which of its words count.
+/// if there are too many lists, or if an operand can be checked only by reading the document.
 fn placed_words<'a>(
     children: &[Node],
     query: &Query,
@@ -326,8 +326,8 @@ fn placed_words<'a>(
     (term_count <= NEAR_TERMS_MAX && list_count <= NEAR_LISTS_MAX).then_some(groups)
 }
 
-/// Adds the terms whose word positions count for a query node in a phrase. Returns true if any one of them
-/// makes the node match, false if it needs more, and `None` if the positions depend on more than the terms.
+/// Adds to `terms` the terms of one operand of a phrase. Returns true if any single term makes the operand
+/// match, false if not, and `None` if the terms alone do not determine the operand's word positions.
 fn add_placed_terms(node: &Node, terms: &mut Vec<usize>) -> Option<bool> {
     let before = terms.len();
     match node {

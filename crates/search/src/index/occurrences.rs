@@ -44,9 +44,9 @@ struct Entry {
 /// Upper bounds of a word's frequency in a block. Unlike a score, they are independent of index statistics.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
 pub(crate) struct Impact {
-    /// The most occurrences in one document.
+    /// The most occurrences of the word in any one document.
     pub(crate) count: u32,
-    /// The highest ratio of occurrences to document length.
+    /// The highest ratio, in any one document, of the word's occurrences to the document's length.
     pub(crate) density: f32,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Edit<'a> {
     pub(super) id: u32,
     pub(super) positions: &'a [u32],
     pub(super) old_length: u32,
-    /// The index's documents, which already include the new version of this one.
+    /// All documents of the index, with the edited document already in its new version.
     pub(super) records: &'a Records,
 }
 
@@ -64,18 +64,18 @@ pub(super) struct Edit<'a> {
 pub(crate) struct Cursor {
     list: Occurrences,
     block: usize,
-    /// The ids of the block; empty until it is decoded.
+    /// The document ids of the current block of postings; empty until it is decoded.
     ids: Vec<u32>,
     /// The number of `ids` that the cursor has passed.
     passed: usize,
     /// The offsets into `positions` at which each document of `ids` begins, and the end. Empty until needed.
     ends: Vec<u32>,
-    /// All positions of the block; empty until they are needed.
+    /// The word positions of all documents in the current block of postings; empty until they are needed.
     positions: Vec<u32>,
 }
 
 impl Impact {
-    /// The trivial bounds for short lists, which store none: no document has more words than bytes.
+    /// The bounds for short posting lists, which store none: a word cannot occur more often than this.
     const UNKNOWN: Self = Self {
         count: DOCUMENT_BYTES_MAX as u32,
         density: DOCUMENT_BYTES_MAX as f32,
@@ -215,7 +215,7 @@ impl Blocks {
                 halves.map(|half| Entry::new(half, edit.records)),
             );
         }
-        // Recomputing the block's frequency bounds is slow, so do it only if this document had the maximum.
+        // Recompute the block's highest word frequency, which is slow, only if this document had it.
         let held_bound = old_count > 0
             && (old_count == impact.count && old_count > 1
                 || Impact::of(old_count, edit.old_length).density == impact.density);
@@ -327,8 +327,8 @@ impl Cursor {
         Some(impact)
     }
 
-    /// Visits the selected documents in a range of ids, each with the word's count. Decodes only the blocks
-    /// whose ids and frequency bounds `is_wanted` accepts. Returns the work units spent.
+    /// Calls `visit` with each document in `ids` that `is_selected` accepts, and the word's count in it.
+    /// Skips the blocks of postings that `is_wanted` refuses. Returns the work units spent.
     #[inline]
     pub(crate) fn read(
         &mut self,

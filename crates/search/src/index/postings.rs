@@ -10,7 +10,7 @@ use crate::value::ALLOCATION_BYTES;
 
 /// The most ids in a plain list, which each change copies. More use a bitmap, until only half are left.
 const LIST_IDS: usize = 128;
-/// The memory of a bitmap's part for 65,536 ids, beyond its content.
+/// The fixed memory overhead of one container of a Roaring bitmap, which covers 65,536 ids.
 const CONTAINER_BYTES: usize = 64;
 
 #[derive(Clone, Debug)]
@@ -95,7 +95,7 @@ impl Postings {
             Self::List(ids) => ALLOCATION_BYTES + size_of_val(&**ids),
             Self::Bitmap(bitmap) => {
                 let containers = bitmap.statistics().n_containers as usize;
-                // Arrays grow by doubling, so on average a third of each is spare.
+                // Add half: a Roaring bitmap's arrays grow by doubling, so on average a third is unused.
                 (containers + 2) * CONTAINER_BYTES + bitmap.serialized_size() * 3 / 2
             }
         }

@@ -75,7 +75,7 @@ impl Term {
         Class::Slot.term(&slot.get().to_be_bytes())
     }
 
-    /// The term with `tail` in place of all but the first `len` bytes of the value.
+    /// Returns a copy of the term whose value is cut after `len` bytes and continued with `tail`.
     pub(super) fn with_tail(&self, len: usize, tail: &[u8]) -> Self {
         Self::concat(&self[..HEADER_BYTES + len], tail)
     }

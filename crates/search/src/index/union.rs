@@ -22,7 +22,7 @@ pub(crate) type Ids = Arc<RoaringBitmap>;
 
 #[derive(Default, Debug)]
 pub(super) struct Union {
-    /// The postings that have yet to be added, as a stack.
+    /// The stack of posting lists that have yet to be added to the union.
     postings: Vec<Postings>,
     walks: Vec<Walk>,
     /// The number of blocks of the last of `postings` that have been added.

@@ -18,7 +18,7 @@ const SKIP_UNITS: u64 = 100;
 
 #[derive(Debug)]
 pub(super) struct Walk {
-    /// The terms that have yet to be tested.
+    /// The range of dictionary terms that have yet to be tested against `pattern`.
     pub(super) terms: Range<Term>,
     pub(super) pattern: Option<Pattern>,
 }
@@ -109,7 +109,8 @@ impl Expansion {
         }
     }
 
-    /// Expands patterns until the budget is spent, and returns whether it is done. Stops at too many words.
+    /// Expands patterns into words until the budget is spent. Returns true if all are expanded, or if the
+    /// expansion is abandoned for exceeding `WORD_LISTS_MAX`.
     pub(crate) fn run(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> bool {
         while let Some((term, field, walk)) = self.walks.last_mut() {
             let has_ended = walk.run(snapshot, budget, |postings, budget| {
@@ -140,7 +141,7 @@ impl Expansion {
         self.list_count.min(WORD_LISTS_MAX) * size_of::<(FieldId, Occurrences)>()
     }
 
-    /// The lists of one term, if they are known.
+    /// Returns the posting lists of one query term; `None` if it is a pattern that is not expanded yet.
     pub(super) fn of(
         &self,
         term: usize,

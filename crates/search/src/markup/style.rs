@@ -17,7 +17,7 @@ pub(super) type Tags = [Vec<u8>; 2];
 pub(crate) struct Styles {
     tags: ByField<Tags>,
     summaries: ByField<Summary>,
-    /// True if only fields listed in some FIELDS are rewritten, even if another clause has no FIELDS.
+    /// True if HIGHLIGHT and SUMMARIZE change only fields that one of them lists after FIELDS.
     are_for_named_fields: bool,
 }
 
@@ -63,7 +63,8 @@ impl Styles {
         !self.summaries.0.is_empty()
     }
 
-    /// Without RETURN, Redis rewrites only the fields in FIELDS if there are any, and they must exist.
+    /// Limits HIGHLIGHT and SUMMARIZE to the fields listed after FIELDS, if any, as Redis does without
+    /// RETURN. Fails if such a field does not exist.
     pub(super) fn keep_to_named_fields(&mut self, definition: &Definition) -> Result<()> {
         for name in self.tags.0.keys().chain(self.summaries.0.keys()).flatten() {
             (definition.field_named(name)).ok_or_else(|| Error::about("No such property", name))?;
@@ -72,7 +73,7 @@ impl Styles {
         Ok(())
     }
 
-    /// Returns the clauses that apply to a field, given its names in the reply and in the schema.
+    /// Returns the HIGHLIGHT and SUMMARIZE options for a field, given its names in the reply and the schema.
     pub(super) fn of(&self, names: [&[u8]; 2]) -> Option<Style<'_>> {
         let (tags, summary) = (self.tags.named(names), self.summaries.named(names));
         let is_left_alone = self.are_for_named_fields && tags.is_none() && summary.is_none();

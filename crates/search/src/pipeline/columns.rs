@@ -119,7 +119,8 @@ impl<'a> Columns<'a> {
 
     pub(crate) fn load_all(&mut self) -> Result<()> {
         self.schema()?;
-        // Add the original text of lower-cased fields as new columns. Earlier steps keep the old ones.
+        // `LOAD *` shows the original text of fields that were lower-cased for sorting. Add new columns for
+        // it, since earlier pipeline steps still read the lower-cased ones.
         for at in 0..self.list.len() {
             if let Source::SortKey(field) = self.list[at].source
                 && self.list[at].is_shown

@@ -43,7 +43,7 @@ pub(crate) enum Expression {
     Column(usize),
     Not(Box<Self>),
     Negative(Box<Self>),
-    /// The token, the meaning and the operands.
+    /// A binary operation: the operator's symbol, its function, and the two operands.
     Binary(&'static str, Operator, Box<[Self; 2]>),
     Call(Function, Vec<Self>),
 }
@@ -102,7 +102,7 @@ impl Parser<'_, '_> {
                 *precedence >= precedence_min && self.scanner.accept(token)
             })
         {
-            // Only the power associates to the right.
+            // Only `^` is right-associative.
             let right = self.expression(POWER_PRECEDENCE.min(precedence + 1))?;
             left = Expression::Binary(token, operator, Box::new([left, right]));
         }
@@ -120,7 +120,7 @@ impl Parser<'_, '_> {
         } else if self.scanner.accept("!") {
             Expression::Not(self.expression(NOT_PRECEDENCE)?.into())
         } else if self.scanner.accept("-") {
-            // The sign of a literal binds before a power.
+            // A minus before a number binds more tightly than `^`, so `-2^2` is 4.
             Expression::Negative(Box::new(match self.scanner.rest() {
                 [b'0'..=b'9', ..] => self.literal_or_call()?,
                 _ => self.expression(POWER_PRECEDENCE)?,

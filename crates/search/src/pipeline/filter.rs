@@ -95,7 +95,7 @@ impl Input {
     }
 }
 
-/// Evaluates an expression. `None` excludes the key, regardless of the enclosing expression.
+/// Evaluates part of an index's FILTER. `None` keeps the key out of the index, whatever the other parts say.
 fn evaluate(expression: &Expression, row: &[Value], units: &mut u64) -> Option<Value> {
     let is_missing =
         |operand: &Expression| matches!(operand, Expression::Column(at) if row[*at].is_null());

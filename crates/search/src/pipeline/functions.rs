@@ -26,7 +26,7 @@ pub(crate) enum Function {
     Calendar(fn(&DateTime<Utc>) -> i64),
     /// Rounds a Unix time down to a multiple of this many seconds.
     RoundTime(i64),
-    /// The least and the greatest number of arguments, and the body.
+    /// Any other function: its minimum and maximum number of arguments, and its implementation.
     General(usize, usize, fn(&[Value]) -> Option<Value>),
 }
 
@@ -202,7 +202,7 @@ fn occurrences(values: &[Value]) -> Option<Value> {
     Some((ends.count() as f64).into())
 }
 
-/// A negative offset counts from the end. A negative length leaves that many bytes out at the end.
+/// Implements `substr`. A negative offset counts from the end; a negative length omits that many last bytes.
 fn substring(values: &[Value]) -> Option<Value> {
     let text = values[0].to_bytes()?;
     let position = |argument: &Value, len: usize| {
@@ -253,7 +253,7 @@ fn split(values: &[Value]) -> Option<Value> {
     let (separators, padding) = (characters(1, ",")?, characters(2, " ")?);
     let parts = string(&values[0])?.split(|character| separators.contains(&character));
     let parts = parts.map(|part| part.trim_matches(|character| padding.contains(&character)));
-    // This many parts already exceed the limit, so splitting can stop.
+    // Stop splitting once the list alone would exceed `COMPUTED_BYTES_MAX`.
     let parts = parts
         .filter(|part| !part.is_empty())
         .take(COMPUTED_BYTES_MAX / size_of::<Value>());

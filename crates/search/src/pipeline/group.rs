@@ -19,7 +19,7 @@ const UPDATE_UNITS: u64 = 60;
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Groups {
     columns: Vec<usize>,
-    /// The reducers of a group without rows.
+    /// The initial state of the reducers, which each new group copies.
     initial: Vec<Reducer>,
     groups: BTreeMap<Vec<Value>, Vec<Reducer>>,
     memory_bytes: usize,

@@ -30,10 +30,10 @@ pub(super) enum Reducer {
         sum: Sum,
         squares: Sum,
     },
-    /// MIN and MAX.
+    /// The reducer MIN or MAX.
     Extreme {
         by: SortKey,
-        /// Null before the first number.
+        /// The smallest or largest number so far; null before the first.
         best: Value,
     },
     Histogram {
@@ -342,7 +342,7 @@ fn count_of<'a>(
     })
 }
 
-/// The nearest-rank method.
+/// Returns the quantile `share` of the counted values, by the nearest-rank method.
 fn quantile(counts: BTreeMap<Value, u64>, share: f64) -> Value {
     let mut rank = share * counts.values().map(|count| *count as f64).sum::<f64>();
     let found = counts.into_iter().find_map(|(value, count)| {

@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::value::Row;
 
 impl Stage {
-    /// The first key by which the stage sorts, and the number of rows that it keeps.
+    /// Returns the first sort key and the number of rows kept, if this pipeline stage does nothing but sort.
     pub(crate) fn leading_key(&self) -> Option<(SortKey, usize)> {
         match &self.sink {
             Sink::Top(top) if self.steps.is_empty() => top.leading_key(),
@@ -14,7 +14,8 @@ impl Stage {
         }
     }
 
-    /// Returns the value of the first sort key beyond which a row cannot make the LIMIT any more, if known.
+    /// Returns the value of the first sort key in the worst row that is within the LIMIT so far, once enough
+    /// rows are known. A row that sorts after this value cannot be in the result.
     pub(crate) fn cutoff_number(&self) -> Option<f64> {
         match &self.sink {
             Sink::Top(top) => top.cutoff()?.values[top.leading_key()?.0.column].to_number(),

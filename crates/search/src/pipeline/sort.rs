@@ -18,7 +18,7 @@ pub(crate) struct SortKey {
     pub(crate) is_descending: bool,
 }
 
-/// An order, and the range of positions in it that is kept.
+/// A sort order, and the range of sorted rows that LIMIT keeps.
 #[derive(Clone, Debug)]
 pub(crate) struct Sort {
     keys: Vec<SortKey>,
@@ -32,7 +32,7 @@ pub(crate) struct TopRows {
     rows: Vec<Row>,
     /// True once the best `sort.end` rows so far come first in `rows`, with the worst of them last.
     is_pruned: bool,
-    /// The key after which the rows begin, if this search continues a cursor.
+    /// The document key after which the rows begin, if this search continues a cursor.
     last_key: Option<Vec<u8>>,
     memory_bytes: usize,
 }
@@ -156,7 +156,7 @@ impl TopRows {
         check_memory(self.memory_bytes).map(|()| (row.memory_bytes() / 2 + 5 * comparisons) as u64)
     }
 
-    /// Removes and returns the best rows, with those that LIMIT skips: the offset applies after merging.
+    /// Removes and returns the best rows, including those that LIMIT's offset skips after shards are merged.
     pub(super) fn take_rows(&mut self) -> Vec<Row> {
         self.prune();
         if self.rows.len() <= COMPARABLE_ROWS_MAX {
@@ -184,7 +184,7 @@ impl TopRows {
         Some((*self.sort.keys.first()?, self.sort.end))
     }
 
-    /// Returns a row after which no row is wanted, since enough better rows are known.
+    /// Returns the worst row within the LIMIT so far, once enough rows are known. Worse rows are not needed.
     pub(super) fn cutoff(&self) -> Option<&Row> {
         self.is_pruned.then(|| &self.rows[self.sort.end - 1])
     }

@@ -59,7 +59,7 @@ impl Sum {
         }
     }
 
-    /// The sample standard deviation of `count` numbers with this sum and that sum of squares.
+    /// Returns the sample standard deviation of `count` numbers, from their sum and their sum of squares.
     pub(super) fn deviation(&self, squares: &Self, count: f64) -> f64 {
         if count < 2.0 {
             return 0.0;
@@ -89,7 +89,7 @@ impl Sum {
     }
 }
 
-/// The rounded sum, and what the rounding lost.
+/// Returns the floating-point sum of two numbers, and its exact rounding error.
 fn two_sum(one: f64, other: f64) -> (f64, f64) {
     let sum = one + other;
     let share = sum - one;

@@ -15,7 +15,7 @@ use crate::query::{Node, Probe, Query, Scorer};
 use crate::syntax::{ArgCursor, Grammar, bad_arguments, keyword, magnitude, parse};
 use crate::value::Row;
 
-/// The first three columns. The second holds the distance until the fusion, and the similarity after it.
+/// The positions of FT.HYBRID's score columns. The second holds a distance, later turned into a similarity.
 const TEXT_SCORE: usize = 0;
 const VECTOR_SCORE: usize = 1;
 const FUSED_SCORE: usize = 2;
@@ -33,7 +33,7 @@ enum Method {
     ReciprocalRank {
         constant: f64,
     },
-    /// The weights of the text score and of the similarity.
+    /// A weighted sum, with the weights of the text score and of the vector similarity.
     Linear([f64; 2]),
 }
 
@@ -67,7 +67,7 @@ pub(super) fn plan(mut args: ArgCursor<'_>, definition: &Definition) -> Result<P
     let combine = CombineClause::parse(&mut args)?;
     let (mut clauses, mut cursor) = (Vec::new(), None);
     while let Some(option) = args.option() {
-        // NOSORT allows any order, also the sorted one.
+        // Ignore NOSORT: it allows any order, so sorted rows are correct too.
         if option != "NOSORT"
             && !CursorOptions::accept(&mut cursor, &option, &mut args)?
             && !options.accept(&option, &mut args)?
@@ -129,7 +129,7 @@ impl<'a> VectorClause<'a> {
             clause.add_attributes(args.counted("VSIM")?)?;
         }
         loop {
-            // A second FILTER is a step of the pipeline.
+            // Only the first FILTER restricts the vector search. A later one filters the result rows.
             if clause.filter.is_none() && args.accept("FILTER") {
                 let mut filter = if args.has_count() {
                     args.counted("FILTER")?
@@ -286,7 +286,8 @@ impl Fusion {
     }
 }
 
-/// Adds the score columns. The client gets those with an alias; without LOAD also the key and fused score.
+/// Adds FT.HYBRID's text, vector and combined score columns. The client gets those that have an alias, and
+/// without LOAD also the key and the combined score.
 fn add_scores(
     aliases: [Option<&[u8]>; 3],
     has_load: bool,

@@ -14,7 +14,7 @@ use crate::syntax::{ArgCursor, Grammar};
 #[derive(Default)]
 struct Arguments<'a> {
     limit: Option<(usize, usize)>,
-    /// The property, and whether the order descends.
+    /// The property of SORTBY, and true if the order is descending.
     sort_by: Option<(&'a [u8], bool)>,
     returned: Option<ArgCursor<'a>>,
     filters: Vec<Node>,

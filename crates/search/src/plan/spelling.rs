@@ -87,7 +87,7 @@ pub(super) fn plan(mut args: ArgCursor<'_>, definition: &Definition) -> Result<P
 }
 
 impl Spelling {
-    /// Copies the dictionaries that the command names. `find` returns no bytes for an unknown name.
+    /// Copies the dictionaries that FT.SPELLCHECK names. `find` returns no bytes for an unknown name.
     pub(crate) fn read_dictionaries<'a>(&mut self, find: impl Fn(&[u8]) -> &'a [u8]) -> Result<()> {
         for (name, encoded) in self.included.iter_mut().chain(&mut self.excluded) {
             *encoded = find(name).to_vec();

@@ -11,9 +11,10 @@ use super::score::{B, K1, TANH_FACTOR, fixed_score};
 use super::{Node, Query, Scorer, Statistics};
 use crate::definition::Definition;
 
-/// The weights, besides 0, that allow pruning. Others could overflow a score or lose its digits when nested.
+/// The query weights, besides 0, for which score bounds are used to skip documents. Nesting other weights
+/// could overflow a score or round it away.
 const USUAL_WEIGHTS: RangeInclusive<f64> = 1e-4..=1e4;
-/// A relative safety margin, far above the rounding error between a score and its bound summed term by term.
+/// The fraction by which score bounds are loosened, so that rounding errors never exclude a document.
 const MARGIN: f64 = 1e-9;
 
 #[derive(Debug)]
@@ -35,7 +36,7 @@ pub(crate) struct Share {
 }
 
 impl Ceiling {
-    /// Computes the bounds for a query, or returns `None` if a weight is too extreme.
+    /// Computes upper bounds of a query's scores; `None` if a weight is outside [`USUAL_WEIGHTS`].
     pub(crate) fn new(
         scorer: Scorer,
         query: &Query,
@@ -102,7 +103,7 @@ impl Ceiling {
         self.shares[term].of(frequency, norm)
     }
 
-    /// Multiplies the query's weights into each term's score bound. Returns false if one is too extreme.
+    /// Multiplies the query's weights into each term's score bound. Returns false for an extreme weight.
     fn weigh(&mut self, node: &Node, weight: f64, scores_tags: bool, query: &Query) -> bool {
         match node {
             Node::And(children, _) | Node::Or(children) => {

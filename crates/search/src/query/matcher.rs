@@ -14,10 +14,11 @@ use crate::text::Pattern;
 
 /// The cost of evaluating one query node, besides the bytes that it reads, in units of about a nanosecond.
 pub(super) const NODE_UNITS: usize = 20;
-/// The cost (about nanoseconds) of storing and sorting a word's position. Charging it also bounds memory.
+/// The cost (about nanoseconds) of storing and sorting a word's position. Since a query's work is limited,
+/// this also limits the memory for positions.
 const POSITION_UNITS: usize = 40;
 
-/// Where the vectors of a document are.
+/// The place from which a document's vectors are read: the scanned key, or the vector indexes.
 #[derive(Clone, Copy)]
 pub(crate) enum Vectors<'a> {
     Scanned(&'a Extracted),
@@ -37,7 +38,7 @@ pub(crate) struct Frequencies<'a> {
 /// `| term 2 | field 2 | word |`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NearWord<'a> {
-    /// A position in [`Query::terms`].
+    /// The index of the fuzzy term in [`Query::terms`].
     pub(crate) term: usize,
     /// The field that contains the word. Each word is also listed once with `None`, to count its documents.
     pub(crate) field: Option<FieldId>,
@@ -258,7 +259,7 @@ impl<'a> Matcher<'a> {
         Ok(lists.is_empty() || any(lists.iter().flatten(), fits_from)?)
     }
 
-    /// Returns a field of the indexed document, and charges the work of `passes` passes over it.
+    /// Returns a field of the indexed document, and counts the cost of reading it `passes` times.
     pub(super) fn read(&self, field: FieldId, passes: usize) -> Result<FieldData<'a>> {
         let data = self.document.field(field);
         self.spend(field + data.len() * passes).map(|()| data)

@@ -93,7 +93,7 @@ impl Probe {
             ("HYBRID_POLICY" | "POLICY", Goal::Nearest { .. }) => {
                 self.is_exact = named(POLICIES, name, value)?;
             }
-            // These only trade accuracy for speed in Redis.
+            // Ignore these attributes, which only trade accuracy for speed in Redis.
             ("BATCH_SIZE" | "SHARD_K_RATIO", Goal::Nearest { .. })
                 if magnitude(value).is_some() => {}
             _ => return Err(Error::unsupported("vector attribute", name)),

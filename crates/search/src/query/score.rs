@@ -23,7 +23,7 @@ use crate::value::add_count;
 pub(super) const K1: f64 = 1.2_f32 as f64;
 pub(super) const B: f64 = 0.75;
 pub(super) const TANH_FACTOR: f64 = 4.0;
-/// The work of counting a field's words, in passes over its bytes.
+/// The cost of counting a field's words, as a multiple of the cost of reading its bytes once.
 const COUNTING_PASSES: usize = 10;
 
 const SCORERS: &[(&str, Scorer)] = &[
@@ -273,7 +273,7 @@ pub(crate) fn highest_frequency(document: &Document, definition: &Definition) ->
     frequencies.into_values().fold(1.0, f64::max)
 }
 
-/// The score of a matching condition that is not on words.
+/// Returns the score that a matching query node other than a text term adds, such as a tag or `*`.
 pub(super) fn fixed_score(node: &Node, scores_tags: bool, query: &Query) -> f64 {
     f64::from(match node {
         Node::Everything => query.terms.is_empty(),

@@ -16,7 +16,7 @@ pub(super) enum Token<'a> {
     /// Digits, perhaps with a minus sign and a fraction.
     Number(&'a [u8]),
     Word(&'a [u8]),
-    /// A word with stars or percent signs, a wildcard, or a parameter.
+    /// A prefix, suffix or fuzzy word (with `*` or `%`), a `w'...'` wildcard, or a `$parameter`.
     Pattern,
     /// An opening bracket, an `@field` or `ismissing`.
     Other,
@@ -89,7 +89,7 @@ fn begins_word(text: &[u8]) -> bool {
     matches!(text, [b'\\', _, ..]) || text.first().copied().is_some_and(is_word_byte)
 }
 
-/// Whether a single quote is more than an apostrophe. In dialect 1 it can only begin the empty string.
+/// Returns whether a `'` opens a string, and is no apostrophe. In dialect 1 only `''` is a string.
 fn opens_quote(mut scanner: Scanner<'_>, dialect: u8) -> bool {
     if scanner.previous().is_some_and(is_word_byte) {
         return false;

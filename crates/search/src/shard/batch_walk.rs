@@ -14,16 +14,16 @@ const STRIDE: usize = 256;
 
 pub(super) struct BatchWalk {
     pub(super) ids: Box<dyn Iterator<Item = u32> + Send>,
-    /// The stage's row count at which the cursor's batch is full, so that no later key is needed.
+    /// The number of matches at which the cursor's batch of rows is full, so that the scan of keys can stop.
     pub(super) count_max: u64,
 }
 
 impl BatchWalk {
-    /// Continues a cursor by scanning keys in order. `None` at its start, or if visiting all `matches` is
-    /// cheaper than the scan.
+    /// Starts a scan in key order for a cursor's next batch of rows. Returns `None` for the first batch, or
+    /// if visiting all `matches` is cheaper than the scan.
     pub(super) fn new(stage: &Stage, snapshot: &Snapshot, matches: u64, keys: u64) -> Option<Self> {
         let (last_key, rows) = stage.later_batch()?;
-        // The scan costs `keys / matches` keys for each row. Skip it if visiting all matches costs no more.
+        // A scan reads `keys / matches` keys per row. Do not scan if visiting all matches costs no more.
         if matches.saturating_mul(matches) <= keys.saturating_mul(rows as u64) {
             return None;
         }

@@ -20,7 +20,7 @@ pub(super) struct Counting {
     /// The documents that must still be read one by one: those that are stale, or could not be indexed.
     unread: Option<IntoIter>,
     scanned: u64,
-    /// True for FT.INFO, the only command whose figures depend on whether a document is indexed yet.
+    /// True for FT.INFO, the only command whose reply shows how many documents are not indexed yet.
     is_info: bool,
 }
 

@@ -17,31 +17,33 @@ use crate::value::Row;
 const WINDOW_UNITS: u64 = 500_000;
 /// The cost (about nanoseconds) of finding a match's group, besides reading its value.
 const BUCKET_UNITS: u64 = 6;
-/// The bytes of rows that go to the reducers in one step, counted once for each reducer.
+/// Limits the work of one GROUPBY step: the bytes of the rows that it adds, times the number of reducers.
 const STEP_BYTES: usize = 512 * 1024;
-/// The most entries in the hash table of groups. After `TRIES` collisions a document starts a new bucket.
+/// The most entries in the hash table that batches documents with equal GROUPBY values. After `TRIES`
+/// collisions, a document gets a batch of its own.
 const CAPACITY_MAX: usize = 8192;
 const TRIES: usize = 4;
 
 pub(super) struct Grouping {
     windows: Windows,
-    /// The fields in which all documents of a bucket (a batch of matches for one group) are equal.
+    /// The fields whose values are equal in all documents that are added to a group in one batch.
     shared: Vec<FieldId>,
-    /// The row's other columns, which differ within a group, each with the numeric field that fills it.
+    /// The columns that differ within a group, each with the numeric field from which it is read.
     varying: Vec<(usize, FieldId)>,
     reducer_count: usize,
     /// The matches in the current range of document ids, ordered so that equal `shared` values are adjacent.
     ids: Vec<u32>,
-    /// The ranges of `ids` with equal values that have yet to be added to their group. None is empty.
+    /// The non-empty ranges of `ids` with equal GROUPBY values that have yet to be added to their group.
     buckets: Vec<Range<usize>>,
 }
 
-/// A hash table entry: the documents of bucket `parent` whose next field is `identity` go to bucket `child`.
+/// A hash table entry for grouping documents one field at a time: those in batch `parent` whose value of the
+/// next field is `identity` go to batch `child`.
 #[derive(Clone, Copy, Default)]
 struct Split {
     identity: u64,
     parent: u32,
-    /// The bucket's number, or 0 if the entry is free.
+    /// The number of the batch that these documents join, or 0 if this hash table entry is free.
     child: u32,
 }
 
@@ -83,7 +85,7 @@ impl Grouping {
         size_of_val(&self.ids[..]) + size_of_val(&self.buckets[..])
     }
 
-    /// Returns the first document of the next batch of matches with equal values; `None` at the end.
+    /// Returns the first document of the next batch with equal GROUPBY values; `None` at the end.
     pub(super) fn next(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> Option<u32> {
         if self.buckets.is_empty() && self.windows.advance() {
             self.fill_buckets(snapshot, budget);
@@ -91,7 +93,7 @@ impl Grouping {
         Some(self.ids[self.buckets.last()?.start])
     }
 
-    /// Adds a batch of equal matches to their group. `row` is that of the document from [`Self::next`].
+    /// Adds the next batch of matches to their group. `row` is the row of the document from [`Self::next`].
     pub(super) fn add_rows(
         &mut self,
         row: &mut Row,
@@ -126,7 +128,7 @@ impl Grouping {
             last = split(&ids, &mut buckets, cells);
             budget.spend(ids.len() as u64 * (BUCKET_UNITS + cells.cell_units()));
         }
-        // A counting sort. Each range grows to its bucket's size.
+        // Counting-sort the ids by their batch number. Each range starts empty, and grows as ids are placed.
         let mut sizes = vec![0; last as usize + 1];
         buckets
             .iter()
@@ -147,7 +149,8 @@ impl Grouping {
     }
 }
 
-/// Splits the groups (buckets) of `ids` by one more field's values. Returns the last new bucket's number.
+/// Splits batches of documents by one more GROUPBY field. `buckets` holds the batch number of each of `ids`.
+/// Returns the highest new batch number.
 fn split(ids: &[u32], buckets: &mut [u32], cells: index::Column<'_>) -> u32 {
     let capacity = (2 * ids.len()).next_power_of_two().min(CAPACITY_MAX);
     let (mut table, mut last) = (vec![Split::default(); capacity + TRIES], 0);

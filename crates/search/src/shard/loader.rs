@@ -61,7 +61,8 @@ impl Loader {
         &self.statistics
     }
 
-    /// Overwrites a row with the key and the columns that the pipeline reads. The others are loaded later.
+    /// Fills a row with a document's key and the columns that the pipeline reads. Stored values that only the
+    /// reply needs are loaded later.
     pub(super) fn fill(
         &self,
         row: &mut Row,

@@ -24,7 +24,7 @@ const FAVOURITES: usize = 32;
 const LIST_UNITS: u64 = 20;
 /// The cost (about nanoseconds) of finding a posting list's score bound, which may decode a block.
 const BOUND_UNITS: u64 = 60;
-/// The cost (about nanoseconds) of marking or testing a match. `HIT_UNITS` is that of adding to its score.
+/// The cost (about nanoseconds) of setting or testing a document's bit, and below, of adding to its score.
 const MATCH_UNITS: u64 = 2;
 const HIT_UNITS: u64 = 4;
 /// The cost (about nanoseconds) of comparing one word of a document with a query term.
@@ -32,29 +32,31 @@ const TOKEN_UNITS: u64 = 8;
 
 pub(super) struct Ranking {
     windows: Windows,
-    /// The upper bounds of scores, or `None` if every candidate is wanted.
+    /// The upper bounds of scores, used to skip documents; `None` if every matching document is needed.
     ceiling: Option<Ceiling>,
     terms: Vec<Term>,
-    /// The term and posting list whose score bound is computed next; `None` once all are known for these ids.
+    /// The query term and posting list whose score bound is computed next; `None` once all bounds are known
+    /// for the current range of document ids.
     unbounded: Option<(usize, usize)>,
     /// The terms that are still to be read for the current range of ids, each with the sum of the score
     /// bounds of the terms before it. The last is read first.
     unread: Vec<(usize, f64)>,
     /// The number of posting lists that have been read for the last term in `unread`.
     read_lists: usize,
-    /// True if most documents with a query term are candidates. Then `alive` starts with all ids, and only
-    /// the few documents that score high enough are checked against the candidates.
+    /// True if most documents that contain a query term match the query. Then all ids are scored, and only
+    /// the few that score high enough are checked against the set of matches.
     is_dense: bool,
-    /// The documents in the current id range that can still score high enough, until all terms are read.
+    /// The documents in the current id range whose score may still be high enough to make the LIMIT.
     alive: Mask,
     /// The documents in the current id range that contain any of the terms read so far.
     reached: Mask,
-    /// The documents left in `alive` after all terms, as offsets, that are yet to be returned, last first.
+    /// The stack of documents that scored high enough and are yet to be returned, as offsets in the id range.
     survivors: Vec<u32>,
-    /// The partial score of each document in `alive`, from the terms read so far. `sum_max` is the greatest.
+    /// Each remaining document's score from the query terms read so far. `sum_max` is the greatest.
     sums: Vec<f64>,
     sum_max: f64,
-    /// A term's frequency in each document, summed over its posting lists so far; 0 outside `touched`.
+    /// One term's frequency in each document, summed over the posting lists read so far. It is 0 for the
+    /// documents that are not in `touched`.
     partial: Vec<f64>,
     touched: Mask,
     /// Each term's frequency in the document that [`Self::next`] returned last.
@@ -65,7 +67,7 @@ pub(super) struct Ranking {
 
 struct Term {
     lists: Vec<List>,
-    /// True if all field weights are small integers. Only then does multiplying round like repeated addition.
+    /// True if all field weights are small integers, so that multiplying by one equals repeated addition.
     has_whole_weights: bool,
     /// The upper bound of the term's frequency in the current range of ids: the sum over its posting lists.
     bound: Bound,
@@ -80,7 +82,8 @@ struct List {
     bound: Option<Bound>,
 }
 
-/// Upper bounds of a word's frequency (an [`Impact`]), multiplied by the weight of its field.
+/// Upper bounds of a word's count in a document, and of that count divided by the document's length. Both are
+/// multiplied by the weight of the word's field.
 #[derive(Clone, Copy, Default)]
 struct Bound {
     frequency: f64,
@@ -91,7 +94,8 @@ struct Bound {
 struct Mask([u64; WINDOW_IDS_MAX / 64]);
 
 impl Ranking {
-    /// Returns `None` if the patterns are not expanded, or if reading the documents is cheaper than postings.
+    /// Starts to score matches from posting lists. Returns `None` if the query's patterns are not expanded
+    /// into words, or if reading the documents is cheaper.
     pub(super) fn new(
         candidates: &Ids,
         expansion: &Expansion,
@@ -181,7 +185,7 @@ impl Ranking {
                     self.maybe_list_survivors(budget);
                 }
             } else if let Some(offset) = self.survivors.pop() {
-                // Check the score again: the cutoff has risen with each match that was returned.
+                // Check the score again: each match returned since may have raised the score that is needed.
                 let id = self.windows.current().start + offset;
                 budget.spend(MATCH_UNITS);
                 if self.sums[offset as usize] < least || !self.windows.contains(id) {
@@ -230,8 +234,8 @@ impl Ranking {
         None
     }
 
-    /// Starts on a range of ids. Sorts the terms by their score bounds, and marks the candidates as alive
-    /// unless none can reach the partial score `least`.
+    /// Starts to score the next range of document ids, and sorts the query terms by their score bounds. Skips
+    /// the range if the terms together cannot add `least` to a score.
     fn open_window(&mut self, least: f64, budget: &mut Budget) {
         let window = self.windows.current();
         for (at, term) in self.terms.iter_mut().enumerate() {
@@ -256,7 +260,7 @@ impl Ranking {
             return self.unread.clear();
         }
         (self.sum_max, self.reached) = (0.0, Mask::EMPTY);
-        // Start with all ids: since `least` is above 0, those without any term are dropped anyway.
+        // Consider every id in the range: those without a query term score 0, and are dropped below `least`.
         if self.is_dense && least > 0.0 {
             self.alive = Mask::FULL;
             self.sums.fill(0.0);
@@ -270,10 +274,10 @@ impl Ranking {
         budget.spend(candidates * MATCH_UNITS);
     }
 
-    /// Reads a term's posting lists for the current range of ids, skipping blocks in which no candidate can
-    /// reach the partial score `least`. Returns whether all lists are read.
+    /// Reads a term's posting lists for the current range of ids, skipping blocks in which no document's
+    /// score from the terms so far can reach `least`. Returns whether all lists are read.
     ///
-    /// Candidates in a skipped block get too low a frequency, but the true one would not save them either.
+    /// Documents in a skipped block get too low a frequency, but would be dropped with the true one too.
     fn read_lists(&mut self, at: usize, least: f64, budget: &mut Budget) -> bool {
         let (window, term) = (self.windows.current(), &mut self.terms[at]);
         let (start, alive, is_alone) = (window.start, &self.alive, term.lists.len() == 1);
@@ -391,7 +395,7 @@ impl Bound {
         }
     }
 
-    /// Subtracts a bound. The result is padded, in case the sum in `self` lost small terms to rounding.
+    /// Subtracts one frequency bound from a sum of bounds, with a small margin for rounding errors.
     fn minus(self, part: Self) -> Self {
         Self {
             frequency: self.frequency * (1.0 + 1e-10) - part.frequency,

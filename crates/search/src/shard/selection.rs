@@ -31,7 +31,7 @@ const KEY_UNITS: u64 = 40;
 /// The number of candidates up to which checking each one is as fast as expanding a pattern into its words.
 const FEW_CANDIDATES: u64 = 100;
 
-/// The inputs that all queries of one search read: the index snapshot, the row loader and the keys.
+/// The inputs that a search's queries share: the index snapshot, the row loader and access to stored keys.
 pub(super) struct Sources<'a, 'v> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) loader: &'a Loader,
@@ -48,7 +48,7 @@ pub(super) struct Selection {
     /// The number of all matches, if some of them are only counted and never become rows.
     total: Option<u64>,
     encoded: Vec<u8>,
-    /// The memory that the stage had when its output was taken.
+    /// The memory of the result rows or groups at the moment when their encoding began.
     output_bytes: usize,
     key_count: u64,
     /// The number of matches after which the search stops.
@@ -75,7 +75,7 @@ enum State {
 struct Collector {
     scorer: Option<Scorer>,
     stage: Stage,
-    /// A buffer that is reused for each document's row, since the stage keeps few rows.
+    /// A buffer that is reused for each document's row, since the sort or grouping keeps few of them.
     row: Row,
 }
 
@@ -93,7 +93,7 @@ impl Selection {
         let lookup = Planner(index.snapshot()).node(&query.root, &query, &expansion);
         let needs_words =
             scorer.is_some() || !lookup.is_exact() && lookup.estimate() > FEW_CANDIDATES;
-        // An HNSW search must run right away, so it cannot wait for patterns to be expanded into words.
+        // An HNSW search cannot be postponed until the query's patterns are expanded into words.
         let uses_graph = query
             .leading_probe()
             .is_some_and(|probe| probe.uses_graph());
@@ -145,7 +145,7 @@ impl Selection {
             return;
         };
         let snapshot = index.snapshot();
-        // Allow a text filter a costlier look-up: checking it per visited vector would read long texts.
+        // Allow more time to precompute a text filter: checking it per vector would read long texts.
         let filter_units_max = match self.query.terms.is_empty() {
             true => GRAPH_FILTER_UNITS_MAX,
             false => GRAPH_UNITS_MAX / 2,
@@ -153,7 +153,7 @@ impl Selection {
         let filter = (lookup.cost() <= filter_units_max)
             .then(|| lookup.run(snapshot, budget))
             .flatten();
-        // Only KNN must filter during the search, to find k matches. A range's results are checked later.
+        // Only KNN must filter during the HNSW search, to find k matches. VECTOR_RANGE is filtered later.
         let needs_check =
             self.query.nearest().is_some() && (filter.is_none() || !lookup.is_exact());
         let check_units = Cell::new(0);
@@ -164,7 +164,7 @@ impl Selection {
             document.is_some_and(|document| {
                 let matcher =
                     Matcher::new(&self.query, document, Vectors::Indexed(&self.stores, id));
-                // An error may count as no match: it means so much work that the HNSW result is discarded.
+                // Ignoring an error is safe: its cost exceeds the limit, so the HNSW result is discarded.
                 let is_match = matcher.is_match() == Ok(true);
                 check_units.update(|units| units + CANDIDATE_UNITS + matcher.spent_units());
                 is_match
@@ -213,7 +213,7 @@ impl Selection {
         self.collector.offer(&matcher, false, sources, budget)
     }
 
-    /// Works while the budget lasts, and returns whether [`Self::encoded`] is complete.
+    /// Runs the query until the budget is spent. Returns whether its [encoded result](Self::encoded) is done.
     pub(super) fn run(
         &mut self,
         excluded: &RoaringBitmap,
@@ -334,7 +334,7 @@ impl Selection {
         budget: &mut Budget,
     ) -> State {
         let (snapshot, columns) = (sources.snapshot, sources.loader.columns());
-        // All other strategies count every match, which would exceed `count_max`.
+        // Visit the documents one by one: only this strategy can stop after `count_max` matches.
         if self.count_max < u64::MAX {
             let ids = Box::new((&*ids - excluded).into_iter());
             return State::Visiting { ids, are_exact };

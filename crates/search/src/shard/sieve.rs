@@ -15,11 +15,11 @@ pub(super) struct Sieve {
     field: FieldId,
     is_descending: bool,
     wanted: usize,
-    /// The sort values seen so far that are at most `cutoff`, without some that tie with it.
+    /// The best sort values seen so far, from which `cutoff` is computed. Ties with `cutoff` may be missing.
     best: Vec<u64>,
     /// The highest sort value (as an integer that sorts ascending) with which a row can still make the LIMIT.
     cutoff: u64,
-    /// The matches that may make the LIMIT and are yet to be returned, each after its sort value.
+    /// The matches that may make the LIMIT and are yet to be returned, as (sort value, document id).
     passed: Vec<(u64, u32)>,
 }
 
@@ -73,8 +73,8 @@ impl Sieve {
         }
     }
 
-    /// Filters the matches of one id range by `cutoff`, which it lowers before any of them is returned. So it
-    /// costs no more if each match beats all earlier ones, as when sorting by newest first.
+    /// Drops the matches in one id range that sort after `cutoff`, and tightens `cutoff` before any is
+    /// returned. So few rows are built even if each match beats all earlier ones, as with newest first.
     fn sift(&mut self, column: Column<'_>, budget: &mut Budget) {
         let (is_descending, cutoff) = (self.is_descending, self.cutoff);
         let matches = self
