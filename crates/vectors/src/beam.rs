@@ -37,7 +37,7 @@ pub(crate) struct Beam {
     radius: f64,
     /// A bitmap of the visited nodes.
     visited: Vec<u64>,
-    /// Visited nodes whose distance the next step computes.
+    /// The newly reached graph nodes, whose distance from the target the next step computes.
     unmeasured: Vec<Node>,
     frontier: BinaryHeap<Reverse<Neighbour>>,
     nearest: BinaryHeap<Neighbour>,
@@ -97,7 +97,8 @@ impl Beam {
         Self { radius, ..self }
     }
 
-    /// Measures newly reached nodes, and visits the nearest one's neighbours. Returns the work units spent.
+    /// Computes the distances of newly reached nodes, and expands the nearest unexpanded node. Returns the
+    /// work units (about nanoseconds) spent.
     pub(crate) fn step(
         &mut self,
         context: Context<'_>,

@@ -58,7 +58,7 @@ pub(crate) struct CacheDecoder {
 struct Position {
     record: u32,
     offset: usize,
-    /// The CRC of the bytes before the offset.
+    /// The CRC of the saved graph's bytes up to this position.
     checksum: u32,
 }
 
@@ -84,7 +84,7 @@ impl CacheEncoder {
         }
     }
 
-    /// Appends the next bytes for about `units` nanoseconds, and returns whether the file is complete.
+    /// Encodes more of the graph into `out` for about `units` nanoseconds. Returns whether it is complete.
     pub fn encode(&mut self, units: u64, out: &mut Vec<u8>) -> bool {
         let Some(checksum) = self.checksum.take() else {
             return true;
@@ -198,7 +198,7 @@ pub(crate) fn with_correct_checksum(bytes: &[u8]) -> Vec<u8> {
     [body, &crc32c(body).to_le_bytes()].concat()
 }
 
-/// Returns the part of the file's header that must match the index.
+/// Returns the start of a saved graph's header: the parameters, which must equal those of the index.
 fn definition(space: Space, parameters: Parameters) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.extend([VERSION, space.element_type() as u8, space.metric() as u8]);

@@ -26,13 +26,13 @@ pub(crate) struct Parameters {
 /// The states that a node passes through, in order.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) enum State {
-    /// Free, or waiting for its insertion. No link leads to it.
+    /// The node is unused, or waits to be inserted into the graph. No link leads to it.
     #[default]
     Absent,
     /// Being inserted. Its lower layers may have no links yet, so no search may descend from it.
     Inserting,
     Linked,
-    /// A tombstone. No new link leads to it.
+    /// The node was removed, but stays in the graph as a tombstone. No new link leads to it.
     Removed,
     /// A tombstone that the running garbage collection (the sweep) will free.
     Condemned,
@@ -54,7 +54,7 @@ pub(crate) struct Layers {
     headers: Table<Header>,
     /// Each node's neighbours in layer 0. A row begins with their number, which saves a cache miss.
     base: Table<Node>,
-    /// Rows of the same form for all other layers.
+    /// The neighbours in the layers above 0: one row per node and layer, which begins with their number.
     upper: Table<Node>,
     /// For each row of `upper`, the same node's row in the next layer.
     row_above: Table<u32>,
@@ -111,7 +111,7 @@ impl Layers {
         prefetch(self.base.row(node.0));
     }
 
-    /// Returns whether a node's neighbour list has lost links, or has some to tombstones about to be freed.
+    /// Returns whether a node's neighbour list was only partly restored, or links to nodes about to be freed.
     pub(crate) fn needs_repair(&self, node: Node, layer: u8) -> bool {
         let is_condemned = |&other| self.state(other) == State::Condemned;
         self.headers.get(node.0).damaged_layers & 1 << layer != 0
@@ -141,7 +141,7 @@ impl Graph {
         }
     }
 
-    /// Gives an absent node an empty list in each of its layers.
+    /// Starts to insert a node into the graph, with an empty neighbour list in each layer up to `level`.
     pub(crate) fn begin_insertion(&mut self, node: Node, level: u8) {
         let mut upper_row = 0;
         for _ in 0..level {

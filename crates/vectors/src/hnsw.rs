@@ -23,7 +23,7 @@ pub(crate) struct Hnsw {
     pending: Pending,
     rng: Prng,
     adoption: Option<Adoption>,
-    /// True while restoring the saved links waits for the caller to add all documents again.
+    /// True while the restore of a saved graph waits until the caller has added all documents again.
     is_paused: bool,
     adopted: usize,
     /// The insertion or repair in progress. Its node is never a tombstone.
@@ -194,7 +194,8 @@ impl Hnsw {
         units
     }
 
-    /// Draws a node's top layer: one in M reaches the next. The HNSW paper's logarithm would vary by machine.
+    /// Draws a node's top layer: one node in M reaches each next layer. The HNSW paper uses a logarithm,
+    /// whose result could differ between machines.
     fn random_level(&mut self) -> u8 {
         let m = self.graph.parameters().m as u64;
         (0..LEVEL_MAX).take_while(|_| self.rng.chance(1, m)).count() as u8

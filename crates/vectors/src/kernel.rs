@@ -96,8 +96,8 @@ pub(crate) fn sum(element_type: ElementType, term: Term, a: &[u8], b: &[u8]) -> 
     }
 }
 
-/// The inner product of signed bytes. It cannot overflow within the limit of dimensions, and a check
-/// for that would rule out vector instructions.
+/// Returns the inner product of signed bytes. With at most `DIMENSIONS_MAX` of them it cannot overflow, and
+/// an overflow check would prevent SIMD instructions.
 #[multiversion(targets("x86_64+avx+avx2"))]
 pub(crate) fn integer_product(a: &[u8], b: &[u8]) -> i32 {
     let mut sum = 0_i32;
@@ -151,7 +151,8 @@ where
     lanes
 }
 
-// Sums the lanes. If inlined, it compiles to unaligned stores and loads that double the time of a sum.
+// Adds up the partial sums of a distance. If inlined, it compiles to unaligned stores and loads that double
+// the time of the whole computation.
 #[inline(never)]
 fn fold<F: Copy + Add<Output = F>>(lanes: &[F; LANES]) -> F {
     let sixteen: [F; 16] = from_fn(|lane| lanes[lane] + lanes[lane + 16]);

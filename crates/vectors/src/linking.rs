@@ -24,7 +24,7 @@ pub(crate) struct Linking {
     last_layer: u8,
     /// The nearest node so far, at which the search of the next layer starts.
     start: Node,
-    /// The links that this layer still needs, as source and destination, with the shortest last.
+    /// The links that have yet to be added in the current layer, as (source, destination), shortest last.
     new_links: Vec<(Node, Node)>,
     phase: Phase,
 }
@@ -42,7 +42,7 @@ enum Phase {
 struct Selection {
     owner: Node,
     candidates: VecDeque<Neighbour>,
-    /// The selected nodes, each with its [`Space::separation`](crate::Space::separation) from the owner.
+    /// The neighbours chosen so far, each with its [separation](crate::Space::separation) from `owner`.
     selected: Vec<Neighbour>,
     limit: usize,
 }
@@ -149,8 +149,8 @@ impl Linking {
         units
     }
 
-    /// Returns a substitute for each tombstone in the node's list. A narrow search finds only near nodes, so
-    /// without these the long links between clusters would die out.
+    /// Returns a live neighbour of each removed node that this node links to, as candidates for new links. A
+    /// search finds only near nodes, so without these the long links between clusters would disappear.
     fn beyond_tombstones(&self, layers: &Layers) -> impl Iterator<Item = Node> {
         let neighbours = |node| layers.neighbours(node, self.layer).iter().copied();
         let is_substitute = |&other: &Node| other != self.node && layers.is_linked(other);
@@ -159,7 +159,7 @@ impl Linking {
             .filter_map(move |tombstone| neighbours(tombstone).find(is_substitute))
     }
 
-    /// Adds one of the new links, and returns the units spent on distances.
+    /// Adds the next of `new_links` to the graph. Returns the work units (about nanoseconds) spent.
     fn connect(&mut self, graph: &mut Graph, vectors: &Vectors) -> u64 {
         let Some((source, destination)) = self.new_links.pop() else {
             self.descend(graph);
@@ -205,10 +205,10 @@ impl Selection {
         }
     }
 
-    /// Decides on one candidate, and returns the units spent.
+    /// Accepts or drops the next candidate neighbour of `owner`, and returns the work units spent.
     ///
-    /// Nodes that coincide with the owner lie in no direction, so they exclude no other candidate.
-    /// They get at most half of the list, or a crowd of them would have no link to the outside.
+    /// Nodes at the same point as `owner` lie in no direction from it, so they exclude no other candidate.
+    /// They get at most half of its links, or a set of equal vectors would link only to each other.
     fn step(&mut self, vectors: &Vectors) -> u64 {
         let Neighbour { distance, node } = self.candidates.pop_front().expect("a candidate");
         let (space, target) = (vectors.space(), vectors.target(node));
@@ -247,7 +247,7 @@ impl Selection {
     }
 }
 
-/// Creates the search of one layer. Above the node's top layer, it only finds where the next search starts.
+/// Creates the search of one layer for an insertion. Above the node's top layer it only finds an entry point.
 fn insertion_beam(graph: &Graph, node: Node, layer: u8, start: Node) -> Beam {
     let is_above = layer > graph.layers().level(node);
     let width = if is_above {

@@ -21,14 +21,14 @@ use crate::table::Stack;
 /// The documents that a query asks for.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Goal {
-    /// The best `k` documents.
+    /// The `k` documents that are nearest to the query vector.
     Nearest {
         /// The number of documents wanted.
         k: usize,
         /// The number of nearest nodes that the search keeps, if above `k`. More give better recall.
         ef_runtime: usize,
     },
-    /// All documents up to a distance.
+    /// All documents within a given distance of the query vector.
     Within {
         /// The greatest distance wanted.
         radius: f64,
@@ -75,7 +75,7 @@ impl Iterator for Candidates {
 }
 
 impl Query<'_> {
-    /// Searches the graph. Here and below, `None` means that the caller must compare all vectors.
+    /// Searches the HNSW graph. `None` means that the caller must compare the query with all vectors instead.
     pub(crate) fn run(&self) -> Option<Candidates> {
         let units = self.plan()?;
         let budget = &mut Budget(units);
@@ -106,7 +106,7 @@ impl Query<'_> {
             Goal::Nearest { .. } => self.width() as f64 / allowed_share,
             Goal::Within { .. } => self.width() as f64,
         };
-        // Ignore documents that are not in the graph yet: both strategies compare them exactly.
+        // Ignore documents that are not in the graph yet: they cost the same with or without the graph.
         let exact_distances =
             allowed_share * self.graph.linked().max(self.covered_documents()) as f64;
         let graph_distances =
@@ -134,7 +134,7 @@ impl Query<'_> {
     }
 
     fn nearest(&self, start: Node, k: usize, budget: &mut Budget) -> Option<BTreeSet<u32>> {
-        // Looking up the documents of each node would add a tenth to an unfiltered search.
+        // Without a filter, do not look up each node's documents: that would slow the search by a tenth.
         let allows_all = self.allowed_count >= self.documents.len();
         let accepts = |node, budget: &mut Budget| {
             if allows_all {
@@ -159,13 +159,13 @@ impl Query<'_> {
                     return Some(found);
                 }
             }
-            // Too few documents: some nodes share one, or theirs are queued for insertion. Search again.
+            // Widen the search: some nodes belong to the same document, or to documents still being inserted.
             width *= 4;
         }
     }
 
-    /// Replaces distances estimated from quantised vectors with true ones. Returns `None` if the errors
-    /// exceed the differences, as for a query far from a tight cluster: the nodes were then chosen by chance.
+    /// Replaces distances estimated from quantised vectors with true ones. Returns `None` if the mean error
+    /// exceeds the spread of the true distances, since the nodes were then chosen by chance.
     fn rerank(&self, estimated: &[Neighbour], budget: &mut Budget) -> Option<Vec<Neighbour>> {
         let target = Target {
             sketch: &[],

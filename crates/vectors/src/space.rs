@@ -165,8 +165,8 @@ impl Space {
         }
     }
 
-    /// Whether two vectors with this separation are the same point but for rounding, as multiples are
-    /// under the cosine.
+    /// Returns whether two vectors this far apart are the same point, except for rounding. Under the cosine
+    /// metric, that includes multiples of one vector.
     pub(crate) fn is_negligible(self, separation: f64) -> bool {
         match self.metric {
             Metric::Cosine | Metric::InnerProduct => separation < 4.0 * f64::from(f32::EPSILON),
@@ -205,7 +205,7 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {}
 
 fn cosine(product: f64, a_squared_norm: f64, b_squared_norm: f64) -> f64 {
-    // With one root instead of two, a vector's cosine with itself is exactly 1.
+    // Take one square root of the product, not one of each norm, so a vector's cosine with itself is 1.
     let norms = (a_squared_norm * b_squared_norm).sqrt();
     if norms > 0.0 {
         (product / norms).clamp(-1.0, 1.0)

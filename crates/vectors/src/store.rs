@@ -88,7 +88,8 @@ impl Vectors {
         });
     }
 
-    /// Returns the distance by quantised vectors if precise enough, else the true one. Adds to `units`.
+    /// Returns a distance estimated from quantised vectors, or the exact one if they are too coarse. Adds the
+    /// cost (about nanoseconds) to `units`.
     #[inline]
     pub(crate) fn estimate(&self, target: Target<'_>, node: Node, units: &mut u64) -> f64 {
         if let Some(distance) =
