@@ -41,7 +41,7 @@ macro_rules! counter {
         $crate::number!($(#[$doc])* $name, u64);
 
         impl $name {
-            /// The smallest value: "none yet".
+            /// Zero, which stands for "none yet".
             pub const ZERO: Self = Self(0);
 
             /// Returns the value plus one.
@@ -143,7 +143,7 @@ counter!(
 /// never reaches the next connection with that index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ConnId {
-    /// The index in the table; indexes are reused.
+    /// The connection's index in the I/O layer's table. Indexes are reused.
     pub index: u32,
     /// The number of earlier connections with this index.
     pub generation: u32,

@@ -25,13 +25,13 @@ pub fn name_of(database: u8, key: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// Returns the argument that stands for a whole database in a request that names no key.
+/// Returns a placeholder key that names a whole database, for a request that has no real key.
 #[must_use]
 pub fn sign_of(database: u8) -> [u8; 2] {
     [MARK, database]
 }
 
-/// Returns the database that an argument stands for, if [`sign_of`] made it.
+/// Returns the database that a placeholder key from [`sign_of`] names; `None` for any other argument.
 #[must_use]
 pub fn by_sign(argument: &[u8]) -> Option<u8> {
     match argument {

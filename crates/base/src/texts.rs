@@ -103,10 +103,10 @@ impl SentTexts {
 }
 
 impl<'a> ShortForm<'a> {
-    /// Parses a message whose known texts are replaced by numbers. Checks all that needs no table.
+    /// Parses a message in which texts sent earlier are replaced by numbers. The numbers are not looked up.
     ///
     /// # Errors
-    /// If the bytes are no short form, or the message would be too long.
+    /// If the bytes are malformed, or the expanded message would be too long.
     pub fn read(encoded: &'a [u8]) -> Result<Self, Malformed> {
         let (mut len, staying) = (0, Reader::new(encoded).varint("staying texts")? as usize);
         each_fragment(encoded, |fragment| {
@@ -166,7 +166,8 @@ impl KeptTexts {
         })
     }
 
-    /// Adds a text. Returns false if it is too short or the table is full, which no sender would allow.
+    /// Adds a text to the table. Returns false if the text is too short or the table is full; a correct
+    /// sender causes neither.
     #[must_use]
     pub fn push(&mut self, text: &[u8]) -> bool {
         let fits = text.len() >= TEXT_BYTES_MIN && self.bytes + text.len() <= TABLE_BYTES_MAX;
