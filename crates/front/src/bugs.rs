@@ -5,7 +5,7 @@ pub use kvorum_kv::bugs::*;
 kvorum_base::bugs! {
     /// The planted front-end bugs that the simulator must catch.
     OF_FRONT:
-    /// A client's requests are queued by the slot of their key's range, so a key that moves gets two queues.
+    /// Requests are queued by key range, not by hash slot, so those on a key that moves can be reordered.
     QUEUED_BY_RANGE = "queued-by-range",
     /// The commands of a connection keep their order only for each slot.
     PIPELINE_UNORDERED = "pipeline-unordered",
@@ -13,9 +13,10 @@ kvorum_base::bugs! {
     READS_UNCHECKED = "reads-unchecked",
     /// A client joins a shared batch of reads that was already sent, so it can miss an acknowledged write.
     LATE_READER_JOINS = "late-reader-joins",
-    /// A multi-shard read asks its shards in turn, and looks for changes only since it asked each one.
+    /// A multi-shard read queries its shards one by one, and misses the writes that commit in between.
     POINT_REFRESHED = "point-refreshed",
-    /// Reads look for changes after the primary's last log entry, instead of after an applied entry.
+    /// A multi-shard read looks for conflicting writes only after the primary's last log entry, instead of
+    /// after its last applied one.
     POINT_UNCOMMITTED = "point-uncommitted",
     /// A pipeline's reads that follow a read of a changed key are answered instead of repeated.
     READS_PASS_FLAG = "reads-pass-flag",
@@ -47,7 +48,7 @@ kvorum_base::bugs! {
     SUBSCRIBE_CONFIRMED_EARLY = "subscribe-confirmed-early",
     /// A node filters messages by subscriber counts although it has missed a report.
     CENSUS_GAP_IGNORED = "census-gap-ignored",
-    /// A node filters messages by subscriber counts whose lease has expired.
+    /// A node withholds pub/sub messages from a peer, trusting the peer's expired report of no subscribers.
     STALE_CENSUS_TRUSTED = "stale-census-trusted",
     /// A front end asks the slot's new owner whether a write has run, not the shard that got the write.
     NEW_OWNER_ASKED = "new-owner-asked",
@@ -59,9 +60,9 @@ kvorum_base::bugs! {
     FEED_GAP_IGNORED = "feed-gap-ignored",
     /// A write does not record the time on its slots, so a later read from a local replica can miss it.
     WRITE_UNSTAMPED = "write-unstamped",
-    /// A script makes local replicas catch up only for reads of its declared keys, not of all keys.
+    /// After a script wrote a key that it did not declare, a read from a local replica can miss that write.
     UNDECLARED_UNSTAMPED = "undeclared-unstamped",
-    /// A read answered by another node does not record the time on its slots, so a local read can be older.
+    /// After a read that another node has answered, a read from a local replica can return an older value.
     REMOTE_READ_UNSTAMPED = "remote-read-unstamped",
     /// A pub/sub message does not make local replicas catch up, so a read can miss the write it announces.
     MESSAGE_UNSTAMPED = "message-unstamped",
@@ -86,6 +87,6 @@ kvorum_base::bugs! {
     SEAMS_IGNORED = "seams-ignored",
     /// EXEC does not check the versions of the watched keys.
     WATCH_FORGOTTEN = "watch-forgotten",
-    /// The invalidation of a client's own write does not wait for the reply.
+    /// A tracking client gets the invalidation for its own write before the reply to that write.
     OWN_WRITE_TOLD_EARLY = "own-write-told-early",
 }

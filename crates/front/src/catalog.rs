@@ -20,7 +20,7 @@ pub(crate) struct Change {
     /// For each row: its name, its expected value and its new value.
     pub(crate) rows: Vec<[Vec<u8>; 3]>,
     pub(crate) reply: Vec<u8>,
-    /// True if the change removes all users that it does not list. It is retried if unknown users appear.
+    /// True for ACL LOAD, which replaces all users, and so is recomputed if a user was added concurrently.
     pub(crate) rests_on_all: bool,
 }
 
@@ -30,7 +30,8 @@ impl Change {
             .push([[&[kind], name].concat(), before.to_vec(), after]);
     }
 
-    /// Sets the client's reply. Even an error waits for the comparison of the rows, which may be outdated.
+    /// Sets the client's reply. After an error the change writes nothing, but its rows are still compared
+    /// with the cluster's, since the error may stem from an outdated local copy.
     pub(crate) fn ended(mut self, done: Result<Option<i64>, Vec<u8>>) -> Self {
         let mut replies = Replies::stored(&mut self.reply);
         match done {

@@ -44,7 +44,7 @@ impl Context {
         self.send(&call.with(spec_of(args), args), slot, owner);
     }
 
-    /// Requeues a request to run again with a fresh deadline, after a preliminary step of it has finished.
+    /// Queues a request to be run again from the start, with a new deadline.
     pub(crate) fn run_again(&mut self, call: &Call<'_>) {
         let call = call.until(self.env.deadline_tick());
         self.clients.hold_call(&call, Cause::Group(0));
@@ -149,7 +149,8 @@ impl Context {
         }
     }
 
-    /// Makes local reads wait for a new ReadIndex round, since a key's replica may now have an older state.
+    /// Makes reads from local replicas wait for a new ReadIndex round, since a key may have moved to a
+    /// replica that lags.
     pub(crate) fn void_rounds(&mut self) {
         if !(self.env.config.planted).has(bugs::ROUND_OUTLIVES_CHANGE) {
             self.clients.stamps.stamp_all();

@@ -67,7 +67,6 @@ impl Env {
         (self.now_tick - tick) * self.config.tick_ms
     }
 
-    /// Returns the deadline of a request that begins now.
     pub(crate) fn deadline_tick(&self) -> u64 {
         self.now_tick + self.config.deadline_ticks
     }

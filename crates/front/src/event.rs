@@ -67,7 +67,7 @@ pub enum Event<'a> {
     /// The result of [`Effect::ReadUsers`] or [`Effect::WriteUsers`].
     UsersFile {
         conn: ConnId,
-        /// The file's text after a read, `None` after a write, or an error message.
+        /// The ACL file's text after a read, `None` after a write, or an error message.
         done: Result<Option<&'a [u8]>, &'a str>,
     },
     /// One tick of time has passed.

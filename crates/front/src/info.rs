@@ -35,7 +35,6 @@ pub(crate) fn sections(args: Args<'_>) -> impl Iterator<Item = &'static str> {
     SECTIONS.iter().filter(is_wanted).map(|(name, _)| *name)
 }
 
-/// Appends `name:value` lines; see [`crate::info_lines`].
 pub fn put_lines(text: &mut String, lines: &[(&str, &dyn Display)]) {
     for (name, value) in lines {
         let _ = write!(text, "{name}:{value}\r\n");

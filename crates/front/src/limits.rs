@@ -69,7 +69,7 @@ pub const REPLY_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 /// redirects are ignored.
 pub const NODES_MAX: usize = 2048;
 
-/// The fewest ticks between two requests for the slot map, to any node. Redirects bridge the gap.
+/// The fewest ticks between two CLUSTER SLOTS requests. In between, MOVED redirects update the slot map.
 pub const MAP_TICKS_MIN: u64 = 10;
 
 /// Ticks after which the slot map is refreshed without a specific reason, so that the front end discovers a
@@ -166,8 +166,8 @@ pub const SHARED_TRY_TICKS: u64 = 40;
 /// The most retries of blocked clients' commands in one multi-shard batch. The others go in the next batch.
 pub const SHARED_TRIES_MAX: usize = 256;
 
-/// After this many refused batches, a blocked client's command is sent alone, and gets its own error. The
-/// batches have shrunk to single commands by then.
+/// After its batch was refused this often, a blocked client's multi-shard command is sent alone, so that it
+/// gets its own error. Each refusal shrinks the batches, which have single commands by then.
 pub const SHARED_TRIES_REFUSED_MAX: u32 = 6;
 
 /// The most bytes of a pub/sub message, including its channel. A longer one is refused, since each other node
@@ -220,8 +220,8 @@ pub(crate) const FETCH_ROUNDS_MAX: u8 = 64;
 /// The most long scripts that run outside the Raft log at once. Each needs a thread and replica snapshots.
 pub(crate) const LONG_SPECULATIONS_MAX: usize = 2;
 
-/// Known script texts are omitted from requests to a node only while text size times unanswered requests
-/// stays within this limit, since the node expands all of them in memory.
+/// A request omits a script's text that the node already has, but only while the text's size times the link's
+/// unanswered requests is within this limit: the node restores the text in each of them in memory.
 pub(crate) const LINK_SAVED_BYTES_MAX: usize = 8 << 20;
 
 /// The most scripts that are remembered as ones that write. A further one evicts an arbitrary other.
@@ -269,8 +269,9 @@ pub const ARG_COST: usize = 64;
 /// After a refusal, a pipeline's batches restart at one command, and grow by this factor with each success.
 pub const BURST_GROWTH: usize = 4;
 
-/// The most runs of same-shard commands that a pipeline sends one after the other, at two round trips each
-/// (fewer at a local primary). More runs go as one cross-shard batch, which takes three round trips.
+/// If a pipeline's commands form at most this many consecutive same-shard groups, the groups are sent one by
+/// one, at two round trips each (fewer at a local primary). Otherwise they go as one cross-shard batch, which
+/// takes three round trips.
 pub const STRETCHES_MAX: usize = 2;
 
 /// Under overload, batches of several clients' commands are throttled so that each is in flight for about
@@ -283,24 +284,24 @@ pub const SHARED_BURST_TICKS: u64 = 3;
 /// The most batches that one front end has in flight to the shard that orders all cross-shard batches.
 pub(crate) const EPOCH_BURSTS_MAX: usize = 4;
 
-/// How often in a row, a tick or more apart, a client's batch is offered to the shard that orders cross-shard
-/// batches. The retries outlast the time for which a moving slot is frozen.
+/// How often a client's refused batch is resent, a tick or more apart, to the shard that coordinates the
+/// cross-shard batches of all front ends. The retries outlast the time for which a moving slot is frozen.
 pub(crate) const EPOCH_TRIES_MAX: u8 = 25;
 
 /// Ticks after a slot has lost its primary, during which cross-shard batches that need the slot wait for a
 /// new primary instead of being sent separately for each client.
 pub(crate) const POSTPONED_TICKS_MAX: u64 = 100;
 
-/// Ticks for which a front end stops merging commands with those of other front ends (epochs), or scripts
-/// with those of other clients, after such a merged batch was refused.
+/// Ticks for which a front end stops sharing batches after a shared one was refused. This applies both to
+/// commands batched with those of other front ends, and to scripts batched with those of other clients.
 pub(crate) const SHARING_PAUSE_TICKS: u64 = 100;
 
-/// The most ticks for which a front end stops merging its batches with those of other front ends (epochs), if
-/// its batches keep failing on their own too.
+/// The longest that a front end keeps its commands out of the joint cross-shard batches of all front ends, in
+/// ticks. That pause doubles while its batches fail even when they are sent separately.
 pub(crate) const EPOCH_PAUSE_TICKS_MAX: u64 = 1_000;
 
-/// The most keys that one client's scripts may have to join other clients' cross-shard batch. Also the most
-/// keys that a command may have to count as a reason for placing its slots in one shard.
+/// The most keys that a client's scripts may have and still share a cross-shard batch with other clients.
+/// Also, only commands with at most this many keys count when choosing slots to move into one shard.
 pub(crate) const SHARED_KEYS_MAX: usize = 32;
 
 /// A link counts as far if its round trips take this many microseconds. Epochs (joint cross-shard batches) do
@@ -313,24 +314,25 @@ pub(crate) const FAR_PROBES: u32 = 20;
 /// Ticks between two PINGs that measure whether a node is near or far away.
 pub(crate) const PROBE_TICKS: u64 = 5;
 
-/// A batch of scripts counts as contended if more than one in this many of its keys has several clients.
+/// Scripts count as contended if more than one in this many of their recent keys is used by several clients.
 pub(crate) const CONTENDED_SHARE_DIVISOR: usize = 16;
 
-/// The number of recent keys in which contention between scripts is measured, over several bursts if needed.
+/// The number of recently used keys that are examined to decide whether clients' scripts contend for keys.
 pub(crate) const CONTENDED_KEYS_SEEN: usize = 64;
 
 /// Ticks after clients' scripts contended for keys, during which batches of scripts all run at one agreed
 /// shard, so that they do not wait for each other's locks.
 pub(crate) const CONTENDED_TICKS: u64 = 200;
 
-/// A multi-shard batch runs at the shard of its most used slot, if over one in this many commands use it.
+/// A multi-shard batch is coordinated by the shard of its most used slot, if more than one in this many of
+/// its commands use that slot.
 pub const HOT_SHARE_DIVISOR: usize = 8;
 
-/// Commands queued behind a timed-out command get the request timeout divided by this as extra time.
+/// After a pipelined command times out, the next ones still get the request timeout divided by this to run.
 pub const STALLED_GRACE_DIVISOR: u64 = 5;
 
-/// With `pipeline-order key`: the most single-slot commands that join the queue of an earlier multi-slot
-/// command. The next one waits for their replies, and is queued by key again.
+/// With `pipeline-order key`, single-slot commands normally queue by key, but after a multi-slot command up
+/// to this many join its connection-wide queue. The next one waits until that queue is empty.
 pub const MAIN_QUEUE_GUESTS_MAX: usize = 64;
 
 /// Ticks between two announcements that a node is busy, so that others postpone request deadlines. A shorter
@@ -343,11 +345,11 @@ pub(crate) const PAUSE_WORK_LIMITS_MAX: u64 = 12;
 /// A request or a MULTI of this many bytes may stall the node, so it postpones all request deadlines.
 pub(crate) const LARGE_REQUEST_BYTES: usize = 8 << 20;
 
-/// The ticks by which an incoming large request postpones all deadlines.
+/// While a large request arrives, which may stall the node, all request deadlines move by this many ticks.
 pub(crate) const LARGE_REQUEST_TICKS: u64 = 400;
 
-/// Ticks between two reports of the primaries' last log indexes to front ends. A write carries that index, so
-/// that a replica which started from a snapshot can tell whether it would know the write's outcome.
+/// Ticks between two reports of each primary's last log index to the front ends. A write carries that index,
+/// so a replica restored from a snapshot can later tell whether the write may be hidden in the snapshot.
 pub(crate) const LED_INDEX_TICKS: u64 = 10;
 
 /// Ticks that a node waits for its routers to answer a command such as CLIENT LIST. A silent one is left out.
@@ -368,12 +370,12 @@ pub const CONFIRMATION_MS_MAX: u64 = SUBSCRIBER_COUNTS_LEASE_MS + 300;
 /// feature level 4 report once a second.
 pub(crate) const SUBSCRIBER_COUNTS_FORGET_MS: u64 = 2_500;
 
-/// A message of at least this many bytes gets a frame of its own, which all its receivers share. Among other
-/// messages it might be copied for each of them.
+/// A pub/sub message of at least this many bytes goes to other nodes in a network frame of its own, which is
+/// shared by all of them. Batched with other messages, it might be copied for each node.
 pub(crate) const SHARED_MESSAGE_BYTES_MIN: usize = 64 << 10;
 
-/// The work that one event-loop iteration spends on new pub/sub messages, in bytes compared with patterns: a
-/// few milliseconds. Queued messages and routing to nodes each get as much. Further messages wait.
+/// The work budget of one event-loop iteration for new pub/sub messages: a few milliseconds. One unit is one
+/// byte of pattern matching. Queued messages, and routing to other nodes, each have an equal budget.
 pub(crate) const MESSAGE_STEPS_PER_TURN: u64 = 1_000_000;
 /// The cost of writing a message to one subscriber. One unit is the work of matching one byte of a pattern.
 pub(crate) const MESSAGE_STEPS_PER_RECEIVER: u64 = 20;
@@ -429,7 +431,8 @@ pub const TRACKED_KEY_BYTES: usize = 200;
 /// The overhead of one reader of a tracked key, counted towards [`TRACKED_BYTES_MAX`].
 pub const TRACKED_READER_BYTES: usize = 16;
 
-/// The most invalidations sent per event-loop iteration after key changes were missed: a few milliseconds.
+/// After a front end has missed key changes, it invalidates all tracked keys. This is the most invalidations
+/// that it sends in one event-loop iteration: a few milliseconds of work.
 pub(crate) const SUSPECT_READERS_PER_TURN: usize = 8192;
 /// Ticks after which an invalidation is repeated if it directly followed the reply to a read of its key. Also
 /// the longest that an invalidation waits for the reply to the client's own write.
@@ -445,18 +448,19 @@ pub const FEED_RENEW_TICKS: u64 = 20;
 /// Ticks without a renewal after which a shard's feed of changed keys counts as broken. This bounds how stale
 /// a tracking client's cache can be.
 pub const FEED_SILENCE_TICKS: u64 = 5 * FEED_RENEW_TICKS;
-/// Ticks after a subscriber's renewal for which a primary keeps sending it the changed keys.
+/// Ticks for which a primary keeps sending changed keys to a front end after that last renewed its request.
 pub const FEED_LEASE_TICKS: u64 = 2 * FEED_SILENCE_TICKS;
 /// Ticks that a front end keeps receiving changed keys after its last tracking client left, so that the next
 /// tracking client need not wait.
 pub const FEED_LINGER_TICKS: u64 = 500;
-/// If the keys that change in one turn have more bytes than this, the feed reports all keys as changed.
+/// If the keys changed in one loop iteration exceed this many bytes, tracking treats all keys as changed.
 pub const FEED_BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// The most overlapping batches sent in one round trip. A request waits at most for the gap between two.
+/// The most batches of requests sent within one round trip. They are evenly spaced, so a request waits at
+/// most for one such interval.
 pub const FLIGHTS_PER_ROUND_TRIP: u64 = 16;
 
-/// The shortest gap between overlapping batches, in microseconds: several times what one costs a node.
+/// The fewest microseconds between sending two concurrent batches: several times a node's cost for one batch.
 pub const FLIGHT_GAP_US_MIN: u64 = 200;
 
 /// The number of batches that may be sent without a gap after a quiet period.
@@ -468,22 +472,23 @@ pub const FLIGHTS_MAX: usize = 32;
 /// A batch is overdue after two mean round trips plus this many microseconds.
 pub const FLIGHT_LATE_US: u64 = 100_000;
 
-/// The shortest round trip is remembered for one to two windows of this many microseconds.
+/// A round trip counts towards the minimum for the current and the next period of this many microseconds.
 pub const ROUND_TRIP_WINDOW_US: u64 = 5_000_000;
 
-/// Multi-client batches may be in flight together only if the quickest round trip takes this many
-/// microseconds, since each batch costs a shard two log entries.
+/// Several multi-client batches may be in flight at once only if even the quickest round trip takes at least
+/// this many microseconds. Otherwise fewer batches are better, since each costs a shard two log entries.
 pub const FAR_BURST_US: u64 = 3_000;
 
 /// The highest staleness that `local-reads` accepts, in milliseconds. ReadIndex rounds renew while reads
 /// continue, so more would only keep a partitioned node answering. More is refused, also at start-up.
 pub const STALENESS_MS_MAX: u32 = 60_000;
 
-/// How long a shard may work on a search beyond the deadline: five minutes. It scans what is not indexed yet,
-/// and ends the search itself at its limit of work.
+/// Ticks that a shard may work on a search past the request deadline: five minutes. The shard may have to
+/// scan keys that are not indexed yet, and stops the search itself at its own work limit.
 pub(crate) const SEARCH_GRACE_TICKS: u64 = 30_000;
 
-/// Ticks for which searches cache which slots share a shard. Until then, merged shards are queried twice.
+/// Ticks for which searches cache which slots share a shard. If two shards merge meanwhile, the resulting
+/// shard gets two queries for each search.
 pub(crate) const SEARCH_DIVISION_TICKS: u64 = 1000;
 
 /// The most open FT.AGGREGATE cursors at one front end. A further one is refused.
@@ -509,15 +514,15 @@ pub const BASE_MEMORY_BYTES: u64 = 112 << 20;
 /// A client's output of less than this many bytes is not counted against the free memory for replies.
 pub(crate) const HOLDER_BYTES_MIN: usize = 256 << 10;
 
-/// A reply of this size is sent even to a client that reads nothing, while no memory is free.
+/// A reply up to this size is always allowed, even if no memory is free and its client reads nothing.
 pub(crate) const SHORT_REPLY_BYTES: usize = 1 << 10;
 
 /// A front end with less free memory than this reports it to the nodes, in steps of [`HEADROOM_STEP_BYTES`].
 /// With more, any reply fits.
 pub(crate) const REPORTED_HEADROOM_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
-/// Of the free memory beyond this, only three quarters count as available to requests. The allocator leaves
-/// gaps between large blocks, and [`BASE_MEMORY_BYTES`] covers the gaps only up to this size.
+/// Free memory up to this size counts fully as available to requests, and the rest only by three quarters.
+/// The allocator leaves gaps between large blocks, which [`BASE_MEMORY_BYTES`] covers only up to this size.
 pub(crate) const FULL_HEADROOM_BYTES_MAX: u64 = 400 << 20;
 
 /// The free memory for requests is rounded down to a multiple of this, so that it seldom changes.

@@ -19,7 +19,7 @@ pub(crate) const RUN_AT: &str =
 pub(crate) const MISADDRESSED: &str =
     "TRYAGAIN nothing was done; the shard, its term and its last index are ";
 
-/// The end of the text of [`RequestRefusal::over_an_entry`].
+/// The end of the error text for a command that is too large for a Raft log entry.
 pub(crate) const OVER_AN_ENTRY: &str = "more than one entry can hold";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,15 +39,15 @@ pub enum Reason {
     Moved(Slot, Box<str>),
     /// The request must be sent again, to run at the shard of this slot.
     RunAt(Slot),
-    /// The write was addressed to the wrong Raft group or term. Retry with these, or without naming any.
+    /// The write named the wrong Raft group or term. Retry it with the ones given here, or with none.
     Misaddressed(Leadership),
     /// The request may succeed later, or at another node.
     Unavailable,
-    /// The keys lie in several slots, which this kind of client or a cluster not yet upgraded cannot use.
+    /// The keys lie in several slots. That is refused for cluster clients, and for all during an upgrade.
     CrossSlot,
-    /// The request is too large to run atomically. Its parts may fit.
+    /// The request is too large to run atomically, but may succeed if it is split by slot.
     TooLarge,
-    /// The request addresses keys by hash slot, but their database is ordered and placed by range.
+    /// The request was routed by hash slot, but its database is sharded by key range.
     Ordered,
     /// A retry would fail in the same way.
     Final,
@@ -106,19 +106,16 @@ impl RequestRefusal {
         }
     }
 
-    /// Creates a refusal of a request that may succeed later: [`Reason::Unavailable`].
     #[must_use]
     pub const fn unavailable(text: &'static str) -> Self {
         Self::fixed(Reason::Unavailable, text)
     }
 
-    /// Creates a refusal that no retry can fix: [`Reason::Final`].
     #[must_use]
     pub fn error(text: impl Into<Vec<u8>>) -> Self {
         Self::new(Reason::Final, text)
     }
 
-    /// Creates a MOVED redirect: [`Reason::Moved`].
     #[must_use]
     pub fn moved(slot: Slot, host: &str, port: u16) -> Self {
         Self::new(
@@ -127,13 +124,11 @@ impl RequestRefusal {
         )
     }
 
-    /// Creates a refusal that sends the request to the shard of `slot`: [`Reason::RunAt`].
     #[must_use]
     pub fn run_at(slot: Slot) -> Self {
         Self::new(Reason::RunAt(slot), format!("{RUN_AT}{slot}"))
     }
 
-    /// Creates a refusal that names the right group and term: [`Reason::Misaddressed`].
     #[must_use]
     pub fn misaddressed(right: Leadership) -> Self {
         Self::new(
@@ -190,7 +185,6 @@ impl Outcome<'_> {
         !matches!(self, Self::Unknown(_)) && self.reason() != Some(&Reason::Unavailable)
     }
 
-    /// Writes the outcome as a client's reply.
     pub(crate) fn write_reply(&self, replies: &mut Replies<'_>) {
         match self.value() {
             Ok(reply) => replies.encoded(reply),

@@ -27,7 +27,7 @@ const OUTLIER_FACTOR: u64 = 5;
 pub struct Pacer<const FAR_US: u64> {
     /// The number and the send time, in microseconds, of each batch in flight.
     flights: VecDeque<(u64, u64)>,
-    /// The shortest round trip of the last window, and of the present one.
+    /// The shortest round trip in the previous measuring period, and in the current one.
     least_us: [u64; 2],
     window_end_us: u64,
     mean_us: u64,
@@ -51,7 +51,6 @@ impl<const FAR_US: u64> Pacer<FAR_US> {
             .is_some_and(|(_, sent_us)| now_us > sent_us + 2 * self.mean_us + FLIGHT_LATE_US)
     }
 
-    /// Records that the batch with this number is sent now.
     pub fn sent(&mut self, number: u64, now_us: u64) {
         let gap_us = FLIGHT_GAP_US_MIN.max(self.least_us() / FLIGHTS_PER_ROUND_TRIP);
         let earliest_us = now_us.saturating_sub((FLIGHTS_AT_ONCE - 1) * gap_us);

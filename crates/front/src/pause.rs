@@ -60,7 +60,8 @@ impl Pause {
             false => self.own_ticks.saturating_sub(1),
         };
         self.contact_ticks = ticks_max.min(self.contact_ticks.saturating_sub(1));
-        // A large request may not be in the log yet, for example while it waits for other shards' keys.
+        // Count down only while idle: a large request may still be waiting for other shards' keys, and will
+        // stall the followers only once it is logged.
         self.own_large_request_ticks = self
             .own_large_request_ticks
             .saturating_sub((!is_busy).into());

@@ -10,16 +10,17 @@ use kvorum_base::name::DATABASES;
 /// The order in which a policy evicts keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ranking {
-    /// The least recently used.
+    /// Evicts the least recently used keys first.
     Lru,
-    /// The least frequently used.
+    /// Evicts the least frequently used keys first.
     Lfu,
     Random,
-    /// The keys that expire first.
+    /// Evicts the keys with the nearest expiry time first.
     Ttl,
 }
 
-/// Each policy's name, its ranking, and whether it is volatile. The catalog stores an index into this list.
+/// Each eviction policy's name, its eviction order, and whether it evicts only keys with a TTL. The cluster
+/// stores a policy as an index into this list.
 const POLICIES: [(&str, Option<Ranking>, bool); 8] = [
     ("noeviction", None, false),
     ("allkeys-lru", Some(Ranking::Lru), false),

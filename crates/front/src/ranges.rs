@@ -29,20 +29,20 @@ use crate::limits::REDIS_PORT_OFFSET;
 pub struct RangeNote {
     pub bounds: Bounds,
     pub slot: Slot,
-    /// The shard that served the range.
+    /// The shard that owned the range when it sent this report.
     pub group: GroupId,
     /// The shard's clock, as recorded in its Raft log, when it made the report. The later report wins.
     pub clock: UnixMillis,
     pub keys: u64,
-    /// The logical bytes of the range's keys.
+    /// The size in bytes of the range's keys and their values.
     pub bytes: u64,
     /// The number of requests for the range in the last second.
     pub load: u64,
-    /// True if only an operator may join this range with the range below.
+    /// True if only an operator may join this range with the one that precedes it in key order.
     pub is_fixed: bool,
     /// True if the range is small and has long been quiet, so that it may be joined with a neighbour.
     pub may_join: bool,
-    /// True if a split or join is moving the end of the range.
+    /// True while a split or join is lowering the range's upper bound, a few keys at a time.
     pub walks: bool,
 }
 

@@ -49,7 +49,6 @@ impl Leadership {
         self.term != Term::ZERO
     }
 
-    /// Formats the group, term and index, separated by spaces.
     pub(crate) fn text(self) -> String {
         format!("{} {} {}", self.group.0, self.term.0, self.index.0)
     }

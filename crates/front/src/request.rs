@@ -112,7 +112,7 @@ pub(crate) enum Cause {
     Group(u64),
     /// Waits for a node to confirm a router's subscription.
     SubscriptionLink,
-    /// Waits until this process has the cluster's ACL users. At its deadline it is checked without them.
+    /// A login waits until this process has the cluster's ACL users. At its deadline it runs without them.
     Users,
     /// Waits for the shards' feeds of changed keys to start. That wait has its own timeout.
     Feeds,
@@ -122,7 +122,7 @@ pub(crate) enum Cause {
     Pause,
     /// Waits for the replies to the earlier requests of its connection.
     Earlier,
-    /// Waits for other threads to hand back the keyspaces whose keys it lists.
+    /// The request lists this node's keys, and waits until no other thread is using the shards' data.
     Keys,
     /// Waits for answers from all other nodes, even before it is queued in a transaction.
     Broadcast,
@@ -141,7 +141,7 @@ pub enum Origin {
     OrderedLink,
     /// From another front end, over a connection whose answers carry request numbers and come in any order.
     NumberedLink,
-    /// From this front end's router, which keeps the order itself and retries after a refusal.
+    /// From this front end's own routing layer, which orders its requests itself and retries refused ones.
     SubRequest,
     /// From the group itself. Such a request gets no reply.
     Group,
@@ -161,7 +161,7 @@ pub struct ReplyTo {
     pub origin: Origin,
     /// The slot of the request's keys, for a redirect. It is filled in when the request is given to a shard.
     pub slot: Slot,
-    /// True for a read that is ordered among the writes of its connection.
+    /// True for a read that is queued in a batch of writes, to keep its order within its connection.
     pub is_read: bool,
 }
 

@@ -87,8 +87,9 @@ impl Acl {
         Ok(denial.map(|denial| denial.text(user.name(), true)))
     }
 
-    /// Generates a password for ACL GENPASS from MACs keyed with the random salt. Authentication challenges
-    /// use the same key on 8-byte inputs. These inputs are longer, so a challenge never reveals a password.
+    /// Generates a password for ACL GENPASS from HMACs keyed with the process's random salt. Link challenges
+    /// are HMACs of 8-byte inputs under the same key. The inputs here are longer, so a challenge never
+    /// reveals a password.
     fn draw_password(&mut self, cx: &Context, bits: usize) -> String {
         let mut digits = String::new();
         while 4 * digits.len() < bits {
@@ -100,7 +101,7 @@ impl Acl {
         digits
     }
 
-    /// Computes the change of the stored users for ACL SETUSER, DELUSER or LOAD, which carries the file.
+    /// Computes how ACL SETUSER, DELUSER or LOAD changes the stored users. For LOAD, `args` has the file.
     pub(crate) fn change_of_users(
         &self,
         cx: &Context,

@@ -96,8 +96,8 @@ impl Acl {
         }
     }
 
-    /// Sends the shard manager (the Raft group for metadata) the initial users if `is_second` is set, or else
-    /// an empty change, whose answer brings the current users.
+    /// Sends the metadata Raft group one of the two steps that store a cluster's initial users. The first is
+    /// an empty change, whose answer has the current users. The second (`is_second`) writes the users.
     fn put_first_users(&mut self, cx: &mut Context, is_second: bool) {
         let Some(users) = &mut self.first_users else {
             return;

@@ -79,8 +79,8 @@ impl Acl {
         }
     }
 
-    /// Updates a connection's permissions and login after the users have changed, and returns its user;
-    /// `None` if that no longer exists. With `is_first` the credentials are checked again.
+    /// Updates a connection's permissions and login after the ACL users have changed. Returns its user, or
+    /// `None` if that was deleted. With `is_first`, its password or certificate is verified again too.
     pub(crate) fn renew_login(&self, client: &mut Client, is_first: bool) -> Option<Arc<User>> {
         let was_in = client.connection.is_authenticated();
         let certified = client.certified.as_deref().filter(|_| is_first);

@@ -32,7 +32,8 @@ const CONTENDED: &str = "TRYAGAIN other clients change the same users, settings 
 const OLD_MANAGER: &str =
     "ERR this command or option works once all nodes run this version; nothing was done";
 
-/// The sequence number of a change that no client waits for. Requests for the initial users have lower ones.
+/// The sequence number that marks a metadata change for which no client waits. The front end's other requests
+/// without a client, which store a new cluster's initial ACL users, are numbered 0 and 1.
 const UNAWAITED_SEQ: u32 = u32::MAX;
 
 /// The changes of users, settings and indexes whose clients have no reply yet.
@@ -147,7 +148,7 @@ impl Changes {
             return acl.first_users_answered(cx, sub_request, outcome, was_put);
         }
         let change = self.sent.remove(&request_id.conn);
-        // This front end built the request, so a syntax error means that the node is too old for a row in it.
+        // This front end built the request, so a syntax error means that the node is too old for this change.
         if change.is_some() && outcome.value() == Err(b"ERR syntax error") {
             return cx.clients.reply_error(request_id, OLD_MANAGER);
         }

@@ -41,7 +41,7 @@ impl ClientCommands<'_> {
         let findings = self.fanout.findings(request_id.conn);
         let findings = findings.filter(|_| mode == PortMode::Redis);
         match findings.and_then(|findings| findings.rows(args)).cloned() {
-            // A node's count already includes the subscribers of this router.
+            // A node's PUBSUB result already includes this router's subscribers, so do not add them again.
             Some(all) if self.cx.env.is_router() && needs_routers(spec) == Some(false) => {
                 rows = all;
             }

@@ -148,7 +148,7 @@ impl Nodes<'_> {
     pub(super) fn fullest(&self) -> Option<String> {
         self.all("Memory").into_iter().max_by_key(|node| {
             let (used, limit) = (number(node, "used_memory"), number(node, "maxmemory"));
-            // The added 1 makes the lowest limit win among empty nodes.
+            // Add 1 to `used`, so that among empty nodes the one with the lowest limit counts as fullest.
             (
                 ((u128::from(used) + 1) << 48).checked_div(limit.into()),
                 used,
@@ -317,7 +317,7 @@ pub(crate) fn put_router(cx: &Context, pipelines: &Pipelines, text: &mut String)
         "requests_split": cx.env.counters.splits,
         "outcomes_unknown": cx.env.counters.unknown,
     );
-    // MapReduce jobs find the nodes by these lines, so list this node even if the cluster has no other.
+    // kvorum's MapReduce jobs read INFO to discover the nodes, so list this node even if it is the only one.
     if let Some(address) = cx.router.remote.own_address() {
         info_lines!(text, "this_node": format!("address={address}"));
     }

@@ -50,8 +50,8 @@ pub struct LocalRead<'a> {
     pub spec: &'static Spec,
     /// The arguments, with each key qualified by its database.
     pub args: Args<'a>,
-    /// The greatest age of a reusable ReadIndex round, in milliseconds. With 0, the replica may answer only
-    /// if it is the only voter of its Raft group.
+    /// The most milliseconds since a past ReadIndex round for this read to rely on it. With 0, the replica
+    /// may answer only if it is the only voter of its Raft group.
     pub age_ms_max: u32,
     /// A usable ReadIndex round must have begun after this time of [`crate::Front::now_us`].
     pub stamp_us: u64,
@@ -74,7 +74,7 @@ pub enum Admission {
     Refused(RequestRefusal),
     /// The request cannot run yet. Holds the error text, and the tick of its Raft group's last progress.
     Later(&'static str, u64),
-    /// The request is about all keys and spans several groups, so it must be sent to each of these slots.
+    /// The request (such as DBSIZE) spans several Raft groups. The front end must run it over these slots.
     Spread(Box<SlotSet>),
     /// The request did not run. Resubmit it once its connection has no other request in flight.
     Alone,
@@ -83,7 +83,7 @@ pub enum Admission {
 /// The state that the groups keep for a cluster client's connection, to run its requests in order.
 #[derive(Default, Debug)]
 pub struct Order {
-    /// For each group, the last batch that the connection wrote to.
+    /// For each Raft group, the number of the last batch of log commands with a request of this connection.
     pub writes: Vec<(GroupId, u64)>,
     /// The groups in which the connection may have unanswered reads.
     pub reads: Vec<GroupId>,

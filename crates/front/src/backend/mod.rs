@@ -23,14 +23,15 @@ pub(crate) enum Via {
     Link(LinkId),
 }
 
-/// The best known identity of a key's shard. It only serves to group keys by shard.
+/// Identifies the shard of a key, as well as this process can. It is only used to group keys by shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Shard {
     /// The Raft group for which some node has reported to be primary.
     Led(GroupId),
-    /// No primary is known, and this process has a replica at this index.
+    /// The shard has no known primary, and is identified by the index of its replica in this process.
     Here(usize),
-    /// The first slot of the key's contiguous range in the slot map, if known. A shard may have several.
+    /// The shard has no known primary and no replica here. It is identified by the first slot of the key's
+    /// contiguous slot range, if known, so a shard with several ranges counts as several.
     Elsewhere(Option<u16>),
 }
 

@@ -15,7 +15,7 @@ pub(crate) enum Finding {
     /// All keys are empty, and the client is in their wait queues.
     #[default]
     Nothing,
-    /// All keys are empty, but the command has to run once: see [`kvorum_kv::Preview::must_run`].
+    /// The keys have nothing new, but XREADGROUP must still run once: [`kvorum_kv::Preview::must_run`].
     MustRun,
     /// The key at this index has elements, but all are reserved for other clients. The client is queued.
     Taken(usize),

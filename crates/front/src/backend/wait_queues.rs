@@ -116,7 +116,7 @@ pub(crate) struct WaitQueues {
     queues: Queues,
     /// The blocked clients whose command is running, by the connection and sequence number of that request.
     tries: BTreeMap<(ConnId, u32), Waiter>,
-    /// The ticks at which woken waiters lose their positions. Some of them may have retried since.
+    /// Each woken client, with the tick by which it must retry or lose its place. Some have retried already.
     woken: BTreeSet<(u64, Waiter)>,
     ready_keys: BTreeSet<Vec<u8>>,
     /// The keys that may have new elements, but cannot be checked while another thread uses their shard.
@@ -230,7 +230,8 @@ impl WaitQueues {
             .collect()
     }
 
-    /// Checks whether a blocked client's keys have an element. `None` if it has left, or its first key moved.
+    /// Checks whether a blocked client's keys have an element. Returns `None` if the client no longer waits,
+    /// or if its first key has moved to another shard.
     pub(crate) fn probe(
         &mut self,
         to: ReplyTo,
@@ -338,7 +339,8 @@ impl WaitQueues {
     /// Returns true if a waiter is queued and not woken. Also rechecks its keys, in case a wake-up was
     /// missed.
     pub(crate) fn still_waits(&mut self, waiter: Waiter) -> bool {
-        // Routers of the first release queue a client at one shard only, so one on several slots must retry.
+        // A router of kvorum's first release queues a client at only one shard, where wake-ups from the other
+        // shards are missed. So a client with keys in several slots must retry.
         let has_one_shard = |entry: &Entry| {
             entry.has_probed || slot_of_keys(keys_of(entry.spec, entry.args.as_args())).is_ok()
         };
@@ -462,8 +464,8 @@ impl WaitQueues {
     /// Returns the blocked clients that must retry elsewhere, since this node is no longer the key's primary.
     fn to_send_away(&self, queue: &Queue, key: &[u8], env: &Env) -> Vec<Wake> {
         let must_go = |entry: &Entry| {
-            // Unless it was queued by a key check (a probe), a client must move only if its first key does.
-            // Its other keys have their own queue entries.
+            // A client that was queued by running its command must retry elsewhere only if its first key has
+            // moved: its other keys have their own queue entries. One that was queued by a probe always must.
             let first = || entry.blocked().keys().next().unwrap_or_default();
             let must_go = entry.has_probed || env.ranges.stay_together(key, first());
             must_go && !(self.planted.has(bugs::LOOK_OUTLIVES_LEAD) && entry.has_probed)

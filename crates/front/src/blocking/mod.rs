@@ -59,7 +59,7 @@ const _: () = assert!(WAITING_BYTES_MAX == 1_048_576, "the text says so");
 /// Why a blocked client stops waiting without an element.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum End {
-    /// Its timeout has passed, or it is treated as if it had.
+    /// The client's timeout has passed, or its wait is ended early with the same null reply.
     TimeOver,
     /// Another client has sent CLIENT UNBLOCK with ERROR.
     Unblocked,
@@ -87,9 +87,9 @@ pub(crate) struct Blocking {
     shared: SharedTries,
 }
 
-/// Returns the idle time after CLAIM in an XREADGROUP. A key or group named "claim" only costs retries.
-///
-/// A retry may be a write, so retries come a tenth of that time apart: one to ten in a second.
+/// Returns the idle time that an XREADGROUP gives with CLAIM. Entries become claimable without a wake-up, so
+/// the command is retried, but only every tenth of that time (0.1 to 1 s), since a retry may be a write. A
+/// key or group named "claim" is mistaken for the option, which only causes extra retries.
 fn claimed_idle_ms(spec: &Spec, args: Args<'_>) -> Option<u64> {
     if !spec.reads_as_group() {
         return None;
@@ -194,7 +194,7 @@ impl Blocking {
         number: u64,
         outcome: &Outcome<'_>,
     ) {
-        // A command that was sent on to another shard than its first key's has not entered a wait queue.
+        // If the command ran at another shard than its first key's (`home`), it has entered no wait queue.
         let conn = sub_request.request_id.conn;
         let at = sub_request.via().filter(|_| sub_request.home.is_none());
         let Some(wait) = self.clients.get_mut(&conn) else {
@@ -315,7 +315,8 @@ impl Blocking {
         true
     }
 
-    /// Closes a client after its pending replies. A blocked one gets none, unless an attempt is in flight.
+    /// Closes a client once its pending replies are sent. A blocking command gets no reply, unless it or the
+    /// first check of its keys is in flight.
     pub(crate) fn kill(&mut self, cx: &mut Context, conn: ConnId) {
         let Some(client) = cx.clients.touch(conn) else {
             return;
@@ -385,7 +386,7 @@ impl Blocking {
         }
     }
 
-    /// Returns true if a client needs no further attempt: it may be gone, and a popped element would be lost.
+    /// Returns true if a blocked client's wait is ending, so no pop may be sent: its element could be lost.
     fn is_over(&self, conn: ConnId) -> bool {
         let wait = self.clients.get(&conn);
         wait.is_none_or(|wait| wait.end.is_some() && wait.nothing_tick.is_some())

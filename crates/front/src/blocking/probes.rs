@@ -36,7 +36,7 @@ enum Stage {
     Probing,
     /// The client is in the primary's wait queues, and will be notified of an element.
     Queued,
-    /// The key at this index probably has an element, so an attempt is worthwhile.
+    /// The key at this index probably has an element, so the blocking command is worth running.
     Ready(usize),
     /// The command would fail on the key at this index.
     Fails(usize),
@@ -56,8 +56,8 @@ pub(super) struct Part {
 pub(super) type Parts = BTreeMap<u64, Part>;
 
 impl Wait {
-    /// Returns the index of the first key that was found to have an element or to fail the command, and
-    /// whether it fails. Returns `None` also while a shard that has not answered yet could change that.
+    /// Returns the index of the first key that has an element or would make the command fail, and true in the
+    /// latter case. `None` if there is none, or if a shard that has yet to answer could change the result.
     fn first_finding(&self) -> Option<(usize, bool)> {
         let reads_all = self.blocked().reads_all_keys();
         let findings = self.parts.values().filter_map(|part| match part.stage {
@@ -65,7 +65,7 @@ impl Wait {
             Stage::Fails(index) => Some((index, true)),
             _ => None,
         });
-        // XREAD and XREADGROUP validate all keys before they read any, so a failing key goes first.
+        // XREAD and XREADGROUP validate all keys before they read any, so an error takes priority over data.
         let (first, fails) = findings.min_by_key(|(index, fails)| (reads_all && !fails, *index))?;
         let mut open = self
             .parts
@@ -89,7 +89,7 @@ impl Wait {
         }
     }
 
-    /// Removes a blocked client from the wait queues of all shards but those it is about to take from.
+    /// Removes a blocked client from the wait queues of the shards from which it will not take an element.
     fn leave_other_queues(&mut self, cx: &mut Context, offered: usize) {
         let reads_all = self.blocked().reads_all_keys();
         for (number, part) in &mut self.parts {
@@ -147,7 +147,7 @@ impl Blocking {
         wait.tried_indexes = if fails && reads_all {
             first..first + 1
         } else if reads_all || end.is_some() && wait.has_run {
-            // Other clients may keep taking the elements. Only a run on all keys can justify a null reply.
+            // The client's wait is ending, and a null reply is right only after trying all of its keys.
             0..wait.blocked().keys().count()
         } else {
             0..first + 1
@@ -200,7 +200,7 @@ impl Blocking {
 
     fn take_probe(&mut self, cx: &Context, conn: ConnId, number: u64, mut probe: Probe) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
-        // An element reserved for another client may be released. A client about to time out competes for it.
+        // A client that is about to time out also tries elements that are reserved for other clients.
         let is_hurried =
             wait.nothing_tick.is_none() && wait.end_at(cx.env.now_tick + OFFER_TICKS).is_some();
         let Part { indexes, stage, .. } = wait.parts.get_mut(&number).expect("a part that looks");
@@ -224,7 +224,8 @@ impl Blocking {
         }
     }
 
-    /// Falls back to [`super::registrations`], since an older node cannot check keys without popping.
+    /// Switches a blocked client to the older protocol ([`super::registrations`]) that runs its command
+    /// first, since a node of an older version cannot check the keys without popping.
     fn stop_probing(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         for (number, part) in std::mem::take(&mut wait.parts) {

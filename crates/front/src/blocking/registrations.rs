@@ -34,7 +34,7 @@ pub(super) struct Registration {
     is_on_its_way: bool,
 }
 
-/// A blocked client's extra wait queue entries, by their waiter numbers.
+/// A blocked client's entries in the wait queues of its keys after the first, by the id of each entry.
 pub(super) type Registrations = BTreeMap<u64, Registration>;
 
 impl Registration {
@@ -46,7 +46,7 @@ impl Registration {
 }
 
 impl Blocking {
-    /// Queues a blocked client at its other keys, after an attempt of its command has found nothing.
+    /// Adds a blocked client to the wait queues of its keys after the first, once its command found nothing.
     pub(super) fn register_at_keys(&mut self, cx: &mut Context, tried: &SubRequest) {
         let conn = tried.request_id.conn;
         let Some(wait) = self.clients.get_mut(&conn) else {
@@ -102,13 +102,15 @@ impl Blocking {
         let before =
             std::mem::replace(&mut registration.at, at).filter(|before| Some(*before) != at);
         cx.router.leave_queue(&cx.env, before, conn, number);
-        // An error needs no retry: it comes from a node of the first release, whose one shard has all keys.
+        // Retry only if the node gave no final answer. A final error comes from a node of kvorum's first
+        // release, which has all keys in one shard and needs no extra wait queue entry.
         if !outcome.is_definite() {
             self.registration_woken(cx, conn, number);
         }
     }
 
-    /// Retries a blocked command, because one of its other keys has an element or lost its queue entry.
+    /// Retries a blocked command, because one of its keys other than the first has got an element, or the
+    /// client's entry in that key's wait queue was lost.
     pub(super) fn registration_woken(&mut self, cx: &mut Context, conn: ConnId, number: u64) {
         let registration = self.registration(conn, number);
         if let Some(registration) = registration.filter(|registration| !registration.is_on_its_way)

@@ -31,7 +31,7 @@ use crate::router::table::Owner;
 #[derive(Debug)]
 struct Try {
     number: u64,
-    /// Retries share a batch only if this is equal: the RESP version, and for pops the element's shard.
+    /// The RESP version, and for a pop the shard that has the element. Only equal routes share a batch.
     route: (Version, Option<GroupId>),
     /// The index of the key that a primary has reported to have an element.
     offered: usize,
@@ -54,7 +54,7 @@ pub(super) struct SharedTries {
     waiting: Vec<Try>,
     /// The batches in flight, by the number that their first client has in the wait queues.
     sent: BTreeMap<u64, Burst>,
-    /// The most retries in the next batch. It shrinks after a refusal, in case the batch was too large.
+    /// The most blocked commands in the next batch. It shrinks after a refusal, which may be due to size.
     window: usize,
     /// True if a waiting attempt may have become ready to send.
     is_due: bool,
@@ -94,14 +94,15 @@ impl SharedTries {
         self.is_due = !self.waiting.is_empty();
     }
 
-    /// Takes the oldest retry whose slots no batch in flight uses, and the later ones that can join it.
+    /// Removes and returns the next batch of blocked commands to retry: the oldest one whose slots no batch
+    /// in flight uses, and the later ones that can share its batch.
     fn next_burst(&mut self, now_tick: u64) -> Option<Vec<Try>> {
         let ahead = self
             .sent
             .values()
             .filter(|burst| now_tick < burst.until_tick);
         let is_locked = |slot: Slot| ahead.clone().any(|burst| burst.slots.contains(slot));
-        // Younger attempts with few slots must not starve an older one with many.
+        // Reserve the slots of each skipped command, so that newer ones with few slots cannot starve it.
         let mut reserved = SlotSet::none();
         let first = self.waiting.iter().position(|one| {
             let is_taken = |slot: &Slot| reserved.contains(*slot) || is_locked(*slot);
@@ -252,8 +253,8 @@ impl Blocking {
 type Rows<'a> = BTreeMap<usize, [&'a [u8]; 2]>;
 
 impl Wait {
-    /// Merges the shards' replies to an XREAD or XREADGROUP. The error for a stream that has just vanished is
-    /// left to the client's next request, because the other shards have already delivered their entries.
+    /// Merges the shards' replies to an XREAD or XREADGROUP. One shard's error (its stream was just deleted)
+    /// is dropped so as not to lose the other shards' entries; the client's next request will get that error.
     fn rows_in<'a>(&self, replies: &[&'a [u8]]) -> Rows<'a> {
         let mut rows = Rows::new();
         if !self.blocked().reads_all_keys() {

@@ -24,9 +24,9 @@ pub(super) struct Wait {
     pub(super) mode: PortMode,
     pub(super) spec: &'static Spec,
     pub(super) args: ArgsBuf,
-    /// The keys by shard; empty unless each shard is [checked](super::probes) before the command runs.
+    /// The client's keys, grouped by shard; empty unless it [probes](super::probes) each shard for elements.
     pub(super) parts: Parts,
-    /// The indexes of the keys that the next run of the command includes, once the shards were checked.
+    /// The indexes of the command's keys that its next run includes, chosen from the shards' probe results.
     pub(super) tried_indexes: Range<usize>,
     /// True if the blocking command has run at least once and found nothing.
     pub(super) has_run: bool,
@@ -34,7 +34,7 @@ pub(super) struct Wait {
     pub(super) refusals: u32,
     pub(super) registrations: Registrations,
     pub(super) until_tick: u64,
-    /// The interval of retries without a wake-up, in ticks; only for XREADGROUP with CLAIM.
+    /// For XREADGROUP with CLAIM only: the ticks after which the command is retried even without a wake-up.
     pub(super) again_ticks: Option<u64>,
     pub(super) is_tried: bool,
     /// Where the client is queued: in this process, or at which other node.
@@ -80,7 +80,8 @@ impl Wait {
         !self.keys().all(stays_with_first)
     }
 
-    /// Returns true if the client cannot get a null yet: its command or first key checks are in flight.
+    /// Returns true while the client must not time out: its command is running at a shard, or the shards have
+    /// not yet reported that its keys are empty.
     pub(super) fn is_undecided(&self) -> bool {
         self.is_tried || self.probes() && self.nothing_tick.is_none()
     }
@@ -98,8 +99,8 @@ impl Wait {
         }
     }
 
-    /// Returns true if an attempt's reply says that there was nothing. If the reply names the last ids of
-    /// streams, later attempts read after those ids.
+    /// Returns true if this reply to the blocking command means "no element yet". If the reply resolves
+    /// XREAD's `$` to stream ids, the command is rewritten to use those ids.
     pub(super) fn waits_on(&mut self, reply: &[u8]) -> bool {
         let pinned = kvorum_kv::go_on_waiting(self.args.as_args(), reply);
         pinned.map(|pinned| self.args = pinned).is_some() || is_nothing(reply)
@@ -118,7 +119,7 @@ impl Wait {
     pub(super) fn send_try(&mut self, cx: &mut Context) {
         let until_tick = match self.nothing_tick {
             None => u64::MAX,
-            // The longest waiter gets an element first, so let its pop outlast the client's timeout.
+            // The client was woken for an element in time, so let its pop run even past its timeout.
             Some(_) if self.probes() => cx.env.now_tick + OFFER_TICKS,
             Some(_) => self.until_tick,
         };
@@ -137,7 +138,7 @@ impl Wait {
         }
     }
 
-    /// Returns each number under which the client may be in wait queues, with the node that has them.
+    /// Returns the id of each wait queue entry that the client may have, with the node that holds the entry.
     pub(super) fn registrations(&self) -> impl Iterator<Item = (u64, Option<Via>)> {
         let parts = self.parts.iter().map(|(number, part)| (*number, part.at));
         let registrations = self

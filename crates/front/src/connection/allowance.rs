@@ -16,14 +16,14 @@ use crate::request::RequestId;
 #[derive(Default, Debug)]
 pub(crate) struct Allowance {
     bytes: Option<usize>,
-    /// The clients that may not have read a large reply.
+    /// The clients that were sent a large reply, and may not have read it from their socket yet.
     pub(super) readers: BTreeSet<ConnId>,
     pub(crate) search_bytes: usize,
     pub(crate) long_read_bytes: usize,
 }
 
 impl Clients {
-    /// Creates an empty table of clients. See [`crate::Config::buffer_bytes`].
+    /// Creates an empty table of clients, whose memory budget for large reads derives from `buffer_bytes`.
     pub(crate) fn new(buffer_bytes: Option<usize>) -> Self {
         let bytes = buffer_bytes.map(|bytes| bytes.saturating_mul(LARGE_READ_BUFFERS));
         Self {
@@ -58,8 +58,8 @@ impl Clients {
                 .is_some_and(|bytes| self.unread_bytes() / 2 > bytes)
     }
 
-    /// Returns the unread bytes of the clients with large replies. A reply queued behind an earlier one does
-    /// not count, or it could keep that one from being produced.
+    /// Returns the bytes of output that the clients with large replies have yet to read. A reply that waits
+    /// behind an unfinished earlier one does not count, or it could deny that earlier reply its memory.
     fn unread_bytes(&self) -> usize {
         let readers = self
             .allowance

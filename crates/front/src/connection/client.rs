@@ -95,8 +95,8 @@ pub(crate) struct Client {
 
     /// The bytes of the client's queued commands and sub-requests.
     pub(crate) request_bytes: usize,
-    /// True if the client gets only a small quota, since all requests exceeded
-    /// [`crate::Config::buffer_bytes`].
+    /// True if this client's unanswered requests get only a small quota of bytes, since those of all clients
+    /// together exceeded [`crate::Config::buffer_bytes`].
     pub(crate) is_rationed: bool,
     /// True if the client's unfinished request is large, and waits for a [permit](super::large).
     pub(super) awaits_permit: bool,
@@ -140,12 +140,13 @@ impl Client {
         self.is_link() && self.incarnation.is_some()
     }
 
-    /// Returns true if this is a front end that is told explicitly whether a request was done or refused.
+    /// Returns true if this is another front end that wants each reply marked as done, refused or unknown.
     pub(super) fn is_tagged(&self) -> bool {
         self.origin == Origin::NumberedLink && self.incarnation.is_some()
     }
 
-    /// Returns true if the client gets data unasked: another front end, a subscriber or a blocked client.
+    /// Returns true if the client gets data without sending further requests: another front end, a
+    /// subscriber, or a client that is blocked on keys.
     pub(crate) fn is_passive(&self) -> bool {
         let profile = &self.profile;
         self.is_link() || profile.is_listening() || profile.is_blocked
@@ -186,8 +187,8 @@ impl Client {
         !self.is_link() && !self.is_internal && self.link_key.is_none()
     }
 
-    /// Returns true if the client may be sent another message or invalidation. The output limit of
-    /// subscribers applies to other connections too, if it is above its default.
+    /// Returns true if the client's unsent output leaves room for another pub/sub message or invalidation. A
+    /// non-subscriber gets the subscribers' output limit too, but never less than that limit's default.
     pub(super) fn has_room_for_push(&self, limits: &OutputLimits) -> bool {
         let bytes =
             self.connection.output_bytes() + self.late.as_ref().map_or(0, |late| late.len());

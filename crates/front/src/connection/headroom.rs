@@ -27,7 +27,7 @@ pub type LinkHeadrooms = Arc<BTreeMap<ConnId, u64>>;
 pub(crate) struct ReplyMemory {
     /// The memory that this process has free for replies; `None` for no limit.
     pub(crate) headroom: Option<usize>,
-    /// `request-reply-limit`, if an operator has set it. Such a reply is allowed even without free memory.
+    /// The operator's `request-reply-limit`, if set. A reply up to this size is allowed without free memory.
     pub(crate) granted: usize,
     pub(crate) of_links: LinkHeadrooms,
     /// The clients whose output may hold more than [`HOLDER_BYTES_MIN`].
@@ -66,8 +66,8 @@ impl Clients {
         bytes
     }
 
-    /// Returns the size limit of one request's reply. Even if no memory is free, a client that reads its
-    /// replies gets small ones. A write gets more, since the elements that it has removed exist nowhere else.
+    /// Returns the size limit of one request's reply. Even without free memory, a read may have a small
+    /// reply. A write may have a larger one, since the elements that it has popped would otherwise be lost.
     #[inline]
     pub(crate) fn room_for(&self, request_id: RequestId) -> usize {
         let (room, least) = (self.reply_room(), HEADROOM_BYTES_MIN as usize);

@@ -28,7 +28,7 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// Restarts the deadline before a retry, if the request only waited behind other work.
+    /// Gives a held request a new deadline if it only waited for other work, not for an unavailable shard.
     pub(crate) fn renew_deadline(&mut self, env: &Env) {
         if matches!(
             self.cause,
@@ -105,7 +105,7 @@ impl Clients {
     pub(crate) fn hold(&mut self, held: Held) {
         let RequestId { conn, seq, .. } = held.request_id;
         if let Some(client) = self.get_mut(conn) {
-            // Insert in order: a read that a shard has returned unrun may be older than the waiting requests.
+            // Insert by sequence number: a read that a shard handed back may predate the requests held here.
             let is_older = |other: &Held| is_before(other.request_id.seq, seq);
             let at = client.held.partition_point(is_older);
             client.held.insert(at, held);
@@ -126,7 +126,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Makes a PUBLISH wait for its connection's earlier requests, unless another front end already has.
+    /// Makes a PUBLISH wait for its connection's earlier requests. A forwarded one has waited at its sender.
     pub(crate) fn keep_message_behind(&self, request_id: RequestId) -> Ran {
         match self.is_link(request_id.conn) {
             true => Ok(()),

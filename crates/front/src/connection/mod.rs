@@ -258,7 +258,7 @@ impl Clients {
 
     /// Marks the clients that do not read their replies, and retries all waiting requests and buffered input.
     pub(crate) fn tick(&mut self) {
-        // Otherwise requests would pile up for the slow log if no clock reading (`Event::Moment`) arrived.
+        // Drain the finished requests here too, in case the I/O loop sends no `Event::Moment` to trigger it.
         self.log_slow();
         self.forget_done_readers();
         self.statistics.hot.tick();

@@ -78,7 +78,7 @@ impl Client {
         } else if !catalog.is_closed() {
             return Some(LOADING);
         }
-        // A cluster closed for a switch to its standby cluster has all data, so backups and exports go on.
+        // A cluster that was closed to clients for a switchover still has all data, so it permits backups.
         let is_refused =
             catalog.is_standby() || spec.group == Group::Search || standby::is_refused(spec, None);
         is_refused.then_some(standby::CLOSED.as_bytes())

@@ -153,7 +153,6 @@ impl Clients {
         self.reply(request_id, |replies| replies.error_bytes(text.as_ref()));
     }
 
-    /// Answers with a reply that [`Replies::stored`] has written.
     pub(crate) fn reply_stored(&mut self, request_id: RequestId, stored: &[u8]) {
         self.reply(request_id, |replies| replay(stored, replies));
     }

@@ -18,7 +18,8 @@ pub(super) struct TrackedKeys {
     bytes: usize,
     /// The position of the last key that was evicted from the table, like a clock hand.
     hand: usize,
-    /// The keys below this position in the table may have changed unnoticed. Removals only move keys down.
+    /// The keys at lower table indexes than this may have changed unnoticed, and are yet to be invalidated.
+    /// Removing a key only lowers the indexes of others, so none escapes.
     suspect_count: usize,
 }
 

@@ -58,7 +58,7 @@ pub(crate) struct Tracked {
 enum Timing {
     Now,
     BehindRead,
-    /// With the reply to the client's own write, or never with NOLOOP. The key stays tracked until then.
+    /// Along with the reply to the client's own write (never with NOLOOP). The key stays tracked until then.
     WithOwnWrite,
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct Tracker {
     /// The tracked keys of unanswered writes, each with the sequence number of its latest write.
     writing: BTreeMap<Name, u32>,
     last_read: Option<u32>,
-    /// True if the client may have a stale copy whose invalidation still waits behind a reply.
+    /// True if an invalidation is queued behind a pending reply, so the client's cached copy may be stale.
     may_be_overdue: bool,
     unanswered: BTreeMap<u32, Unanswered>,
 }
@@ -110,7 +110,7 @@ pub(crate) enum Writer {
         conn: ConnId,
         has_named: bool,
     },
-    /// None of the tracking clients here.
+    /// The key was not changed by any tracking client of this front end.
     Other,
     Unknown,
 }
@@ -147,13 +147,15 @@ impl Tracker {
         author == conn && !self.has_stray_write && (self.options.has_no_loop || has_named)
     }
 
-    /// Returns the client's unanswered write that may have caused this change, unless it also reads the key.
+    /// Returns the sequence number of the client's unanswered write to `key`, if the change's author is
+    /// unknown and so may be that write. Returns `None` if the client also has an unanswered read of `key`.
     fn possible_cause(&self, key: &[u8], writer: Writer) -> Option<u32> {
         let seq = *self.writing.get(key)?;
         (matches!(writer, Writer::Unknown) && !self.reading.contains_key(key)).then_some(seq)
     }
 
-    /// Returns true if `key` can be invalidated now. If a read of it is open, queues it after that reply.
+    /// Returns true if `key` can be invalidated now. If the client has an unanswered read of `key`, queues
+    /// the invalidation behind that read's reply.
     fn is_ready_for(&mut self, key: &[u8]) -> bool {
         let read = self
             .reading
@@ -240,7 +242,7 @@ impl Clients {
         }
         self[conn].tracker = Some(tracker);
         if self.tracked.has_suspects() {
-            // Invalidate possibly changed keys faster than clients add keys, so that none waits for ever.
+            // Invalidate possibly changed keys faster than clients add new keys, so that this backlog drains.
             self.invalidate_suspects(2 * keys().count());
         }
         let bytes_max = config.buffer_limit(TRACKED_BYTES_MAX);
@@ -261,7 +263,7 @@ impl Clients {
         while let Some(client) = self.get_mut(conn)
             && let Some(tracker) = &client.tracker
         {
-            // Sequence numbers wrap, so the oldest request is the first in the upper or in the lower half.
+            // Find the oldest answered request. Sequence numbers wrap, so search from 2^31 and then from 0.
             let mut oldest = [1 << 31, 0]
                 .into_iter()
                 .filter_map(|from| Some(*tracker.unanswered.range(from..).next()?.0));
@@ -276,7 +278,7 @@ impl Clients {
     /// Sends the invalidations that are queued behind unanswered requests now, and again after the replies.
     pub(crate) fn send_overdue_invalidations(&mut self) {
         for conn in self.tracked.clients.clone() {
-            // A refusal or a SUBSCRIBE confirmation may have let replies out without their invalidations.
+            // A refusal or a SUBSCRIBE confirmation may have released replies without their invalidations.
             self.release_replies(conn);
             let tracker = self.tracker(conn).expect("a tracking client");
             if !std::mem::take(&mut tracker.may_be_overdue) {
@@ -467,7 +469,7 @@ impl Clients {
             {
                 read.invalidates_all = true;
                 tracker.writing.clear();
-                // The client may yet cache the replies to earlier reads, so invalidate its written keys too.
+                // Also invalidate the keys of its pending writes: the client may yet cache older reads.
                 for request in tracker.unanswered.values_mut() {
                     request.changed.append(&mut request.written);
                 }
@@ -488,7 +490,7 @@ impl Clients {
         let count = keys.as_ref().map_or(0, Vec::len);
         for user in [conn, to]
             .iter()
-            // A client may be told of the keys that it has read itself, whatever its permissions are now.
+            // Hide keys that a recipient may not read, except from the client that has already read them.
             .filter(|hearer| is_broadcast || **hearer != conn)
             .filter_map(|conn| self.get(*conn)?.restricted.as_ref())
         {

@@ -58,7 +58,7 @@ impl Client {
         Ok(())
     }
 
-    /// Returns true if the keys of this WATCH fit beside the keys that are watched already.
+    /// Returns true if adding the keys of this WATCH keeps the connection within the limits on watched keys.
     pub(crate) fn has_room_to_watch(&self, args: Args<'_>) -> bool {
         let bytes: usize = self.watched.iter().map(|(key, _)| key.len()).sum();
         self.watched.len() + args.len() - 1 <= WATCHED_KEYS_MAX

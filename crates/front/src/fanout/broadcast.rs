@@ -30,7 +30,7 @@ use crate::router::table::{Owner, SubRequest};
 use crate::scripts::Scripts;
 use crate::settings::OF_NODES;
 
-/// The lines of a node's INFO that are added up.
+/// The INFO fields that are summed over all nodes, to present the cluster as one Redis.
 const SUMMED: [&str; 5] = [
     "evicted_keys_as_primary",
     "expired_keys_as_primary",
@@ -60,7 +60,7 @@ pub(crate) struct Findings {
     pub(crate) keys: Option<BTreeMap<i64, i64>>,
     /// The INFO of each other node that has answered.
     pub(crate) infos: Vec<String>,
-    /// The hashes of scripts that a node of the first release has. Such a node does not return their texts.
+    /// The SHA-1 hashes of scripts that nodes of kvorum's first release know. They do not send the texts.
     scripts: BTreeSet<Vec<u8>>,
     /// For each command such as CLIENT LIST, the results of the other processes that have answered.
     rows: BTreeMap<Argv, Rows>,
@@ -322,7 +322,7 @@ fn needs_of(client: &mut Client, call: &Call<'_>, scripts: &Scripts) -> Needs {
         (_, Keys::Wrapped { at }) if call.args.len() > at + 2 => add(call.args.skip(at)),
         _ => add(call.args),
     }
-    // Other processes must not kill clients for a command that will be refused.
+    // A wrapped CLIENT KILL (as in KVORUM.ONCE) will be refused, so do not send it to other processes.
     if matches!(call.spec.keys, Keys::Wrapped { .. }) {
         needs.rows.clear();
     }

@@ -123,7 +123,7 @@ impl Fanout {
             || client.has_ended
             || client.connection.is_closing();
         if count < copies.wanted && !is_over {
-            // A healthy replica is less than a round trip behind, so the second query needs no backoff.
+            // Poll again without backoff the first time: a healthy replica lags by less than a round trip.
             let is_first = call.args.get(3) == b"0" && outcome.is_definite();
             let waits = request.waits.max((!is_first).into());
             query(cx, &call, request.slot, place, waits);

@@ -31,11 +31,11 @@ use crate::router::table::{Owner, SubRequest};
 /// The result that the parts of a split request are gathered for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Goal {
-    /// A reply whose parts may come from different moments.
+    /// A reply that is merged from per-slot requests, which need not run atomically.
     Reply,
-    /// A reply that shows all keys at one moment, which their versions confirm.
+    /// A reply that is an atomic snapshot: the keys' versions are read before and after, and must match.
     Moment { tries: u8 },
-    /// The versions of watched keys.
+    /// The current versions of the keys of a WATCH.
     Watch,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Gather {
 /// The parts of a request: slot and arguments of each, and for each key the number of its part.
 type Parts = (Vec<(Slot, ArgsBuf)>, Vec<u32>);
 
-/// All split requests, and the bytes of the answers that they hold.
+/// The unfinished requests that were split by slot, and the bytes of their buffered per-slot replies.
 #[derive(Default, Debug)]
 pub(crate) struct Gathers {
     open: BTreeMap<(ConnId, u32), Gather>,
@@ -85,7 +85,7 @@ fn split(spec: &Spec, args: Args<'_>) -> Parts {
             parts.push((slot, args.iter().take(1).collect()));
             parts.len() - 1
         });
-        // The key, and its value where it has one.
+        // Copy the key into its slot's request, along with its value for a command such as MSET.
         for position in 1 + at * step..(1 + (at + 1) * step).min(args.len()) {
             parts[number].1.push(args.get(position));
         }

@@ -40,7 +40,8 @@ pub(super) struct Relays {
     last_number: i64,
 }
 
-/// Returns whether routers must run this command too; `None` if it is no command about all clients.
+/// For a command that spans all processes, such as CLIENT LIST: returns whether routers must run it as well
+/// as nodes. Returns `None` for any other command.
 pub(crate) fn needs_routers(spec: &Spec) -> Option<bool> {
     match spec.run {
         Run::Node(

@@ -56,15 +56,15 @@ enum Kind {
     Scan {
         cursor: u64,
     },
-    /// SCAN in a database that is sharded by key range: the arguments that precede the slot list, the keys
-    /// with their cursors, and the lowest next cursor of any shard.
+    /// SCAN in a database that is sharded by key range: the arguments to send each shard, the keys found so
+    /// far with the cursor of each, and the lowest next cursor that any shard has returned.
     Page {
         args: ArgsBuf,
         keys: Vec<(i64, Vec<u8>)>,
         next: Option<i64>,
     },
-    /// Copies new metadata (the catalog) to all shards, and then sends `reply`. If the change came from a
-    /// flush that dropped the search indexes, the flush runs instead of the reply.
+    /// Copies changed metadata (`catalog`) to all shards, and then sends the client `reply`. If the client
+    /// sent a flush, which has dropped the search indexes, the keys are flushed next instead.
     Install {
         catalog: Vec<u8>,
         reply: Vec<u8>,
@@ -76,12 +76,13 @@ pub(crate) struct Sweep {
     kind: Kind,
     spec: &'static Spec,
     args: ArgsBuf,
-    /// The slots that are not covered yet.
+    /// The slots for which no shard has answered yet.
     left: SlotSet,
     /// The number of keys counted or found, and (`found`) the found keys in RESP encoding.
     count: u64,
     found: Vec<u8>,
-    /// The sum of the replies' checksums, 0 if each key was covered once; and (`tries`) the number of starts.
+    /// The sum of the shards' checksums of their key range bounds, which is 0 unless a moving key was missed
+    /// or seen twice; and (`tries`) how often the request was started.
     seam: i64,
     tries: u32,
 }
@@ -153,7 +154,7 @@ impl Sweep {
         Some((first, argv))
     }
 
-    /// Adds a shard's reply: the runs of slots that it covered, and its result. `None` if it is malformed.
+    /// Merges one shard's reply into the result, and marks its slots as done. `None` if it is malformed.
     fn add(&mut self, reply: &[u8], chance: &mut Prng, has_time: bool) -> Option<()> {
         let Covered {
             slots,
@@ -353,8 +354,8 @@ impl Fanout {
                 sweep.left.remove(slot);
             }
         }
-        // Checksums that do not add up to zero reveal a missed or repeated key, but only if all shards were
-        // asked. A cluster client asks only some.
+        // If the shards' checksums of their key range bounds do not sum to zero, a moving key was missed or
+        // seen twice. That test needs all shards, and a cluster client's request reaches only some.
         let has_gap = sweep.left.is_empty() && sweep.seam != 0 && call.mode == PortMode::Redis;
         if has_gap && !cx.env.config.planted.has(bugs::SEAMS_IGNORED) {
             sweep.begin_anew();
@@ -363,7 +364,7 @@ impl Fanout {
                 return self.sweep_failed(cx, &call, &sweep, &outcome);
             }
         }
-        // Flushing one database among others may take many steps, so each step gets a new deadline.
+        // Renew the deadline after each shard's reply: flushing a single database may take many requests.
         if matches!(sweep.kind, Kind::Flush { .. } | Kind::Install { .. })
             || call.mode != PortMode::Redis
         {
@@ -397,7 +398,7 @@ impl Fanout {
                 );
                 cx.clients.reply_error(call.request_id, text);
             }
-            // This front end's table of ranges is outdated. Hold the request until the new one arrives.
+            // This front end's map of key ranges to shards is outdated. Retry once a new one has arrived.
             _ if matches!(reason, Some(Reason::Moved(..) | Reason::Ordered))
                 && !cx.env.has_passed(call.deadline_tick) =>
             {

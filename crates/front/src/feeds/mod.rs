@@ -33,7 +33,7 @@ use batch::{Author, Batch, Content, FeedPosition};
 #[derive(Default, Debug)]
 pub(crate) struct Feeds {
     followed: BTreeMap<GroupId, Feed>,
-    /// The slots for which a subscription request is in flight.
+    /// The slots whose shards have been asked for their feed of changed keys, and have not answered yet.
     requested: BTreeSet<Slot>,
     /// The ticks from which and until which this front end follows the change feeds.
     since_tick: u64,
@@ -83,8 +83,8 @@ impl Feeds {
             .writers
             .retain(|_, (_, until_tick)| now_tick < *until_tick);
         let before = self.followed.len();
-        // Unlike request deadlines, this one is not postponed for a busy shard: a follower or another shard
-        // may serve changed keys meanwhile.
+        // Expire the feeds that were not renewed in time. Unlike a request deadline, this is not postponed
+        // for a busy shard: clients could meanwhile read new values from a follower or another shard.
         self.followed
             .retain(|_, feed| now_tick < feed.renewed_tick + FEED_SILENCE_TICKS);
         if self.followed.len() < before

@@ -21,7 +21,7 @@ use crate::request::{Origin, ReplyTo};
 pub struct ChangedBy {
     /// The request's unique id, under which replicas store its reply, if it has one.
     pub id: Option<ReceiptId>,
-    /// The request's return address, if its sender waits at this node.
+    /// Where the reply to the write goes, if its sender is waiting at this node.
     pub to: Option<ReplyTo>,
     /// True if the request lists every key that it could change.
     pub names_its_keys: bool,
@@ -36,8 +36,8 @@ pub(crate) struct Sources {
 #[derive(Default, Debug)]
 struct Source {
     position: FeedPosition,
-    /// The term and slots for which the feed began. Slots are compared by pointer, so that a slot which left
-    /// and returned counts as a change.
+    /// The Raft term and the shard's slots when this feed of changed keys began; a change restarts the feed.
+    /// Slots are compared by pointer, so that a slot which left and returned counts as a change.
     basis: Option<(Term, Arc<SlotSet>)>,
     /// The subscribed front ends (`None` for this one), each with the tick at which its subscription expires.
     subscribers: BTreeMap<Option<ConnId>, u64>,
@@ -50,7 +50,8 @@ impl Sources {
         self.all.contains_key(&group)
     }
 
-    /// Begins or renews a subscription. Returns the feed's next position, encoded as an empty batch.
+    /// Subscribes a front end to a shard's changed keys, or renews that. Returns an encoded empty batch,
+    /// which carries the number of the next batch.
     pub(crate) fn subscribe(
         &mut self,
         env: &Env,

@@ -41,7 +41,7 @@ impl Front {
         let has_other_settings = differs(SETTING_ROW) || role(&before) != role(catalog);
         if has_other_users {
             self.acl.follow_catalog(&mut self.cx);
-            // The version is a timestamp, so it shows whether the users changed before this process started.
+            // The catalog's version is a timestamp, so it shows if the users predate this process's start.
             let up_ms = self.cx.env.now_tick * self.cx.env.config.tick_ms;
             self.follow_users(
                 before.version() == 0 && catalog.version() + up_ms < self.cx.env.wall.get(),
@@ -60,8 +60,8 @@ impl Front {
         }
     }
 
-    /// Gives each connection its user's new permissions, or closes it. `is_first` means that the users
-    /// changed before this process started, so it has admitted clients under outdated permissions.
+    /// Gives each connection its user's new permissions, or closes it. `is_first` means that these users
+    /// predate this process, which has only now received them and so may have admitted clients wrongly.
     fn follow_users(&mut self, is_first: bool) {
         for conn in self.cx.clients.select(|client| client.link_key.is_none()) {
             let client = &mut self.cx.clients[conn];

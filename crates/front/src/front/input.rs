@@ -117,7 +117,8 @@ impl Front {
         let (env, clients) = (&mut self.cx.env, &mut self.cx.clients);
         if bytes > VALUE_BYTES_MAX && !env.lacks_large_values {
             match clients.is_link(conn) {
-                // The sender's deadline for this request runs however slow the network is, so postpone it.
+                // Another front end is sending it. Report being busy, so that the request does not time out
+                // there while it crosses a slow network.
                 true => env.pause.note_busy(),
                 false => clients.request_permit(env, conn),
             }
@@ -234,8 +235,8 @@ impl Front {
         Ok(())
     }
 
-    /// Retries a client's waiting requests, and then runs its buffered input. Unless `all` is set, it retries
-    /// only the requests that were waiting for a reply.
+    /// Retries a client's held requests, and then runs its buffered input. Unless `all` is set, it retries
+    /// only those that waited for the client's earlier requests or for answers from other nodes.
     pub(super) fn resume(&mut self, conn: ConnId, all: bool, groups: &mut dyn Groups) {
         let is_due = |cause| all || matches!(cause, Cause::Earlier | Cause::Broadcast);
         while let Some(client) = self.cx.clients.touch(conn)
@@ -271,7 +272,7 @@ impl Front {
             ..Call::new(held.request_id, mode, held.spec, args, held.deadline_tick)
         };
         held.cause = match held.cause {
-            // CLIENT KILL has dropped the transaction that this request may belong to.
+            // The request may belong to a MULTI that CLIENT KILL has discarded, so it must not run alone.
             Cause::Broadcast if client.connection.is_closing() => {
                 let text = "ERR the connection is being closed";
                 self.cx.clients.reply_error(held.request_id, text);

@@ -86,7 +86,7 @@ pub struct Front {
     sentinel: Option<Sentinel>,
     /// A parsing buffer that is reused between socket reads.
     scratch: Scratch,
-    /// True if no further input of the client is known to follow the request that is being handled.
+    /// True if the request being handled is the last one that has been received from its client.
     is_last_input: bool,
     stopping: Option<u64>,
 }

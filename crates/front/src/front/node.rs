@@ -94,14 +94,14 @@ impl Front {
         &self.cx.clients.memory.of_links
     }
 
-    /// Returns true if unread replies fill the memory for large reads.
+    /// Returns true if replies that clients have not read yet use up the memory budget for large reads.
     #[must_use]
     #[inline]
     pub fn lacks_room_for_replies(&self) -> bool {
         self.cx.clients.room_for_large_reads() == 0
     }
 
-    /// Records the memory that the node's long reads use, and returns how much they may use.
+    /// Records that this node's long-running reads use `bytes` of memory, and returns their current limit.
     #[must_use]
     pub fn room_for_long_reads(&mut self, bytes: u64) -> u64 {
         let clients = &mut self.cx.clients;

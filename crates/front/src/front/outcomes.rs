@@ -145,7 +145,8 @@ impl Front {
         self.settle();
     }
 
-    /// Calls `hand_on` to deliver a reply. Meanwhile a long reply counts as used memory, and can be shared.
+    /// Calls `hand_on` to deliver a node's reply. During the call a long reply counts as used memory, and the
+    /// client's output buffer can reference it without a copy.
     pub(super) fn pass<R>(&mut self, reply: &Bytes, hand_on: impl FnOnce(&mut Self) -> R) -> R {
         if reply.len() <= SMALL_READ_BYTES {
             return hand_on(self);
@@ -178,7 +179,8 @@ impl Front {
             return self.settle();
         }
         if to.origin != Origin::Client && !spec.is_write() {
-            // Later reads of the same client may have run. Refuse, so that its own front end repeats them.
+            // Requeuing this forwarded read could put it after its client's later reads. Refuse it, so that
+            // the front end that sent it retries them in order.
             return self.refuse(to, UNREAD);
         }
         self.cx.clients.hold(Held {

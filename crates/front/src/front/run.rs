@@ -51,8 +51,8 @@ impl Front {
             return Err(Cause::Pause);
         }
         if self.pubsub.withholds_for(&self.cx, request_id.conn) {
-            // Until a SUBSCRIBE is confirmed, only further subscription commands may run. A client that saw
-            // another command's effect might publish before the subscription works.
+            // Until a SUBSCRIBE is confirmed, only further subscription commands may run. Otherwise another
+            // client could see a later command's effect, and publish before the subscription is active.
             Kind::of(spec.name.as_bytes()).ok_or(Cause::Earlier)?;
         } else if !(spec.is_of_shards() || spec.is_message() || may_overtake(spec))
             && (call.mode == PortMode::Redis || clients[request_id.conn].is_routed)
@@ -194,8 +194,8 @@ impl Front {
             }
         }
         let waiting = self.pipelines.all_bytes(&self.cx);
-        // Routing copies each request, so refuse large ones once those in flight take half the free memory. A
-        // lone request has already passed the size limits, and small ones must not be blocked by large ones.
+        // Refuse a large request once the requests in flight take half the free memory, since routing copies
+        // each. Small requests are exempt, and so is a lone one, which has passed the size limits.
         let room = self.cx.clients.half_of_headroom();
         let bytes = args.payload_bytes();
         if waiting + bytes > REQUEST_BYTES_MAX || waiting > room && bytes >= SHARED_BYTES_MIN {
@@ -373,7 +373,7 @@ fn may_overtake(spec: &Spec) -> bool {
 
 /// Validates a non-cluster client's keyless request, and refuses internal commands on slots or snapshots.
 fn check_keyless(spec: &'static Spec, args: Args<'_>) -> Result<(), Vec<u8>> {
-    // A node of the first release does not check all of a transaction.
+    // Validate the request here, since a node of kvorum's first release checks transactions only partly.
     Operation::parse(spec, args)?;
     let names_slots = kvorum_kv::swept_slots(spec, args).is_some()
         || kvorum_kv::is_of_manager(spec)

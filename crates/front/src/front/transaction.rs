@@ -113,7 +113,7 @@ impl Front {
         Ok(())
     }
 
-    /// Runs the queued commands that need no shard, and returns their replies. The others get an empty one.
+    /// Runs the commands of a MULTI that need no shard. Returns a reply per command, empty if it needs one.
     fn answer_queued(
         &mut self,
         call: &Call<'_>,

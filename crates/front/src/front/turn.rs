@@ -39,7 +39,7 @@ impl Front {
             Event::Ended { conn } => {
                 if let Some(client) = self.cx.clients.touch(conn) {
                     client.has_ended = true;
-                    // Most often the client has gone, and an element that is popped for it would be lost.
+                    // A half-closed client has usually gone. End its wait, or a popped element is lost.
                     self.blocking.end_wait(&mut self.cx, conn, End::TimeOver);
                 }
             }
@@ -234,7 +234,7 @@ impl Front {
         if let Some(stall) = links::tick_pause(&mut self.cx) {
             self.pubsub.announce_pause(stall);
         }
-        // Recount, since a broken link has dropped its unfinished reply.
+        // Recompute the memory of partly received replies, since a link that broke has dropped its own.
         self.cx.clients.memory.passing_bytes = self.cx.router.remote.arriving_bytes();
         self.cx.clients.tick();
         self.cx.clients.pass_permits_on(&self.cx.env);
@@ -321,7 +321,7 @@ impl Front {
         self.pubsub.confirm_all(&mut self.cx);
         self.pipelines.give_up_speculations(&mut self.cx);
         self.cx.clients.give_up_held();
-        // Two passes, since ending one sub-request may start the next phase of a split read.
+        // Do it twice, since failing one sub-request of a multi-slot read may send that read's next ones.
         for _ in 0..2 {
             self.cx.router.give_up_all(&mut self.cx.env);
             self.settle();

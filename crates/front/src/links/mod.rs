@@ -85,7 +85,7 @@ pub(crate) fn set_large_values(cx: &mut Context, are_taken: bool) {
     }
 }
 
-/// Records the cluster's feature level, and notifies routers of a change.
+/// Records which features all nodes support (the feature level), and notifies routers of a change.
 pub(crate) fn set_level(cx: &mut Context, level: u32) {
     if std::mem::replace(&mut cx.env.level, level) != level {
         push_to_routers(cx, push_level);

@@ -37,8 +37,8 @@ impl Epochs {
         cx.router.remote.slot_of_first_group().filter(|_| is_on)
     }
 
-    /// Stops joining other front ends' batches for a while, after repeated refusals. The pause doubles if
-    /// this front end is the likely cause.
+    /// Keeps this front end's commands out of the joint batches of all front ends for a while, after repeated
+    /// refusals. The pause doubles if its commands also failed when sent separately.
     pub(super) fn pause(&mut self, env: &Env) {
         if env.now_tick >= self.paused_until_tick {
             self.pause_ticks = match std::mem::take(&mut self.has_failed_alone) {
@@ -49,14 +49,14 @@ impl Epochs {
         }
     }
 
-    /// Records that a batch was refused even without other front ends' commands, so its own are the cause.
+    /// Records that a batch was refused while sent apart from other front ends', so this one is at fault.
     pub(super) fn note_own_failure(&mut self, env: &Env) {
         self.has_failed_alone |= env.now_tick < self.paused_until_tick;
     }
 }
 
-/// Splits commands by shard into a request for the coordinating shard, that of the slot `home`. Also returns
-/// how each command was split.
+/// Splits commands by shard, and packs the parts into one request for the shard of the slot `home`, which
+/// coordinates them. Also returns how each command was split, for merging the replies.
 pub(super) fn request_of<'a>(
     members: impl Iterator<Item = &'a Member>,
     home: Slot,
@@ -71,8 +71,8 @@ pub(super) fn request_of<'a>(
             }
             epoch::put_fragment(&mut parts[at], fragment, member.spec, args);
         });
-        // The coordinating shard parses no keys, so list the slots that each command uses together. It counts
-        // them, so that such slots can be moved into one shard.
+        // List the slots of each multi-key command, since the coordinating shard parses no keys. It counts
+        // which slots are used together, so that they can be moved into one shard.
         let spots = split.spots(split.len() - 1..split.len());
         if (2..=SHARED_KEYS_MAX).contains(&spots.len()) {
             put_varint(&mut meetings, 2 * spots.len() as u64);

@@ -18,18 +18,18 @@ use crate::limits::{
 
 #[derive(Default, Debug)]
 pub(super) struct Contention {
-    /// The checksums of recently used keys, with their clients. It covers several batches, since slow batches
-    /// are too small to show contention.
+    /// The CRC of each recently used key, with the client that used it. The list spans several batches, since
+    /// a single batch may be too small to show that clients contend for keys.
     recent: Vec<(u32, QueueId)>,
     until_tick: u64,
-    /// The last key seen in the shard where all front ends run contended batches. It serves to address that
-    /// shard, even for a batch that has no key there.
+    /// A key of the shard that coordinates all front ends' contended batches. A batch is routed by key, so
+    /// this one lets it reach that shard even if it has no key there itself.
     home: Option<Vec<u8>>,
 }
 
 impl Contention {
-    /// Records the keys of a multi-client batch. While clients contend for many of them, returns a key in the
-    /// one shard where all front ends run such batches.
+    /// Records the keys of a multi-client batch. If clients contend for keys, returns a key of the one shard
+    /// that coordinates all front ends' contended batches, so that the batch can be routed there.
     pub(super) fn common_home<'a>(
         &mut self,
         mut keys: impl Iterator<Item = (&'a [u8], QueueId)> + Clone,
@@ -58,8 +58,8 @@ impl Contention {
     }
 }
 
-/// Picks the key whose shard coordinates a multi-shard batch: one of the most used slot, which then needs no
-/// lock. If no slot stands out, it prefers one whose primary is here, which saves a network hop.
+/// Returns the key whose shard should coordinate a multi-shard batch: a key of the most used slot, which then
+/// needs no lock. If no slot stands out, it prefers a key whose primary is on this node.
 pub(super) fn own_home<'a>(
     members: impl Iterator<Item = &'a Member>,
     cx: &Context,

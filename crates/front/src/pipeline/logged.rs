@@ -66,7 +66,8 @@ pub(super) struct Bursts {
     last_number: u64,
     /// The clients that wait for the next multi-client batch, by kind of batch.
     waiting: BTreeMap<Route, Vec<QueueId>>,
-    /// For each kind of batch: the one in flight that new clients wait for, and the tick when they stop.
+    /// For each kind of batch: the number of the batch in flight that the next one waits for, and the tick at
+    /// which that wait times out.
     ahead: BTreeMap<Route, (u64, u64)>,
     pacer: Pacer<FAR_BURST_US>,
     windows: BTreeMap<Route, Window>,
@@ -76,7 +77,8 @@ pub(super) struct Bursts {
     contention: Contention,
     /// Until this tick, scripts of different clients are not batched together, since one may run too long.
     scripts_alone_until_tick: u64,
-    /// The queues that [wait for a primary](Sharing::Later) until the next tick, and when such waiting ends.
+    /// The queues whose commands need a shard that has no primary, to be retried at the next tick; and the
+    /// tick after which commands are no longer postponed for that reason.
     postponed: Vec<QueueId>,
     postpones_until_tick: u64,
 }
@@ -97,15 +99,15 @@ impl Bursts {
 
     pub(super) fn outlook(&self, env: &Env) -> Outlook {
         Outlook {
-            // In an older version, one shard without free space would fail all clients' scripts in the batch.
+            // Before this feature level, one full shard would fail the scripts of all clients in a batch.
             shares_scripts: env.now_tick >= self.scripts_alone_until_tick
                 && Rule::Epochs.holds_at(env.level),
             was_all_led: env.now_tick < self.postpones_until_tick,
         }
     }
 
-    /// Makes further clients wait for the batches of this kind that were just sent. With `is_epoch` several
-    /// may be in flight, since the shard that receives them merges batches itself.
+    /// Makes the next batch of this kind wait for the one just sent. A joint batch of all front ends
+    /// (`is_epoch`) waits only if several are in flight, since the coordinating shard merges them itself.
     fn wait_behind_last(&mut self, route: Route, is_epoch: bool, env: &Env) {
         let mut in_epochs = (self.sent.iter().rev()).filter(|(_, sent)| sent.split.is_some());
         let ahead = match is_epoch {
@@ -270,7 +272,7 @@ impl Pipelines {
             ..first.members[0].call()
         };
         let mut sub_request = SubRequest::new(&call, args, slot, Owner::Burst(number));
-        // Set the protocol here, since the first client may have disconnected.
+        // Take the RESP version from the queue, since the batch's first client may have disconnected.
         sub_request.version = first.version;
         cx.send_request(sub_request);
         self.bursts.last_number = number;
@@ -355,11 +357,12 @@ impl Pipelines {
         }
     }
 
-    /// Lets a queue continue after its batch has run. With `cut`, only that many of its commands ran.
+    /// Lets a client's queue send more after its batch has run. `cut` is how many commands ran, if not all.
     fn go_on(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
         self.queues[id].conflicts = 0;
         match cut {
-            // Other clients used up the batch's limits, and could every time, so send the next command alone.
+            // None of this client's commands ran, since other clients used up the batch's limits. Send its
+            // next command alone, so that it cannot starve.
             Some(0) => self.queues[id].window = 0,
             _ => self.note_progress(cx, id, cut),
         }

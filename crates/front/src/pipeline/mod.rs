@@ -217,7 +217,7 @@ impl Pipelines {
         }
     }
 
-    /// Renews a queue's deadline after an answer; with `cut`, only that many commands ran. A closed client
+    /// Renews a queue's deadline after an answer. `cut` is how many commands ran, if not all. A closed client
     /// gets no extra time: it may have reconnected, and its old writes must not run long after its new ones.
     fn note_progress(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
         let until_tick = cx.clients.get(id.0).map(|_| cx.env.deadline_tick());

@@ -18,18 +18,18 @@ pub(super) enum Plan {
     Alone(Shard),
     /// Send this many commands, which only read. The flag says whether other clients' reads may join them.
     Reads(usize, bool),
-    /// Send this many commands through a Raft log, and let this kind of other clients' commands join them.
+    /// Send this many commands as one batch through a Raft log. With `Some`, other clients may share it.
     Logged(usize, Option<Sharing>),
 }
 
 /// The kinds of multi-shard batches (bursts) that several clients can share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Sharing {
-    /// Commands such as SET or MSET, of which each shard can run its part. All front ends batch them jointly.
+    /// Commands such as SET or MSET that split by shard. All front ends send them to one coordinating shard.
     Epoch,
-    /// Other commands, including transactions.
+    /// Commands and transactions that fit no other kind. Only the clients of one front end share the batch.
     Commands,
-    /// Scripts that use only a few declared keys, and small transactions. Their values may cross shards.
+    /// Scripts with only a few keys, all declared, and small transactions. Their values may cross shards.
     Scripts,
     /// Commands that need a slot which no shard serves just now. They are planned again at the next tick.
     Later,
@@ -47,10 +47,10 @@ pub(super) struct Outlook {
 /// A summary of the first commands of a queue, as a candidate for one batch.
 #[derive(Clone, Copy, Default)]
 struct Prefix {
-    /// The number of commands, including any PUBLISH between them.
+    /// The number of queued commands that the batch spans, including each PUBLISH that it skips.
     len: usize,
-    /// The number of runs of consecutive commands for one shard. A command over shards counts as several, and
-    /// counting stops beyond [`STRETCHES_MAX`].
+    /// The number of groups of consecutive commands that go to the same shard. A multi-shard command counts
+    /// as several groups, and counting stops beyond [`STRETCHES_MAX`].
     stretches: usize,
     needs_log: bool,
     finds_keys: bool,
@@ -73,8 +73,8 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Ou
         return alone();
     }
     let (stretch, all) = prefixes(queue, cx, groups);
-    // Retry a conflicting read outside the Raft log first: it may only have been checked for changes since
-    // too old a log index.
+    // A multi-shard read that conflicted with a write is retried a few times before it uses the Raft log: the
+    // write may in fact have preceded the read.
     let may_read = |prefix: Prefix| {
         !prefix.needs_log && (prefix.stretches == 1 || queue.conflicts <= READ_TRIES_MAX)
     };
@@ -104,8 +104,8 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
     let members = || (queue.members.range(..prefix.len)).filter(|member| member.role.is_some());
     let keys = || members().flat_map(Member::keys);
     let (remote, ranges) = (&cx.router.remote, &cx.env.ranges);
-    // Do not make other clients wait for a shard that they do not need. But postpone briefly: if all clients
-    // of a hot key went alone while its slot moves, they would need seconds to get past each other.
+    // If a key's shard has no primary, do not share a batch: other clients would wait for it too. But first
+    // wait briefly for one, since unbatched clients of a hot key would block each other for seconds.
     let is_led = |name| remote.group_of(ranges.slot_of(name)).is_some();
     if !remote.are_all_slots_led() && !keys().all(is_led) {
         let may_wait = outlook.was_all_led && !cx.env.has_passed(queue.deadline_tick());
@@ -132,7 +132,8 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
     }
 }
 
-/// Returns two candidates for a batch: the queue's first run of same-shard commands, and all that fits.
+/// Returns two candidates for the next batch: the queue's leading commands that go to one shard, and as many
+/// leading commands as fit into a batch.
 fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix) {
     let (mut stretch, mut all) = (Prefix::default(), Prefix::default());
     let (mut cost, mut last, mut passes_message, mut has_messages) = (0, None, false, false);
@@ -145,7 +146,8 @@ fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix
             continue;
         };
         cost += member.cost();
-        // PUBLISH, transactions and scripts emit messages at different moments, so a batch cannot mix them.
+        // End the batch before it would reorder pub/sub messages: PUBLISH, transactions and scripts each
+        // publish theirs at a different moment.
         let reorders = match role {
             Role::Finding => {
                 passes_message || has_messages || member.has_messages && all.finds_keys

@@ -17,7 +17,8 @@ pub(crate) struct Member {
     pub(super) request_id: RequestId,
     pub(crate) spec: &'static Spec,
     pub(crate) args: ArgsBuf,
-    /// How the command uses its keys; `None` if it cannot be batched. A batch skips over a PUBLISH.
+    /// How the command uses its keys; `None` if it cannot be batched. A PUBLISH has `None` too, but the
+    /// commands before and after it can still share a batch.
     pub(super) role: Option<Role>,
     pub(super) prospect: Prospect,
     /// The undeclared keys that this script used in a trial run outside the Raft log.
@@ -81,15 +82,15 @@ pub(super) struct Queue {
     pub(super) window: usize,
     /// The number of consecutive reads over shards that have conflicted with a write.
     pub(super) conflicts: u8,
-    /// How often in a row this queue's batch was refused as part of a joint batch of all front ends.
+    /// How often in a row this queue's commands were refused in a batch that several front ends shared.
     pub(super) refusals: u8,
-    /// True if the next reads go without those of other clients, so that they can wait for a lock.
+    /// True if the next reads are not batched with other clients' reads, so that they may wait for a lock.
     pub(super) reads_alone: bool,
-    /// True if any command so far might be tried as a read, outside the Raft log.
+    /// True if this queue has ever held a command that might run speculatively, without a Raft log entry.
     pub(super) has_candidates: bool,
-    /// The number of consecutive commands in this connection-wide queue that needed only per-key order.
+    /// How many commands in a row have joined this connection-wide queue although a per-key queue would do.
     guests: usize,
-    /// The extended deadline of all commands. Waiting behind commands that make progress does not count.
+    /// No queued command times out before this tick. It advances whenever earlier commands are answered.
     until_tick: u64,
     /// The number of consecutive timeouts, and (`stall`) the shard and the error of the last one.
     stalls: u32,
@@ -114,8 +115,8 @@ impl Queue {
         }
     }
 
-    /// Returns true if a connection-wide queue accepts the next command. It accepts some that could use a
-    /// per-key queue, since each switch between the kinds of queue waits for a commit.
+    /// Returns true if this connection-wide queue accepts the next command. It also accepts a few that could
+    /// use a per-key queue, since switching to those queues means waiting until this one is empty.
     pub(super) fn takes(&mut self, goes_by_key: bool, fits_burst: bool) -> bool {
         self.guests = if goes_by_key { self.guests + 1 } else { 0 };
         !goes_by_key || fits_burst && self.guests <= MAIN_QUEUE_GUESTS_MAX
@@ -130,7 +131,7 @@ impl Queue {
         self.until_tick = self.until_tick.max(until_tick);
     }
 
-    /// Returns how many commands at the front are in the batch in flight, or were skipped by it.
+    /// Returns how many leading commands of the queue the batch in flight spans, including each PUBLISH.
     pub(super) fn in_flight(&self) -> usize {
         match self.flight {
             Flight::Burst(count) => count,
@@ -148,7 +149,7 @@ impl Queue {
         self.members.split_off(self.in_flight())
     }
 
-    /// Records progress, and grows the batch size. If only `cut` commands ran, it grows from that number.
+    /// Records an answered batch, and raises the batch size limit. `cut` counts the commands run, if not all.
     pub(super) fn progress(&mut self, until_tick: Option<u64>, cut: Option<usize>) {
         (self.until_tick, self.stalls) = (until_tick.unwrap_or(self.until_tick), 0);
         (self.reads_alone, self.refusals) = (false, 0);
@@ -159,7 +160,8 @@ impl Queue {
         (self.stalls, self.stall) = (self.stalls + 1, Some((shard, reason)));
     }
 
-    /// After a timeout, returns the shard whose commands to refuse (`None` for all shards), and the error.
+    /// After a timeout, returns the error for the queued commands, and the shard whose commands get it. After
+    /// repeated timeouts the shard is `None`, and all commands get the error.
     pub(super) fn take_stall(&mut self) -> Option<(Option<Shard>, Reason)> {
         let (shard, reason) = self.stall.take()?;
         Some(((self.stalls == 1).then_some(shard), reason))

@@ -58,7 +58,7 @@ impl Queues {
         self.by_key.contains_key(&conn)
     }
 
-    /// Returns the queue for a connection's command on `slot`. A slot that has no queue yet gets `first`.
+    /// Returns the queue that a connection uses for `slot`. If it has none yet, assigns it the queue `first`.
     pub(super) fn assign(&mut self, conn: ConnId, slot: Slot, first: Scope) -> Scope {
         *self
             .by_key
@@ -145,7 +145,7 @@ impl Queues {
         }
     }
 
-    /// Returns the only queue that could have had this answered request in flight.
+    /// Returns the queue that may have sent this request, which has just been answered.
     #[inline]
     pub(super) fn answered(
         &mut self,

@@ -37,14 +37,14 @@ use crate::outcome::Outcome;
 use crate::request::{Call, RequestId};
 use crate::router::table::{Owner, Replica, SubRequest};
 
-/// The request to one shard, and its answer.
+/// One shard's share of a batch of reads: the request to that shard, and its answer.
 #[derive(Default, Debug)]
 struct Part {
-    /// The request to this shard; `None` once it was sent to read the values.
+    /// The reads for this shard; `None` once they have been sent.
     request: Option<Builder>,
-    /// The indexes of the clients (`readers`) that wait for this part.
+    /// The clients that wait for this shard's answer, as indexes into the batch's list of clients.
     readers: Vec<usize>,
-    /// During an upgrade, the versions of the keys from before the read.
+    /// The keys' versions before the read, to detect concurrent writes. Only used while old nodes remain.
     versions: Option<Vec<u8>>,
     /// The replies to the reads that have run; `None` if the shard has refused.
     replies: Option<ArgsBuf>,
@@ -69,7 +69,7 @@ struct Reading {
     readers: Vec<Reader>,
     awaited: usize,
     has_points: bool,
-    /// The bytes of its buffered replies, which count in [`Readings::bytes`].
+    /// The bytes of this batch's buffered replies, which are included in [`Readings::bytes`].
     bytes: usize,
 }
 
@@ -86,13 +86,13 @@ pub(super) struct Readings {
     bytes: usize,
 }
 
-/// Why the rest of a client's reads must be repeated.
+/// Why only some of a client's batched reads could be answered, so that the others must be sent again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Halt {
     Conflict,
-    /// A shard has not run the command at this position in the client's burst.
+    /// A shard's answer ended before the client's command with this index.
     Missing(usize),
-    /// A shard has refused the batch, or a key was locked or not served there.
+    /// A shard has refused the batch, or a key was locked or no longer belongs to that shard.
     Refused,
 }
 
@@ -136,7 +136,7 @@ impl Reading {
                 None,
             ),
             (None, Some((flags, point))) if self.has_points => (flags.to_vec(), Some(point)),
-            // An older node cannot check for changes since a log index, and has run none of the reads.
+            // A node too old to detect concurrent writes in this way has run none of the reads.
             (None, None) if self.has_points => return None,
             (None, _) => (answers.versions.to_vec(), None),
         };
@@ -366,7 +366,7 @@ impl Pipelines {
         let queue = &mut self.queues[id];
         let (conflicts, was_alone) = (queue.conflicts, queue.reads_alone);
         match halt {
-            // Other clients may have used up the reply's size limit, and could every time, so retry unshared.
+            // Other clients' reads may have filled the batch's reply. Retry alone, so as not to starve.
             Some(Halt::Refused | Halt::Missing(_)) if reading.readers.len() > 1 => {
                 queue.reads_alone = true;
             }

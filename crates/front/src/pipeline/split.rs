@@ -21,7 +21,7 @@ use crate::outcome::Outcome;
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) shard: Shard,
-    /// The slot of the part's first key.
+    /// The slot of the first key that goes to this shard.
     pub(super) slot: Slot,
     /// The number of commands or fragments of commands in the part.
     pub(super) len: u32,
@@ -32,7 +32,7 @@ pub(super) struct Part {
 pub(super) struct Spot {
     pub(super) slot: Slot,
     pub(super) part: u32,
-    /// The index of the key's command, or fragment of a command, within the part.
+    /// The index of the key's command among the commands (whole or split) that are sent to the key's shard.
     pub(super) fragment: u32,
     /// True if this is the placeholder for a command without keys.
     pub(super) is_keyless: bool,
@@ -41,7 +41,7 @@ pub(super) struct Spot {
 #[derive(Default, Debug)]
 pub(super) struct Split {
     pub(super) parts: Vec<Part>,
-    /// One position for each key of each command, and one for a command without keys.
+    /// The shard and command that each key of the batch went to. A command without keys has one entry too.
     spots: Vec<Spot>,
     /// For each command, the end of its entries in `spots`.
     ends: Vec<u32>,
@@ -74,8 +74,8 @@ impl Split {
         &self.spots[end_of(members.start)..end_of(members.end)]
     }
 
-    /// Adds a command that lies in one shard or splits by key. `put` gets each fragment with the index of its
-    /// shard's part; a new part has the next unused index.
+    /// Adds a command to the batch, split by shard if its keys span several. Calls `put` for each resulting
+    /// command, with the index of its shard in `parts`; a new shard gets the next unused index.
     pub(super) fn add(
         &mut self,
         member: &Member,
@@ -98,7 +98,7 @@ impl Split {
         let spots = &self.spots[start..];
         let step = match member.spec.keys {
             Keys::Range { step, .. } if !is_whole(spots) && merge_of(member.spec).is_some() => step,
-            // Send the command unsplit. If a slot has just moved, the shard notices the foreign key.
+            // Send the whole command to one shard, which checks for itself that it has all the keys.
             _ => {
                 let first = spots[0];
                 self.parts

@@ -12,7 +12,7 @@ use crate::backend::local::Groups;
 
 const VERSION_BYTES: usize = size_of::<u64>();
 
-/// Returns the keys' versions before a read, by shard; `None` unless each shard has a replica here.
+/// Returns the current versions of a batch's keys, by shard; `None` unless each shard has a replica here.
 pub(super) fn of_local_replicas<'a>(
     split: &Split,
     keys: impl Iterator<Item = &'a [u8]>,

@@ -16,9 +16,10 @@ pub(super) struct Window {
     cost_in_flight: usize,
     /// The size in bytes of the recently answered batches. It decays with each tick.
     cost_answered: usize,
-    /// The time of the last answer plus the request timeout. Waiting clients do not time out before it.
+    /// When a batch was last answered, plus the request timeout. No queued client times out before this tick.
     deadline_tick: u64,
-    /// True after `deadline_tick`: the shards are down, not busy, so all waiting commands are sent and fail.
+    /// True if no batch was answered for a whole request timeout. The shards then count as down rather than
+    /// busy, so throttling stops, and the queued commands are sent in order to fail.
     is_stalled: bool,
 }
 
@@ -36,7 +37,7 @@ impl Window {
         self.cost_in_flight < self.cost_answered.max(BURST_COST_MAX / 2) || self.is_stalled
     }
 
-    /// Returns the extended deadline for waiting clients, if any batch was answered lately.
+    /// Returns the later deadline that throttled clients get, if the shards have answered a batch recently.
     pub(super) fn renewed_deadline(&self) -> Option<u64> {
         (self.cost_answered > 0).then_some(self.deadline_tick)
     }
@@ -54,7 +55,7 @@ impl Window {
         }
     }
 
-    /// Decays the size of recently answered batches by one tick. Returns true if the window is still in use.
+    /// Decays the count of recently answered bytes. Returns true if any bytes are still counted or in flight.
     pub(super) fn tick(&mut self, has_passed: impl Fn(u64) -> bool) -> bool {
         self.cost_answered -= self.cost_answered.div_ceil(BURST_WINDOW_TICKS);
         self.is_stalled = has_passed(self.deadline_tick);

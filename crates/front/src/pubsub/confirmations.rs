@@ -20,7 +20,7 @@ use crate::request::RequestId;
 
 #[derive(Debug)]
 enum Reply {
-    /// The connection withholds the reply to the request of this number.
+    /// The confirmation is held back in the client's connection, as the reply with this sequence number.
     Withheld(u32),
     /// The encoded confirmations for a router, which gets them as pushes.
     Pushes(OutBuf),
@@ -77,8 +77,8 @@ impl Confirmations {
         });
     }
 
-    /// Sends the SUBSCRIBE confirmations up to the acknowledged batch `epoch`, and those that have waited so
-    /// long that no node still trusts the older subscriber counts.
+    /// Sends the SUBSCRIBE confirmations whose subscriptions all nodes have acknowledged (up to the batch
+    /// `epoch`), and those that have waited until every node's earlier subscriber counts have expired.
     pub(super) fn release(&mut self, cx: &mut Context, epoch: u64) {
         while let Some(first) = self.waiting.front()
             && (first.epoch <= epoch || cx.env.ms_since(first.since_tick) >= CONFIRMATION_MS_MAX)

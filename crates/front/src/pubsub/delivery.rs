@@ -40,7 +40,7 @@ impl Delivery {
     }
 }
 
-/// Routes the first messages to the nodes that need them, within a time budget. Returns how many.
+/// Assigns messages to the nodes that need them until a work budget is spent. Returns how many it handled.
 pub(super) fn route(
     env: &Env,
     subscriber_counts: &SubscriberCounts,
@@ -58,7 +58,7 @@ pub(super) fn route(
     let is_small =
         |message: &Message| message.channel.len() + message.text.len() < SHARED_MESSAGE_BYTES_MIN;
     for run in messages.chunk_by(|one, next| is_small(one) && is_small(next)) {
-        // For each node, the positions of its messages in the run.
+        // For each node, the indexes of the messages in `run` that it must get.
         let mut wanted: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
         for (at, message) in run
             .iter()

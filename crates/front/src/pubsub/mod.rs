@@ -108,7 +108,7 @@ pub(crate) struct PubSub {
     /// True if the last loop iteration ran out of time before it had routed all messages to other nodes.
     has_routing_left: bool,
     backlog: Backlog,
-    /// The work of all writes to subscribers, in the unit of [`MESSAGE_STEPS_PER_TURN`].
+    /// The total work of writing messages to subscribers, in the unit of [`MESSAGE_STEPS_PER_TURN`].
     delivery_steps: u64,
     /// The value of [`Self::steps`] when this event-loop iteration began.
     turn_start_steps: u64,
@@ -151,8 +151,8 @@ impl PubSub {
         }
     }
 
-    /// At a node: returns the receiver count for a PUBLISH. A cluster client gets only this node's count, as
-    /// in a Redis Cluster. So does a router before 0.3.0, which adds its own.
+    /// At a node: returns the number of receivers with which to answer a PUBLISH. A cluster client gets only
+    /// those at this node, as in a Redis Cluster. So does a router before 0.3.0, which adds its own.
     pub(crate) fn reached(&self, cx: &Context, call: &Call<'_>, args: Args<'_>) -> u64 {
         if call.mode == PortMode::Redis
             || cx
@@ -274,7 +274,7 @@ impl PubSub {
         }
     }
 
-    /// Delivers queued messages for one time budget, and starts the next loop iteration's budget.
+    /// Delivers queued pub/sub messages until a work budget is spent, then resets it for the next iteration.
     pub(crate) fn end_turn(&mut self, cx: &mut Context) {
         self.turn_start_steps = self.steps();
         while self.has_time()
@@ -296,7 +296,7 @@ impl PubSub {
         self.is_congested || !self.backlog.is_empty()
     }
 
-    /// Returns the total work spent on messages so far, in compared bytes of patterns.
+    /// Returns the total work spent on pub/sub messages so far. One unit is one byte of pattern matching.
     fn steps(&self) -> u64 {
         self.delivery_steps + self.listeners.steps() + self.subscriber_counts.steps()
     }
@@ -419,8 +419,8 @@ impl PubSub {
         }
     }
 
-    /// Applies a node's report of subscriber counts; a malformed one counts as lost. The acknowledgement
-    /// holds that node's random process id and the number of its batch of subscriptions, 8 bytes each.
+    /// Applies another node's report of its subscriber counts, and acknowledges it if asked, with that node's
+    /// process id and batch number (8 bytes each). A malformed report is ignored, as if it were lost.
     fn receive_report(&mut self, env: &Env, from: NodeId, report: &[u8], has_lease: bool) {
         if let Ok(Some((incarnation, epoch))) =
             self.subscriber_counts.receive(env, from, report, has_lease)

@@ -10,14 +10,14 @@ use super::listeners::{Kind, Message};
 use super::patterns::PatternIndex;
 use crate::settings::notifications::Notifications;
 
-/// The start of the channels of keyspace events. A pattern that starts otherwise gets only the events that
-/// `notify-keyspace-events` selects.
+/// The prefix of the channels of keyspace notifications. A subscription with this prefix gets all events; a
+/// broader pattern such as `*` gets only those that `notify-keyspace-events` selects.
 const KEY_EVENT_PREFIX: &[u8] = b"__key";
 
 #[derive(Default, Debug)]
 pub(super) struct Names<T> {
     by_kind: [BTreeMap<Vec<u8>, T>; 3],
-    /// An index of exactly the names of [`Kind::Pattern`].
+    /// A search index over the subscribed glob patterns, kept in step with `by_kind`.
     patterns: PatternIndex,
     pub(super) notifications: Notifications,
     steps: Cell<u64>,
@@ -63,7 +63,7 @@ impl<T: Default> Names<T> {
             || self.notifications.is_on() && self.patterns.may_match_prefix(KEY_EVENT_PREFIX)
     }
 
-    /// Returns the values that match a message: its channel's first, then each pattern's, with that pattern.
+    /// Returns the map's values for a message's channel, then for each matching pattern, with the pattern.
     pub(super) fn reached_by(
         &self,
         message: &Message,

@@ -11,13 +11,13 @@ use kvorum_kv::glob::{literals_of, matches_within};
 /// A set of glob patterns, stored as a radix tree. Each node of the tree has this type too.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(super) struct PatternIndex {
-    /// The bytes that lead here from the parent. Empty only at the root of a tree.
+    /// The pattern bytes on the edge from the parent node to this one. Empty only at the root of a tree.
     label: Vec<u8>,
     /// The child nodes, sorted by the first byte of their labels.
     children: Vec<Self>,
-    /// The tree of the literal runs that follow a wildcard at this node.
+    /// The subtree for the patterns that have a wildcard here, indexed by the literal bytes that follow it.
     after_wildcard: Option<Box<Self>>,
-    /// The patterns whose last run of literal bytes ends here.
+    /// The patterns whose last literal (non-wildcard) bytes end at this node of the tree.
     patterns: BTreeSet<Vec<u8>>,
 }
 
@@ -42,10 +42,10 @@ impl PatternIndex {
     /// Returns the patterns that match a channel, sorted. Adds the bytes that it has compared to `steps`.
     pub(super) fn matching(&self, channel: &[u8], steps: &mut u64) -> Vec<&[u8]> {
         let mut found = Vec::new();
-        // Each tree comes with the positions in the channel at which its literal runs may begin.
+        // A stack of subtrees to search, each with the offsets in `channel` at which it may start to match.
         let (mut first, mut trees) = (Some((self, 0..1)), Vec::new());
         while let Some((root, starts)) = first.take().or_else(|| trees.pop()) {
-            // Only the first occurrence of a run counts: it leaves the most room for the later runs.
+            // Visit each node only at its earliest match, which leaves the most channel bytes for the rest.
             let mut seen = BTreeSet::new();
             for start in starts {
                 let (mut next, mut end) = (Some(root), start);
@@ -100,7 +100,7 @@ impl PatternIndex {
             .binary_search_by_key(&byte, |child| child.label[0])
     }
 
-    /// Returns the node at the end of a run of literal bytes, and creates it if it is missing.
+    /// Returns the tree node that the literal pattern bytes `run` lead to, and creates it if it is missing.
     fn make_path(&mut self, mut run: &[u8]) -> &mut Self {
         let mut node = self;
         while let Some(byte) = run.first() {

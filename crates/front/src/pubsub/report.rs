@@ -29,9 +29,9 @@ pub(super) struct Header {
 /// The part of a report that lets its receiver skip the messages for which the sender has no subscriber.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Lease {
-    /// True if further reports must follow before the counts are complete.
+    /// True if the sender's subscriber counts continue in further reports.
     pub(super) is_unfinished: bool,
-    /// The batch of subscriptions (epoch) that the receiver should acknowledge, or 0.
+    /// The number of the sender's batch of new subscriptions that the receiver should acknowledge, or 0.
     pub(super) epoch: u64,
     /// The sender's monotonic clock, by which the receiver detects a delayed report.
     pub(super) sent_us: u64,
@@ -46,7 +46,6 @@ pub(super) fn put_count(out: &mut Vec<u8>, kind: Kind, name: &[u8], count: u64) 
     put_varint(out, count);
 }
 
-/// Encodes a report. `counts` is the output of [`put_count`].
 pub(super) fn encode(header: Header, counts: &[u8]) -> Vec<u8> {
     let mut out = [header.incarnation, header.number]
         .map(u64::to_le_bytes)

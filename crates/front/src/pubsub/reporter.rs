@@ -31,8 +31,8 @@ use crate::limits::SUBSCRIBER_COUNTS_MESSAGE_BYTES;
 struct Stream {
     number: u64,
     listing: Listing,
-    /// The last batch of subscriptions that the node has acknowledged; `None` if it gets no permission
-    /// (lease) to skip messages without a subscriber here.
+    /// The number of the last batch of this node's subscriptions that the peer has acknowledged. `None` if
+    /// the peer must send this node all messages, whether or not they have a subscriber here.
     acknowledged: Option<u64>,
 }
 
@@ -42,7 +42,7 @@ enum Listing {
     #[default]
     Done,
     Wanted,
-    /// The names up to this one are sent. Later changes of their counts go in ordinary reports.
+    /// The list has been sent up to this channel or pattern. Later changes to those go in ordinary reports.
     After(Name),
 }
 
@@ -51,11 +51,11 @@ pub(super) struct Reporter {
     streams: BTreeMap<NodeId, Stream>,
     /// The channels and patterns whose subscriber counts have changed since the last reports.
     changed: BTreeSet<Name>,
-    /// True if there was any subscriber at the last reports. If not, the changes are the full list.
+    /// True if this node had any subscriber when it last reported. If not, `changed` lists all subscriptions.
     had_listeners: bool,
-    /// The number of the last batch of subscriptions that was reported.
+    /// The number of the last batch of new subscriptions that this node has reported to the other nodes.
     epoch: u64,
-    /// True if a SUBSCRIBE confirmation waits for the next batch to be reported and acknowledged.
+    /// True if a SUBSCRIBE waits for the other nodes to acknowledge a batch of subscriptions not yet sent.
     is_epoch_open: bool,
     has_ticked: bool,
     is_heartbeat_due: bool,
@@ -67,7 +67,7 @@ impl Reporter {
         self.changed.extend(names);
     }
 
-    /// Returns the number of the next batch of subscriptions (epoch), which will report all changes so far.
+    /// Returns the number of the next batch in which this node will report its subscriptions to the others.
     pub(super) fn open_epoch(&mut self) -> u64 {
         self.is_epoch_open = true;
         self.epoch + 1
@@ -87,8 +87,8 @@ impl Reporter {
         }
     }
 
-    /// Returns the last batch of subscriptions acknowledged by all nodes that filter messages by this node's
-    /// subscriber counts; `None` if no node does.
+    /// Returns the number of the last batch of this node's subscriptions that all peers have acknowledged.
+    /// Only peers that skip messages without a subscriber here count; `None` if there is none.
     pub(super) fn acknowledged_epoch(&self) -> Option<u64> {
         let streams = self.streams.values();
         streams.filter_map(|stream| stream.acknowledged).min()
@@ -124,7 +124,7 @@ impl Reporter {
                 .then(|| stream.continue_list(listeners))
                 .flatten();
             let mut bodies: Vec<&[u8]> = listed.iter().chain(&changes).map(Vec::as_slice).collect();
-            // Send an empty heartbeat report. For older peers, silence already means no subscribers.
+            // Send an empty report as a heartbeat. An old peer needs none while there is no subscriber here.
             if bodies.is_empty() && is_heartbeat_due && (peer.is_current || had_listeners) {
                 bodies.push(&[]);
             }
@@ -140,7 +140,8 @@ impl Reporter {
         }
     }
 
-    /// Keeps one stream of subscriber reports for each peer. Only live, upgraded peers may filter by them.
+    /// Keeps the reporting state of each peer. Only a peer that is up and runs a new enough version is
+    /// allowed to skip the messages that have no subscriber here.
     fn follow_peers(&mut self, peers: &[Peer]) {
         if !self.streams.keys().eq(peers.iter().map(|peer| &peer.node)) {
             let stream = |peer: &Peer| {
@@ -152,8 +153,8 @@ impl Reporter {
             self.streams = peers.iter().map(stream).collect();
         }
         for (peer, stream) in peers.iter().zip(self.streams.values_mut()) {
-            // A peer that starts filtering need not acknowledge earlier subscriptions: it has either received
-            // them, or detected the gap.
+            // A peer that only now may skip messages need not acknowledge earlier subscriptions: it has
+            // either received their reports, or noticed a lost one and sends all messages.
             let acknowledged = stream.acknowledged.unwrap_or(self.epoch);
             stream.acknowledged = peer.is_current.then_some(acknowledged);
         }
@@ -179,8 +180,8 @@ impl Stream {
         Some(counts)
     }
 
-    /// Wraps each body in a numbered report. The last one asks the peer to acknowledge the batch of
-    /// subscriptions `epoch`, unless it already has.
+    /// Builds a numbered report for a peer from each chunk of subscriber counts in `bodies`. The last report
+    /// asks the peer to acknowledge the batch of subscriptions numbered `epoch`, unless it already has.
     fn number_reports(
         &mut self,
         env: &Env,

@@ -121,7 +121,7 @@ impl SubscriberCounts {
         Ok((epoch > 0).then_some((header.incarnation, epoch)))
     }
 
-    /// Stops filtering messages for a node whose link has broken: it no longer waits for this node's acks.
+    /// Resumes sending all messages to a node whose link has broken: its subscriber counts may go stale.
     pub(super) fn end_lease(&mut self, node: NodeId) {
         if let Some(source) = self.sources.get_mut(&node) {
             source.has_lease = false;
@@ -182,7 +182,7 @@ impl SubscriberCounts {
 }
 
 fn remove_counts(names: &mut Names<BTreeMap<NodeId, u64>>, node: NodeId, source: &mut Source) {
-    // Skip the scan: a node without subscribers resets its counts in every report.
+    // Skip the scan of all channels if the node has none. Such a node triggers this with every report.
     if std::mem::take(&mut source.name_count) == 0 {
         return;
     }

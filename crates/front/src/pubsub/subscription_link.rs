@@ -89,9 +89,9 @@ impl PubSub {
         is_confirmed
     }
 
-    /// Returns true if a router must hold a PUBLISH until a subscription is confirmed. Many applications
-    /// publish without reading that confirmation, and the message would overtake the report of the first
-    /// subscriber.
+    /// Returns true if a router must hold a PUBLISH until a pending SUBSCRIBE to its channel is confirmed.
+    /// Many applications publish without waiting for that confirmation, and the message could reach a node
+    /// that does not know of any subscriber here yet.
     pub(crate) fn would_overtake_subscription(&self, args: Args<'_>) -> bool {
         self.subscription_link.early.awaits(args) && self.listeners.reached(args) == 0
     }
@@ -141,7 +141,7 @@ impl PubSub {
         {
             let link = cx.router.remote.touch(SUBSCRIPTION_LINK);
             let left = counts.remove(&name).map_or(0, |count| count - 1);
-            // A node before 0.3.0 does not count subscriptions, so it would unsubscribe all clients.
+            // A node before 0.3.0 keeps one subscription per router, so unsubscribe only for the last client.
             if link.is_up() && (left == 0 || link.led.is_some()) {
                 link.say([name.0.word(false).as_bytes(), &name.1].into_iter());
             }

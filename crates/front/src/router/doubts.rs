@@ -64,10 +64,10 @@ impl Router {
         if request.class != Class::Write || request_id.is_some() {
             return None;
         }
-        // If the term is unknown, send term 0: the write then cannot run, and the refusal names the term.
+        // If the primary's term is unknown, name term 0. The primary then refuses, and reports its term.
         let has_id = led.is_some() && (to.is_some() || correction.is_none() && !env.is_upgrading);
         if has_id && matches!(request.owner, Owner::Wait(_)) {
-            // The client's timeout must not end an attempt that may have popped an element.
+            // Extend the deadline: a blocking pop that may have run must not be ended by its timeout.
             request.extended_deadline_tick = env.deadline_tick();
         }
         let conn = (!matches!(request.owner, Owner::Wait(_))).then_some(request.request_id.conn);
@@ -116,8 +116,8 @@ impl Router {
         self.table.recall(id);
     }
 
-    /// Abandons the attempts at primaries that have been replaced. They get until the next check to answer,
-    /// which a primary does after an orderly leadership transfer.
+    /// Abandons the attempts that were sent to a primary which has since been replaced. Each gets until the
+    /// next call to be answered, since an old primary still answers after an orderly leadership transfer.
     pub(super) fn follow_terms(&mut self, env: &Env) {
         if self.table.len() == 0 || env.config.planted.has(bugs::HIGHER_TERM_IGNORED) {
             return;

@@ -27,7 +27,7 @@ impl Router {
             self.wake_all();
             self.routes_changed = true;
         }
-        // Do this even if the map is unchanged: it may have been known before a node fell silent.
+        // Reroute even if the map is unchanged: a slot's old owner may have fallen silent only since it came.
         self.remote
             .indexes()
             .for_each(|index| self.recall_astray(env, index));
@@ -60,8 +60,8 @@ impl Router {
         self.link_down(env, id, reason);
     }
 
-    /// Reroutes a link's sub-requests for slots that its node does not own: the unsent ones, and if the node
-    /// is silent also the sent ones that change nothing.
+    /// Reroutes a link's sub-requests for slots that its node does not own. Unsent ones are always rerouted;
+    /// sent ones only if the node is silent and they cannot change data.
     fn recall_astray(&mut self, env: &Env, index: u32) {
         let link = &self.remote[index];
         let is_silent = link.is_silent(env.now_tick, LINK_DOUBT_TICKS);
@@ -100,7 +100,7 @@ impl Router {
                 if self.remote.is_optional(link) {
                     self.recall_astray(env, index);
                 }
-                // The node may be stopped, and another one may have become primary meanwhile.
+                // Refresh the slot map: the silent node may have stopped, and been replaced as primary.
                 self.remote.want_map();
             } else if link.is_silent(now_tick + 1, LINK_DOUBT_TICKS) && link.has_search() {
                 // A search may take minutes. The answer to a PING overtakes it, and shows the node is up.

@@ -40,8 +40,8 @@ pub(crate) struct Router {
     pub(crate) routes_changed: bool,
     /// A scratch buffer for the encoded unique id of the write that is being sent.
     id_bytes: Vec<u8>,
-    /// The tracking client of each recent write, by Raft group and write number, and the tick until which it
-    /// is kept. `None` for a blocking command, whose client must be sent invalidations for its own write too.
+    /// For each recent write of a tracking client, by Raft group and write number: that client, and the tick
+    /// when this entry expires. `None` for a blocking command, whose client gets its own invalidations too.
     pub(crate) writers: BTreeMap<(GroupId, u64), (Option<ConnId>, u64)>,
     pub(crate) remote: Remote,
     pub(crate) wait_queues: WaitQueues,
@@ -56,7 +56,7 @@ impl Router {
         }
     }
 
-    /// Adds a sub-request. One that has backed off before starts with another backoff, twice as long.
+    /// Adds a sub-request to be sent. If its `waits` is above 0, it first sits out an exponential backoff.
     pub(crate) fn push(&mut self, request: SubRequest, now_tick: u64) {
         self.remote.are_needed |= request.mode == PortMode::Redis;
         let has_waited = request.waits > 0;

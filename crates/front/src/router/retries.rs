@@ -73,7 +73,7 @@ impl Router {
                 } else {
                     env.counters.redirects += 1;
                     self.remote.map.redirected(*slot, node, env.now_tick);
-                    // Where one slot has gone, its neighbours have often gone too.
+                    // Refresh the whole slot map, since neighbouring slots have often moved too.
                     self.remote.want_map();
                 }
                 self.try_at_once(env, id, REDIRECTED);
@@ -116,12 +116,12 @@ impl Router {
         self.remote.want_map();
         let request = &mut self.table[id];
         if burst::is_any(request.spec) && !request.is_in_doubt || request.is_for_round() {
-            // Do not retry a whole batch: only its commands that need this shard should wait.
+            // Fail a batch instead of retrying it, so that its commands for healthy shards need not wait.
             return self.end(id, refusal);
         }
         request.refusal = Some(refusal.into());
         if let Owner::Manager(node) = &mut request.owner {
-            // That node may be gone, and any other can redirect to the metadata group's new primary.
+            // Forget the metadata group's last known primary: it may be gone, and any node can redirect.
             *node = None;
         }
         if env.has_passed(request.last_tick()) {

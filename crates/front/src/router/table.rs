@@ -21,13 +21,13 @@ pub(super) type Id = u32;
 /// How to recover a sub-request that was sent and whose answer is lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Class {
-    /// Send it again, since it is idempotent.
+    /// A read is sent again, since it is idempotent.
     Read,
-    /// Send it again, since its client session and sequence number let the shard detect a duplicate.
+    /// A write with a client session and sequence number is sent again, since the shard detects duplicates.
     Once,
-    /// Query its shard for the receipt, the stored reply. Without a receipt, report an unknown outcome.
+    /// For any other write, the shard is asked for its stored reply. Without one, the outcome is unknown.
     Write,
-    /// Treat it as lost, since a pub/sub message is delivered at most once.
+    /// A pub/sub message is not sent again, since it must be delivered at most once.
     Message,
 }
 
@@ -50,25 +50,25 @@ pub(crate) enum Owner {
         heard: u64,
     },
     Watch,
-    /// A request that was split by slot; the number is the index of this part.
+    /// A client's request that was split into one sub-request per slot. Holds this sub-request's index.
     Part(u32),
     Sweep,
     Search(u64),
     /// A subscription to the changes of a shard.
     Feed,
-    /// WAIT or WAITAOF.
+    /// A client's WAIT or WAITAOF, which asks each shard how many replicas have its writes.
     Copies,
-    /// A KVORUM.RANGE request.
+    /// A client's KVORUM.RANGE, which reads keys in key order, one shard after another.
     InOrder,
     /// A metadata change, and the node that was named as primary of the Raft group for metadata.
     Manager(Option<NodeAt>),
     /// A query to all nodes; this sub-request goes to the given node.
     Broadcast(NodeAt),
-    /// A run of the blocking command of the client with this number in the wait queues.
+    /// An attempt to run the blocking command (such as BLPOP) of the waiting client with this id.
     Wait(u64),
     /// A blocked client's entry in the wait queue of a key outside its first key's slot, by waiter number.
     Registration(u64),
-    /// A check whether a blocked client's keys in one shard have an element, by its wait queue number.
+    /// A check whether a blocked client's keys in one shard have an element. Holds its id in the wait queues.
     Probe(u64),
     /// The blocked clients whose commands are retried in the batch with this number.
     Tries(u64),
@@ -86,7 +86,7 @@ pub(crate) enum Owner {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
     Due,
-    /// Handed to a local Raft group or a node's connection (`is_handed`), or still queued for the latter.
+    /// Given to a local Raft group or written to a link if `is_handed`; otherwise still queued for the link.
     Sent {
         via: Via,
         is_handed: bool,
@@ -102,7 +102,7 @@ pub(crate) struct SubRequest {
     pub(crate) request_id: RequestId,
     pub(crate) mode: PortMode,
     pub(crate) slot: Slot,
-    /// The slot whose shard must run the request instead: see [`crate::Reason::RunAt`].
+    /// The slot whose shard must run the request, if a node has redirected it away from `slot`.
     pub(crate) home: Option<Slot>,
     /// If the database is sharded by key range: the slot of the key's range, as of the last attempt.
     pub(super) range: Option<Slot>,
@@ -129,9 +129,9 @@ pub(crate) struct SubRequest {
     pub(super) question: Option<Question>,
     /// The group and term that the current attempt went to, if known.
     pub(super) sent_to: Option<(GroupId, Term)>,
-    /// True if the group in `sent_to` had a higher term at the last check.
+    /// True if the last periodic check found that the primary named in `sent_to` has been replaced.
     pub(super) is_outdated: bool,
-    /// The group and term that a node has named for the next attempt: see [`crate::Reason::Misaddressed`].
+    /// The Raft group and term to name in the next attempt, after a node refused the last for naming others.
     pub(super) correction: Option<Box<Leadership>>,
     /// An extended deadline that applies while a write may have run and its outcome is awaited.
     pub(super) extended_deadline_tick: u64,
@@ -206,13 +206,14 @@ impl SubRequest {
         std::ptr::eq(self.spec, &raw const kvorum_kv::speculation::CONFIRM)
     }
 
-    /// Returns the query whether this write has run, to send in its place if an earlier attempt may have.
+    /// Returns the query that asks a shard whether this write has run. It is sent in place of the write if an
+    /// earlier attempt may have run; otherwise this returns `None`.
     #[inline]
     pub(crate) fn open_question(&self) -> Option<&Question> {
         self.question.as_ref().filter(|_| self.is_in_doubt)
     }
 
-    /// Returns true if the last attempt can change nothing: a read, or a write addressed to term 0.
+    /// Returns true if the last attempt cannot change data: a read, or a write with the invalid Raft term 0.
     pub(super) fn is_harmless(&self) -> bool {
         self.class == Class::Read
             || self
@@ -321,7 +322,7 @@ impl Table {
         }
     }
 
-    /// Returns the sub-request of a ticket, unless it has ended or that attempt was abandoned.
+    /// Returns the sub-request whose current attempt `ticket` identifies; `None` if it ended or was resent.
     pub(super) fn holder(&mut self, ticket: Ticket) -> Option<&mut SubRequest> {
         let request = self.entries[ticket.id as usize].as_mut();
         request.filter(|request| request.attempt == ticket.attempt && request.via().is_some())

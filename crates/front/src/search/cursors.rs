@@ -34,7 +34,7 @@ struct Open {
     /// The index definition, without its synonyms, since the cursors' memory limit would not count those.
     index: Arc<Definition>,
     end_tick: u64,
-    /// The search that opened it, which each batch repeats.
+    /// The arguments of the search that opened this cursor. It is run again to fetch each batch of rows.
     request: ArgsBuf,
     /// The number of FT.CURSOR READs so far. Rows that were fetched for an earlier one are ignored.
     reads: u64,
@@ -86,7 +86,7 @@ impl Cursors {
         Ok(())
     }
 
-    /// Gives a cursor its next batch, and answers the READ that waits for it.
+    /// Gives a search cursor its next batch of rows, and answers the FT.CURSOR READ that waits for them.
     pub(super) fn refill(
         &mut self,
         cx: &mut Context,

@@ -89,7 +89,8 @@ pub(crate) fn change(catalog: &Catalog, client: &Client, request: Request<'_>) -
     change.ended(done.map(|()| None))
 }
 
-/// Refuses a change that grows the catalog into the room that is kept for the cluster's own rows.
+/// Refuses a change of indexes or dictionaries that would grow the cluster's metadata into the space that is
+/// reserved for users, settings, backups and standbys.
 fn check_reserve(catalog: &Catalog, change: &Change) -> Done {
     let growth =
         (change.rows.iter()).map(|[_, before, after]| after.len().saturating_sub(before.len()));
@@ -127,7 +128,7 @@ struct Draft<'a> {
     catalog: &'a Catalog,
     client: &'a Client,
     request: Request<'a>,
-    /// The new value of each row that was read or written.
+    /// The new value of each metadata row that the command has read or written; empty for an absent row.
     rows: BTreeMap<&'a [u8], Vec<u8>>,
 }
 
@@ -135,7 +136,7 @@ impl<'a> Draft<'a> {
     fn run(&mut self) -> Done {
         let (spec, args) = self.request;
         let Run::Node(NodeCommand::Search(command)) = spec.run else {
-            // Include a dummy row: after a change without rows the flush would be answered, but never run.
+            // The command is a flush. Add a dummy row, since an empty change would get OK without flushing.
             self.read(b"");
             self.rows
                 .extend(rows::all(self.catalog).map(|(name, _)| (name, Vec::new())));
@@ -199,7 +200,7 @@ impl<'a> Draft<'a> {
 
     /// Removes the aliases of an index, and returns its name.
     fn drop_aliases(&mut self, given: &'a [u8], options: &[&[u8]]) -> Done<&'a [u8]> {
-        // Some clients send an empty argument in place of DD.
+        // Some client libraries send an empty argument to FT.DROPINDEX when they omit the option DD.
         if !matches!(options, [] | [b""]) {
             return Err("ERR FT.DROPINDEX takes only the option DD".into());
         }

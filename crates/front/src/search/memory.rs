@@ -21,7 +21,7 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// Notes the size of a running search. Returns whether it may go on.
+    /// Records the memory that a running search uses. Returns false if it must stop and wait for memory.
     #[must_use]
     pub(super) fn admits(&mut self, cx: &Context, number: u64, bytes: usize) -> bool {
         let held = self.large.get(&number).copied();

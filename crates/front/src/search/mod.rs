@@ -57,7 +57,7 @@ pub(crate) struct Searches {
     attempts: u64,
     /// The slots grouped by the shard that answered for them in a recent search.
     division: Vec<SlotSet>,
-    /// Attempts up to this number began before `division` was last reset, and must not overwrite it.
+    /// Searches numbered up to this began before the cache `division` was last reset, and must not refill it.
     divided_after: u64,
     /// A cache of parsed index definitions, by their encoded form.
     parsed: BTreeMap<Vec<u8>, Arc<Definition>>,
@@ -65,7 +65,7 @@ pub(crate) struct Searches {
     memory: Memory,
 }
 
-/// A client's command, through all its attempts.
+/// A client's search command, which is kept so that the search can be restarted.
 #[derive(Debug)]
 struct Order {
     request_id: RequestId,
@@ -88,8 +88,8 @@ struct Search {
     stage: Stage,
     /// The number of unanswered sub-requests.
     open: usize,
-    /// The slots that this phase's replies have covered. The checksum `seam` is not 0 if a key has moved to
-    /// another key range meanwhile.
+    /// The slots that the shards have answered for in this round of queries. `seam` sums their checksums of
+    /// key range bounds, and is not 0 if a key has moved between ranges meanwhile.
     covered: Vec<SlotSet>,
     seam: i64,
     /// The keys that FT.DROPINDEX has found at each shard.
@@ -98,7 +98,7 @@ struct Search {
 
 #[derive(Debug)]
 enum Stage {
-    /// The client gets this stored reply, unless a shard has newer index definitions.
+    /// The reply is ready, and is sent once a shard confirms that the index definitions here are current.
     Confirming(Vec<u8>),
     Searching(Box<Coordinator>, Arc<Definition>),
     /// FT.ADD or FT.DEL sends this write to the slot's owner, unless a shard has newer index definitions.
@@ -235,7 +235,7 @@ impl Searches {
             Is::Del if !index.covers(argv[0]) => Ok(confirming(|replies| replies.integer(0))),
             Is::Del => writing([b"DEL", argv[0]].iter().collect(), args),
             Is::Add => {
-                // As in Redis, the key need not have a prefix of the index.
+                // As in Redis, FT.ADD takes a key outside the index's prefixes, so check access to it.
                 if !index.covers(argv[0]) {
                     permit(&[argv[0].to_vec()])?;
                 }
@@ -262,14 +262,15 @@ impl Searches {
     fn definition(&mut self, row: &[u8]) -> Option<Arc<Definition>> {
         if !self.parsed.contains_key(row) {
             let definition = rows::definition_in(row)?;
-            // Each FT.SYNUPDATE would otherwise leave another copy of the synonyms.
+            // Evict the index's old definition, or each FT.SYNUPDATE would leak a copy of the synonyms.
             self.parsed.retain(|_, old| old.name() != definition.name());
             self.parsed.insert(row.to_vec(), definition.into());
         }
         self.parsed.get(row).cloned()
     }
 
-    /// Handles a shard's answer. Returns its index metadata if newer, with which the search must restart.
+    /// Handles a shard's answer to a search. If the shard has newer index definitions than this front end,
+    /// returns them, and the search must restart.
     pub(crate) fn answered(
         &mut self,
         cx: &mut Context,
@@ -294,7 +295,7 @@ impl Searches {
         let done = match taken {
             Ok(Some(catalog)) => return Some(catalog),
             Ok(None) if search.open > 0 => return None,
-            // A key has moved between two ranges, and may be missing or found twice.
+            // Restart: a key moved between key ranges during the search, and may be missing or found twice.
             Ok(None) if search.seam != 0 => {
                 self.restart(cx, number);
                 return None;
@@ -313,8 +314,8 @@ impl Searches {
 
     fn end_phase(&mut self, cx: &mut Context, mut search: Search) -> Done {
         let request_id = search.order.request_id;
-        // Stop if the client has timed out: a retry must still find the index, and its later writes must not
-        // be deleted.
+        // Stop a long FT.DROPINDEX DD if its client has disconnected. The client's retry must still find the
+        // index, and the documents that it writes afterwards must not be deleted.
         let has_left = (cx.clients.get(request_id.conn)).is_none_or(|client| client.has_ended);
         if search.order.is_long_drop && has_left {
             return Err(ABANDONED.into());
@@ -347,7 +348,7 @@ impl Searches {
                         .iter()
                         .for_each(|slots| search.query(cx, slots)),
                     Next::Done(_) if search.order.command == Is::DropIndex => search.delete(cx),
-                    // The shards have confirmed that the index is current, but not that the dictionaries are.
+                    // FT.SPELLCHECK also used the local dictionaries, so ask a shard if they are current.
                     Next::Done(answer) if search.order.command == Is::Spellcheck => {
                         search.stage = confirming(|replies| answer.reply(replies));
                         search.query(cx, &SlotSet::of_runs([(0, 0)]));
@@ -408,7 +409,8 @@ impl Searches {
     }
 }
 
-/// Runs a step of a coordinator. Any error ends its search, so a panic leaves nothing half done.
+/// Runs one step of planning or merging a search, and turns a panic into an error. That is safe, since any
+/// error discards the whole search.
 fn coordinate<T>(step: impl FnOnce() -> Result<T, kvorum_kv::search::Error>) -> Done<T> {
     contained(step)
         .ok_or(FAILED)?
@@ -429,7 +431,7 @@ fn explaining(text: &str, as_lines: bool) -> Stage {
     })
 }
 
-/// Returns the stage that sends `write` to the shard of the key in `args`, those of FT.ADD or FT.DEL.
+/// Returns the search stage that sends `write` to the shard of the key that FT.ADD or FT.DEL names.
 fn writing(write: ArgsBuf, args: Args<'_>) -> Done<Stage> {
     let named = named(spec_of(&write), write.as_args(), DATABASE)
         .map_err(|refusal| refusal.text().to_owned())?;
@@ -437,8 +439,8 @@ fn writing(write: ArgsBuf, args: Args<'_>) -> Done<Stage> {
     Ok(Stage::Writing(named.unwrap_or(write), slot))
 }
 
-/// Refuses a command or an option that the cluster's feature level lacks. Level 1 is exempt, since a new
-/// cluster may just not have raised it yet.
+/// Refuses a command or an option that not all nodes support yet (`is_known` is false). At feature level 1
+/// nothing is refused, since a new cluster starts there and may just not have raised its level yet.
 pub(crate) fn check_level(cx: &Context, is_known: bool) -> Done {
     match is_known || cx.env.level <= 1 {
         true => Ok(()),
@@ -460,7 +462,8 @@ impl Order {
 }
 
 impl Search {
-    /// Returns the bytes of merged rows; 0 for FT.DROPINDEX, which holds few keys and must not be restarted.
+    /// Returns the memory of the result rows collected from the shards. It is 0 for FT.DROPINDEX, which holds
+    /// few keys, and must never be restarted for lack of memory.
     fn memory_bytes(&self) -> usize {
         match &self.stage {
             Stage::Searching(coordinator, _) if self.order.command != Is::DropIndex => {
@@ -475,7 +478,7 @@ impl Search {
         cx.send_generated(&self.order.call(cx), args, slot, Owner::Search(self.number));
     }
 
-    /// Sends a command on some slots to the owner of the first, if there is any.
+    /// Appends `slots` to a command, and sends it to the owner of the first slot. Does nothing without slots.
     fn send_for(&mut self, cx: &mut Context, mut args: ArgsBuf, slots: &SlotSet) {
         if let Some(first) = slots.next_from(0) {
             slot_args(slots).for_each(|arg| args.push(&arg));
@@ -532,7 +535,7 @@ impl Search {
             }
             return Ok(None);
         };
-        // Any other request has only installed index metadata, so all its slots are searched again.
+        // Other requests only copied index definitions to a shard, so all their slots are searched again.
         if is_shard_search(request.spec) {
             let covered = Covered::read(reply).filter(|covered| !covered.slots.is_empty());
             let mut covered = covered.ok_or(MALFORMED)?;

@@ -38,7 +38,7 @@ pub struct SentinelConfig {
     pub sentinel: Endpoint,
 }
 
-/// Whether a node should get clients.
+/// A node's health, which decides whether the Sentinels may name it as master.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Health {
     Healthy,
@@ -93,14 +93,14 @@ impl Hello {
 pub(crate) struct Sentinel {
     name: String,
     own: Hello,
-    /// The last hello of each other node, with the time at which it came or the node was last seen down.
+    /// Each other node's last Sentinel announcement, and when it arrived or the node was last seen down.
     others: BTreeMap<NodeId, (Hello, u64)>,
     /// The other nodes that have sent a hello and are not down.
     up: Vec<NodeId>,
     master: Hello,
     seen: Observation,
     seen_at_ms: u64,
-    /// The last time at which no other node had been healthy for longer than this node.
+    /// The last time at which no other node had been healthy for longer, so this one was the best master.
     eldest_at_ms: u64,
     /// The last time at which this node was not cut off.
     connected_at_ms: u64,
@@ -184,7 +184,7 @@ impl Sentinel {
     }
 
     fn choose(&mut self, seen: Observation, now_ms: u64) {
-        // The other nodes have declared this process down if it was frozen for that long.
+        // If this process was frozen beyond the down timeout, the other nodes have declared it down.
         let was_frozen = now_ms.saturating_sub(self.seen_at_ms) > seen.down_after_ms;
         let since_ms = self
             .own
@@ -200,8 +200,8 @@ impl Sentinel {
             .retain(|node, _| self.seen.silent_ms.contains_key(node));
         for (node, (hello, heard_ms)) in &mut self.others {
             if self.seen.silent_ms[node] > self.seen.down_after_ms {
-                // A node that returns counts as alive before its hello arrives. Until then, assume that it
-                // votes for the current master.
+                // Once this silent node is heard again, it counts as up before its Sentinel's vote arrives.
+                // Until then, assume that it votes for the current master.
                 (hello.healthy_since_ms, hello.vote) = (None, Some(self.master.node));
                 *heard_ms = now_ms;
             } else if now_ms.saturating_sub(*heard_ms) > HELLO_KEEP_MS {
@@ -220,15 +220,15 @@ impl Sentinel {
         }
         let next = self.master_that_stays(now_ms).cloned().unwrap_or(eldest);
         self.own.vote = Some(next.node);
-        // A node starts with itself as master, and needs no majority to step down.
+        // No majority is needed to keep the master, or to replace this node, which names itself at start.
         let is_free = [next.node, self.own.node].contains(&self.master.node);
         if !self.is_cut_off() && (is_free || self.has_majority_against_master()) {
             self.master = next;
         }
     }
 
-    /// Returns the current master, if it is healthy and does not step down. A node that has just become
-    /// healthy steps down immediately.
+    /// Returns the current master, unless it is unhealthy or yields to a node that has been healthy for
+    /// longer. This node yields at once if it has only just become healthy.
     fn master_that_stays(&self, now_ms: u64) -> Option<&Hello> {
         if self.master.node != self.own.node {
             let (master, _) = self.others.get(&self.master.node)?;

@@ -64,7 +64,7 @@ pub enum Setting {
     MoveBandwidth,
     /// The letters of `notify-keyspace-events`, as bits.
     Notifications,
-    /// The order that a pipeline keeps: 0 for the whole connection, 1 only for each key.
+    /// `pipeline-order`: 0 runs all of a connection's commands in order, 1 only those on the same key.
     PipelineOrder,
     /// The most bytes of one argument of a request.
     ProtoMaxBulkLen,
@@ -193,8 +193,8 @@ impl Tuning {
         });
         let mut values: BTreeMap<_, _> = values.collect();
         if catalog.is_standby() {
-            // A standby cluster only copies its source's evictions. A memory limit of its own would stop the
-            // copying once the source is full.
+            // Turn off the memory limit and eviction in a standby cluster. It replays the evictions of its
+            // source cluster, and a limit of its own would stop the copying once the source is full.
             let unset = [
                 Setting::MaxMemory,
                 Setting::Policy,
@@ -271,7 +271,8 @@ fn parse_size(text: &[u8]) -> Option<i64> {
         .checked_mul(factor)
 }
 
-/// Returns true if CONFIG SET must delay its reply until all nodes have this setting, for later requests.
+/// Returns true if CONFIG SET must delay its reply until all nodes have this setting, because the client's
+/// next request may depend on it.
 pub(crate) fn must_spread([row, before, after]: &[Vec<u8>; 3]) -> bool {
     let is_row_of = |name: &str| row.strip_prefix(&[SETTING_ROW]) == Some(name.as_bytes());
     ["maxmemory", BULK_LEN, LOCAL_READS]

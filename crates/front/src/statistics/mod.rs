@@ -29,7 +29,7 @@ use pending::Pending;
 use reset::Baseline;
 use slow::SlowLog;
 
-/// The most runs of equal commands buffered in one loop iteration. Then they go into the histograms early.
+/// The most entries in the buffer of completed commands. A full buffer is flushed to the histograms early.
 const ROWS_MAX: usize = 4096;
 
 /// The most unknown error codes that are counted by name, as in Redis. Scripts can invent any code.
@@ -127,9 +127,9 @@ pub struct CommandStatus {
     pub done: u64,
     /// The number of calls that were refused or failed, and did not take effect.
     pub refused: u64,
-    /// The number of calls among `refused` that ran and returned an error of the command.
+    /// The number of calls that ran and returned an error, such as WRONGTYPE. They count in `refused` too.
     pub failed: u64,
-    /// The number of calls with too few or too many arguments. They also count as refusals of "other".
+    /// The number of calls with the wrong number of arguments. They also count as refused "other" commands.
     pub malformed: u64,
     pub unknown: u64,
     /// The latency histogram of the successful calls, in microseconds.

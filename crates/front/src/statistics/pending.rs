@@ -56,7 +56,8 @@ impl Pending {
         bytes[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
     }
 
-    /// Removes the oldest requests while they are finished, and calls `show` with arrival and arguments.
+    /// Removes the oldest requests up to the first unfinished one, and passes each one's arrival time and
+    /// arguments to `show`.
     pub(super) fn drain(
         &mut self,
         is_over: impl Fn(u32) -> bool,

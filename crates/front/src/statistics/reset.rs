@@ -30,7 +30,8 @@ pub(super) struct Baseline {
 }
 
 impl Statistics {
-    /// Saves the current counters as the baseline. `stats` is INFO "Stats" for cluster and other clients.
+    /// Saves the current counters, which INFO subtracts after CONFIG RESETSTAT. `stats` has the text of
+    /// INFO's section "Stats" for cluster clients and for non-cluster clients.
     pub(crate) fn reset(&mut self, stats: [String; 2]) {
         self.settle();
         self.baseline = Baseline {

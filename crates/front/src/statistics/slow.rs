@@ -21,7 +21,7 @@ pub(crate) const ENTRIES_MAX: usize = 128;
 /// The number of entries that SLOWLOG GET returns by default.
 const ENTRIES_GIVEN: i64 = 10;
 
-/// The names of the rows that carry a slow log's total number of entries ever, and its current length.
+/// The labels under which a process sends others its slow log's total of entries ever, and its length.
 const EVER_ROW: &[u8] = b"ever";
 const LEN_ROW: &[u8] = b"len";
 

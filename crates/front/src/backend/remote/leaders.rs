@@ -114,7 +114,8 @@ impl Remote {
         }
     }
 
-    /// Points the slot map at `node` for the groups that it leads, unless another node has a higher term.
+    /// Records `node` as the owner of the slots of each Raft group that it reports to lead, unless another
+    /// node leads that group in a higher term.
     pub(crate) fn follow_lead(&mut self, node: NodeAt, all: &[Led], now_tick: u64) {
         if self.nodes[usize::from(node.0)].is_alias {
             return;

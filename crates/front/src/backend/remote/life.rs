@@ -24,7 +24,7 @@ pub(crate) enum Received<'a> {
     },
     /// The blocked client with this number should retry its command.
     Ready(u64),
-    /// A blocked client's number, and the index of a key with an element for it. See [`wire::OFFER`].
+    /// The id of a blocked client, and the index of the key in its command that has an element for it.
     Offer(u64, usize),
     Catalog(&'a [u8]),
     Ranges(&'a [u8]),
@@ -80,7 +80,7 @@ impl Remote {
             .or(keys.key);
         let provable = key.zip(challenge);
         let proof = provable.map(|(key, challenge)| proof(&key, challenge));
-        // Only subscriptions get no request numbers, since they are answered by pushes.
+        // The pub/sub link needs no request numbers to match replies, since the node answers it by pushes.
         let is_numbered = proof.is_some() && index != SUBSCRIPTION_LINK;
         let mut args: Vec<&[u8]> = match &proof {
             Some(proof) if is_numbered => vec![b"KVORUM.LINK", b"NUMBERED", proof],
@@ -214,7 +214,8 @@ impl Remote {
 
     fn opened(&mut self, env: &mut Env, index: u32) -> Result<(), String> {
         match self[index].login_error.take() {
-            // Otherwise the router would admit its clients with a password that is not the cluster's.
+            // The node refused this router's password. Fail the link, or the router would go on accepting
+            // that wrong password from its own clients.
             Some(why) if env.is_router() && !self.is_password_outdated => {
                 return Err(self.refused(env, index, why));
             }
@@ -298,7 +299,7 @@ impl Remote {
         })
     }
 
-    /// At a router: enables each feature that any node reports, since the other nodes may lag.
+    /// At a router: enables each cluster feature as soon as one node reports it; others may learn it later.
     fn follow_rules(&self, env: &mut Env) {
         if env.is_router() {
             env.is_upgrading = !self.links.iter().any(|link| link.takes_bursts);

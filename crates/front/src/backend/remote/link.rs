@@ -21,12 +21,12 @@ use crate::receipt::Led;
 /// The class of link to a node that a request uses, so that slow replies do not delay quick ones.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Way {
-    /// Requests that are answered quickly: nearly all.
+    /// Requests that a node answers quickly, which is nearly all requests.
     #[default]
     Quick,
-    /// Reads of a key that take long: milliseconds.
+    /// Reads of a single key that take milliseconds.
     Long,
-    /// KEYS and searches: up to seconds.
+    /// KEYS and search commands, which can take seconds.
     Keys,
 }
 
@@ -82,14 +82,14 @@ pub(crate) struct Link {
     pub(crate) out: OutBuf,
     /// The total bytes of requests queued on this link since it connected.
     pub(super) put_bytes: u64,
-    /// The unanswered requests, each with the value of `put_bytes` after its last byte.
+    /// The unanswered requests, each with the offset in this link's output stream at which it ends.
     pub(super) sent: Numbered<(Awaited, u64)>,
     /// The requests that wait for the link to be up or to have capacity.
     pub(crate) backlog: VecDeque<Ticket>,
     pub(super) is_numbered: bool,
     pub(super) takes_bursts: bool,
     pub(super) takes_large_values: bool,
-    /// The cluster's feature level, as the connected node has reported it to this router.
+    /// The cluster's feature level (which features all nodes support), as this link's node has reported it.
     pub(super) level: u32,
     pub(super) distance: Distance,
     /// The groups that this link's node leads; `None` for a node before 0.3.0.
@@ -107,14 +107,15 @@ pub(crate) struct Link {
     pub(super) pushes_calls: Option<bool>,
     /// The free memory for replies that was last reported to the node.
     pub(super) reported_headroom: Option<usize>,
-    /// The node's note on whether the next answer is done, refused or unknown; `None` if it sends no notes.
+    /// The outcome (done, refused or unknown) that the node has announced for its next reply. `None` if the
+    /// node does not announce outcomes.
     pub(super) tag: Option<Tag>,
     pub(crate) reader: ReplyReader,
     /// The script texts that were already sent on this link.
     pub(super) texts: SentTexts,
     /// The tick of the node's last bytes, or of the first unanswered request if that is later.
     pub(crate) contact_tick: u64,
-    /// The number of consecutive failures. Below it: the last cause, and the earliest tick to reconnect.
+    /// The number of consecutive connection failures, their last cause, and the earliest tick to reconnect.
     pub(super) failures: u32,
     pub(super) reason: String,
     pub(super) dial_tick: u64,

@@ -23,7 +23,7 @@ pub(crate) struct Map {
     owners: Vec<Option<NodeAt>>,
     /// For each slot, the tick of the last redirect that named its owner; 0 if there was none.
     redirect_ticks: Vec<u64>,
-    /// The addresses of the replicas for each run of slots, from the last CLUSTER SLOTS.
+    /// The replica nodes of each contiguous slot range (first and last slot), from the last CLUSTER SLOTS.
     pub(super) replicas: BTreeMap<(u16, u16), Vec<NodeAt>>,
     pub(crate) changes: u64,
 }
@@ -66,7 +66,7 @@ impl Map {
         }
     }
 
-    /// Returns the first slot of the run that contains `slot`. One shard has all slots of a run.
+    /// Returns the first slot of the CLUSTER SLOTS range that contains `slot`. Each range lies in one shard.
     pub(crate) fn run_of(&self, slot: Slot) -> Option<u16> {
         let ((first, last), _) = self.replicas.range(..=(slot.get(), u16::MAX)).next_back()?;
         (slot.get() <= *last).then_some(*first)

@@ -136,7 +136,7 @@ impl Remote {
         self.want_map();
     }
 
-    /// Takes the list of all members, which a node has pushed to this router.
+    /// Adopts the addresses of all cluster members, which a node has pushed to this router.
     fn learn_members(&mut self, members: &[String], seeds: &[String]) {
         self.learn(None, &[members, seeds].concat());
         for node in &mut self.nodes {
@@ -290,7 +290,7 @@ impl Remote {
         now_tick: u64,
     ) -> Option<LinkId> {
         for at in 0..self.map.replicas(slot).len() {
-            // Connects now, so that later reads can use this replica.
+            // Start connecting to each replica now, so that later reads can use it.
             self.maybe_dial(index_of(self.map.replicas(slot)[at], kind), now_tick);
         }
         self.replica_turn = self.replica_turn.wrapping_add(1);

@@ -57,8 +57,9 @@ pub(crate) const OFFER: &[u8] = b"kvorum.offer";
 pub(crate) const CHANGED: &[u8] = b"kvorum.changed";
 /// A push with the groups that the node leads: see [`put_led`].
 pub(crate) const LEADS: &[u8] = b"kvorum.leads";
-/// The pushes to routers, in order: all nodes' addresses; a command such as CLIENT LIST; the metadata; the
-/// key ranges; a delay of deadlines; support for batches, and for large values; the feature level.
+/// The types of the pushes to routers, in this order: all nodes' addresses; a command such as CLIENT LIST to
+/// run; users, settings and indexes; the key ranges; a postponement of request deadlines; whether the cluster
+/// supports batches, and large values; the cluster's feature level.
 pub(crate) const MEMBERS: &[u8] = b"kvorum.members";
 pub(crate) const CLIENTS: &[u8] = b"kvorum.clients";
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
@@ -220,13 +221,14 @@ impl ReplyReader {
         if self.partial.is_empty() && !self.is_dropping {
             return Ok(None);
         }
-        // A push is never dropped: no request could get the error, and it fits the smallest `room`.
+        // Drop a reply that exceeds the free memory (`room`), but never a RESP push: pushes are small enough
+        // for any `room`, and no request could get the error in a push's place.
         self.is_dropping |=
             self.partial.len() + data.len() > room && !self.partial.starts_with(b">");
         if self.is_dropping {
             self.scanner.discard(&mut self.partial);
         }
-        // `room` may grow meanwhile, so ignore it here: a second allocation would copy the reply.
+        // Do not cap the buffer at `room`: that limit may rise later, and reallocating would copy the reply.
         reserve_within(&mut self.partial, data.len(), REPLY_BYTES_MAX);
         self.partial.extend_from_slice(data);
         let Some(len) = self.scanner.advance(&self.partial).or(Err(INVALID))? else {

@@ -30,7 +30,7 @@ pub(super) struct LongRuns {
     active: BTreeMap<u64, bool>,
     /// The long scripts that wait for a thread, or for replicas whose data another thread is using.
     waiting: VecDeque<u64>,
-    /// The runs that the node has yet to hand to other threads.
+    /// The long scripts that are ready to run, and that the node has yet to hand to other threads.
     jobs: Vec<LongSpeculation>,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct LongRuns {
 #[derive(Default, Debug)]
 pub(super) struct Views {
     before: BTreeMap<GroupId, Keyspace>,
-    /// Each replica's snapshot, whether the replica is primary, and the earliest expiry time of its keys.
+    /// After the ReadIndex round: each replica's snapshot, whether it is primary, and its next key expiry.
     after: BTreeMap<GroupId, (Keyspace, bool, Option<UnixMillis>)>,
     ranges: Arc<RangeTable>,
 }
@@ -50,7 +50,7 @@ pub struct LongSpeculation {
     requests: Requests,
     fetched: Fetched,
     views: Views,
-    /// The finished run, and whether the keys that it read stayed unchanged during the ReadIndex round.
+    /// The script's result, and true if no key that it read changed during the ReadIndex round before it ran.
     result: Option<(Run, bool)>,
 }
 

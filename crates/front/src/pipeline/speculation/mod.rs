@@ -99,7 +99,7 @@ struct Speculation {
 #[derive(Default, Debug)]
 struct Round {
     awaited: usize,
-    /// The finished run of the script whose reads these answers will confirm, if any.
+    /// The script's tentative result, which is sent if the awaited answers show that its keys are unchanged.
     run: Option<Run>,
     has_conflict: bool,
     /// The reads in each batch sent to other nodes, and (`fetched`) the replies so far.
@@ -110,7 +110,7 @@ struct Round {
     views: Option<Views>,
 }
 
-/// The result of running requests outside the Raft log: the first replies, or why the log is needed.
+/// The result of trying requests without the Raft log: the replies of those that ran, or why none could.
 type Ending = Result<Vec<Vec<u8>>, GivenUp>;
 
 #[derive(Default, Debug)]
@@ -256,7 +256,8 @@ impl Speculations {
                         continue;
                     }
                     one.request_round(cx, number, index, reads.slot);
-                    // Share this ReadIndex request only if its client is connected, or else it is dropped.
+                    // Let other scripts share this ReadIndex request, unless its client is gone, in which
+                    // case the request will be dropped.
                     if cx.clients.get(one.request_id.conn).is_some() {
                         self.shared.open(reads.group, waiter);
                     }
@@ -301,7 +302,7 @@ impl Speculations {
         let Some(one) = self.all.get_mut(&number) else {
             return;
         };
-        // An unavailable shard is not the script's fault, so the script may still skip the log next time.
+        // If a shard was merely unavailable, do not count that against running this script without the log.
         let is_passing = outcome.reason() == Some(&Reason::Unavailable);
         let fits = |reply: &&[u8]| cx.clients.may_gather(self.bytes + reply.len());
         let (reply, failure) = (
@@ -316,7 +317,8 @@ impl Speculations {
             );
         }
         if std::ptr::eq(spec, &raw const CONFIRM) {
-            // The ReadIndex round failed. The next run avoids a replica that lags or has lost its primary.
+            // A ReadIndex request comes here only if it failed. The script runs again, and avoids a replica
+            // that lags or has lost its primary.
             one.round.has_conflict = true;
         } else {
             let fetches = std::mem::take(&mut one.round.fetches[index as usize]);
@@ -330,7 +332,8 @@ impl Speculations {
         self.count_answer(cx, number);
     }
 
-    /// Counts an awaited ReadIndex or remote answer. After the last, replies or runs the request again.
+    /// Counts one of the answers (ReadIndex or remote read) that a script run outside the Raft log waits for.
+    /// After the last one, replies to the client or runs the script again.
     fn count_answer(&mut self, cx: &mut Context, number: u64) {
         let one = self.all.get_mut(&number).expect("a speculation that asked");
         one.round.awaited -= 1;
@@ -392,7 +395,8 @@ impl Speculation {
         groups.count_read(spec, args.as_args(), is_routed, run.units);
     }
 
-    /// Returns true if a run needs no confirmation: it read one shard, in a state no older than the requests.
+    /// Returns true if a speculative run needs no further ReadIndex round: it read only one shard, whose
+    /// replica has had such a round since the requests arrived.
     fn is_ordinary_read(&self, cx: &Context, run: &Run, groups: &dyn Groups) -> bool {
         let (reads, planted) = (&run.reads, cx.env.config.planted);
         let is_alone = reads.sources() == 1 || planted.has(bugs::CURRENT_SHARDS_UNCONFIRMED);
@@ -412,8 +416,8 @@ impl Speculation {
             })
     }
 
-    /// Sends other nodes all of a run's commands on their keys, including those fetched before, so that each
-    /// shard is read at one moment.
+    /// Sends the owning nodes all reads that a speculative script has made of remote keys. Reads that were
+    /// fetched earlier are repeated, so that all values from one shard are of the same moment.
     fn fetch(&mut self, cx: &mut Context, number: u64, run: &Run, groups: &dyn Groups) {
         if run.reads.remote.is_empty() {
             return;

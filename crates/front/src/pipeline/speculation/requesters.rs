@@ -34,7 +34,8 @@ use crate::pipeline::{Pipelines, shard_of};
 use crate::request::Call;
 use crate::statistics::Stamp;
 
-/// An empty script. Declaring keys on it makes a batch lock and fetch the next script's undeclared keys.
+/// A script that does nothing. It is put before a real script in a batch, and declares the keys that the real
+/// one uses without declaring them, so that the batch locks and fetches them in advance.
 const BORROWS: &str = "-- borrows the keys of the next script";
 
 #[derive(Debug)]
@@ -52,7 +53,7 @@ pub(crate) enum Prospect {
     None,
     /// A plain read, which may join the speculative run of other commands.
     Read,
-    /// A read that does not split by key, such as SINTER. It runs speculatively if its keys span shards.
+    /// A read that combines its keys, such as SINTER. If they span shards, it is tried without the Raft log.
     Combining,
     /// A write such as RPOP that changes nothing if its keys are missing. It is tried as a read, unless a
     /// local replica has one of those keys.
@@ -336,7 +337,8 @@ impl Pipelines {
     fn answer_flight(&mut self, cx: &mut Context, id: QueueId, replies: &[Vec<u8>]) {
         let count = self.queues[id].in_flight();
         let cut = Some(replies.len()).filter(|ran| *ran < count);
-        // A pop that found an element counts as a failed try, or a busy worker would waste one per pipeline.
+        // The batch stopped at a pop that had to write. Record that, so that busy workers' pops soon go
+        // straight to the Raft log instead of being tried as reads first.
         let busy = cut.and_then(|ran| self.queues[id].members[ran].give_up_poll());
         if let Some(poll) = busy {
             self.speculations.writers.note_strike(poll);
@@ -377,8 +379,8 @@ impl Pipelines {
 }
 
 impl Member {
-    /// Decides from the location of its keys whether to try this command outside the Raft log. A lone pop on
-    /// one shard is left to its primary, which can see directly whether there is an element.
+    /// Decides whether to try this command as a read, without the Raft log, given where its keys are. An
+    /// unpipelined single-shard pop is not tried: its primary can see directly whether there is an element.
     fn settle_prospect(&mut self, is_lone: bool, cx: &Context, groups: &dyn Groups) {
         let spans = |names: &mut dyn Iterator<Item = &[u8]>| {
             let mut shards = names.map(|name| shard_of(cx, name, groups));
@@ -421,7 +423,8 @@ impl Member {
         must_borrow
     }
 
-    /// Returns an empty script that declares this command's undeclared keys, so that all are locked at once.
+    /// Returns a no-op script that declares the keys which this script used without declaring them. Sent just
+    /// before it in a batch, it gets all those keys locked at once.
     pub(crate) fn borrowing(&self) -> Option<(&'static Spec, ArgsBuf)> {
         let names = self.learnt.as_ref()?.as_args();
         let args = names.behind(&["EVAL_RO", BORROWS, &names.len().to_string()]);

@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 
 use kvorum_base::GroupId;
 
-/// The number of a speculation, and the index of a replica among those that its run has read.
+/// Identifies one wait for a ReadIndex round: the number of a script that ran outside the Raft log, and the
+/// index of a replica among those that the script has read.
 pub(super) type Waiter = (u64, u32);
 
 #[derive(Default, Debug)]
 pub(super) struct SharedRounds {
-    /// The unsent ReadIndex requests: the group, the speculation that made it, and those that have joined.
+    /// The unsent ReadIndex requests: the Raft group, the script that asked, and the scripts that joined it.
     open: Vec<(GroupId, Waiter, Vec<Waiter>)>,
-    /// The speculations that share each sent request, keyed by the one that made it.
+    /// For each sent ReadIndex request, keyed by the script that made it: the other scripts that share it.
     closed: BTreeMap<Waiter, Vec<Waiter>>,
 }
 
@@ -42,7 +43,7 @@ impl SharedRounds {
         self.open.is_empty()
     }
 
-    /// Takes all speculations that waited for a finished ReadIndex request.
+    /// Removes and returns all scripts that waited for the finished ReadIndex request that `requester` made.
     pub(super) fn take(&mut self, requester: Waiter) -> impl Iterator<Item = Waiter> + use<> {
         std::iter::once(requester).chain(self.closed.remove(&requester).unwrap_or_default())
     }

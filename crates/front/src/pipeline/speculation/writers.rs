@@ -16,8 +16,8 @@ use crate::request::Call;
 /// After this many failed tries to run a script as a read (strikes), it goes straight to the Raft log.
 const STRIKES_TO_SKIP: u8 = 3;
 
-/// A hash that identifies a script or a function. For a pop, whose keys may never repeat, it covers the
-/// connection and the command; for other requests, the first key. A collision only costs time.
+/// A checksum under which similar requests are remembered as likely to write. It covers a script's text or
+/// name; for a pop, the connection and command name; otherwise the first key. A collision only costs time.
 pub(super) type Fingerprint = u32;
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -88,7 +88,7 @@ impl Writers {
 
     pub(super) fn note_strike(&mut self, script: Fingerprint) {
         if self.records.len() >= WRITERS_MAX && !self.records.contains_key(&script) {
-            // Fingerprints are random, so evicting the next one evicts a random record.
+            // Evict the record that follows this one in the map. The keys are checksums, so that is random.
             let next = self.records.range(script..).chain(&self.records).next();
             let forgotten = next.map_or(script, |(other, _)| *other);
             self.records.remove(&forgotten);
