@@ -27,7 +27,7 @@ pub(crate) struct Backlog {
     entries: VecDeque<Entry>,
     /// The index after which entries were requested from the caller, while that request is pending.
     requested_after: Option<Index>,
-    /// The term from the follower's last refusal of an AppendEntries. The next disk read request takes it.
+    /// The follower's term where it last refused an AppendEntries. The next disk read skips newer terms.
     follower_term: Option<Term>,
 }
 

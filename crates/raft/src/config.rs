@@ -100,7 +100,7 @@ pub struct Restored {
     pub base_membership: Arc<Membership>,
     /// The entries from `base_index + 1` on, without gaps. The caller must have made them durable.
     pub entries: Vec<Entry>,
-    /// An index known to be committed, or 0. Only a hint, which saves waiting for the leader's commit index.
+    /// An index known to be committed, or 0. Entries up to it can be applied before a leader is heard from.
     pub commit: Index,
 }
 

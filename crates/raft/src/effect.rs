@@ -51,7 +51,8 @@ pub enum Effect {
     /// `Raft::entries_refused`. At most one such request is pending for each follower.
     EntriesWanted {
         to: ReplicaId,
-        /// Read the entries after this index, or after the last earlier one whose term is at most `term_max`.
+        /// Read the entries after this index. If its term exceeds `term_max`, first go back to the last entry
+        /// whose term does not.
         after: Index,
         /// The term of the follower's own entry at `after`, if the follower has reported it.
         term_max: Option<Term>,
@@ -85,9 +86,9 @@ pub enum Persist {
     Reset {
         /// The last entry that the snapshot covers.
         index: Index,
-        /// The term of that entry.
+        /// The term of the last entry that the snapshot covers.
         term: Term,
-        /// The membership as of that index.
+        /// The membership as of the last entry that the snapshot covers.
         membership: Arc<Membership>,
     },
 }

@@ -303,7 +303,7 @@ impl Raft {
             Body::Vote { .. } => Body::VoteReply { granted: false },
             Body::Append { prev_index, .. } => Body::AppendReply {
                 prev_index: *prev_index,
-                // If the sender leads the current term by now, this lowers its `nextIndex` by one at most.
+                // Harmless if the sender has since won this term: its `nextIndex` drops by one at most.
                 outcome: AppendOutcome::Conflict {
                     index: *prev_index,
                     term: self.hard_state.term,
@@ -342,7 +342,7 @@ impl Raft {
     pub(crate) fn follow(&mut self, from: ReplicaId) -> bool {
         if self.leader == Some(from) && matches!(self.role, Role::Follower) {
             if self.leader_contact_at.is_none() {
-                // A reset of the leader's connection had shortened the election timeout.
+                // The leader is back, so undo the shorter election timeout set when its connection was reset.
                 self.reset_election_timer();
             }
             self.election_elapsed = 0;

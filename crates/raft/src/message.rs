@@ -154,7 +154,7 @@ pub enum AppendOutcome {
 pub struct SnapshotId {
     /// The index of the last entry that the snapshot covers.
     pub index: Index,
-    /// That entry's term.
+    /// The term of the last entry that the snapshot covers.
     pub term: Term,
     pub sender: ReplicaId,
     /// A number that the sender chooses and never reuses.

@@ -55,7 +55,6 @@ struct InFlight {
 /// Invariant: `bytes` is the sum over `in_flight`.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
-    /// The appends, in log order.
     in_flight: VecDeque<InFlight>,
     bytes: usize,
     /// The tick at which the leader last sent an empty append to check for lost appends.
@@ -79,7 +78,6 @@ impl Window {
         fits.then_some(most.min(room))
     }
 
-    /// Records an append that is sent at the tick `now`.
     pub(crate) fn sent(&mut self, last: Index, bytes: usize, now: u64) {
         self.bytes += bytes;
         self.in_flight.push_back(InFlight {
@@ -145,7 +143,6 @@ pub(crate) struct Progress {
     pub(crate) read: u64,
     /// The commit index that was last sent to the follower.
     pub(crate) commit_sent: Index,
-    /// The snapshot transfer to the follower, if any.
     pub(crate) sending: Option<Sending>,
     /// True if the follower lost its state machine, and needs a snapshot although its log is intact.
     pub(crate) state_lost: bool,

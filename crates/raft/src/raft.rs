@@ -383,7 +383,6 @@ impl Raft {
         self.hard_state
     }
 
-    /// Returns the leader of the current term, if known.
     #[must_use]
     pub fn leader(&self) -> Option<ReplicaId> {
         self.leader
@@ -429,7 +428,6 @@ impl Raft {
         self.log.persisted()
     }
 
-    /// Returns the entry at `index`, if it is in memory.
     #[must_use]
     pub fn entry(&self, index: Index) -> Option<&Entry> {
         self.log.entry(index)

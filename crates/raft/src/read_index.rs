@@ -48,8 +48,8 @@ pub(crate) struct Reads {
     rounds: VecDeque<Round>,
     /// True if a ReadIndex round has begun in the current tick.
     has_begun_in_tick: bool,
-    /// The followers that confirmed the last ReadIndex round first. Further rounds in the same tick send
-    /// heartbeats only to them.
+    /// The followers that were quickest to confirm the last ReadIndex round. Further rounds in the same tick
+    /// send heartbeats only to these followers.
     quick: Vec<ReplicaId>,
     /// The voters that were sent no heartbeat for the newest ReadIndex round.
     spared: Vec<ReplicaId>,

@@ -98,7 +98,6 @@ impl Raft {
         }
     }
 
-    /// Sends the follower as many of its missing entries as flow control allows.
     pub(crate) fn send_appends(&mut self, to: ReplicaId) {
         while self.send_one_append(to) {}
     }
@@ -159,7 +158,6 @@ impl Raft {
         true
     }
 
-    /// Sends entries that follow `prev_index`.
     fn send_append(&mut self, to: ReplicaId, prev_index: Index, entries: Vec<Entry>) {
         let commit = self.log.commit();
         let Role::Leader(leader) = &mut self.role else {

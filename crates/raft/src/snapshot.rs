@@ -140,7 +140,7 @@ impl Raft {
             return;
         }
         self.out.emit(Effect::SnapshotDone { to, snapshot });
-        // The log was compacted past the snapshot while it was being made, so request a newer one.
+        // If the snapshot is still wanted, this one predates the compacted log, so request a newer one.
         if let Some(Sending::Wanted) = self.sending_mut(to) {
             self.out.emit(Effect::SnapshotWanted { to });
         }
@@ -203,7 +203,8 @@ impl Raft {
     /// Call it again as long as the follower needs one: the snapshot may be too old for the follower's log,
     /// the caller may fail to take it, and a new leader does not know of the request.
     pub fn send_snapshot(&mut self, to: ReplicaId) {
-        // Before its first commit, a leader may have no state to send, and may need this follower's ack.
+        // Wait for the first commit of this term: until then the leader may have no state to send, and may
+        // need this follower's acknowledgement to commit.
         if !self.commit_is_of_own_term() {
             return;
         }
@@ -353,7 +354,7 @@ impl Raft {
             return;
         }
         if self.wants_state_at(id.index) && id.index < self.log.base_index() {
-            // The entries just after this snapshot are compacted here, so a later snapshot is needed.
+            // This replica has compacted the entries just after the snapshot, so it needs a later snapshot.
             self.decline_chunks(from, id);
             return;
         }
