@@ -15,7 +15,7 @@ pub const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
 /// The most bytes in the arguments of a search. The client's node and every shard parse them without a pause.
 pub const REQUEST_BYTES_MAX: usize = 1024 * 1024;
 
-/// The most work (about nanoseconds) for parsing a request's JSON paths. Even short regexes can be costly.
+/// The most work (estimated in ns) for parsing a request's JSON paths. Even short regexes can be costly.
 pub const PATH_UNITS_MAX: u64 = 50_000_000;
 
 /// The deepest nesting of a query or an expression, since parsers and evaluators recurse.
@@ -76,17 +76,17 @@ pub const DOCUMENT_SELECTED_BYTES_MAX: usize = 64 << 20;
 /// The most keys that [`Command::Keys`](crate::Command::Keys) returns, so FT.DROPINDEX DD deletes in batches.
 pub const KEYS_MAX: usize = 10_000;
 
-/// The most work (about nanoseconds) of one request to a shard. It bounds how long a search holds a snapshot.
+/// The most work (estimated in ns) of one request to a shard. It bounds how long a search holds a snapshot.
 pub const SEARCH_UNITS_MAX: u64 = 120_000_000_000;
 
-/// The most work (about nanoseconds) that cannot pause: a query or a JSON path on one document, or the
+/// The most work (estimated in ns) that cannot pause: a query or a JSON path on one document, or the
 /// expressions on the merged rows.
 pub const UNSLICED_UNITS_MAX: u64 = 500_000_000;
 
 /// How long an unread cursor keeps its rows, as in Redis. A greater MAXIDLE is lowered to it.
 pub const CURSOR_IDLE_MS_MAX: u64 = 300_000;
 
-/// The most work (about nanoseconds) for the filters of an HNSW search, which cannot pause. If they need
+/// The most work (estimated in ns) for the filters of an HNSW search, which cannot pause. If they need
 /// more, the search computes the distance of every match instead, with pauses.
 pub(crate) const GRAPH_UNITS_MAX: u64 = 3_000_000;
 
@@ -112,7 +112,7 @@ pub const SORT_KEYS_MAX: usize = 16;
 /// The most vectors in one field of a document, since they are stored without a pause.
 pub const DOCUMENT_VECTORS_MAX: usize = 4096;
 
-/// The work (about nanoseconds) that a shard may do per millisecond of a TIMEOUT; generous, as it is
+/// The work (estimated in ns) that a shard may do per millisecond of a TIMEOUT; generous, as it is
 /// estimated. No clock is used: clients request 10 ms, which a round trip between zones may take.
 pub(crate) const UNITS_PER_TIMEOUT_MS: u64 = 2_000_000;
 
@@ -133,6 +133,6 @@ pub(crate) const SKIPPED_ROWS_MAX: usize = 500;
 /// The most attempts of a search with a large offset to load only its page. Then it loads skipped rows too.
 pub(crate) const PAGE_TRIES_MAX: u8 = 3;
 
-/// The most work (about nanoseconds) that FT.INFO spends on validating documents that are not indexed yet. It
+/// The most work (estimated in ns) that FT.INFO spends on validating documents that are not indexed yet. It
 /// only counts the rest, since clients poll it with a timeout of a few seconds.
 pub(crate) const INFO_CHECK_UNITS_MAX: u64 = 20_000_000;

@@ -48,7 +48,7 @@ pub struct ShardSearch {
     /// Whether the search may stop after [`KEYS_MAX`] matches, as for FT.DROPINDEX with DD.
     takes_any_keys: bool,
     spent_units: u64,
-    /// The work units (about nanoseconds) that the query's TIMEOUT allows.
+    /// The work units (estimated in ns) that the query's TIMEOUT allows.
     timely_units: u64,
     /// Whether the work is complete, or why it has failed.
     outcome: Result<bool>,
@@ -191,7 +191,7 @@ impl ShardSearch {
         Ok(partial)
     }
 
-    /// Runs `work` with a budget of `units` (about nanoseconds), unless the search has ended. Returns the
+    /// Runs `work` with a budget of `units` (estimated in ns), unless the search has ended. Returns the
     /// units that it has spent.
     fn slice(
         &mut self,

@@ -13,7 +13,7 @@ pub const ENTRY_UNITS_PER_BYTE: u64 = 4;
 /// The number of reply bytes that can be written in one work unit (about a nanosecond).
 pub const REPLY_BYTES_PER_UNIT: u64 = 4;
 
-/// The most work units (about nanoseconds) assumed for each byte of an entry that lends or returns keys.
+/// The most work units (estimated in ns) assumed for each byte of an entry that lends or returns keys.
 pub const LOAN_UNITS_PER_BYTE: u64 = 40;
 
 /// The size of the largest reply that replicas keep for the write's sender to fetch after a failover.
@@ -37,5 +37,5 @@ pub const EXPIRED_UNITS: u64 = 500;
 /// with the most loses its oldest replies, and gets "unknown" if it queries them.
 pub const RECEIPTS_BYTES_MAX: usize = 16 << 20;
 
-/// The cost (about nanoseconds) of the system call that records which command runs, after an earlier crash.
+/// The estimated nanoseconds of the system call that records each command, made only after a crash.
 pub(crate) const RECORDING_UNITS: u64 = 2_000;

@@ -42,7 +42,7 @@ impl Adoption {
         }
     }
 
-    /// Reads one saved node, and returns the work units (about nanoseconds) spent.
+    /// Reads one saved node, and returns the work units (estimated in ns) spent.
     pub(crate) fn step(&mut self, graph: &mut Graph, store: &Store) -> u64 {
         self.pass = match (self.decoder.next_record(), self.pass) {
             (Ok(Some(record)), _) => return self.apply(&record, graph, store),

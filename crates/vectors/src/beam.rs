@@ -98,7 +98,7 @@ impl Beam {
     }
 
     /// Computes the distances of newly reached nodes, and expands the nearest unexpanded node. Returns the
-    /// work units (about nanoseconds) spent.
+    /// work units (estimated in ns) spent.
     pub(crate) fn step(
         &mut self,
         context: Context<'_>,

@@ -73,7 +73,7 @@ impl Hnsw {
         }
     }
 
-    /// Does one step of graph maintenance, and returns the work units (about nanoseconds) spent.
+    /// Does one step of graph maintenance, and returns the work units (estimated in ns) spent.
     pub(crate) fn step(&mut self, store: &mut Store, documents: &Documents) -> u64 {
         if let Some(adoption) = &mut self.adoption {
             let units = adoption.step(&mut self.graph, store);

@@ -12,7 +12,7 @@ pub const M_MAX: usize = 512;
 /// More is refused with [`Error::EfConstruction`](crate::Error::EfConstruction).
 pub const EF_CONSTRUCTION_MAX: usize = 4096;
 
-/// The most work (about nanoseconds) of one HNSW search, which cannot pause, since the graph would change
+/// The most work (estimated in ns) of one HNSW search, which cannot pause, since the graph would change
 /// meanwhile. A query that needs more falls back to comparing all vectors.
 pub const QUERY_UNITS_MAX: u64 = 5_000_000;
 
@@ -36,13 +36,13 @@ pub(crate) const CHUNKS_PER_GROUP: usize = 256;
 /// The cost of reading a table row that misses the CPU cache, in work units of about a nanosecond.
 pub(crate) const ROW_UNITS: u64 = 50;
 
-/// The cost (about nanoseconds) of one operation on a large B-tree, which has several cache misses.
+/// The cost (estimated in ns) of one operation on a large B-tree, which has several cache misses.
 pub(crate) const TREE_UNITS: u64 = 400;
 
-/// The cost (about nanoseconds) of freeing a chunk, whose pages may go back to the operating system.
+/// The cost (estimated in ns) of freeing a chunk, whose pages may go back to the operating system.
 pub(crate) const FREE_CHUNK_UNITS: u64 = 5000;
 
-/// The cost (about nanoseconds) of encoding one byte of a saved graph, most of which is varints.
+/// The cost (estimated in ns) of encoding one byte of a saved graph, most of which is varints.
 pub(crate) const CACHE_BYTE_UNITS: u64 = 5;
 
 /// The number of nodes outside its radius that a range query keeps, to escape local minima.

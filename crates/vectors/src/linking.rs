@@ -159,7 +159,7 @@ impl Linking {
             .filter_map(move |tombstone| neighbours(tombstone).find(is_substitute))
     }
 
-    /// Adds the next of `new_links` to the graph. Returns the work units (about nanoseconds) spent.
+    /// Adds the next of `new_links` to the graph. Returns the work units (estimated in ns) spent.
     fn connect(&mut self, graph: &mut Graph, vectors: &Vectors) -> u64 {
         let Some((source, destination)) = self.new_links.pop() else {
             self.descend(graph);

@@ -56,7 +56,7 @@ pub(crate) struct Query<'a> {
     pub(crate) allows: &'a dyn Fn(u32) -> bool,
 }
 
-/// The work units (about nanoseconds) that a query has left.
+/// The work units (estimated in ns) that a query has left.
 struct Budget(u64);
 
 impl Candidates {

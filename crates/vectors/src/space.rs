@@ -133,7 +133,7 @@ impl Space {
         self.distance_between(a.as_ref(), b.as_ref())
     }
 
-    /// Returns the cost of one distance in work units (about nanoseconds), mostly waiting for memory.
+    /// Returns the cost of one distance in work units (estimated in ns), mostly waiting for memory.
     #[must_use]
     pub fn distance_units(self) -> u64 {
         2 * ROW_UNITS + (self.blob_bytes() / 6).max(self.dimensions / 2) as u64

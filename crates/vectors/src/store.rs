@@ -89,7 +89,7 @@ impl Vectors {
     }
 
     /// Returns a distance estimated from quantised vectors, or the exact one if they are too coarse. Adds the
-    /// cost (about nanoseconds) to `units`.
+    /// cost (estimated in ns) to `units`.
     #[inline]
     pub(crate) fn estimate(&self, target: Target<'_>, node: Node, units: &mut u64) -> f64 {
         if let Some(distance) =

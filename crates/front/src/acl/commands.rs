@@ -101,7 +101,7 @@ impl Acl {
         digits
     }
 
-    /// Computes how ACL SETUSER, DELUSER or LOAD changes the stored users. For LOAD, `args` has the file.
+    /// Computes how ACL SETUSER, DELUSER or LOAD changes the users. For LOAD, `args` has the file's contents.
     pub(crate) fn change_of_users(
         &self,
         cx: &Context,

@@ -98,7 +98,7 @@ impl Borrows {
             .collect()
     }
 
-    /// Returns the lending shard's answer to `question`, if its keys are still borrowed and unchanged.
+    /// Returns the lending shard's reply to an encoded query, if the loan is open and its keys are unchanged.
     pub(crate) fn trial_answer(&self, id: LoanId, question: &[u8]) -> Option<&[u8]> {
         let loan = (self.by_id.get(&id)).filter(|loan| loan.phase == Phase::Open)?;
         let is_untouched = loan.parcel.keys.values().all(|key| !key.is_changed);

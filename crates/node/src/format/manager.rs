@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | 1 | ask | number varint, block: a request as in the `cluster` crate |
 //! | 2 | answer | number varint, how 1: 1 replied, then a block: the reply; 2 not done; 3 unknown |
-//! | 3 | report | newness of the state that is held, count, per group led: group, term, logical bytes; |
+//! | 3 | report | newness of the state that is held, count, per group led: group, term, memory bytes; |
 //! | | | count, per node not heard: node, milliseconds; |
 //! | | | count, per large slot: slot, bytes; |
 //! | | | count, nodes that lost promises; all varints, each list rising; |

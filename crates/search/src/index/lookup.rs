@@ -23,7 +23,7 @@ use crate::query::{Node, Proximity, Query};
 use crate::text::Pattern;
 use crate::value::Number;
 
-/// The cost of checking a document against the query, in work units (about nanoseconds). Mostly cache misses.
+/// The cost of checking a document against the query, in work units (estimated in ns). Mostly cache misses.
 pub(crate) const CANDIDATE_UNITS: u64 = 200;
 /// The cost of each posting in a scan over a range of terms, if no two postings have the same term.
 const POSTING_UNITS: u64 = 60;

@@ -11,7 +11,7 @@ use super::postings::Postings;
 use super::walk::Walk;
 use crate::budget::Budget;
 
-/// The cost of opening a posting list or block, in work units (about nanoseconds). Mostly a cache miss.
+/// The cost of opening a posting list or block, in work units (estimated in ns). Mostly a cache miss.
 pub(super) const LIST_UNITS: u64 = 30;
 /// The cost of sorting an id, or of reading it from a bitmap, in work units of about a nanosecond.
 const ID_UNITS: u64 = 10;

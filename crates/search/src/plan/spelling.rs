@@ -20,7 +20,7 @@ use crate::syntax::{ArgCursor, Grammar, bad_arguments};
 use crate::text::{Pattern, lowercase};
 use crate::value::{Row, Value};
 
-/// The cost (about nanoseconds) of comparing a dictionary's word with a query's, besides the edit distance.
+/// The cost (estimated in ns) of comparing a dictionary's word with a query's, besides the edit distance.
 const COMPARE_UNITS: usize = 100;
 /// The memory of a suggestion, beside its word.
 const SUGGESTION_BYTES: usize = 200;

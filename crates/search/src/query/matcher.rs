@@ -14,7 +14,7 @@ use crate::text::Pattern;
 
 /// The cost of evaluating one query node, besides the bytes that it reads, in units of about a nanosecond.
 pub(super) const NODE_UNITS: usize = 20;
-/// The cost (about nanoseconds) of storing and sorting a word's position. Since a query's work is limited,
+/// The cost (estimated in ns) of storing and sorting a word's position. Since a query's work is limited,
 /// this also limits the memory for positions.
 const POSITION_UNITS: usize = 40;
 

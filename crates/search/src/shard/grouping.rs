@@ -13,9 +13,9 @@ use crate::index::{self, Ids, Snapshot};
 use crate::pipeline::{Column, Source, Stage};
 use crate::value::Row;
 
-/// The target cost (about nanoseconds) of grouping one range of document ids, if all of them match.
+/// The target cost (estimated in ns) of grouping one range of document ids, if all of them match.
 const WINDOW_UNITS: u64 = 500_000;
-/// The cost (about nanoseconds) of finding a match's group, besides reading its value.
+/// The cost (estimated in ns) of finding a match's group, besides reading its value.
 const BUCKET_UNITS: u64 = 6;
 /// Limits the work of one GROUPBY step: the bytes of the rows that it adds, times the number of reducers.
 const STEP_BYTES: usize = 512 * 1024;

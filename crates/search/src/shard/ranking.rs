@@ -20,14 +20,14 @@ const WINDOW_IDS_MAX: usize = 4096;
 const HITS_MAX: usize = 1 << 18;
 /// The number of most promising documents that are scored first, since their scores may rule out the rest.
 const FAVOURITES: usize = 32;
-/// The cost (about nanoseconds) of seeking to a range of document ids in a posting list.
+/// The cost (estimated in ns) of seeking to a range of document ids in a posting list.
 const LIST_UNITS: u64 = 20;
-/// The cost (about nanoseconds) of finding a posting list's score bound, which may decode a block.
+/// The cost (estimated in ns) of finding a posting list's score bound, which may decode a block.
 const BOUND_UNITS: u64 = 60;
-/// The cost (about nanoseconds) of setting or testing a document's bit, and below, of adding to its score.
+/// The cost (estimated in ns) of setting or testing a document's bit, and below, of adding to its score.
 const MATCH_UNITS: u64 = 2;
 const HIT_UNITS: u64 = 4;
-/// The cost (about nanoseconds) of comparing one word of a document with a query term.
+/// The cost (estimated in ns) of comparing one word of a document with a query term.
 const TOKEN_UNITS: u64 = 8;
 
 pub(super) struct Ranking {

@@ -43,7 +43,7 @@ use crate::summary::Summary;
 /// Receives the results of apply as they arise, so that a reply goes straight into its client's output.
 pub trait Host {
     /// Runs one or more commands with a [`Runner`], removes them from the front of `commands`, and deducts
-    /// their cost (about nanoseconds) from `budget`.
+    /// their cost (estimated in ns) from `budget`.
     fn run(
         &mut self,
         keyspace: &mut Keyspace,

@@ -174,8 +174,8 @@ fn check_replacement(
         _ if keys == 0 => return Ok(None),
         Some(_) if last.recovery.is_some_and(is_recovered) => Loss::Recovered,
         Some(at) if theirs.has_lost(at.stamp_ms) || last.moment_ms < at.moment_ms => Loss::PutBack,
-        // Sources before version 0.6.0 do not record being promoted. Such a source has certainly not been
-        // promoted since only if it is still closed to clients.
+        // Sources before version 0.6.0 do not record being promoted. So only a source that is still closed
+        // to clients is known not to have been promoted again after it was replaced.
         None if ours.has_left_behind(id, &theirs)
             && (last.stamp_ms > 0 || last.closed.is_some()) =>
         {

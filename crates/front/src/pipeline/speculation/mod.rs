@@ -117,7 +117,7 @@ type Ending = Result<Vec<Vec<u8>>, GivenUp>;
 pub(super) struct Speculations {
     all: BTreeMap<u64, Box<Speculation>>,
     last_number: u64,
-    /// The numbers of the speculations that are ready to run.
+    /// The ids of the requests that are ready for their next optimistic run outside the Raft log.
     due: VecDeque<u64>,
     ended: VecDeque<(Box<Speculation>, Ending)>,
     long: LongRuns,

@@ -130,9 +130,9 @@ impl Store {
             || self.memory_is_full(group) && group.evictor.room().is_none()
     }
 
-    /// Returns whether any node of the group has reached its memory limit. That node must apply all
-    /// proposals, and would be killed. This check only saves a trip through the log: it does not see writes
-    /// in flight, so each entry carries its own limit.
+    /// Returns whether any node of the group has reached its memory limit. It must apply every write, so
+    /// further ones would get it OOM-killed. This check only saves a trip through the log: it does not see
+    /// writes in flight, so each log entry also carries a memory limit that apply checks.
     fn memory_is_full(&self, group: &Replica) -> bool {
         let own = self.env.config.memory_bytes_max;
         let mut members = group.raft.membership().nodes.values();
