@@ -372,7 +372,8 @@ fn a_blocking_pop_of_most_of_the_data_loses_nothing() {
         }
         let reply = client.send("BLMPOP 1 1 l LEFT COUNT N", 1_500, Form::Alone);
         cluster.assert_alive("BLMPOP");
-        assert_eq!(reply.unwrap().bytes, 3 + 1_500 * (TEXT_BYTES + 2));
+        let Summary { first_line, bytes } = reply.unwrap();
+        assert_eq!(bytes, 3 + 1_500 * (TEXT_BYTES + 2), "{first_line}");
     }
 }
 
