@@ -70,7 +70,6 @@ impl Default for Conduct {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Failed;
 
-/// The error of a full disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Full;
 
@@ -87,7 +86,6 @@ struct Content {
 
 type Inode = u64;
 
-/// One node's disk.
 #[derive(Clone)]
 pub struct Disk {
     prng: Prng,
@@ -121,12 +119,10 @@ impl Disk {
         }
     }
 
-    /// Returns the disk's latency and fault settings, for a test to change.
     pub fn conduct_mut(&mut self) -> &mut Conduct {
         &mut self.conduct
     }
 
-    /// Returns a random duration for an fsync.
     pub fn sync_time(&mut self) -> Duration {
         let (min, max) = (self.conduct.sync_min, self.conduct.sync_max);
         let micros = self
@@ -282,7 +278,6 @@ impl Disk {
         Some(&self.contents[inode].cached)
     }
 
-    /// Returns the names of all files, sorted.
     pub fn names(&self) -> impl Iterator<Item = &FileName> {
         self.names.keys()
     }

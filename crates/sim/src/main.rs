@@ -18,10 +18,10 @@ use kvorum_sim::planted;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// With at least this many seeds, the simulator fails if a coverage event never happened.
+/// From this many seeds on, the simulator fails if no seed reached one of the situations that it counts.
 const COVERED_FROM: u64 = 200;
-/// The coverage events that only about one seed in a hundred produces, and the number of seeds from which
-/// they are required too. A separate test uses seeds that are tailored to them.
+/// The coverage events that only about one seed in a hundred reaches. They are required only in runs of at
+/// least `RARE_COVERED_FROM` seeds. A separate test uses seeds that are tailored to them.
 const RARE: [Mark; 2] = [Mark::BroughtTogether, Mark::BundlesRebalanced];
 const RARE_COVERED_FROM: u64 = 1000;
 

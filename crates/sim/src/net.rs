@@ -165,7 +165,6 @@ impl<Q: Payload, A: Payload> Net<Q, A> {
         }
     }
 
-    /// Returns the current settings for loss and delay.
     #[must_use]
     pub fn weather(&self) -> Weather {
         self.inner.weather.get()
@@ -201,7 +200,6 @@ impl<Q: Payload, A: Payload> Net<Q, A> {
         EndId(ends.len() - 1)
     }
 
-    /// Enables or cuts a link.
     pub fn enable(&self, end: EndId, enabled: bool) {
         self.inner.ends.borrow_mut()[end.0].enabled = enabled;
     }
@@ -327,7 +325,7 @@ impl<Q: Payload, A: Payload> Net<Q, A> {
         }
         drop(prng);
         let dead = Self::is_dead(call);
-        // Taking the callback `done` stops `watch`, so cutting the link later cannot lose this answer.
+        // Take the callback now, so that `watch` cannot fail the call if the link is cut during the delay.
         let Some(done) = call.done.borrow_mut().take() else {
             return;
         };

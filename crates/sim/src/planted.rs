@@ -16,7 +16,7 @@ use crate::world::ms;
 /// The number of seeds within which an injected bug must be caught.
 pub const SEEDS_MAX: u64 = 400;
 
-/// The injectable bugs that each break one rule for read-only scripts that run without a log entry.
+/// The injectable bugs in the fast path that runs read-only scripts without a Raft log entry.
 const OF_SPECULATIONS: &[Bug] = &[
     bugs::SPECULATION_UNCHECKED,
     bugs::FETCHES_UNCHECKED,
@@ -31,8 +31,8 @@ const OF_SPECULATIONS: &[Bug] = &[
     bugs::LISTED_SLOTS_UNCHECKED,
 ];
 
-/// The injectable bugs that only scripted tests trigger: in batched reads and writes, in pops of empty keys,
-/// and in detecting rolled-back disks.
+/// The injectable bugs that random runs miss and only hand-written scenarios trigger. They concern batched
+/// reads and writes, pops from empty keys, and the detection of rolled-back disks.
 const STAGED: &[Bug] = &[
     bugs::LATE_READER_JOINS,
     bugs::SHARED_READ_PASSES_LOCK,
@@ -78,8 +78,8 @@ fn all() -> impl Iterator<Item = Bug> {
     lists.into_iter().flatten().copied()
 }
 
-/// Returns the checkers of which one must catch the injected bug. A replica's own assertions may fire first
-/// if the bug breaks one of its invariants.
+/// Returns the names of the checkers that count as catching the injected bug; one of them suffices. A
+/// replica's own assertions may fire first, if the bug breaks one of its invariants.
 #[must_use]
 pub fn meant_for(bug: Bug) -> &'static [&'static str] {
     match bug {
@@ -151,8 +151,8 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
     }
 }
 
-/// Continues [`meant_for`] for the remaining bugs, such as those in cross-shard requests and retries. A bug
-/// without a checker counts as never caught.
+/// The rest of [`meant_for`]'s table of the checkers that must catch each bug, mostly for cross-shard
+/// requests and retries. A bug without an entry counts as never caught.
 fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
     match bug {
         bugs::LOCK_IGNORED
@@ -476,10 +476,10 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
         // This bug needs a duplicated unlock message to arrive during a later lock on the same keys, which
         // lasts only one round trip. So make the network slow.
         bugs::LATE_RETURN_APPLIED => (options.calm_max, options.latency) = (ms(2_000), ms(10)),
-        // This bug needs shards whose clocks differ. On a single node a jump of the wall clock causes that,
-        // since no peer's clock outvotes it.
+        // This bug needs shards whose clocks differ. A jump of the wall clock causes that only on a single
+        // node, since in a larger cluster the peers' clocks outvote the one that has jumped.
         bugs::LOAN_WITHOUT_CLOCK => (options.nodes, options.calm_max) = (1, ms(500)),
-        // This bug needs a shard to give away all its slots in one move. Only a new shard has so few.
+        // This bug needs a shard to lose all its slots in one move, and only a new shard has few enough.
         bugs::HOME_LEAVES_WITH_LOANS => {
             options.make_changes();
             (options.shards, options.phase_activities) = (1, 60);

@@ -150,7 +150,6 @@ impl World {
         self.inner.prng.borrow_mut().below(bound)
     }
 
-    /// Returns true with a probability of `numerator / denominator`.
     #[must_use]
     pub fn chance(&self, numerator: u64, denominator: u64) -> bool {
         self.below(denominator) < numerator

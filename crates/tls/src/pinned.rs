@@ -54,7 +54,7 @@ impl ServerCertVerifier for Pinned {
     ) -> Result<HandshakeSignatureValid, Error> {
         let key = key_of(certificate)?;
         let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
-        // In TLS 1.2 a scheme does not name the curve, so it stands for several algorithms.
+        // A TLS 1.2 signature scheme does not name the curve, so try every algorithm that it may mean.
         let schemes = self
             .algorithms
             .mapping

@@ -54,7 +54,6 @@ impl Session {
         })
     }
 
-    /// Processes the TLS records that the connection has received.
     pub(crate) fn process(&mut self) -> io::Result<()> {
         match self.connection.process_new_packets() {
             Ok(_) => Ok(()),

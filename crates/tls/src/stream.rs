@@ -32,8 +32,8 @@ use crate::{Arrival, HANDSHAKE, Tls, lock, reasons};
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that a refused client gets to read the reason, before its socket is closed.
 const FAREWELL: Duration = Duration::from_millis(500);
-/// The limit on threads that compute client handshakes. A signature takes up to milliseconds, and thousands
-/// of clients may connect together: on the accepting thread, they would delay its heartbeats.
+/// Limits the background threads that compute clients' handshakes. Thousands of clients may connect at once,
+/// and each signature takes up to milliseconds, which on the node's own thread would delay heartbeats.
 static CLIENT_HANDSHAKES: Semaphore = Semaphore::const_new(16);
 
 /// An async connection, plain or encrypted.
@@ -269,7 +269,6 @@ impl Stream {
         }
     }
 
-    /// Returns the common name in the other side's verified certificate, if any.
     #[must_use]
     pub fn common_name(&self) -> Option<String> {
         lock(self.reader.session.as_ref()?).common_name()
@@ -303,7 +302,7 @@ impl Reader {
     }
 }
 
-/// Reads until `text` is full or the socket is empty, as one read of a plain socket does.
+/// Reads and decrypts until `text` is full or the socket has no more data, like a read of a plain socket.
 #[inline(never)]
 fn poll_open(
     socket: &mut OwnedReadHalf,
@@ -385,7 +384,7 @@ impl Writer {
         }
     }
 
-    /// Encrypts more data only once all earlier ciphertext is in the socket, which keeps the buffer small.
+    /// Encrypts `parts`, but only once all earlier ciphertext is in the socket, so the buffer stays small.
     fn seal(&self, session: &Mutex<Session>, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut session = lock(session);
         flush(&mut session, self.socket())?;

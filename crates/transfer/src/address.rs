@@ -63,7 +63,6 @@ impl FromStr for Address {
     }
 }
 
-/// Builds a login from the arguments of AUTH: a password, or a user and a password.
 fn login_of(mut words: Vec<String>) -> Login {
     let password = words.pop();
     Login::new(words.pop(), password)

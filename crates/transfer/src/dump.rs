@@ -39,7 +39,7 @@ pub(crate) const GONE: i64 = 0;
 pub struct Server {
     /// The server's encoding of streams.
     pub dialect: Dialect,
-    /// The server's RDB version. `None` if the operator named no server; a hash field with a TTL then fails.
+    /// The server's RDB version. `None` if no server was named; exporting a hash field's TTL then fails.
     pub(crate) version: Option<Version>,
     /// True if the server has XNACK and XADD IDMP.
     pub(crate) has_extended_streams: bool,
@@ -86,9 +86,9 @@ pub(crate) struct Dump<'a> {
     pub(crate) changed: Named,
     /// Streams whose encoding differs between server versions, so that only the chosen server can read them.
     pub(crate) unportable: Named,
-    /// Hashes whose fields' expiry times this RDB version cannot hold.
+    /// Hashes that were written without their fields' TTLs, which this RDB version cannot store.
     pub(crate) endless: Named,
-    /// Streams with state that only Redis 8.8 holds.
+    /// Streams that were written without their XNACK and XADD IDMP state, which needs Redis 8.8.
     pub(crate) simplified: Named,
     /// The modules of the server that will load the file.
     pub(crate) modules: Modules,
@@ -319,8 +319,8 @@ impl<'a> Dump<'a> {
         }
     }
 
-    /// Writes a large value in parts. `is_timed` says whether to write the TTLs of hash fields; with `None`,
-    /// a field that has one causes [`Error::FieldExpiry`].
+    /// Writes a large value in parts. `is_timed` says whether to write the TTLs of hash fields. If it is
+    /// `None`, the first field with a TTL fails the call with [`Error::FieldExpiry`].
     fn in_parts(
         &mut self,
         store: &mut impl Store,

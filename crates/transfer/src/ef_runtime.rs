@@ -49,7 +49,7 @@ struct Graph {
 }
 
 impl Import {
-    /// Gives each HNSW field its EF_RUNTIME, before the indexes are copied.
+    /// Adds an EF_RUNTIME argument to each HNSW field in `indexes`, before they are created in the cluster.
     pub(crate) async fn complete_indexes(
         &mut self,
         indexes: &mut Indexes,
@@ -66,7 +66,7 @@ impl Import {
         }
         for (index, args) in &mut indexes.definitions {
             let there = self.index_in_target(index).await?.unwrap_or_default();
-            // Go backwards, so that an insertion shifts no position that is still needed.
+            // Go backwards, so that inserting arguments for one field does not shift the remaining fields.
             for graph in graphs(args).into_iter().rev() {
                 let existing = graphs(&there)
                     .into_iter()
@@ -147,7 +147,7 @@ fn choose(index: &[u8], field: &[u8], known: Option<u32>, given: &[EfRuntime]) -
     }
 }
 
-/// Finds the HNSW fields in a definition that was built from FT.INFO, where every field has AS.
+/// Finds the HNSW fields in FT.CREATE arguments that were rebuilt from FT.INFO, so all fields have `AS`.
 fn graphs(args: &[Vec<u8>]) -> Vec<Graph> {
     let graph_at = |(at, head): (usize, &[Vec<u8>])| {
         let is_graph = head[0] == b"AS" && head[2] == b"VECTOR" && head[3] == b"HNSW";

@@ -9,7 +9,7 @@
 
 use serde_json::Value;
 
-/// The largest distance of two equivalent floats, in ULPs. Numbers of up to 15 digits are further apart.
+/// Floats at most this many ULPs apart count as equal. Distinct numbers of up to 15 digits differ by more.
 const STEPS_MAX: u64 = 4;
 /// The number of digits that distinguishes all 32-bit floats.
 const NARROW_DIGITS_MAX: usize = 9;
@@ -74,8 +74,8 @@ fn is_narrow_spelling(printed: f64, exact: f64) -> bool {
         let exponent = (printed.abs().log2().floor() as i32).max(exponent_min);
         let step = 2f64.powi(exponent + 1 - bits);
         let stored = (printed / step).round_ties_even() * step;
-        // With the option FPHA of JSON.SET, kvorum prints a 16-bit float with the digits of a float32. A
-        // whole number in a 16-bit type is never printed with fewer digits, so it must match exactly.
+        // For arrays stored with `JSON.SET ... FPHA`, kvorum prints 16-bit floats with the digits of a
+        // float32. Tolerate no difference in whole 16-bit numbers, which are never printed with fewer digits.
         let is_stored = match bits {
             24 => is_near(stored, exact),
             _ => (stored as f32).to_bits() == (exact as f32).to_bits() && stored.fract() != 0.0,

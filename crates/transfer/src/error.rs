@@ -54,7 +54,7 @@ pub enum Error {
     /// A client has overwritten a large value between two of the requests that read it.
     #[error("the value was replaced while it was read")]
     Replaced,
-    /// A hash that was begun in the file as one without expiring fields turns out to have some.
+    /// A hash field has a TTL, but the hash is already being written in an RDB encoding without field TTLs.
     #[error("a field has a TTL")]
     FieldExpiry,
     /// The source's replication stream cannot be resumed, for this reason, so a full resync is needed.

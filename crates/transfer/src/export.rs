@@ -159,7 +159,7 @@ fn write(
     })
 }
 
-/// Writes the file from its beginning.
+/// Writes the whole RDB file, from the shard snapshots `views` if given, or else from the live keys.
 fn write_from(
     cluster: &mut Cluster<'_>,
     views: Option<(&mut Nodes<'_>, &[View])>,

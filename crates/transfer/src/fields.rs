@@ -46,8 +46,8 @@ pub(crate) fn are_same(found: &[i64], wanted: &[i64]) -> bool {
     found.len() == wanted.len() && found.iter().zip(wanted).all(is_same)
 }
 
-/// Returns the commands that add elements to a collection: one, or one for each run of fields with the same
-/// expiry time. Fields that are gone are left out.
+/// Returns the command that adds elements to a collection. With `expiries`, returns one HSETEX for each run
+/// of hash fields with the same expiry time, and omits fields that no longer exist.
 pub(crate) fn adding(name: &[u8], kind: PlainType, all: &[&[u8]], expiries: &[i64]) -> Vec<Argv> {
     if expiries.is_empty() {
         return vec![args_from(&kind.add(name, all))];

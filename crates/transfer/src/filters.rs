@@ -12,7 +12,7 @@ use crate::target::Target;
 
 pub(crate) const SCANDUMP: &[u8] = b"BF.SCANDUMP";
 
-/// The progress of reading a Bloom filter. Layers that it gains meanwhile are left out.
+/// The progress of dumping a scalable Bloom filter. Sub-filters added during the dump are left out.
 #[derive(Default)]
 pub(crate) struct Chunks {
     cursor: u64,
@@ -50,8 +50,8 @@ impl Chunks {
     }
 }
 
-/// Returns the commands that load a chunk into a new filter. Splits it and skips zeros, since Redis makes
-/// chunks of megabytes, often all zeros.
+/// Returns the BF.LOADCHUNK commands that load `chunk` into a new Bloom filter. Redis dumps chunks of
+/// megabytes, often all zeros, so this splits the chunk and omits the pieces that are all zeros.
 pub(crate) fn loading(name: &[u8], cursor: u64, chunk: &[u8]) -> impl Iterator<Item = Argv> {
     let mut end = offset_of(cursor, chunk);
     chunk
@@ -66,11 +66,11 @@ pub(crate) fn loading(name: &[u8], cursor: u64, chunk: &[u8]) -> impl Iterator<I
         })
 }
 
-/// Returns a checksum of one chunk of a Bloom filter. Their sum is the same however the filter is chunked.
+/// Hashes one chunk of a Bloom filter, such that the sum over all chunks is the same for any chunking.
 pub(crate) fn digest(cursor: u64, chunk: &[u8]) -> u64 {
     const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
-    // Leave the bits per item out of the digest: they are a logarithm whose last bit depends on the server's
-    // C library. The error rate and the numbers of bits and hashes still count.
+    // Zero the filter's `bits_per_item` before hashing: it is a logarithm, whose last bit depends on the
+    // server's C library. The error rate and the numbers of bits and hash functions are still hashed.
     let header = (cursor == HEADER_CURSOR).then(|| Header::decode(chunk));
     let header = header.flatten().map(|mut header| {
         (header.layers.iter_mut()).for_each(|layer| layer.bits_per_item = 0.0);

@@ -152,7 +152,8 @@ impl Import {
             if reader.changed.is_empty() {
                 break;
             }
-            // The comparison finds any keys that still differ after the last attempt.
+            // Copy the keys that changed meanwhile again. The final comparison reports any that stay
+            // different.
             reader = Reader::of(reader.source, reader.changed);
         }
         Ok(())
@@ -200,7 +201,7 @@ impl Import {
                 if is_same || self.excused.contains(&key) {
                     break;
                 }
-                // A client may be writing the key just now.
+                // Wait before comparing again, since a client may be in the middle of changing the key.
                 sleep(COMPARE_PAUSE).await;
             }
             if !is_same && !self.excused.contains(&key) {

@@ -67,7 +67,7 @@ impl Indexes {
     }
 }
 
-/// Returns the words of each group in a reply to FT.SYNDUMP, which lists the groups of each word.
+/// Inverts a reply to FT.SYNDUMP, which maps words to synonym groups, into the words of each group.
 fn groups_in(dump: &[u8]) -> Option<BTreeMap<Vec<u8>, Argv>> {
     let (mut elements, mut groups) = (Elements::new(dump), BTreeMap::<_, Argv>::new());
     for _ in 0..elements.array()? / 2 {
@@ -137,7 +137,7 @@ impl Import {
                 .into_iter()
                 .chain(args.iter().map(Vec::as_slice));
             let reply = self.target.read(b"", &Vec::from_iter(create)).await?;
-            // A retried request may have failed on the index that its first attempt created.
+            // Look the index up instead of trusting the reply: a retry fails if the first attempt worked.
             match self.index_in_target(name).await? {
                 Some(_) => {
                     self.report.indexes += 1;
@@ -176,9 +176,9 @@ impl Import {
     }
 }
 
-/// Defines the search indexes, aliases and dictionaries of a backup that a cluster in use lacks, and returns
-/// their names. A restore of only some keys defines none, since an index may have been dropped on purpose.
-/// Every one that stays missing or different gets a warning.
+/// Creates the backup's search indexes, aliases and dictionaries that a live cluster lacks, and returns their
+/// names. A restore of only some keys creates none, since an index may have been dropped on purpose. Warns of
+/// each definition that stays missing or differs from the backup.
 pub(crate) fn restore_missing(
     nodes: &mut Nodes<'_>,
     backed_up: &[(Vec<u8>, Vec<u8>)],

@@ -43,7 +43,7 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Ledger<T> {
             .ok_or(Error::TakenOver)
     }
 
-    /// Runs idempotent commands without a new checkpoint, unless another writer has taken over.
+    /// Runs idempotent commands and leaves the checkpoint unchanged. Fails if another writer has taken over.
     pub(crate) fn run(&self, cluster: &mut Cluster<'_>, commands: &Transaction) -> Result<()> {
         let version = self.version(cluster)?;
         self.check(cluster)?;
@@ -66,7 +66,8 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Ledger<T> {
             None => transaction.add(self.database, &[b"DEL", self.key]),
         };
         let failures = loop {
-            // The version is read first, so the transaction fails unless the value is still the one read.
+            // Read the key's version before its value, so that the conditional write catches any later
+            // change.
             let version = self.version(cluster)?;
             match self.stored(cluster)? {
                 found if found.as_ref() == next => break Vec::new(),

@@ -16,8 +16,8 @@ use crate::target::Target;
 /// The request whose reply [`Libraries::add_listed`] parses.
 pub(crate) const LIST: [&[u8]; 3] = [b"FUNCTION", b"LIST", b"WITHCODE"];
 
-/// The most source code that is held, so that memory does not grow with a file: more than a cluster accepts.
-/// The report names the first library beyond it as refused.
+/// The most bytes of function source code kept in memory, however large the input is. A cluster accepts less
+/// anyway. The first library that does not fit is reported as refused.
 const HELD_BYTES_MAX: usize = 16 << 20;
 const TOO_MANY: &str = "this library would take the libraries over kvorum's size limit";
 
@@ -111,7 +111,7 @@ impl Import {
         for (name, source) in &libraries.sources {
             let differs = there.sources.get(name).is_some_and(|other| other != source);
             if self.replaces || !differs {
-                // Load an identical library again too: an interrupted load may not have reached all shards.
+                // Reload even an unchanged library, since an interrupted load may have missed some shards.
                 due.push((name, source));
             } else if skips {
                 self.report.kept.insert(shown(name));
@@ -123,7 +123,7 @@ impl Import {
                 ));
             }
         }
-        // Retry refusals: a function that moved between libraries clashes until the old one is replaced.
+        // Retry refused libraries: a function that has moved clashes until its old library is replaced.
         let mut refused = Vec::new();
         for (name, source) in due {
             if self.load_library(source).await?.is_some() {

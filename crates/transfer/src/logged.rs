@@ -21,7 +21,7 @@ pub(crate) fn translate(args: &[&[u8]], delay_ms: i64) -> Result<Vec<ArgsBuf>> {
 
 fn with_absolute_expiries(args: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
     let join = |parts: &[&[&[u8]]]| parts.iter().copied().flatten().collect::<ArgsBuf>();
-    // Avoid zero: some commands refuse it, and to others it means no expiry.
+    // Never format an expiry time as 0: some commands refuse that, and others take it as no expiry.
     let text = |end: i64| {
         end.max(0)
             .saturating_add(delay_ms)
@@ -59,7 +59,7 @@ fn with_absolute_expiries(args: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
                 b"RESTORE", key, &end, payload, b"REPLACE", b"ABSTTL",
             ]]))
         }
-        // Servers log all ways to set a field's expiry time as one of these two.
+        // Redis logs every way to set a hash field's expiry as either HPEXPIREAT or HSETEX.
         [b"HPEXPIREAT", _, time, ref rest @ ..] => {
             Ok(join(&[&args[..2], &[&text(expiry(b"PXAT", time)?)], rest]))
         }
@@ -114,8 +114,8 @@ pub(crate) fn expiry_of_restore(life: &[u8], options: &[&[u8]]) -> Result<Option
         .transpose()
 }
 
-/// Translates XADD or XTRIM, dropping the options of Redis 8 that change no entry. The option IDMP cannot be
-/// combined with an explicit entry id, so it becomes a separate command.
+/// Translates a logged XADD or XTRIM, dropping Redis 8 options that do not affect the entries. `IDMP` becomes
+/// a separate command, since it cannot be combined with the explicit entry id in the log.
 fn add_or_trim(args: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
     let (mut plain, mut rest, mut sender) = (args[..2].to_vec(), &args[2..], None);
     while let Some(option) = rest.first() {
@@ -125,7 +125,7 @@ fn add_or_trim(args: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
             b"IDMP" => (3, false),
             b"NOMKSTREAM" | b"DELREF" | b"ACKED" => (1, true),
             b"MAXLEN" | b"MINID" => (2 + usize::from(matches!(rest, [_, b"=" | b"~", ..])), true),
-            // The server logs an exact trim threshold instead of `~`, and kvorum accepts no LIMIT with that.
+            // Drop LIMIT: Redis logs `~` as an exact threshold, with which kvorum does not accept LIMIT.
             b"LIMIT" => (2, false),
             _ => break,
         };

@@ -10,7 +10,7 @@ use crate::error::Error;
 pub struct Modules {
     /// The types for which the server has a module.
     pub present: Vec<Kind>,
-    /// True if keys that need another module are skipped.
+    /// True to skip keys whose type needs a module that is not in `present`.
     pub skips_others: bool,
 }
 

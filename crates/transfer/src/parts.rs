@@ -150,8 +150,8 @@ impl<S: Store> Reading<'_, S> {
         self.store.field_expiries_in(&reply)
     }
 
-    /// Reads a collection's last HSCAN, SSCAN or ZSCAN page together with its length. If the collection has
-    /// shrunk, a scan returns all of it, ignoring the cursor; only the length reveals those duplicates.
+    /// Reads a collection's last HSCAN, SSCAN or ZSCAN page atomically with its length. A collection that has
+    /// shrunk is returned whole, ignoring the cursor. The length detects that, which would repeat elements.
     fn last_part(&mut self, kind: PlainType, requests: &[Request; 2]) -> Result<Vec<u8>> {
         let commands = requests.each_ref().map(Request::args);
         let both = lists(&self.store.query(Request::step(self.key, &[], &commands))?);
@@ -218,7 +218,7 @@ impl<S: Store> Reading<'_, S> {
         )
     }
 
-    /// Pages through a stream up to the id `last`, with commands of the form `before.. START END behind..`.
+    /// Pages through a stream up to the id `last`. Each request is `before`, a range of ids, then `behind`.
     fn range(
         &mut self,
         before: &[&[u8]],

@@ -70,8 +70,7 @@ impl PlainType {
         put_args(out, &self.of.len_request(key));
     }
 
-    /// Appends the request for about `count` more elements: of a list from `index` on, of others after
-    /// `cursor`.
+    /// Appends a request for about `count` more elements: from `index` for a list, else from a scan `cursor`.
     pub(crate) fn put_walk(
         self,
         key: &[u8],
@@ -111,7 +110,7 @@ impl PlainType {
         request(command, key, args)
     }
 
-    /// Appends the request that reads these elements back from the copy; for a list, from `index` on.
+    /// Appends a request that reads the elements `args` back from the target; for a list, from `index` on.
     pub(crate) fn put_read_back(self, key: &[u8], args: &[&[u8]], index: usize, out: &mut Vec<u8>) {
         if self.is_single() {
             put_args(out, &[self.copying.lookup.as_bytes(), key]);

@@ -21,16 +21,16 @@ use crate::units::now_ms;
 
 /// The number of keys that one SCAN or one pipeline requests.
 pub(crate) const KEYS_AT_ONCE: usize = 1000;
-/// The approximate size, at the source, of the values that are read together. It bounds the memory here.
+/// The approximate total size of the values fetched from the source at once. It bounds the importer's memory.
 pub(crate) const GROUP_BYTES: u64 = 2 << 20;
-/// A larger collection is copied in parts of about this size, since every replica applies a part in one step.
+/// Larger collections are copied in parts of about this size, since applying one write blocks a replica.
 pub(crate) const PART_BYTES: u64 = 256 << 10;
 /// The maximum number of elements in one part of a large collection.
 pub(crate) const PART_ELEMENTS_MAX: u64 = 4096;
-/// The most arguments of a value that is written by one command. A limit on bytes is not enough: short
-/// arguments take as much time as long ones.
+/// The most arguments that a value may have to be written by a single command. A byte limit alone is not
+/// enough, since short arguments take as long to process as long ones.
 pub(crate) const ARGS_MAX: usize = 32 * 1024;
-/// The size of an element if the source denies MEMORY USAGE. A high guess only makes the parts smaller.
+/// The assumed size of an element if the source refuses MEMORY USAGE. Too high a guess is harmless.
 const GUESSED_ELEMENT_BYTES: u64 = 512;
 
 /// The report's text for servers whose libraries are skipped; it follows a count.
@@ -166,7 +166,8 @@ impl Source {
         put_args(&mut request, &[b"PEXPIRETIME", b"kvorum"]);
         fields::put_expiry_query(b"kvorum", &[b"field", b""], &mut request);
         let replies = source.exchange(&request, 2).await?;
-        // In a cluster, another node may own the test key. A redirect also shows that the command exists.
+        // Probe which commands the server has. A redirect to another cluster node also proves that one
+        // exists.
         source.has_expiretime = replies[0].starts_with(b":") || replies[0].starts_with(b"-MOVED");
         source.has_field_expiries = !replies[1].starts_with(b"-ERR");
         Ok(source)
@@ -588,7 +589,8 @@ impl<'a> Reader<'a> {
                     kind,
                     bytes,
                     is_large: match kind.is_string() {
-                        // MEMORY USAGE is at most twice a string's length, so above this it is too long.
+                        // MEMORY USAGE reports at most twice a string's length, so this one cannot fit in a
+                        // write.
                         true => bytes > 2 * WRITE_BYTES_MAX as u64,
                         false => !kind.is_single() && bytes > PART_BYTES,
                     },

@@ -24,13 +24,14 @@ pub(crate) trait Store {
     /// Sends the requests, and returns the replies in their order, including error replies.
     fn exchange(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>>;
 
-    /// Converts a PEXPIRETIME reply to the real expiry time, for a store that keeps expiry times postponed.
+    /// Converts a PEXPIRETIME reply to the real expiry time, undoing any offset that this store adds.
     fn end_of(&self, told: i64) -> i64 {
         told
     }
 
-    /// Passes a stream's parts to the visitor, if the store can do that without commands. No command lists
-    /// the requests remembered for XADD IDMP, or the order of the entries that XNACK released.
+    /// Reads a stream directly into the visitor; `None` if the store can only be read by commands. Those
+    /// cannot reveal the request ids remembered for XADD IDMP, or the order of the entries that XNACK
+    /// released.
     fn read_stream(&mut self, _key: &[u8], _visit: Visit<'_>) -> Option<Result<()>> {
         None
     }
@@ -71,7 +72,8 @@ impl Cluster<'_> {
         }
         let (sign, mut next, mut count) = (sign_of(self.target.database()), Some(0), 0);
         while let Some(first) = next {
-            // A shard sums all its requested slots, so first find where its range ends, then count just that.
+            // A shard's count includes all requested slots that it owns, contiguous or not. So first find the
+            // end of its first contiguous range, and then count only that range.
             let (last, _) = self.sweep(&[b"COUNT", &sign], first..=SLOT_COUNT - 1, &[])?;
             let (last, keys) = self.sweep(&[b"COUNT", &sign], first..=last, &[])?;
             count += number(&keys)?;
@@ -80,8 +82,8 @@ impl Cluster<'_> {
         Ok(count)
     }
 
-    /// Sends KVORUM.SLOTS to the shard that owns the first of `slots`. Returns the last slot of the first
-    /// contiguous range that its reply covers, and the result.
+    /// Runs a KVORUM.SLOTS subcommand on the shard that owns the first of `slots`. Returns the slot at which
+    /// that shard's first contiguous range of them ends, and the subcommand's result.
     fn sweep(
         &mut self,
         before: &[&[u8]],
@@ -109,7 +111,7 @@ impl Store for Cluster<'_> {
         self.runtime.block_on(self.target.query(requests))
     }
 
-    /// Scans slot by slot. A SCAN at each node would miss slots that move or get a new primary meanwhile.
+    /// Scans in slot order, since a SCAN of each node in turn would miss slots that change nodes meanwhile.
     fn scan(&mut self, cursor: u64, pattern: &[u8]) -> Result<(u64, Argv)> {
         if !self.target.is_node {
             return scan_all(self, cursor, pattern);
@@ -164,7 +166,6 @@ fn scan_all(store: &mut (impl Store + ?Sized), cursor: u64, pattern: &[u8]) -> R
     scanned(&store.query(Request::new(b"", &args))?).ok_or(Error::Protocol)
 }
 
-/// Parses a reply to SCAN or a similar command into the cursor and the elements.
 pub(crate) fn scanned(reply: &[u8]) -> Option<(u64, Argv)> {
     let (next, args) = walked(reply)?;
     let args = crate::streams::args_from(&elements_of(args).unwrap_or_default());

@@ -88,7 +88,8 @@ impl<'a> Making<'a> {
         Ok(())
     }
 
-    /// Removes the partial copy of a value that is gone at its source. Returns its refusal, if it had one.
+    /// Removes the partial copy of a key that is gone at the source. Returns any refusal by the target so
+    /// far.
     pub(crate) async fn abandon(self) -> Result<Option<Put>> {
         self.target.abandon(&self.name).await?;
         Ok(self.refused.map(Put::Refused))
@@ -116,7 +117,7 @@ pub(crate) fn empty_stream(name: &[u8]) -> [Argv; 2] {
     ]
 }
 
-/// Returns the command that makes an entry pending.
+/// Returns the XCLAIM that recreates an unacknowledged stream entry in a consumer's pending list.
 pub(crate) fn claim(
     [name, group, consumer]: [&[u8]; 3],
     id: &[u8],
@@ -178,7 +179,7 @@ pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u
     making.send().await
 }
 
-/// Returns the IDMP retention in a reply to XINFO STREAM, unless it is the default or the server has none.
+/// Parses how long and how many XADD IDMP ids a stream keeps from XINFO STREAM; `None` if default or absent.
 pub(crate) fn retention_in(info: &[u8]) -> Option<Part<'static>> {
     match (
         number_in(info, b"idmp-duration")?,
@@ -189,7 +190,7 @@ pub(crate) fn retention_in(info: &[u8]) -> Option<Part<'static>> {
     }
 }
 
-/// Copies the IDMP requests that a stream remembers of its producers. Only its DUMP payload has them.
+/// Copies the request ids by which a stream deduplicates `XADD IDMP`. Only its DUMP payload has them.
 async fn put_requests(source: &mut Source, key: &[u8], builder: &mut Builder<'_>) -> Result<()> {
     let bytes = number(&source.reply_to(&[b"MEMORY", b"USAGE", key]).await?);
     let reply = match bytes {
@@ -230,7 +231,7 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
-    /// Reads an element of the reply to XPENDING. A released entry has the idle time -1.
+    /// Parses one entry of an XPENDING reply. An entry that XNACK has released has the idle time -1.
     pub(crate) fn of(entry: &[u8]) -> Result<Self> {
         let [id, consumer, idle, times] = texts(entry).try_into().map_err(|_| Error::Protocol)?;
         let idle: i64 = parsed(&idle).ok_or(Error::Protocol)?;

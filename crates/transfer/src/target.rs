@@ -25,7 +25,7 @@ use crate::store::number;
 
 /// How long one request is retried: a failover takes a second, and a router's restart somewhat longer.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long writes are retried that all get OOM: nodes report free memory to each other with a delay.
+/// How long to retry if every write gets OOM, since a node's view of the others' free memory lags.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 /// Expiry times this close count as equal: older servers report only a TTL, which ages in transit.
@@ -40,8 +40,8 @@ const UNFINISHED_SUFFIX: &[u8] = b"\0kvorum-import";
 const SESSION_USE: Duration = Duration::from_secs(3600);
 const SESSION_SECONDS: &[u8] = b"86400";
 
-/// The command that makes a node forward requests to the right shard. A database with sorted keys needs it,
-/// since clients cannot compute its slots. A server that refuses it has no such database.
+/// The command that makes a node forward requests to the right shard. Databases with sorted keys need it,
+/// since a client cannot compute their keys' slots. A server that refuses the command has none of them.
 const ROUTED: &[&[u8]] = &[b"KVORUM.ROUTED"];
 
 pub(crate) fn is_unfinished(name: &[u8]) -> bool {
@@ -77,7 +77,7 @@ pub(crate) struct Target {
     pub(crate) ordered: u16,
     /// For each slot, a hash tag that maps to it.
     tags: Arc<[String]>,
-    /// The number of requests that got a reply other than OOM, over all parallel clients of this import.
+    /// A count of requests not refused with OOM, shared by the import's connections to detect progress.
     accepted: Arc<AtomicUsize>,
     session: Option<Session>,
 }
@@ -143,7 +143,7 @@ impl Target {
         self.cluster.database = database;
     }
 
-    /// Sets the client name of new connections. A cluster closed to clients still admits its tools' names.
+    /// Sets the client name of new connections, by which a cluster closed to clients admits kvorum's tools.
     pub(crate) fn call(&mut self, name: &'static str) {
         self.cluster.set_name(name);
     }
@@ -174,7 +174,7 @@ impl Target {
         self.same_by(records, PlainType::is_same).await
     }
 
-    /// Like [`Self::same`], but `confirms` compares a value's elements with the cluster's reply.
+    /// Like [`Self::same`], but uses the function `confirms` to compare each value with the cluster's reply.
     pub(crate) async fn same_by(
         &mut self,
         records: &[Record],
@@ -225,7 +225,8 @@ impl Target {
         Ok(is_same_end(&replies[0], end) && is_len(&replies[1], len))
     }
 
-    /// Returns true if a collection has these elements: a hash with these expiry times, a list at `index`.
+    /// Returns true if the cluster's collection contains the elements `args`. A hash's fields must also have
+    /// these `expiries`, and a list must have the elements at `index`.
     pub(crate) async fn has(
         &mut self,
         key: &[u8],
@@ -276,8 +277,8 @@ impl Target {
         replies.iter().map(|reply| outcome(reply)).collect()
     }
 
-    /// Begins a large collection, and returns its temporary name. The name is unique, since it includes the
-    /// session and its request count.
+    /// Starts copying a large collection, and returns the temporary key to build it in. That name is unique,
+    /// since it includes the client session's token and request count.
     pub(crate) async fn begin(&mut self, key: &[u8]) -> Result<Vec<u8>> {
         let young = self.session.take();
         let young = young.filter(|session| session.opened.elapsed() < SESSION_USE);
@@ -305,7 +306,7 @@ impl Target {
         Ok(name)
     }
 
-    /// Adds elements to an unfinished collection, which expires by itself if no more come.
+    /// Adds elements to the temporary key of a half-copied collection. That key expires if the copy stalls.
     pub(crate) async fn add(
         &mut self,
         name: &[u8],
@@ -358,8 +359,8 @@ impl Target {
             .map(drop)
     }
 
-    /// Returns a temporary name in the key's slot. In a database with sorted keys the name sorts right after
-    /// the key, so in rare cases a range boundary puts it into another slot.
+    /// Returns a temporary key name in the same slot as `key`. In a range-partitioned database the name sorts
+    /// right after `key`, so in rare cases a range boundary puts it into another slot.
     fn name_beside(&self, key: &[u8], more: &[u8]) -> Vec<u8> {
         if is_among(self.ordered, self.cluster.database) {
             let key = &key[..key.len().min(KEY_BYTES_MAX / 2)];
@@ -427,7 +428,7 @@ fn text_of(end: i64) -> Option<Vec<u8>> {
     (end != NO_END).then(|| end.to_string().into_bytes())
 }
 
-/// Returns the commands that rename a finished collection to its key. The last but one reports success.
+/// Returns the commands that rename the temporary key `name` to `key`. RENAMENX is second to last.
 fn take_place<'a>(
     name: &'a [u8],
     key: &'a [u8],

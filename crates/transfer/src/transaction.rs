@@ -3,7 +3,7 @@
 use kvorum_client::Request;
 use kvorum_resp::ArgsBuf;
 
-/// A transaction counts as full from this many commands on, since it locks its keys until it ends.
+/// A transaction counts as full at this many commands, which bounds how long it keeps its keys locked.
 const COMMANDS_FULL: usize = 8192;
 const BYTES_FULL: usize = 4 << 20;
 
@@ -25,7 +25,7 @@ pub(crate) struct Boundary {
 }
 
 impl Boundary {
-    /// Converts a reply's index in the [part](Transaction::part) that begins here to its index in the whole.
+    /// Maps a reply index in the [part](Transaction::part) that starts here to one in the whole transaction.
     pub(crate) fn index_of(self, in_part: usize) -> usize {
         (self.commands + in_part).saturating_sub(1)
     }
@@ -78,7 +78,7 @@ impl Transaction {
         self.commands >= COMMANDS_FULL || self.bytes >= BYTES_FULL
     }
 
-    /// Returns the request, which does nothing unless the watched key has this version.
+    /// Encodes the transaction as a request that runs only if the key `watched` still has this `version`.
     pub(crate) fn request(&self, watched: &[u8], version: &[u8]) -> Request {
         let count = self.commands.to_string();
         let mut args = vec![

@@ -62,12 +62,12 @@ struct Position {
     checksum: u32,
 }
 
-/// A node of a saved HNSW graph. The lengths of its neighbour lists are validated, but not their targets.
+/// A node of a saved HNSW graph. Decoding checks how many neighbours it has, but not that they exist.
 pub(crate) struct Record {
     pub(crate) number: u32,
     /// The hash of the node's vector; `None` if the node was not in the graph, and so has no neighbour lists.
     pub(crate) hash: Option<u64>,
-    /// For each layer, the numbers of the neighbours' records.
+    /// For each graph layer, the `number` of each neighbour's record.
     pub(crate) lists: Vec<Vec<u32>>,
 }
 

@@ -42,7 +42,7 @@ impl Documents {
         self.len
     }
 
-    /// Puts a node at the front of a document's list.
+    /// Attaches a vector's node to a document, at the front of the document's list of nodes.
     pub(crate) fn prepend(&mut self, document: u32, node: Node) {
         let id = self.posting_ids.allocate();
         let posting = Posting {
@@ -59,7 +59,7 @@ impl Documents {
         self.len += usize::from(posting.next_of_document.is_none());
     }
 
-    /// Removes and returns the first node of a document's list.
+    /// Detaches one of a document's vectors from it, and returns that vector's node.
     pub(crate) fn pop(&mut self, document: u32) -> Option<Node> {
         let id = self.first_of_document.get(document)?;
         let posting = self.postings.get(id);

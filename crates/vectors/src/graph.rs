@@ -52,15 +52,15 @@ struct Header {
 #[derive(Clone)]
 pub(crate) struct Layers {
     headers: Table<Header>,
-    /// Each node's neighbours in layer 0. A row begins with their number, which saves a cache miss.
+    /// Each node's neighbour list in layer 0, with its length in the same row to save a cache miss.
     base: Table<Node>,
-    /// The neighbours in the layers above 0: one row per node and layer, which begins with their number.
+    /// The neighbour lists of the layers above 0: one row per node and layer, prefixed with its length.
     upper: Table<Node>,
-    /// For each row of `upper`, the same node's row in the next layer.
+    /// For each row of `upper`, the index of the row with the same node's neighbours one layer higher.
     row_above: Table<u32>,
 }
 
-/// The layers, and the bookkeeping that changing them needs.
+/// An HNSW graph: its layers of links, plus the bookkeeping for inserting and removing nodes.
 pub(crate) struct Graph {
     parameters: Parameters,
     layers: Layers,
@@ -250,7 +250,7 @@ impl Graph {
             linked.extend(self.layers.is_linked(node).then_some((level, node)));
             removed += usize::from(self.layers.is_tombstone(node));
             upper_rows += usize::from(level);
-            // Skip tombstones that are being freed: they may link to freed nodes, but no search reaches them.
+            // Skip deleted nodes that are being freed: their links may dangle, but no search reaches them.
             if !matches!(self.layers.state(node), State::Absent | State::Condemned) {
                 (0..=level).for_each(|layer| self.check_list(node, layer));
             }

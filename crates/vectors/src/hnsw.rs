@@ -19,7 +19,7 @@ use crate::sweep::Sweep;
 
 pub(crate) struct Hnsw {
     graph: Graph,
-    /// The documents that have a node which is not linked yet.
+    /// The documents with a vector that is not inserted into the graph yet.
     pending: Pending,
     rng: Prng,
     adoption: Option<Adoption>,
@@ -58,12 +58,12 @@ impl Hnsw {
         self.is_paused = false;
     }
 
-    /// Queues a document whose nodes have changed.
+    /// Queues a document whose vectors have changed, so that they get inserted into the graph.
     pub(crate) fn add(&mut self, document: u32) {
         self.pending.insert(document);
     }
 
-    /// Frees a node that no document uses any more, or makes it a tombstone.
+    /// Removes a node that no document uses: frees it, or leaves a tombstone if it is already in the graph.
     pub(crate) fn remove(&mut self, node: Node, store: &mut Store) {
         if self.graph.layers().state(node) == State::Absent {
             store.free(node);

@@ -124,7 +124,8 @@ impl VectorIndex {
     }
 
     /// Inserts into and repairs the HNSW graph for about `units` nanoseconds, or until nothing is left.
-    /// Returns the work units spent, which may exceed `units` by about 2 M distance computations.
+    /// Returns the work units spent, which may exceed `units` by the cost of about 2 × M distances (HNSW's
+    /// parameter M).
     pub fn maintain(&mut self, units: u64) -> u64 {
         let mut spent = 0;
         if let Some(hnsw) = &mut self.hnsw {
@@ -202,7 +203,7 @@ impl VectorIndex {
         self.hnsw.as_deref().map_or(0, Hnsw::adopted)
     }
 
-    /// Allocated memory, without chunks that only snapshots hold. Removals hardly lower it.
+    /// Returns the allocated bytes, except what only snapshots still hold. Removing vectors hardly lowers it.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>()

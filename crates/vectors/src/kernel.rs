@@ -151,8 +151,8 @@ where
     lanes
 }
 
-// Adds up the partial sums of a distance. If inlined, it compiles to unaligned stores and loads that double
-// the time of the whole computation.
+// Adds up the partial sums of a distance. Never inline this: it would compile to unaligned stores and loads
+// that double the time of the whole distance computation.
 #[inline(never)]
 fn fold<F: Copy + Add<Output = F>>(lanes: &[F; LANES]) -> F {
     let sixteen: [F; 16] = from_fn(|lane| lanes[lane] + lanes[lane + 16]);

@@ -1,15 +1,15 @@
 //! The limits of vectors and graphs, and the estimates by which work is counted.
 
-/// The most dimensions of a vector. Computing a distance cannot pause, and takes tens of microseconds at this
-/// size. More are refused with [`Error::Dimensions`](crate::Error::Dimensions).
+/// The most dimensions of a vector. One distance computation cannot yield, and takes tens of microseconds at
+/// this size. More are refused with [`Error::Dimensions`](crate::Error::Dimensions).
 pub const DIMENSIONS_MAX: usize = 32_768;
 
-/// The largest M. Every node has room for 2 M links, which is 4 KiB here.
-/// More is refused with [`Error::M`](crate::Error::M).
+/// The largest HNSW parameter M. Each graph node has room for 2 × M links, or 4 KiB at this limit. More is
+/// refused with [`Error::M`](crate::Error::M).
 pub const M_MAX: usize = 512;
 
-/// The largest EF_CONSTRUCTION. An insertion sorts that many nodes without a pause.
-/// More is refused with [`Error::EfConstruction`](crate::Error::EfConstruction).
+/// The largest HNSW parameter EF_CONSTRUCTION. An insertion sorts that many candidates without yielding. More
+/// is refused with [`Error::EfConstruction`](crate::Error::EfConstruction).
 pub const EF_CONSTRUCTION_MAX: usize = 4096;
 
 /// The most work (estimated in ns) of one HNSW search, which cannot pause, since the graph would change
@@ -19,18 +19,18 @@ pub const QUERY_UNITS_MAX: u64 = 5_000_000;
 /// The highest layer of an HNSW graph. With the usual M of 16, four billion nodes need only 8 layers.
 pub(crate) const LEVEL_MAX: u8 = 16;
 
-/// Garbage collection of the graph starts at one tombstone per this many live nodes. It repairs most of the
-/// graph however few were removed, so a higher number saves memory and costs time.
+/// Garbage collection starts when the graph has one tombstone per this many live nodes. Each collection
+/// relinks most of the graph, however few the tombstones, so a higher number saves memory but costs time.
 pub(crate) const LINKED_PER_REMOVED: usize = 5;
 
-/// The number of nodes that garbage collection repairs between two insertions. It exceeds
-/// [`LINKED_PER_REMOVED`], so that under steady replacement one collection ends before the next is due.
+/// The number of nodes that garbage collection repairs for each insertion. It exceeds [`LINKED_PER_REMOVED`],
+/// so that collection keeps up even if vectors are replaced continuously.
 pub(crate) const REPAIRS_PER_INSERTION: usize = 8;
 
-/// The most bytes in a chunk of several table rows. The first write after a snapshot copies its chunk.
+/// The size limit of a table's copy-on-write chunk of rows, which the first write after a snapshot copies.
 pub(crate) const CHUNK_BYTES_MAX: usize = 64 << 10;
 
-/// The number of chunks under one shared pointer. A snapshot of a gigabyte then copies about 100 pointers.
+/// The number of table chunks behind one `Arc`, so a snapshot copies only about 100 pointers per gigabyte.
 pub(crate) const CHUNKS_PER_GROUP: usize = 256;
 
 /// The cost of reading a table row that misses the CPU cache, in work units of about a nanosecond.
@@ -45,28 +45,28 @@ pub(crate) const FREE_CHUNK_UNITS: u64 = 5000;
 /// The cost (estimated in ns) of encoding one byte of a saved graph, most of which is varints.
 pub(crate) const CACHE_BYTE_UNITS: u64 = 5;
 
-/// The number of nodes outside its radius that a range query keeps, to escape local minima.
+/// How many nodes outside the radius a range query keeps exploring, so that it can escape local minima.
 pub(crate) const RANGE_WIDTH: usize = 64;
 
-/// The most distance computations that the query planner assumes for each expanded node. Even with a large M,
-/// neighbour lists are seldom long, and half of a node's neighbours were visited before.
+/// The most distances that the planner expects a graph search to compute for each node that it expands. Even
+/// with a large M, few nodes have many neighbours, and half of those were visited before.
 pub(crate) const DISTANCES_PER_EXPANSION_MAX: usize = 16;
 
 /// The number of nodes that a search keeps in the upper layers. With only one, as in the HNSW paper, several
 /// searches in a hundred end in the wrong cluster if the vectors form separate clusters.
 pub(crate) const DESCENT_WIDTH: usize = 4;
 
-/// The fewest dimensions for which vectors get a quantised copy. Shorter ones are only a few cache lines.
+/// Vectors with fewer dimensions get no quantised copy, since they fill only a few cache lines anyway.
 pub(crate) const SKETCH_DIMENSIONS_MIN: usize = 64;
 
-/// The least cosine distance that is estimated from two quantised vectors, as a multiple of the sum of their
-/// quantisation steps. The standard error is about a fifth of that sum, and so below 1 % of the distance.
+/// Quantised vectors are used only for cosine distances above this multiple of the sum of their quantisation
+/// steps. The standard error is about a fifth of that sum, and so below 1 % of such a distance.
 pub(crate) const SKETCH_STEPS_MIN: f64 = 30.0;
 
 /// The most bytes of a table row that are prefetched. The CPU's own prefetcher streams the rest.
 pub(crate) const PREFETCH_BYTES_MAX: usize = 512;
 
-/// The least *ef* of a KNN query. With fewer candidates, it could not detect errors from quantisation.
+/// The fewest candidates (HNSW's *ef*) that a KNN query keeps. Fewer would not reveal quantisation errors.
 pub(crate) const NEAREST_WIDTH_MIN: usize = 8;
 
 /// The number of nodes whose vectors are prefetched at a time. With more, the prefetches themselves stall.

@@ -63,7 +63,7 @@ impl Linking {
     }
 
     pub(crate) fn repair(graph: &Graph, node: Node, layer: u8) -> Self {
-        // Also search from the graph's entry point, in case the node has no links left.
+        // Search for new neighbours from the graph's entry point too, in case the node has no links left.
         let (_, start) = graph.entry_point().expect("the node itself is linked");
         // Search more widely in the upper layers: they have few nodes, and all searches depend on them.
         let width = match layer {
@@ -81,7 +81,8 @@ impl Linking {
         }
     }
 
-    /// Does one step, and returns the work units spent. The caller drops `self` if its node is removed.
+    /// Does one step of linking the node, and returns the work units spent. Do not call it once the node is
+    /// removed.
     pub(crate) fn step(&mut self, graph: &mut Graph, vectors: &Vectors) -> u64 {
         let (node, layer) = (self.node, self.layer);
         match &mut self.phase {
@@ -127,8 +128,8 @@ impl Linking {
         matches!(self.phase, Phase::Done)
     }
 
-    /// Starts to choose neighbours among the candidates, or descends if the node is not in this layer.
-    /// Returns the work units spent.
+    /// Ends the search of one graph layer: starts to choose the node's neighbours among `candidates`, or
+    /// moves down a layer if the node does not reach this one. Returns the work units spent.
     fn end_search(
         &mut self,
         mut candidates: Vec<Neighbour>,

@@ -32,13 +32,13 @@ pub enum Goal {
     Within {
         /// The greatest distance wanted.
         radius: f64,
-        /// The search also follows nodes that are beyond the radius by this fraction of it.
+        /// The search also explores nodes outside the radius, up to a distance of `radius * (1 + epsilon)`.
         epsilon: f64,
     },
 }
 
-/// The distinct documents that the HNSW search found, then all that are not in the graph yet. The latter are
-/// not filtered, and may have no vector any more. Later changes of the index have no effect.
+/// The result of an HNSW search: the distinct documents found, followed by all that are not in the graph yet.
+/// The latter are unfiltered, and may have lost their vectors. Later changes of the index do not affect it.
 pub struct Candidates {
     found: BTreeSet<u32>,
     pending: Stack,
@@ -106,7 +106,7 @@ impl Query<'_> {
             Goal::Nearest { .. } => self.width() as f64 / allowed_share,
             Goal::Within { .. } => self.width() as f64,
         };
-        // Ignore documents that are not in the graph yet: they cost the same with or without the graph.
+        // Ignore documents not yet in the graph: both a graph search and a full scan compare them all.
         let exact_distances =
             allowed_share * self.graph.linked().max(self.covered_documents()) as f64;
         let graph_distances =
@@ -159,13 +159,15 @@ impl Query<'_> {
                     return Some(found);
                 }
             }
-            // Widen the search: some nodes belong to the same document, or to documents still being inserted.
+            // The nodes found gave fewer than `k` documents, so widen the search. A document may have several
+            // nodes, or may still be waiting for insertion.
             width *= 4;
         }
     }
 
-    /// Replaces distances estimated from quantised vectors with true ones. Returns `None` if the mean error
-    /// exceeds the spread of the true distances, since the nodes were then chosen by chance.
+    /// Replaces distances estimated from quantised vectors with exact ones. Returns `None` if the estimates'
+    /// mean error exceeds the spread of the exact distances: the search has then picked its nodes almost at
+    /// random.
     fn rerank(&self, estimated: &[Neighbour], budget: &mut Budget) -> Option<Vec<Neighbour>> {
         let target = Target {
             sketch: &[],

@@ -149,15 +149,15 @@ impl Space {
             Metric::InnerProduct => 1.0 - sum(Term::Product),
         };
         match self.element_type {
-            // The sign of a NaN, and so its place in an order, depends on the CPU.
+            // Treat NaN as infinity, since a NaN's sign, and so its sort order, differs between CPUs.
             _ if distance.is_nan() => f64::INFINITY,
             ElementType::Float64 => distance,
             _ => f64::from(distance as f32),
         }
     }
 
-    /// Turns the distance of two vectors into a measure of how far apart they lie. The inner product is no
-    /// such measure: by it, one long vector seems to lie between all others, and would take all their links.
+    /// Converts a distance into a geometric one, for choosing graph neighbours. Only the inner product needs
+    /// that: by it, one long vector seems near to all others, and would attract all their links.
     pub(crate) fn separation(self, distance: f64, sum_of_squared_norms: impl Fn() -> f64) -> f64 {
         match self.metric {
             Metric::Cosine | Metric::L2 => distance,

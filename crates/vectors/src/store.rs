@@ -34,11 +34,11 @@ pub(crate) struct Vectors {
 #[derive(Clone, Copy)]
 pub(crate) struct Target<'a> {
     pub(crate) vector: VectorRef<'a>,
-    /// The quantised vector. If it is empty, all estimates are the true distances.
+    /// The quantised copy of `vector`. If it is empty, distances are computed exactly instead of estimated.
     pub(crate) sketch: &'a [u8],
 }
 
-/// Allocates nodes, and finds them by their vector.
+/// Stores each distinct vector once, under a `Node` id, and looks up that id by the vector's hash.
 pub(crate) struct Store {
     vectors: Vectors,
     ids: IdPool,
@@ -158,7 +158,7 @@ impl Store {
         }
     }
 
-    /// Frees the storage of a retired node for another vector.
+    /// Frees a node that is no longer used, so that its id and storage can hold another vector.
     pub(crate) fn free(&mut self, node: Node) {
         self.ids.release(node.0);
     }

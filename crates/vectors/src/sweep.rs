@@ -35,7 +35,7 @@ impl Sweep {
         Self::at_start_of(Pass::Condemn, store)
     }
 
-    /// Visits the next node. Returns the work units spent, and any repair of its links that must run first.
+    /// Visits the next graph node. Returns the work units spent, and a link repair to run before continuing.
     pub(crate) fn step(&mut self, graph: &mut Graph, store: &mut Store) -> (u64, Option<Linking>) {
         let (node, mut units) = (self.next, ROW_UNITS);
         match (self.pass, graph.layers().state(node)) {

@@ -93,7 +93,7 @@ impl<T: Copy + Default> Table<T> {
         self.values * size_of::<T>()
     }
 
-    /// Returns an iterator that frees one chunk per item. Each item is the work that this took.
+    /// Returns an iterator that frees the table one chunk at a time, yielding the cost of each in work units.
     pub(crate) fn into_garbage(self) -> impl Iterator<Item = u64> {
         let chunks = self
             .groups
@@ -103,7 +103,7 @@ impl<T: Copy + Default> Table<T> {
         chunks.map(|_| FREE_CHUNK_UNITS)
     }
 
-    /// A row's group, its chunk in the group, and its offset in the chunk.
+    /// Returns where a row is stored: the index of its group of chunks, of its chunk, and its offset there.
     #[inline]
     fn locate(&self, id: u32) -> (usize, usize, usize) {
         let chunk = id as usize >> self.rows_per_chunk_log2;

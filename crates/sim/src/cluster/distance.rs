@@ -22,7 +22,7 @@ use crate::world::ms;
 /// The number of measured clients, all at the first node, and how often each sends its pipeline.
 const CLIENTS: usize = 8;
 const REPEATS: usize = 30;
-/// The commands that unmeasured clients at each node send, as background load.
+/// The background load that extra clients send at each node. Their latency is not measured.
 const BACKGROUND: [&str; 6] = ["SET a 1", "SET b 1", "SET c 1", "GET a", "GET b", "GET c"];
 
 /// Returns the median number of network round trips that each pipeline takes, sent to the first node.

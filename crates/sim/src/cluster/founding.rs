@@ -13,7 +13,6 @@ use super::options::{Options, addresses_of, node_id};
 
 pub const CLUSTER: ClusterId = ClusterId(7);
 
-/// Returns the id of a machine's data directory.
 #[must_use]
 pub fn directory_of(machine: usize) -> u64 {
     1000 + machine as u64
@@ -49,8 +48,8 @@ impl Options {
         manager.into_iter().chain(shards).collect()
     }
 
-    /// Returns the initial replicas of the `place`th group, each with its node. (The 6.824 lab tests with
-    /// more nodes than a group has replicas define their own groups.)
+    /// Returns the initial replicas of the `place`th Raft group, each with its node. The 6.824 lab tests do
+    /// not use this if they have more nodes than a group has replicas.
     fn replicas_at(&self, place: u64) -> BTreeMap<ReplicaId, NodeId> {
         let nodes = self.nodes as u64;
         let replica = |node: u64| (ReplicaId(place * nodes + node), NodeId(node));
@@ -64,7 +63,6 @@ impl Options {
         (1..=nodes.min(most)).map(replica).collect()
     }
 
-    /// Returns the cluster's initial nodes, shards and settings.
     pub(crate) fn plan(&self) -> Plan {
         let nodes = (0..self.nodes).map(|machine| {
             let node = PlannedNode {

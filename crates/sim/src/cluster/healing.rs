@@ -22,7 +22,7 @@ const WRITERS: usize = 4;
 const KEYS: u64 = 160;
 const VALUE_BYTES: usize = 500;
 
-/// A memory limit of 1.5 times the data, so a replica must drop its state to receive a snapshot.
+/// A memory limit of 1.5 times the data, so that a replica must free its old state to load a snapshot.
 pub(super) const MEMORY_BYTES_MAX: u64 = 3 * KEYS * (VALUE_BYTES as u64 + 60) / 2;
 
 /// How long a node stays down: so long that the leaders stop keeping log entries for it.

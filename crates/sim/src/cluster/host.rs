@@ -117,9 +117,10 @@ struct State {
     suspended_us: u64,
     /// True if a firewall refuses new connections to the port that cluster clients, nodes and routers use.
     is_port_blocked: bool,
-    /// The newest state of the shard manager that the node has written to its data directory.
+    /// The newest cluster map, received from the shard manager, that the node has saved to its disk.
     remembered: Option<Arc<kvorum_cluster::State>>,
-    /// The node's stored record of how far each node has synced, which reveals a disk that was rolled back.
+    /// What the node has saved about how far each node has synced its log, to detect a disk that is rolled
+    /// back.
     evidence: Evidence,
     /// True if a test has rolled this machine's disk back, so that synced data is gone.
     is_put_back: bool,
@@ -127,7 +128,7 @@ struct State {
     is_suspended: bool,
     /// How the process is to be ended during or just after its next fsync, if at all.
     ambush: Option<End>,
-    /// The highest feature version in the data directory. A binary that lacks it must not start here.
+    /// The feature level recorded in the data directory. A binary that is too old for it must not start.
     level: u32,
 }
 
@@ -136,8 +137,8 @@ pub struct Host {
     index: usize,
     cluster: Weak<Cluster>,
     state: RefCell<State>,
-    /// A snapshot file with a flipped bit that is still on disk. The replica counts as damaged until it is
-    /// gone, since a restart loses a replacement from the leader that is not durable yet.
+    /// A corrupted snapshot file that is still on disk. The replica counts as damaged until the file is gone,
+    /// since a restart would discard the leader's replacement snapshot if that is not yet durable.
     awaits_repair: RefCell<Option<FileName>>,
 }
 
@@ -188,7 +189,6 @@ impl Host {
         }
     }
 
-    /// Returns the machine's index, from 0.
     #[must_use]
     pub fn index(&self) -> usize {
         self.index
@@ -225,7 +225,6 @@ impl Host {
         self.is_lost() || self.awaits_repair.borrow().is_some()
     }
 
-    /// Calls `look` on the node; `None` if no process is running.
     pub fn with_node<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
         let state = self.state.borrow();
         state.process.as_ref().map(|process| look(&process.node))
@@ -380,8 +379,8 @@ impl Host {
         if recovered.cut.is_some() {
             cluster.hit(Mark::TornTails);
         }
-        // The restarted node may supersede its last two log writes, and so need not notice a flipped bit in
-        // them. Remove them from the targets for injected bit flips.
+        // Inject no bit flips into the last two log writes: the restarted node may supersede those, and so
+        // need not notice damage in them.
         let kept = state.synced.len().saturating_sub(2);
         state.synced.truncate(kept);
         self.load_later(state, &config, &mut recovered);
@@ -546,7 +545,7 @@ impl Host {
         }
     }
 
-    /// Queues an event for the process, unless it has ended since its start number `life`.
+    /// Queues an event for the process, unless its incarnation `life` has already ended.
     pub(super) fn deliver(self: &Rc<Self>, life: u64, incoming: Incoming) {
         let mut state = self.state.borrow_mut();
         let State { process, prng, .. } = &mut *state;

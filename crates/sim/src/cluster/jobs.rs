@@ -24,7 +24,7 @@ use crate::world::ms;
 /// The most requests that a client sends to run one command on all slots.
 const ASKS_MAX: u64 = 60;
 
-/// The slots for which each shard has answered a cluster-wide command, each with that request's number.
+/// For each shard that answered a cluster-wide command: the index of the request, and the shard's slots.
 type Parts = Vec<(u64, SlotSet)>;
 
 /// Parses a shard's reply into the slots that it covers and its result; `None` for any other reply.
@@ -200,7 +200,7 @@ impl Worker {
     pub(super) async fn replaced_writer(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         let name = self.unique();
-        // The fence expires in three days, so that most clock jumps do not reach its expiry time.
+        // Let the fencing token last three days, so that few injected clock jumps make it expire.
         let end = (WALL_START_MS + 3 * 24 * 3_600_000).to_string();
         let raise = |number: &'static str| {
             let args = ["KVORUM.FENCE", "RAISE", &name, &end, number].map(str::to_owned);
@@ -235,7 +235,7 @@ impl Worker {
                         continue;
                     }
                     (_, Answer::Refused | Answer::Unknown) => continue,
-                    // A clock jump has made the fence expire early.
+                    // The fencing token has expired early, because of an injected clock jump.
                     (_, Answer::Done(Reply::Error(text)))
                         if text.starts_with("NOFENCE ")
                             && cluster.options.has(Danger::ClockJump) =>

@@ -33,7 +33,6 @@ use crate::world::Time;
 /// A violation that a checker has found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
-    /// The name of the checker.
     pub checker: &'static str,
     /// A description of the violation.
     pub text: String,
@@ -118,7 +117,6 @@ impl Judge {
         Rc::new(self.clock.clone())
     }
 
-    /// Returns the record of which shard serves each slot.
     pub(super) fn owners(&self) -> &Owners {
         &self.owners
     }
@@ -184,7 +182,7 @@ impl Judge {
         }
     }
 
-    /// Checks a client's `reply` to an admin request. `None` stands for a promise that it will never run.
+    /// Checks the `reply` that an admin client got. `None` means it was told that its request will never run.
     ///
     /// # Errors
     /// If the shard manager's log contradicts the reply.
@@ -316,8 +314,8 @@ impl Judge {
         let Some(state) = replica.summary else {
             return Ok(());
         };
-        // Record finished slot moves even if the replica is partway through applying a log entry. The entry's
-        // commands cannot change them, and a busy replica may never be observed between two entries.
+        // Record finished slot moves even if the replica is partway through a log entry, since a busy replica
+        // may never be observed between two. That is safe: the commands in an entry cannot finish a move.
         if let Some(moves) = replica.moves.filter(|_| self.managers.is_some())
             && let ended = &mut self.groups.entry(id).or_default().ended
             && moves.ended.len() > ended.len()

@@ -74,7 +74,8 @@ impl Reader {
         }
     }
 
-    /// Sends requests and returns the last reply. The timeout is short, so requests also reach paused nodes.
+    /// Sends requests and returns the last reply. Gives up early, so that a paused node keeps getting new
+    /// ones.
     async fn ask(&mut self, requests: &[Request]) -> Option<Reply> {
         let mut sent = Vec::new();
         if self.connection.is_none() {

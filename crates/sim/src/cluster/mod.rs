@@ -258,14 +258,12 @@ impl Cluster {
         self.routers.borrow().clone()
     }
 
-    /// Prints a line with the simulated time, if tracing is on.
     pub fn trace(&self, line: impl FnOnce() -> String) {
         if self.is_traced {
             println!("{} {}", self.world.now(), line());
         }
     }
 
-    /// Prints the status of every node, if tracing is on.
     pub fn trace_status(&self) {
         for host in self.hosts() {
             let status = host.with_node(|node| format!("{:?}", node.status()));
@@ -281,7 +279,6 @@ impl Cluster {
             .get_or_insert(Failure { checker, text });
     }
 
-    /// Returns the first violation that a checker has found, if any.
     #[must_use]
     pub fn failure(&self) -> Option<Failure> {
         self.failure.borrow().clone()
@@ -292,7 +289,6 @@ impl Cluster {
         self.coverage.borrow_mut().hit(mark);
     }
 
-    /// Returns the coverage statistics of the run so far.
     #[must_use]
     pub fn coverage(&self) -> Coverage {
         let mut coverage = self.coverage.borrow().clone();
@@ -316,7 +312,6 @@ impl Cluster {
         }
     }
 
-    /// Returns the number of requests that clients have sent.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.operations.get()
@@ -402,7 +397,8 @@ impl Cluster {
             return false;
         }
         let victim = node_id(index);
-        // A real shard manager may shrink a group to three voters, unaware of which ones are damaged.
+        // Assume the worst: a real shard manager may shrink a group to three voters and keep the damaged
+        // ones.
         let counted_max = if self.options.seats() { 3 } else { usize::MAX };
         let survives = |voters: &BTreeSet<NodeId>| {
             let lost = voters
@@ -439,7 +435,7 @@ impl Cluster {
             observe(from, to, frame);
         }
         let end = self.ends[from][to.get() as usize - 1];
-        // At high duplication rates, send every message twice, to replay whole cross-shard transactions.
+        // At high duplication rates, duplicate every message, so that whole cross-shard transactions recur.
         let is_echo = self.duplicates.get() >= ECHO_FROM && self.options.spanners() > 0;
         let is_twice = is_echo || self.prng.borrow_mut().chance(self.duplicates.get(), 1000);
         let copies = if is_twice { 2 } else { 1 };
@@ -455,8 +451,8 @@ impl Cluster {
             // The duplicate may arrive up to 400 ms after the original.
             let late = copy
                 * match is_echo {
-                    // Replay each 400 ms of traffic at double speed. The copy of a reply then arrives before
-                    // the receiver's fresh reply to the copy of the request.
+                    // Resend each 400 ms of traffic at double speed. A duplicated reply then overtakes the
+                    // fresh reply to the duplicated request.
                     true => 400_000 - self.world.now().0 % 400_000 / 2,
                     false => self.prng.borrow_mut().below(300_000),
                 };
@@ -502,7 +498,6 @@ impl Cluster {
         self.world.after(ms(delay), move || host.start());
     }
 
-    /// Enables or cuts the network link from one machine to another, in that direction only.
     pub fn enable(&self, from: usize, to: usize, is_enabled: bool) {
         self.net.enable(self.ends[from][to], is_enabled);
     }
@@ -518,7 +513,6 @@ impl Cluster {
         self.net.set_weather(Weather::default());
     }
 
-    /// Sets how the network drops, delays and duplicates messages between nodes.
     pub fn set_weather(&self, weather: Weather, duplicates_per_mille: u64) {
         self.net.set_weather(weather);
         self.duplicates.set(duplicates_per_mille);

@@ -145,7 +145,7 @@ pub struct Options {
     pub adds_shards: bool,
     /// True if the cluster starts with an older binary, and is upgraded during the run.
     pub upgrades: bool,
-    /// True if a few requests that use several slots suffice to get those slots moved into one shard.
+    /// True if the cluster needs only a few multi-slot requests before it moves their slots into one shard.
     pub is_eager: bool,
     /// True if the cross-shard clients use range-partitioned databases, whose ranges split and merge.
     pub is_ordered: bool,
@@ -157,9 +157,10 @@ pub struct Options {
     pub staleness_ms: u64,
     /// True if memory is short, and the caching clients' database evicts keys.
     pub evicts: bool,
-    /// True if replicas apply even single commands on another thread, which takes up to two milliseconds.
+    /// True if replicas apply even single commands on a background thread, with a delay of up to 2 ms.
     pub has_threads: bool,
-    /// True if cross-shard requests send commands to a key's shard instead of fetching even tiny values.
+    /// True if a cross-shard request sends its commands to a key's shard, instead of fetching the value from
+    /// there, even if that value is tiny.
     pub has_remote_keys: bool,
     pub routers: usize,
     /// The kinds of fault that are injected in this run.
@@ -191,8 +192,8 @@ pub struct Options {
     pub log_bytes_target: u64,
     /// The number of bytes of new log entries after which a replica takes a snapshot.
     pub snapshot_after: u64,
-    /// True if replicas snapshot even a small state as they would a large one: one replica at a time and, in
-    /// most runs, incrementally.
+    /// True if small states get the snapshot strategy meant for large ones: the replicas take their snapshots
+    /// one at a time and, in most runs, incrementally.
     pub plays_large: bool,
     /// True if a command applied on another thread sometimes blocks its shard for over a second.
     pub has_slow_steps: bool,
@@ -294,7 +295,6 @@ impl Options {
         }
     }
 
-    /// Returns the number of machines, including the spare ones.
     #[must_use]
     pub fn machines(&self) -> usize {
         self.nodes + self.spares
@@ -386,7 +386,7 @@ impl Options {
             themes: &[Theme::Search],
             ..self.about_loans()
         };
-        // Run no ordinary client if keys with a TTL are evicted: it expects them to last until they expire.
+        // Run no ordinary client if keys may be evicted, since it expects keys to live until their TTL.
         options.clients = usize::from(!options.evicts_documents());
         options
     }
@@ -475,7 +475,7 @@ impl Options {
             clients: 6,
             themes: &[],
             deadline_ms: 5_000,
-            // Avoid snapshots: a follower that installs one lacks the stored replies that retries need.
+            // Keep enough log that no follower needs a snapshot, which lacks the replies cached for retries.
             log_cache_bytes: 1 << 20,
             ..self
         }
@@ -509,8 +509,8 @@ impl Options {
             themes: &[],
             chunk_bytes: 600,
             chunk_write_max: ms(40),
-            // A disk read of old log entries grows with the segment size, so scale its duration by that size.
-            // In a quarter of the runs, these reads barely keep up with new writes.
+            // Larger log segments mean larger reads of old entries, so scale the read time with their size.
+            // In a quarter of the runs, make it so long that a lagging follower barely catches up.
             log_read_max: ms(
                 u64::from(self.segment_bytes >> 15) * if self.seed % 4 == 1 { 20 } else { 4 }
             ),
@@ -538,17 +538,17 @@ impl Options {
             .then(|| ["a", "b", "c"][machine / 2])
     }
 
-    /// Returns whether this kind of fault is injected in the run.
     #[must_use]
     pub fn has(&self, danger: Danger) -> bool {
         self.dangers.contains(&danger)
     }
 
-    /// Returns the work, in estimated nanoseconds, after which `node` moves a running command to another
-    /// thread. Some runs lower it, but not those with scripted failovers, since a low limit delays elections.
+    /// Returns how long, in estimated nanoseconds, a command may run before `node` moves it to another
+    /// thread. Some runs lower this, but not those with scripted failovers, since a low limit delays
+    /// elections.
     fn timeout_units(&self, node: usize) -> u64 {
         if self.themes.contains(&Theme::Races) {
-            // `Races` needs its plain script to stay below this limit, and its slow script to exceed it.
+            // The `Races` workload needs a limit between the costs of its fast and its slow script.
             return 200_000;
         }
         match self.seed.is_multiple_of(3) && self.drills.is_empty()
@@ -691,7 +691,6 @@ fn draw_routers(seed: u64) -> usize {
     *prng.pick(&[0, 0, 1, 2]).expect("a choice")
 }
 
-/// Returns the node id for a machine's index, which counts from 0.
 #[must_use]
 pub fn node_id(node: usize) -> NodeId {
     NodeId(node as u64 + 1)

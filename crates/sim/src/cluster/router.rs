@@ -42,7 +42,7 @@ struct State {
 }
 
 impl State {
-    /// Returns the process, unless it has ended since its start number `life`.
+    /// Returns the running process, if it is still the incarnation `life`.
     fn in_life(&mut self, life: u64) -> Option<&mut Process> {
         let process = self.process.as_mut();
         process.filter(|process| process.life == life)
@@ -89,7 +89,7 @@ impl RouterHost {
             .expect("routers live in their cluster")
     }
 
-    /// Returns whether the router is up, and keeps the order of a pipeline across shards.
+    /// Returns true if the router is running and guarantees a pipeline's order even across shards.
     pub(super) fn has_bursts(&self) -> bool {
         let process = &mut self.state.borrow_mut().process;
         process
@@ -119,8 +119,8 @@ impl RouterHost {
         };
         let router = RouterCore::new(Config {
             seeds: seeds.collect(),
-            // A router without the cluster secret gets its replies from nodes strictly in request order, as
-            // in kvorum's first release.
+            // Without the cluster secret, a router falls back to the first release's protocol, in which a
+            // node replies strictly in request order.
             links: if has_secret {
                 LINK_KEYS
             } else {

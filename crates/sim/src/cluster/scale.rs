@@ -124,7 +124,6 @@ impl Ring {
         Rc::clone(&self.cluster.hosts()[node as usize - 1])
     }
 
-    /// Restarts a node with the newest binary.
     pub fn upgrade(&self, node: u64) {
         self.host(node).replace_binary();
     }
@@ -146,7 +145,6 @@ impl Ring {
         (self.host(node).connections().iter()).for_each(|link| link.is_deaf.set(true));
     }
 
-    /// Breaks the present connections of a node.
     pub fn break_connections(&self, node: u64) {
         for link in self.host(node).connections() {
             link.broken_by_server();
@@ -154,7 +152,6 @@ impl Ring {
         }
     }
 
-    /// Enables or cuts the network link from one node to another, in that direction only.
     pub fn enable(&self, from: u64, to: u64, is_enabled: bool) {
         (self.cluster).enable(from as usize - 1, to as usize - 1, is_enabled);
     }
@@ -250,7 +247,6 @@ impl Session {
         self.send(&bytes);
     }
 
-    /// Sends raw bytes without waiting for replies.
     pub fn send(&self, bytes: &[u8]) {
         self.0.send(bytes);
     }

@@ -41,7 +41,6 @@ pub struct Report {
     pub coverage: Coverage,
 }
 
-/// Runs one seed.
 #[must_use]
 pub fn run(options: Options, is_traced: bool) -> Report {
     let cluster = Cluster::new(options, is_traced);
@@ -164,8 +163,8 @@ pub(super) async fn moves_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool 
     false
 }
 
-/// Returns the feature version that every group must reach. A voter that has lost its log and was not
-/// replaced may block an upgrade, since the other nodes must assume that it can return with the older binary.
+/// Returns the feature level that every group must reach by the end. That is only the lowest level if a voter
+/// has lost its log: until it is replaced, the others must assume that it may return with the old binary.
 fn level_due(cluster: &Cluster, manager: &Manager) -> u32 {
     let mut voters = manager.groups().into_iter().flat_map(|(_, voters)| voters);
     match voters.any(|voter| cluster.hosts()[voter].is_lost()) {

@@ -411,7 +411,7 @@ impl Strike {
         host.set_wall_offset(if ahead { distance } else { -distance });
         self.sleep(300, 5_000).await;
         host.set_wall_offset(0);
-        // Wait until the other nodes' samples of the wrong clock have expired.
+        // Allow no other clock jump until the peers have forgotten their readings of this wrong clock.
         self.sleep(3_000, 5_000).await;
         self.cluster.is_clock_wrong.set(false);
     }

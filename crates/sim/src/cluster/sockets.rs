@@ -24,10 +24,10 @@ pub(super) enum Arrival {
 
 /// A simulated machine that accepts connections: a node or a router.
 pub(super) trait Server {
-    /// Queues a socket event for the process, unless it has ended since its start number `life`.
+    /// Queues a socket event for the process, unless its incarnation `life` has already ended.
     fn arrived(self: Rc<Self>, life: u64, arrival: Arrival);
 
-    /// Returns whether the process with the start number `life` is still alive and not paused.
+    /// Returns whether the process's incarnation `life` is still alive and not paused.
     fn is_running(&self, life: u64) -> bool;
 }
 

@@ -23,7 +23,7 @@ use super::schedule::leads;
 use super::workload::request;
 use crate::world::{Joining, ms};
 
-/// The failure name for a blocked client that causes writes or locks, or a job that causes several pops.
+/// The failure name for wasted work: writes or locks caused by a waiting client, or several pops per job.
 pub(crate) const COST: &str = "waiting-cost";
 /// The failure name for a job that stays in its queue while a client is blocked on that queue.
 pub(crate) const WAKES: &str = "lost-wake";
@@ -114,7 +114,7 @@ pub(super) async fn play(cluster: &Rc<Cluster>) {
     }
     Exercise::new(cluster, Kind::Lists).await.hand_over().await;
     cluster.is_calm.set(false);
-    // Skip the fault that loses the replies stored for retries, since it leaves a pop's outcome unknown.
+    // Skip the fault that loses the replies cached for retries, since a pop's outcome is then unknown.
     let drills = Drill::FAILOVERS
         .iter()
         .filter(|drill| **drill != Drill::LostReceipts);
@@ -277,7 +277,7 @@ impl Exercise {
             );
         }
         self.push(1).await;
-        // Waking a blocked XREADGROUP may cost one write for each shard; waking any other pop, only one.
+        // Waking a blocked XREADGROUP may cost one write per shard; waking any other pop costs just one.
         let of_try = if kind == Kind::Groups {
             self.cluster.options.shards
         } else {

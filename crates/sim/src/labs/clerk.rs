@@ -66,7 +66,6 @@ impl Clerk {
         }
     }
 
-    /// Returns the client's number, from 0.
     #[must_use]
     pub fn number(&self) -> usize {
         self.number

@@ -88,7 +88,6 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Returns a setup with a reliable network and without snapshots.
     #[must_use]
     pub fn of(servers: usize) -> Self {
         Self {
@@ -238,13 +237,11 @@ impl KvCluster {
         self.inner.is_sharded
     }
 
-    /// Returns the number of servers, whether up or down.
     #[must_use]
     pub fn size(&self) -> usize {
         self.inner.setup.servers
     }
 
-    /// Returns the indexes of all servers.
     #[must_use]
     pub fn all(&self) -> Vec<usize> {
         (0..self.size()).collect()
@@ -254,7 +251,6 @@ impl KvCluster {
         self.world().sleep(delay).await;
     }
 
-    /// Returns a random number in `0..bound`.
     #[must_use]
     pub fn below(&self, bound: u64) -> u64 {
         self.inner.prng.borrow_mut().below(bound)
@@ -270,14 +266,12 @@ impl KvCluster {
         clerk
     }
 
-    /// Returns the indexes of all servers in random order.
     pub(super) fn shuffled(&self) -> Vec<usize> {
         let mut servers = self.all();
         self.inner.prng.borrow_mut().shuffle(&mut servers);
         servers
     }
 
-    /// Creates a network link from a client to `server`.
     pub(super) fn clerk_end(&self, server: usize) -> EndId {
         self.inner.clerks.make_end(ServerId(server))
     }
@@ -329,7 +323,6 @@ impl KvCluster {
         });
     }
 
-    /// Enables all network links between servers.
     pub fn connect_all(&self) {
         for server in 0..self.size() {
             self.enable_links_of(server, true);

@@ -16,8 +16,8 @@ use super::kv_cluster::KvCluster;
 use crate::net::{EndId, Net, Payload, ServerId};
 use crate::world::{ms, promise};
 
-/// How long the client waits for one server. A server forwards a request to the shard manager only once, and
-/// reports a lost one only after its own, longer timeout.
+/// How long the client waits for one server before it tries the next. A server does not resend a request that
+/// is lost on its way to the shard manager, and is slow to report that loss.
 const TIMEOUT: Duration = ms(500);
 /// The longest pause before the next server is asked, in milliseconds.
 const PAUSE_MS_MAX: u64 = 20;
@@ -71,7 +71,6 @@ impl Operator {
         operator
     }
 
-    /// Enables or cuts the client's links to all servers.
     pub fn set_connected(&self, is_connected: bool) {
         for end in &self.ends {
             self.net.enable(*end, is_connected);

@@ -28,7 +28,6 @@ const TICK: Duration = ms(10);
 
 pub type Command = Bytes;
 
-/// Returns a command whose bytes are `number` in decimal.
 #[must_use]
 pub fn command(number: u64) -> Command {
     Bytes::from(number.to_string())
@@ -45,7 +44,6 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Returns a setup with a reliable network and without snapshots.
     #[must_use]
     pub fn of(servers: usize) -> Self {
         Self {
@@ -155,7 +153,6 @@ impl Cluster {
         &self.inner.net
     }
 
-    /// Returns the number of servers, whether up or down.
     #[must_use]
     pub fn size(&self) -> usize {
         self.inner.setup.servers
@@ -171,7 +168,6 @@ impl Cluster {
         self.inner.world.sleep(delay).await;
     }
 
-    /// Returns a random number in `0..bound`.
     #[must_use]
     pub fn below(&self, bound: u64) -> u64 {
         self.inner.prng.borrow_mut().below(bound)

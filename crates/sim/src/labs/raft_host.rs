@@ -240,7 +240,6 @@ impl Host {
         &self.persisted
     }
 
-    /// Returns the server's term, and whether it leads.
     #[must_use]
     pub fn state(&self) -> (Term, bool) {
         (self.raft.term(), self.raft.is_leader())
@@ -294,7 +293,6 @@ impl Host {
         self.settle();
     }
 
-    /// Handles the reply to one of this server's RPCs.
     pub fn answered(&mut self, letter: Letter) {
         self.raft.step(letter.from, letter.message);
         self.settle();
@@ -319,7 +317,6 @@ impl Host {
         self.unsynced.back().map(|(seq, _)| *seq)
     }
 
-    /// Removes and returns the actions that the test harness must perform, in order.
     pub fn take_outgoing(&mut self) -> Vec<Outgoing> {
         std::mem::take(&mut self.outgoing)
     }
@@ -391,7 +388,7 @@ impl Host {
             };
             self.waiting.iter().position(is_it)
         };
-        // This network carries replies only on open RPCs, so a reply without one is dropped.
+        // A reply can travel only as the answer to an open RPC from that peer. If there is none, drop it.
         let found = position(is_reply_to).or_else(|| position(|_, _| true));
         if let Some(waiting) = found.and_then(|at| self.waiting.remove(at)) {
             waiting.answering.answer(letter);
@@ -437,8 +434,8 @@ impl Host {
 
     /// Makes a snapshot durable, and discards the log entries that it covers.
     fn compact(&mut self, index: Index, term: Term, commands: Commands) {
-        // Unsynced entries that this snapshot covers are skipped when they reach the disk. But an unsynced
-        // `Persist::Reset` would later replace this snapshot by an older one, so then do not store this one.
+        // Do not store the snapshot while a `Persist::Reset` awaits its fsync: that would later replace it by
+        // an older one. Unsynced entries are harmless, since those that it covers are skipped.
         let resets = |(_, what): &(_, Persist)| matches!(what, Persist::Reset { .. });
         if self.unsynced.iter().any(resets) || index <= self.persisted.base_index {
             return;

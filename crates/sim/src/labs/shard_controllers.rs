@@ -64,7 +64,6 @@ impl Controller {
         self.finished.get()
     }
 
-    /// Stops the controller from starting further changes.
     pub fn stop(&self) {
         self.is_stopped.set(true);
     }
@@ -125,7 +124,6 @@ impl Controller {
         !self.asks.get() && self.last.borrow().is_some() && !self.shards.is_settled()
     }
 
-    /// Stops the controller, and cuts it off from all servers.
     pub fn cut_off(&self) {
         self.stop();
         self.operator.set_connected(false);
@@ -158,8 +156,8 @@ impl Controller {
     }
 }
 
-/// Acts as a new controller: sends a rebalance, which the shard manager's log orders after all earlier
-/// requests, and waits until the data has moved.
+/// Plays a replacement controller: sends a no-op rebalance as a barrier after its predecessor's requests, and
+/// waits until the data has moved.
 ///
 /// # Panics
 /// If the rebalance changes the configuration, or the data takes too long to move.

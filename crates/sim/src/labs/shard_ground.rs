@@ -67,13 +67,11 @@ impl Ground {
         }
     }
 
-    /// Returns the cluster's initial nodes, groups and settings.
     #[must_use]
     pub fn plan(&self) -> &Plan {
         &self.plan
     }
 
-    /// Returns the number of servers, including the shard controller's.
     #[must_use]
     pub fn servers(&self) -> usize {
         SERVERS * (1 + self.groups)
@@ -89,7 +87,6 @@ impl Ground {
         self.shards
     }
 
-    /// Returns the indexes of the shard controller's servers.
     #[must_use]
     pub fn controllers(&self) -> Range<usize> {
         0..SERVERS
@@ -140,7 +137,6 @@ fn servers_of(group: usize) -> Range<usize> {
     first..first + SERVERS
 }
 
-/// Returns the cluster's initial nodes, groups and settings.
 fn plan_of(groups: usize, shards: u16, founders: usize) -> Plan {
     let mut replicas_made = 0;
     let mut group_on = |name: String, servers: Range<usize>| {

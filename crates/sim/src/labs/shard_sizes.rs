@@ -71,7 +71,7 @@ impl ShardCluster {
         hosted.sum()
     }
 
-    /// Has every server but the controller's snapshot all its groups, and waits half a second for that.
+    /// Makes all servers of the data groups take Raft snapshots, and waits half a second for them.
     pub async fn take_snapshots(&self) {
         for server in self.group_servers() {
             for group in self.host(server).hosted() {

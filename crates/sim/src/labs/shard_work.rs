@@ -99,7 +99,6 @@ impl Table {
         value.clone_into(&mut key.value.borrow_mut());
     }
 
-    /// Sets every key to `len` random letters.
     pub async fn put_all(&self, clerk: &Clerk, len: usize) {
         for index in 0..self.len() {
             let text = self.text(len);
@@ -117,7 +116,6 @@ impl Table {
         assert_eq!(value, *key.value.borrow(), "key {}", key.key);
     }
 
-    /// Asserts that every key has its expected value.
     pub async fn check_all(&self, clerk: &Clerk) {
         for index in 0..self.len() {
             self.check(clerk, index).await;
@@ -139,7 +137,6 @@ impl Table {
         }
     }
 
-    /// Returns `len` random lowercase letters.
     #[must_use]
     pub fn text(&self, len: usize) -> String {
         let letter = |_| char::from(b'a' + self.shards.below(26) as u8);
@@ -240,7 +237,6 @@ pub struct Working {
 }
 
 impl Working {
-    /// Tells the clients to stop after their current operation.
     pub fn stop(&self) {
         self.stop.set(true);
     }

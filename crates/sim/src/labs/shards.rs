@@ -80,7 +80,7 @@ struct Inner {
     remembered: Remembered,
 }
 
-/// The shard manager's state that each stopped node finds on disk at its restart. Half of them find none.
+/// The cluster map that each stopped node finds on disk when it restarts. A random half find none.
 type Remembered = Rc<RefCell<BTreeMap<NodeId, Arc<State>>>>;
 
 /// A handle to the cluster of a 6.824 sharding lab test. Clones share the cluster.
@@ -101,7 +101,7 @@ impl Deref for ShardCluster {
 /// # Panics
 /// If the scenario fails, takes more than two minutes, or any property does not hold.
 pub fn run_sharded(setup: ShardSetup, seed: u64, scenario: impl AsyncFnOnce(&ShardCluster)) {
-    // If Leave only empties a group, all Raft groups must exist from the start.
+    // If the labs' Leave only drains a group and does not remove it, create all Raft groups at the start.
     let founded = match setup.leaving {
         Leaving::Retires => setup.founders,
         Leaving::Stays => setup.groups,
@@ -169,7 +169,6 @@ impl ShardCluster {
         &self.inner.setup
     }
 
-    /// Returns the layout of servers, groups and keys.
     #[must_use]
     pub fn ground(&self) -> &Ground {
         &self.inner.ground
@@ -315,7 +314,7 @@ impl ShardCluster {
         if self.inner.setup.leaving == Leaving::Stays {
             return self.assign_anew().await;
         }
-        // Wait until these servers' old group is retired: the shard manager would move a second one away.
+        // Wait until the servers are free, or the shard manager would move the new group elsewhere.
         self.wait_until("the servers to be free", || {
             groups.iter().all(|group| self.has_left(*group))
         })
@@ -346,7 +345,6 @@ impl ShardCluster {
         );
     }
 
-    /// Returns the shard manager command that adds these groups to the cluster.
     #[must_use]
     pub fn joining(&self, groups: &[usize]) -> Command {
         self.ground().joining(groups)

@@ -27,7 +27,7 @@ const WATCH_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Activity {
     moment_ms: u64,
-    /// The interval after which the cluster's next scheduled write was due.
+    /// The interval between the cluster's scheduled writes, in milliseconds.
     every_ms: u64,
 }
 
@@ -52,8 +52,8 @@ impl Folder {
         all.map(|backup| backup.cluster.as_deref()).collect()
     }
 
-    /// Keeps only the backups of the `chosen` cluster. Without a choice, fails if two clusters wrote here at
-    /// the same time, and a restore up to `until_ms` would use a backup of one of them.
+    /// Keeps only the backups of the `chosen` cluster. With `None`, fails if the backup to restore for
+    /// `until_ms` is ambiguous, because two clusters were writing to this location at the same time.
     pub fn choose_cluster(mut self, chosen: Option<&str>, until_ms: Option<u64>) -> Result<Self> {
         let all = Vec::from_iter(self.clusters().into_iter().map(name_of)).join(", ");
         if let Some(chosen) = chosen {
@@ -142,7 +142,7 @@ impl Folder {
     fn await_silence(&self, cluster: Option<&str>, seen: Activity) -> Result<bool> {
         let began = Instant::now();
         loop {
-            // The time of the last write may lie in the future, so the time spent waiting here counts too.
+            // If clocks differ, the last write may seem to lie in the future, so also count the time waited.
             let age_ms = (now_ms() as u64).saturating_sub(seen.moment_ms);
             let silent_ms = age_ms.max(began.elapsed().as_millis() as u64);
             if is_late(silent_ms, seen.every_ms) {
@@ -167,7 +167,7 @@ impl Folder {
     fn activity_of(&self, cluster: Option<&str>) -> Option<Activity> {
         let own = self.newest_first(cluster);
         let scheduled = own.into_iter().find(|backup| backup.every_ms.is_some());
-        // An old journal may be unreadable, as in cold storage. Then the times of the backups are used.
+        // If the journal is unreadable, for example in cold storage, fall back to the backups' times.
         let mark = Archive::new(self.location.clone(), cluster).last_readable_mark();
         let mark = mark.ok().flatten().filter(|mark| {
             scheduled.is_none_or(|last| last.journal.is_some() || last.moment_ms <= mark.moment_ms)

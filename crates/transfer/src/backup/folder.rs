@@ -42,8 +42,8 @@ pub struct Backup {
     /// The slots that a cross-shard transaction was using. The backup may have only some of its writes.
     #[serde(default)]
     pub uncertain: Vec<(u16, u16)>,
-    /// The databases that keep their keys sorted. Such keys move between slots, so a backup with such a
-    /// database is always full, and no differential backup builds on it.
+    /// The databases that keep their keys sorted (range-partitioned). Their keys move between slots, so if
+    /// there are any, this backup is full and cannot be the parent of a differential backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) ordered: Vec<u8>,
     /// The name of the backup that this differential backup builds on.
@@ -51,14 +51,15 @@ pub struct Backup {
     /// About how many keys the cluster had, and how many bytes `--max-memory` counted for them.
     pub keys: u64,
     pub(super) memory_bytes: u64,
-    /// The earlier backups after which the key count fell sharply. Computed on reading if absent (0.2.0).
+    /// The earlier backups after which the key count fell sharply. Version 0.2.0 did not store this list, so
+    /// it is then computed when the manifest is read.
     #[serde(default)]
     pub(super) peaks: Option<Vec<Peak>>,
-    /// The journal batch that ends at the backup's moment. If set, the backup is a *base*: a full backup on
-    /// which the journal's later changes build.
+    /// The last batch of the change journal that this backup includes. If set, this is a *base* backup: a
+    /// full one, on top of which the later batches can be replayed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) journal: Option<BatchId>,
-    /// The views (shard snapshots) that the backup was read from; empty if the journal owns them.
+    /// The shard snapshots that the backup was read from; empty if it borrowed those of the change journal.
     pub(super) views: Vec<View>,
     pub(super) functions: RdbFile,
     /// The RDB files with the keys. Each slot that is not missing is in exactly one of them.
@@ -80,7 +81,7 @@ pub(crate) struct RdbFile {
     pub(super) checksum: String,
 }
 
-/// A manifest as it is stored. The checksum covers the backup as compact JSON with sorted names.
+/// A backup's manifest on disk. `checksum` covers `backup`, serialized as compact JSON with sorted keys.
 #[derive(Serialize, Deserialize)]
 struct Sealed {
     backup: serde_json::Value,
@@ -278,7 +279,7 @@ impl Folder {
         names
     }
 
-    /// Returns the full backups that journals build on, newest first, each with the batch that ends at it.
+    /// Returns the full backups that the journal can be replayed on, newest first, each with its last batch.
     pub(crate) fn bases(&self) -> impl Iterator<Item = (&Backup, BatchId)> {
         let all = self.backups.values().rev();
         all.filter_map(|backup| Some((backup, backup.journal?)))
@@ -289,7 +290,7 @@ impl Folder {
         first.ok_or_else(|| failed!("{} has no backup", self.location))
     }
 
-    /// Returns the name of the last backup up to `until_ms`. Skips incomplete ones not made exactly then.
+    /// Returns the name of the last backup up to `until_ms`. A partial one counts only if made exactly then.
     pub fn last(&self, until_ms: Option<u64>) -> Result<&str> {
         let (first, location, mut names) = (self.first()?, &self.location, self.names());
         names.retain(|name| until_ms.is_none() || moment_of_name(name) <= until_ms);
@@ -344,7 +345,8 @@ impl Folder {
             .filter(move |peak| exists(&peak.name))
     }
 
-    /// Returns the largest backup before a sharp drop in the key count, if `backup` is still far below it.
+    /// Returns the largest of the backups that preceded a sharp drop in keys, if `backup` has under half its
+    /// keys.
     pub fn peak_above<'a>(&self, backup: &'a Backup) -> Option<&'a Peak> {
         let above = self
             .peaks_of(backup)

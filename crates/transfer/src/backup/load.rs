@@ -47,7 +47,7 @@ struct Worker {
     expiries: Expiries,
 }
 
-/// A histogram of the loaded keys' expiry times, which bounds the number of keys that have expired since.
+/// A histogram of the restored keys' TTLs. It gives an upper bound on how many have expired by a given time.
 #[derive(Clone)]
 pub(super) struct Expiries {
     began_ms: i64,
@@ -58,7 +58,7 @@ pub(super) struct Expiries {
 /// Decides which keys of the current backup are written.
 struct Selection<'a> {
     options: &'a Options,
-    /// The slots that still need keys from this backup, since no newer backup has all their keys.
+    /// The slots to load from this backup: those of which no newer backup in the chain has a full copy.
     open: SlotSet,
     /// The keys in the differential files of newer backups.
     met: HashSet<KeyName>,
@@ -66,7 +66,7 @@ struct Selection<'a> {
 
 /// Returns how many files are read concurrently for a cluster of `nodes` nodes.
 pub(super) fn readers_for(nodes: usize) -> usize {
-    // Each thread may connect to every node, and 1,024 descriptors are a usual limit.
+    // Stay below the usual limit of 1,024 file descriptors, although each thread may connect to every node.
     nodes.clamp(4, 12).min(160 / nodes.max(1)).max(1)
 }
 
@@ -266,7 +266,7 @@ impl<'a> Selection<'a> {
             && (self.met.is_empty() || !self.met.contains(&name_of(key)))
     }
 
-    /// Records the keys and slots that `backup` has covered, before the next older backup is read.
+    /// Records the keys and whole slots that `backup` has supplied, so that older backups skip them.
     fn pass(&mut self, backup: &Backup, readers: &mut [Worker]) {
         for reader in readers {
             self.met.extend(std::mem::take(&mut reader.met));

@@ -118,7 +118,7 @@ impl Location {
         }
     }
 
-    /// Makes a folder on a disk, takes its lock, and removes what an interrupted writer has left.
+    /// Creates and locks the backup folder, if it is on a disk, and removes unfinished backups from it.
     pub(super) fn lock(&self) -> Result<Option<File>> {
         let Self::Disk(path) = self else {
             return Ok(None);

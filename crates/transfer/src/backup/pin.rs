@@ -23,7 +23,7 @@ use crate::progress::notice;
 use crate::units::now_ms;
 
 const PREFIX: &str = "restoring.";
-/// How long a pin protects a backup from pruning. That of a killed restore must not last for ever.
+/// How long a pin file protects a backup from pruning. It expires, since a killed restore leaves it behind.
 const LIFE_MS: u64 = 24 * 3_600_000;
 const COPY_BUFFER_BYTES: usize = 1 << 20;
 
@@ -31,7 +31,7 @@ const COPY_BUFFER_BYTES: usize = 1 << 20;
 #[must_use]
 pub(crate) struct Pin<'a> {
     location: &'a Location,
-    /// The file name prefix of all marker files that protect this backup for a restore into this cluster.
+    /// The start of the marker file's name, which identifies the backup and the cluster being restored.
     stem: String,
     /// The name of the pin's file; `None` if there is nothing to remove.
     name: Option<String>,
@@ -93,7 +93,7 @@ impl Folder {
 }
 
 impl Pin<'_> {
-    /// Keeps the pin's file, for a restore that will be resumed.
+    /// Leaves the marker file in place, so that the backup stays protected until the restore is resumed.
     pub(crate) fn leave(mut self) {
         self.name = None;
     }
@@ -165,7 +165,7 @@ impl Copies {
     }
 }
 
-/// Returns the backup that a pin names, and the time of the pin in Unix milliseconds.
+/// Parses the name of a pin file, which protects a backup, into the backup's name and a Unix time in ms.
 fn parse(name: &str) -> Option<(&str, u64)> {
     let (_cluster, rest) = name.strip_prefix(PREFIX)?.split_once('.')?;
     let (backup, time) = rest.rsplit_once('.')?;

@@ -24,7 +24,7 @@ pub struct Record {
     /// The sequence number of the operator's last request for a new full backup as the journal's base.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_requested: Option<u64>,
-    /// The number of the last request for a base backup that the scheduler has handled, successfully or not.
+    /// The last `base_requested` number that the backup scheduler has handled, successfully or not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_answered: Option<u64>,
 }
@@ -63,7 +63,7 @@ pub fn is_late(age_ms: u64, every_ms: u64) -> bool {
     age_ms > every_ms.saturating_mul(2)
 }
 
-/// Sanitises a text for the status: one short line, without the queries of URLs, which may have signatures.
+/// Shortens a text to one line that anyone may see, by removing URL query strings, which may hold secrets.
 #[must_use]
 pub fn for_all_to_read(text: &str) -> String {
     let words = text.split(|letter: char| letter == ' ' || letter.is_control());

@@ -50,8 +50,8 @@ use crate::units::{amount, now_ms};
 /// The time within which a change of the system catalog reaches all nodes and routers.
 pub(crate) const SPREAD: Duration = Duration::from_secs(1);
 
-/// A cluster opens at most one client session in this many milliseconds, on average. So the Unix time divided
-/// by it is a session number that no earlier cluster has reached.
+/// A cluster opens at most one client session per this many milliseconds, on average. So the Unix time
+/// divided by this constant exceeds every session number that an earlier cluster has issued.
 pub(crate) const MS_PER_SESSION: u64 = 4;
 
 /// The maximum number of attempts to count the restored keys. A count misses keys that are changing slots.
@@ -215,7 +215,7 @@ impl Restore<'_> {
         let expiries = claim.holding(nodes, |may_write| {
             load(plan, &mut import, replayed, may_write)
         })?;
-        // Load function libraries only after all keys: undoing the restore cannot bring back a replaced one.
+        // Load function libraries last, since a rollback could not bring back one that was overwritten.
         check_report(&import.report)?;
         runtime.block_on(import.copy_libraries(libraries, false))?;
         check_report(&import.report)?;
@@ -299,7 +299,7 @@ fn order_and_connect(
     let mut target = runtime.block_on(Target::connect(&nodes.addresses, &connector.login))?;
     target.call(RESTORER);
     for database in ordered {
-        // Record here that the database keeps its keys sorted: the connected node may not know it yet.
+        // Mark the database as sorted in this client, since the connected node may not have heard yet.
         (target.ordered, target.is_node) = (target.ordered | 1 << database, false);
     }
     Ok(target)
@@ -366,7 +366,7 @@ fn may_begin(
         }
         _ => {}
     }
-    // Do not refuse feature level 1, which a new cluster reports briefly whatever its version.
+    // Skip this check at feature level 1, which even a new cluster of the latest version reports at first.
     if topology.level > 1
         && !Rule::Synonyms.holds_at(topology.level)
         && has_word_lists(&backup.rows)
@@ -404,8 +404,8 @@ fn close(nodes: &mut Nodes<'_>, seen: &Catalog, backup: &Backup) -> Result<Claim
     Ok(claim)
 }
 
-/// Invalidates all client sessions: the shards continue from a session number that no earlier cluster has
-/// reached, and refuse lower ones.
+/// Invalidates all exactly-once client sessions. The shards then number new sessions above any that an
+/// earlier cluster can have issued, and refuse lower numbers.
 pub(crate) fn end_sessions(nodes: &mut Nodes<'_>, moment_ms: u64) -> Result<()> {
     let by_clock = (now_ms() as u64).max(moment_ms) / MS_PER_SESSION;
     let first = |catalog: &Catalog| by_clock.max(catalog.first_session()).to_string().into();
@@ -450,8 +450,9 @@ fn roll_back(nodes: &mut Nodes<'_>, claim: &mut Claim) -> Result<u64> {
     } else if claim.owns_keys() {
         nodes.cover(&[b"KVORUM.SLOTS", b"FLUSH"])?;
     }
-    // The restore may have raised the first valid session number on only some shards, which would refuse the
-    // sessions that the others open. So give all shards the current system catalog, which has that number.
+    // The restore may have invalidated old client sessions on only some shards, which would then refuse the
+    // sessions that the others open. So send all shards the current metadata, which has the lowest valid
+    // number.
     let catalog = nodes.put_rows(&[])?;
     nodes.install(&catalog)?;
     let keys = count_keys(nodes)?;

@@ -23,8 +23,8 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 const WEEK_OFFSET_MS: u64 = 3 * DAY_MS;
 /// How long the last backup before a sharp drop in the key count is kept, even if the count recovers.
 const PEAK_LIFE_MS: u64 = 30 * DAY_MS;
-/// The maximum number of backups that are kept because the key count fell sharply after them, which may
-/// happen hourly with queues. Beyond it, the smallest of the older ones is removed.
+/// The most backups kept only because the key count fell sharply after them, which with job queues may happen
+/// every hour. Beyond this limit, the older one with the fewest keys is dropped.
 const PEAKS_MAX: usize = 3;
 
 /// The retention rules. Each rule keeps its own backups; without any rule, all are kept.
@@ -74,10 +74,10 @@ impl Retention {
         kept
     }
 
-    /// Returns the full backups after which the journal of changes is kept: those among the newest
+    /// Returns the full backups from which retention keeps the journal of changes: those among the newest
     /// `self.last` of `backups` (given newest first), but at least two. With only one, each new backup would
-    /// delete all earlier restore points, and batches that a lagging standby needs. Without any retention
-    /// rule it returns none, and the whole journal is kept.
+    /// delete all earlier restore points, and the batches that a lagging standby needs. Returns none if no
+    /// retention rule is set; the whole journal is then kept.
     pub(super) fn journal_bases<'a>(self, backups: &[&'a Backup]) -> Vec<&'a Backup> {
         let is_base = |backup: &&&Backup| backup.journal.is_some() && self != Self::default();
         let last = backups.iter().take(self.last.map_or(0, NonZeroUsize::get));

@@ -26,12 +26,12 @@ pub(super) fn moment_of_name(name: &str) -> Option<u64> {
     ms_of(&format!("{date}T{}", time.replace('-', ":")))
 }
 
-/// Parses a time to its last millisecond: a day, a minute or a second includes its end.
+/// Parses a time as an inclusive upper bound: the last millisecond of the given day, minute or second.
 pub fn until_of(text: &str) -> Result<u64, &'static str> {
     moment_of(text, ["23:59", ":59.999", ".999"])
 }
 
-/// Parses a time to its first millisecond.
+/// Parses a time as a lower bound: the first millisecond of the given day, minute or second.
 pub(crate) fn since_of(text: &str) -> Result<u64, &'static str> {
     moment_of(text, ["00:00", ":00", ""])
 }

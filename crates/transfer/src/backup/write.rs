@@ -57,7 +57,8 @@ pub struct Order {
     pub every_ms: Option<u64>,
     /// The journal of changes that will build on this backup, if any.
     pub journal: Option<Arc<Producer>>,
-    /// True to fail if the journal cannot build on the backup, which would then only displace older ones.
+    /// True to fail unless the change journal can be replayed on top of this backup. Otherwise the backup
+    /// would be useless, and only make retention delete older ones.
     pub needs_base: bool,
     /// The sequence number of the operator's `ctl backup base` request, if one has caused this backup.
     pub request: Option<u64>,
@@ -128,7 +129,7 @@ pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
         place: for_all_to_read(&order.to.to_string_lossy()),
     });
     let failure = why.as_deref().map(Failure::now);
-    // Ignore a failure to record: the last backup then seems older than it is, which is the safe side.
+    // If the status cannot be stored, monitoring just sees an older last backup, which errs on the safe side.
     drop(Record::update(&mut nodes, |record| {
         record.last = last.clone().or(record.last.take());
         record.base = last.clone().filter(|_| is_base).or(record.base.take());
@@ -143,7 +144,7 @@ pub fn request_base(connector: &Connector) -> Result<Option<u64>> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, connector)?;
     let record = Record::update(&mut nodes, |record| {
-        // Derive the request number from the clock, since an older version may erase the stored number.
+        // Keep request numbers increasing by the clock, since an older version may erase the stored number.
         let next = record
             .base_requested
             .map_or(0, |last| last.saturating_add(1));
@@ -180,11 +181,11 @@ fn back_up(
     let (began, not_made) = (Instant::now(), |why| format!("no backup was made: {why}"));
     let mut folder = open_location(nodes, topology, order).map_err(not_made)?;
     let last = folder.backups.values().next_back().cloned();
-    // Choose the parent backup before the shards take snapshots, which could expire during this slow read.
+    // Choose the parent backup first: checking its files is slow, and shard snapshots could expire.
     let parent = last
         .as_ref()
         .filter(|last| !order.full && is_fit_parent(&folder, last));
-    // If the journal fails, the backup is made without it.
+    // Share the journal's next snapshot if it gives one. Otherwise the backup takes its own.
     let journal = order.journal.as_ref().filter(|_| !topology.lacks_primary);
     let lent = journal.and_then(|journal| journal.lend_mark(order.wait));
     let moment = match &lent {
@@ -195,11 +196,11 @@ fn back_up(
     };
     let mut backup = list_of(moment.map_err(not_made)?, topology, last.as_ref(), order);
     backup.journal = lent.as_ref().map(|(batch, _)| *batch);
-    // Query this after the snapshot: a database may have been switched to sorted keys just before it.
+    // Read the sorted databases only after the snapshot, in case one became sorted just before it.
     backup.ordered = connector.topology().map_err(not_made)?.ordered;
     backup.peaks = Some(peaks_before(&backup, &folder.backups));
     let parent = parent.filter(|_| backup.ordered.is_empty() && lent.is_none());
-    // Skip the snapshots of shards without a primary: renewing them would hold up the other renewals.
+    // Do not renew the parent's snapshots on shards without a primary: that would stall the others.
     let missing = SlotSet::of_runs(backup.missing.iter().copied());
     let earlier = parent
         .iter()
@@ -220,7 +221,7 @@ fn back_up(
         // Report the first failure, not that of the cleanup.
         .inspect_err(|_| drop(folder.location.remove(&backup.name())))
     });
-    // If the shard snapshots were borrowed from the journal, the journal releases them.
+    // Release or renew only the shard snapshots that this backup took itself, not those of the journal.
     backup.views.retain(|_| lent.is_none());
     let written = filled.and_then(|()| folder.publish(backup.clone(), &order.scratch));
     if written.is_err() || order.hold.as_secs() == 0 || !backup.ordered.is_empty() {
@@ -258,7 +259,7 @@ fn open_location(nodes: &mut Nodes<'_>, topology: &Topology, order: &Order) -> R
     if let Some((last, every_ms)) = last.zip(order.every_ms) {
         check_schedule(&folder, last, topology, every_ms)?;
     } else if order.every_ms.is_none() && last.is_none_or(|last| last.cluster != topology.cluster) {
-        // The check below may wait for another cluster's next backup into this folder, which needs the lock.
+        // Unlock, since the check below may watch for another cluster's next backup, which needs the lock.
         folder.unlock();
         folder.check_claim(&Claim {
             cluster: topology.cluster.as_deref(),
@@ -278,7 +279,7 @@ fn check_schedule(
     every_ms: u64,
 ) -> Result<()> {
     if last.cluster != topology.cluster {
-        // Refuse: a new, empty cluster's backups would supersede the one that is about to be restored.
+        // Refuse, or a new, empty cluster's backups would supersede the one that is to be restored into it.
         let unread = folder.damaged.range(last.name()..).next_back();
         if let Some((_, why)) = unread {
             return Err(why.clone().into());
@@ -291,7 +292,7 @@ fn check_schedule(
             last.cluster_name()
         ));
     }
-    // A failed backup is retried soon, and a partial backup for each retry would fill the location.
+    // A partial backup counts as failed and is retried soon. Refuse repeats, which would fill the storage.
     match last.is_partial()
         && topology.lacks_primary
         && (now_ms() as u64) < last.moment_ms + every_ms
@@ -327,8 +328,8 @@ fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &O
     }
 }
 
-/// Returns true if `last` can be the parent of a differential backup. A restore holds the names of all keys
-/// of the differential backups in memory, so a full backup is due once they are half as many as all keys.
+/// Returns true if the next backup may be a differential on top of `last`. A restore keeps all key names from
+/// differential backups in memory, so a full backup is due once they exceed half of the cluster's keys.
 fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
     folder.chain(&last.name()).is_ok_and(|chain| {
         let files = chain.iter().flat_map(|backup| &backup.files);
@@ -408,7 +409,7 @@ struct Files<'a> {
 }
 
 impl Files<'_> {
-    /// Writes an RDB file, in the first RDB version that has expiry times of hash fields.
+    /// Writes an RDB file in the format of Redis 7.4, the first that can store the TTLs of hash fields.
     fn write(
         &mut self,
         name: String,

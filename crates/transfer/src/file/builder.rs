@@ -25,13 +25,13 @@ pub(crate) struct Builder<'a> {
     held: Argv,
     held_expiries: Vec<i64>,
     held_bytes: usize,
-    /// The ids of the pending entries after the last entry that was added.
+    /// The stream's unacknowledged entry ids that are above the last entry added so far.
     pending: BTreeSet<Id>,
-    /// The number of dummy entries, added for deleted but still pending ids, before the stream's first real
-    /// entry. `deleted` has the ids of the later dummy entries.
+    /// The number of placeholders before the stream's first real entry. A placeholder stands in for an entry
+    /// that is deleted but still unacknowledged. `deleted` has the ids of the later ones.
     trimmed: u64,
     deleted: Vec<Id>,
-    /// The number of the stream's entries, real and dummy, from its first real entry on.
+    /// The stream's length from its first real entry on, including placeholders for deleted entries.
     len: u64,
     counters: Counters,
     group: Vec<u8>,
@@ -158,8 +158,8 @@ impl<'a> Builder<'a> {
             Part::Request(producer, request, id) if id <= self.counters.last => {
                 args_from(&[b"XIDMPRECORD", name, producer, request, &text(&id)])
             }
-            // Skip the remaining parts: no command sets the counters of XADD IDMP, or records an IDMP request
-            // beyond the stream's last entry id.
+            // Skip what no command can recreate: the statistics of `XADD IDMP`, and a remembered request
+            // whose entry id is above the stream's last id.
             _ => return Ok(()),
         };
         (self.run)(command)

@@ -29,7 +29,7 @@ const KEY_TOO_LONG: &str = "the key exceeds kvorum's size limit";
 pub(crate) struct Loader<'a> {
     runtime: &'a Runtime,
     pub(super) import: &'a mut Import,
-    /// By database: small values that are not written yet, and their bytes. A file may mix its databases.
+    /// The buffered small values of each database, with their total size. A file may interleave databases.
     held: [(Vec<Record>, u64); DATABASES as usize],
     /// The time before which keys count as expired. A large value is read twice, with the same time.
     now_ms: i64,
@@ -226,7 +226,7 @@ impl<'a> Loader<'a> {
         };
         match &self.writers {
             _ if batch.records.is_empty() => Ok(()),
-            // Strings of many megabytes would fill the memory if every writer held some.
+            // Write huge batches on this thread, since one in each writer thread would fill the memory.
             Some(writers) if bytes <= 2 * GROUP_BYTES => writers
                 .send(batch)
                 .map_err(|_| "the writers have stopped".into()),
@@ -332,7 +332,8 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Records whether a key's copy is equal. A difference is excused if one of `expiries` may have passed.
+    /// Records the result of verifying a copied key. Ignores a difference if one of `expiries` may have
+    /// passed.
     fn compared(&mut self, key: &[u8], expiries: &[i64], is_same: bool) {
         let may_have_passed =
             |end: &i64| *end != NO_END && *end <= now_ms() + END_TOLERANCE_MS as i64;

@@ -28,9 +28,9 @@ pub(crate) struct Outline {
     pub(super) args: Option<Argv>,
     pub(super) parts: u64,
     pub(super) bytes: u64,
-    /// A digest of the value that ignores the order of its members, and a stream's delivery and seen times.
+    /// A digest of the value. It ignores the order of elements, and a stream's delivery and last-seen times.
     pub(super) digest: u64,
-    /// The digest of the consumer group that the next parts belong to.
+    /// While a stream is read: the digest of the consumer group that the following parts belong to.
     group: u64,
     /// Entries that are pending in any group.
     pub(crate) pending: BTreeSet<Id>,
@@ -111,7 +111,7 @@ impl Outline {
         self.parts += 1;
         self.bytes += args.iter().map(|arg| arg.len() as u64).sum::<u64>();
         self.digest = self.digest.wrapping_add(digest_of((args, more)));
-        // A string over `VALUE_BYTES_MAX` is not kept whole, but sent in chunks that any cluster accepts.
+        // Keep only small values in memory. Larger ones are sent in chunks, which any cluster accepts.
         let is_small = self.bytes
             <= if self.is_single {
                 VALUE_BYTES_MAX as u64

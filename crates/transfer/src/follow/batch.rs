@@ -20,7 +20,7 @@ use crate::transaction::{Boundary, Transaction};
 /// At most this many keys that cannot be copied get a warning. The comparison at the end names all.
 const NAMED_MAX: usize = 100;
 
-/// The index of a source server's replication stream, with its new offset and selected database.
+/// Replication progress: the index of a source server, and its new offset and selected database.
 pub(super) type Advance = (usize, (u64, u64));
 
 #[derive(Default)]
@@ -32,9 +32,10 @@ pub(super) struct Batch {
     /// FUNCTION and FT.* commands, which cannot be part of a transaction. They are idempotent, and run just
     /// before the batch's transaction.
     pub(super) definitions: Vec<Argv>,
-    /// For each command on keys: the index of its reply, its keys, and whether it recopies a key.
+    /// For each command on keys: its reply's index, its keys, and whether it writes a fresh copy from the
+    /// source.
     commands: Vec<(usize, Argv, bool)>,
-    /// The keys whose copies may be wrong, but that cannot be copied again from the source.
+    /// The keys that may differ from the source, and that the importer has given up copying again.
     abandoned: BTreeSet<Vec<u8>>,
 }
 
@@ -56,8 +57,8 @@ impl Batch {
         let name = || command[0].escape_ascii();
         let reload = || Err(Error::NeedsSnapshot(format!("the source ran {}", name())));
         if let Some(command) = crate::indexes::replicated(command) {
-            // Drop any index of this name first. A flush drops indexes at the source, but not in the cluster,
-            // where it runs inside a transaction.
+            // Drop any leftover index of this name first. FLUSHALL drops the source's indexes, but not the
+            // cluster's, because the importer runs it inside a transaction.
             if let [verb, name, ..] = &command[..]
                 && verb == b"FT.CREATE"
             {
@@ -92,8 +93,8 @@ impl Batch {
                 }
                 _ => args_from(command),
             }),
-            // Skip a write to a database that kvorum lacks; the final comparison reports that database. If
-            // the command moves or copies a key to another database, copy that key from the source.
+            // Skip a write to a database above 15, which the final comparison will report. If the command
+            // moves or copies a key out of that database, fetch the destination key from the source instead.
             (_, None) => self.distrust(&Vec::from_iter(destination(command))),
             _ if is_too_long(command) => {
                 return Err(Error::NeedsSnapshot(format!(
@@ -137,7 +138,7 @@ impl Batch {
         self.cuts.push((self.transaction.end(), advance));
     }
 
-    /// Stops trying to copy a possibly wrong key again from the source. The final comparison will check it.
+    /// Gives up repairing a key that may differ from the source. The import's final comparison checks it.
     pub(super) fn abandon(&mut self, name: &[u8], why: &str) {
         self.tracker.overwrite(name, None);
         if self.abandoned.insert(name.to_vec()) && self.abandoned.len() <= NAMED_MAX {
@@ -189,7 +190,7 @@ impl Batch {
         let mut names = Vec::from_iter(kvorum_kv::keys_of(spec, args).map(name));
         names.extend(destination(&command));
         self.track(&command, &names);
-        // Forget the field TTLs of keys that cannot be recopied, or each expiry would request a new copy.
+        // Track no field TTLs for keys that cannot be copied again, or each expiry would trigger a new try.
         for name in names.iter().filter(|name| self.abandoned.contains(*name)) {
             self.tracker.forget_field_expiries(name);
         }
@@ -211,8 +212,8 @@ impl Batch {
                 return tracker.add_field_expiries(&names[0], FieldExpiries::of_payload(payload));
             }
             [b"HDEL", ..] => tracker.expose(names, false),
-            // These commands ignore the old values of their fields. So if the cluster has expired a field too
-            // early, only the TTL of the whole key can be lost.
+            // These commands overwrite fields without reading them. So a field that expires too early in the
+            // cluster matters only if the key has a TTL, which is lost if the hash becomes empty.
             [b"HSET" | b"HMSET", ..] | [b"HSETEX", _, b"PXAT" | b"FIELDS", ..] => {
                 tracker.expose(names, tracker.expiry(&names[0]).is_some());
             }
@@ -228,8 +229,8 @@ impl Batch {
             ([b"HSETEX", _, b"PXAT", end, ..] | [b"HPEXPIREAT", _, end, ..], [name]) => {
                 tracker.add_field_expiries(name, parsed(end).map(FieldExpiries::at));
             }
-            // Copy these keys again from the source: SORT reads other keys whose expiry is not tracked, and
-            // PFCOUNT leaves a cached count in the source's string, but none in kvorum's.
+            // Copy these keys from the source again, since the replayed result may differ: SORT reads other
+            // keys, which may have expired, and PFCOUNT caches its count in the value only in Redis.
             ([b"SORT" | b"PFCOUNT", ..], _) => self.distrust(names),
             _ if has_capped_rate(command) => self.distrust(names),
             _ => {}

@@ -31,7 +31,7 @@ impl<'a> Committer<'a> {
         }
     }
 
-    /// Commits a batch that ends at these positions, and empties it.
+    /// Commits and empties `batch`. `positions` are the replication offsets that it brings the cluster to.
     pub(super) fn commit(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -94,7 +94,7 @@ impl<'a> Committer<'a> {
             let (cuts, rest) = left.split_at(left.len().min(self.units_max));
             let to = cuts.last().map_or(from, |cut| cut.0);
             let mut part = batch.transaction.part(from, to);
-            // Persist the keys that need recopying with the writes, so that a crash loses none of them.
+            // Save the list of keys to copy again in the same transaction, so that a crash loses none.
             change_set(&mut part, b"SADD", stale);
             let mut next = Checkpoint::new(
                 self.source,

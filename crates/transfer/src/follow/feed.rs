@@ -23,8 +23,8 @@ use crate::streams::lists;
 
 /// The maximum number of keys that one request reads from the source in order to copy them again.
 const COPIES_MAX: usize = 2048;
-/// The size limit of a key that is copied again: it must fit into a write of 32 MiB beside a full
-/// transaction.
+/// The largest key that is copied again from the source to repair it. It must fit into one 32 MiB write
+/// together with a full transaction of replicated commands.
 const COPY_BYTES_MAX: usize = 24 << 20;
 /// The rate limit for copying keys again, since a large hash may need a new copy over and over.
 const COPY_BYTES_PER_MS: usize = 5000;
@@ -43,11 +43,11 @@ pub(super) struct Feed {
     parser: Parser,
     /// The connection for commands, unless it has failed.
     source: Option<Source>,
-    /// The replication id that the offsets of `copies` and `samples` belong to.
+    /// The source's replication id, to which the offsets in `copies` and `samples` refer.
     id: String,
     copies: VecDeque<Fresh>,
     next_copies: Instant,
-    /// Offsets of the server that are not applied yet, each with a time just before it was read.
+    /// Sampled replication offsets of the source that are not applied yet, with the time before each sample.
     samples: VecDeque<(u64, Instant)>,
     /// All writes that the server executed before this time are applied.
     pub(super) applied_until: Option<Instant>,
@@ -71,7 +71,7 @@ impl Feed {
         }
     }
 
-    /// Returns the position in the replication stream after the last command or MULTI block that was taken.
+    /// Returns the replication position after the last complete command or MULTI block that was parsed.
     pub(super) fn position(&self) -> Position {
         Position {
             slots: self.upstream.slots.runs().collect(),
@@ -86,8 +86,8 @@ impl Feed {
         (self.parser.offset, self.parser.database)
     }
 
-    /// Returns the replication stream's next command or MULTI block, unless the batch is full. First adds to
-    /// the batch the keys that were read again from the source at the current offset.
+    /// Returns the replication stream's next command or MULTI block, unless `batch` is full. First adds to
+    /// `batch` any fresh copies of keys that were read from the source at exactly the offset reached.
     pub(super) fn next(&mut self, batch: &mut Batch) -> Result<Option<Unit>> {
         while !batch.transaction.is_full() {
             let offset = self.parser.offset;
@@ -107,7 +107,7 @@ impl Feed {
     fn read(&mut self) -> Result<bool> {
         let mut shared = self.receiver.shared();
         if shared.id != self.id {
-            // The new primary may lack the last writes of the old one.
+            // The source has failed over. Drop the keys read from the old primary: the new one may lag it.
             self.id.clone_from(&shared.id);
             self.copies.clear();
         }
@@ -128,7 +128,8 @@ impl Feed {
         }))
     }
 
-    /// Fetches the keys to recopy and the current offset. All commands taken so far must be committed.
+    /// Fetches the source's current offset, and fresh copies of the keys that may be wrong in the cluster.
+    /// The caller must first commit all commands that it has taken from the stream.
     pub(super) async fn poll(&mut self, batch: &mut Batch) -> Result<()> {
         match self.query_server(batch).await {
             Err(error) if !error.is_transient() => return Err(error),
@@ -158,7 +159,7 @@ impl Feed {
         }
         let info = String::from_utf8_lossy(&info);
         let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
-        // Ignore the offset of another replication history, and of a replica that has lost its primary.
+        // Ignore the offset if the replication id has changed, or the source is a replica with its link down.
         if field("master_replid:") == Some(&self.id) && field("master_link_status:") != Some("down")
         {
             let offset = field("master_repl_offset:")

@@ -29,7 +29,8 @@ impl FieldExpiries {
         }
     }
 
-    /// Returns the bounds for a payload of DUMP. An unreadable one has none, since the cluster refuses it.
+    /// Returns the range of field expiry times in a DUMP payload; `None` also if it is invalid, as RESTORE
+    /// fails.
     pub(super) fn of_payload(payload: &[u8]) -> Option<Self> {
         let (encoding, value) = open_payload(payload).ok()?;
         let mut all = None;

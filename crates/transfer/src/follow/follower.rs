@@ -21,8 +21,8 @@ use crate::source::NO_KEY;
 use crate::store::{Cluster, Store, each_page};
 use crate::units::now_ms;
 
-/// The interval between transactions that are not full. At ten small ones a second, the cluster would move
-/// all slots that they touch to one shard, to avoid cross-shard transactions.
+/// The interval between transactions that are not full. It stays below ten a second, at which rate the
+/// cluster would move all slots that they touch into one shard, to avoid cross-shard transactions.
 const STEP_INTERVAL: Duration = Duration::from_millis(125);
 /// How far the cluster's clock may be ahead of the source's.
 const CLOCK_MARGIN: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ const TIDY: Duration = Duration::from_secs(60);
 pub(super) enum Knowledge {
     /// The importer knows no key's expiry time, because it has just restarted.
     None,
-    /// The importer knows the expiry times of the keys that the cluster still had at this time.
+    /// The importer knows the expiry time of every key that still existed in the cluster at this instant.
     Since(Instant),
     All,
 }
@@ -103,7 +103,7 @@ impl<'a, 'c> Follower<'a, 'c> {
         })
     }
 
-    /// Returns the time before which all writes of the source are applied.
+    /// Returns an instant such that every write that the source ran before it is applied to the cluster.
     pub(super) fn applied_until(&self) -> Option<Instant> {
         self.feeds
             .iter()
@@ -166,7 +166,7 @@ impl<'a, 'c> Follower<'a, 'c> {
                         .integer()
                         .ok_or_else(|| Error::of_reply(&reply))?;
                     if end != NO_KEY {
-                        // A known expiry time is newer: it is from a key that was just recopied.
+                        // Keep any expiry time already tracked: it is newer, from a fresh copy of the key.
                         let name = name_of(database, key);
                         tracker
                             .set_expiry(&name, tracker.expiry(&name).or((end >= 0).then_some(end)));
@@ -188,7 +188,8 @@ impl<'a, 'c> Follower<'a, 'c> {
         let Some(applied) = self.applied_until() else {
             return;
         };
-        // Keys that expired while no importer ran are by now gone at the source too, or marked for recopying.
+        // Replication has now passed the scan of expiry times at startup. So each key that expired while no
+        // importer ran is by now deleted at the source too, or marked to be copied again.
         if matches!(self.knowledge, Knowledge::Since(read) if applied > read + CLOCK_MARGIN) {
             (self.knowledge, self.batch.tracker.known) = (Knowledge::All, None);
         }
@@ -201,7 +202,7 @@ impl<'a, 'c> Follower<'a, 'c> {
     }
 }
 
-/// Notes that any field of the hashes among these keys may have expired while no importer ran.
+/// Marks the field TTLs of the hashes in `keys` as unknown: any may have expired while no importer ran.
 fn distrust_fields(
     cluster: &mut Cluster<'_>,
     tracker: &mut Tracker,
@@ -211,7 +212,7 @@ fn distrust_fields(
     let requests = Vec::from_iter(keys.iter().map(|key| Request::new(key, &[b"TYPE", key])));
     for (key, reply) in keys.iter().zip(cluster.exchange(&requests)?) {
         match &reply[..] {
-            // A missing key may be a hash whose last field has expired just now.
+            // Include missing keys: one may be a hash whose last field has only just expired.
             b"+hash\r\n" | b"+none\r\n" => {
                 tracker.add_field_expiries(&name_of(database, key), Some(FieldExpiries::UNKNOWN));
             }

@@ -72,8 +72,8 @@ pub struct Status {
     pub commands: u64,
     /// The bytes of the source's stream that are not applied; `None` while the source does not answer.
     pub lag_bytes: Option<u64>,
-    /// The replication lag: an upper bound on the age of the oldest write that is not applied yet. A write
-    /// from before this importer started counts from that start.
+    /// The replication lag: an upper bound on the age of the oldest write that is not applied yet. It never
+    /// exceeds the time since this importer started.
     pub lag_ms: Option<u64>,
     /// The number of keys that must be copied again, because they may have expired too early in the cluster.
     pub stale_keys: usize,
@@ -89,7 +89,7 @@ pub fn run(
     order.from.refuse_database("--follow")?;
     order.options.all_databases = true;
     let runtime = &Runtime::new()?;
-    // A wrong address must fail immediately; later the importer waits for the source.
+    // Connect once without retries, so that a wrong address fails at once. Later outages are waited out.
     let mut upstreams = runtime.block_on(Upstream::all(&order.from, &order.tls))?;
     let target = &mut runtime.block_on(Target::connect(&order.options.to, &order.options.login))?;
     if target.is_node {
@@ -157,7 +157,8 @@ fn finish(
     order: &Order,
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
-    // Keys keep expiring at the source, so the stream may never be idle. Wait only for client writes to stop.
+    // Expiring keys may keep the replication stream busy for ever, so require only that client writes have
+    // ended.
     let mut writes = None;
     let mut catch_up = || {
         let began = Some(Instant::now());
@@ -173,7 +174,7 @@ fn finish(
             }
         }
     };
-    // Catch up twice: the second run fails early if clients still write, before the long comparison.
+    // Catch up a second time to detect clients that still write, before the long comparison starts.
     catch_up()?;
     catch_up()?;
     let report = match order.options.no_verify {

@@ -7,7 +7,7 @@ use crate::plain::elements_of;
 use crate::store::parsed;
 use crate::streams::{Argv, args_from};
 
-/// One command or one MULTI block of the replication stream, with databases. Names are in upper case.
+/// The commands of one MULTI block, or a lone command, each with its database and an upper-case name.
 pub(super) type Unit = Vec<(u64, Argv)>;
 
 #[derive(Default)]
@@ -18,7 +18,8 @@ pub(super) struct Parser {
     input: Vec<u8>,
     taken: usize,
     scanner: Scanner,
-    /// The unfinished MULTI block or command: its commands, its bytes, and the database that it has selected.
+    /// The commands parsed so far of an unfinished MULTI block or command. The next two fields have its size,
+    /// and the database that it has selected.
     open: Unit,
     open_bytes: u64,
     selected: Option<u64>,

@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 use crate::store::Cluster;
 use crate::transaction::Transaction;
 
-/// The importer's own keys, in database 0. Backups, exports and comparisons skip names with this prefix.
+/// The importer's bookkeeping keys in database 0. Backups, exports and comparisons skip their prefix.
 pub(super) const POSITION_KEY: &[u8] = b"kvorum-import:{follow}:position";
 pub(super) const STALE_KEY: &[u8] = b"kvorum-import:{follow}:stale";
 
@@ -20,16 +20,16 @@ pub(super) struct Position {
     pub(super) database: u64,
 }
 
-/// The value of [`POSITION_KEY`], as JSON.
+/// The importer's progress, stored as JSON in [`POSITION_KEY`] so that it can resume after a restart.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     /// A random number that makes each checkpoint unique.
     stamp: u64,
     /// The server that `--from` named.
     pub(super) source: String,
-    /// The position in each server's stream; empty while a snapshot is loaded.
+    /// The position in each source server's replication stream; empty while a snapshot is being loaded.
     pub(super) positions: Vec<Position>,
-    /// True if no hash field has had a TTL so far in the streams. Version 0.3.0 does not record this.
+    /// True if no hash field at the source has had a TTL so far. Version 0.3.0 does not record this.
     #[serde(default)]
     pub(super) no_field_deadlines: bool,
 }
@@ -48,7 +48,7 @@ impl Checkpoint {
 }
 
 impl Ledger {
-    /// Opens the checkpoint, and takes over from an earlier importer, which ends if it still runs.
+    /// Loads the import's checkpoint from the cluster and rewrites it, which stops any earlier importer.
     pub(super) fn open(cluster: &mut Cluster<'_>) -> Result<Self> {
         loop {
             let mut ledger = Self::read(cluster, 0, POSITION_KEY)?;

@@ -28,9 +28,9 @@ use crate::progress::{Progress, notice};
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The pause between two acknowledgements, and between two attempts to connect.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Keeps the connection open without confirming any write. If the importer acknowledged the real offset, the
-/// source would count it for WAIT, and could promote it in a FAILOVER. No source has the offset 1: a new one
-/// has 0, and every command is longer than one byte.
+/// An acknowledgement that keeps the connection open but confirms no write. With the real offset, the source
+/// would count the importer for WAIT, and could promote it in a FAILOVER. The offset 1 never matches a
+/// source's own: that starts at 0, and every command is longer than one byte.
 const KEEP_ALIVE: &str = "REPLCONF ACK 1";
 /// After a socket read smaller than this, the receiver sleeps for 1 ms, so as not to wake for each command.
 const SHORT_READ_BYTES: usize = 4096;
@@ -44,17 +44,17 @@ pub(super) struct Receiver(Arc<Mutex<Shared>>);
 #[derive(Default)]
 pub(super) struct Shared {
     pub(super) spool: Spool,
-    /// The replication id. A failover of the source gives the same history a new one.
+    /// The source's replication id. It changes at a failover of the source, although the stream continues.
     pub(super) id: String,
     /// Why the receiving thread has ended.
     pub(super) failure: Option<Error>,
 }
 
-/// An RDB file, and the offset at which the stream continues it.
+/// An RDB snapshot, and the replication offset that it corresponds to.
 pub(super) type Snapshot = (Opened, u64);
 
 impl Receiver {
-    /// Resumes the stream after a position, or else downloads a snapshot first.
+    /// Resumes replication at the position `from` or, with `None`, starts by downloading an RDB snapshot.
     pub(super) fn start(
         upstream: &Upstream,
         from: Option<&Position>,
@@ -101,7 +101,7 @@ impl Thread {
     async fn connect(&mut self) -> Result<(Link, Option<Snapshot>)> {
         let mut link = self.upstream.link().await?;
         link.set_timeout(SILENCE_MAX);
-        // Valkey sends the expiry times of fields only to a replica of version 9. Redis refuses the option.
+        // Claim to be Valkey 9, or it sends no TTLs of hash fields. Ignore the reply: Redis refuses this.
         send(&mut link, "REPLCONF version 9.0.0").await?;
         line(&mut link).await?;
         command(&mut link, "REPLCONF capa eof capa psync2").await?;
@@ -129,7 +129,7 @@ impl Thread {
         Ok((link, snapshot))
     }
 
-    /// Receives the replication stream. Reconnects immediately, before the source's backlog moves on.
+    /// Receives the replication stream. Reconnects at once, while the source's backlog still has the offset.
     async fn run(&mut self, mut link: Link) -> Result<()> {
         loop {
             match self.receive(&mut link).await {

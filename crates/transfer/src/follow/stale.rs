@@ -25,33 +25,34 @@ use crate::file::outline::digest_of;
 const CLOCK_MARGIN_MS: i64 = 1000;
 /// How long after an importer is killed the cluster may still commit a transaction that it had sent.
 const HORIZON_MS: i64 = 120_000;
-/// A pseudo expiry time that has always passed, for a key that must be copied again in any case.
+/// An expiry time that is always in the past. It forces a key to be copied from the source again.
 const ALWAYS: i64 = i64::MIN;
 
 #[derive(Default)]
 pub(super) struct Tracker {
     /// The expiry time of each key, by the digest of its name.
     expiries: HashMap<u64, i64>,
-    /// The earliest and latest field expiry time of each hash, by name digest. Only an overwrite narrows
-    /// them.
+    /// The earliest and latest expiry time of each hash's fields, by the digest of its key. This range only
+    /// widens, until the key is overwritten.
     field_expiries: HashMap<u64, FieldExpiries>,
-    /// True if any field has had an expiry time since the snapshot, also under an earlier importer.
+    /// True if any hash field has had a TTL since the initial snapshot, even before this importer started.
     has_seen_field_expiries: bool,
     /// After a restart: the digests of the keys whose expiry times are known. Any other key may have expired
     /// while no importer ran.
     pub(super) known: Option<HashSet<u64>>,
     stale: BTreeSet<Vec<u8>>,
-    /// The keys that the open transaction builds on, each with its earliest expiry time. They must be copied
-    /// again if that time passes before the commit.
+    /// The keys whose old values the uncommitted transaction depends on, each with the earliest expiry time
+    /// that affects it. If that passes before the commit, the key must be copied from the source again.
     exposed: BTreeMap<Vec<u8>, i64>,
-    /// The names in the set of keys to recopy that is stored in the cluster, for the next importer.
+    /// The cluster's stored list of keys to copy again from the source, kept there for the next importer.
     stored: HashSet<Vec<u8>>,
-    /// The names that may have to be added to the stored set of keys to recopy, or removed from it.
+    /// The keys whose membership in `stored` may have to change with the next commit.
     changed: BTreeSet<Vec<u8>>,
 }
 
 impl Tracker {
-    /// Resumes with the set of keys to recopy that an earlier importer has left.
+    /// Creates the tracker after a restart. `stored` are the keys that the last importer had yet to copy
+    /// again.
     pub(super) fn resume(stored: Vec<Vec<u8>>, has_seen_field_expiries: bool) -> Self {
         Self {
             has_seen_field_expiries,
@@ -100,8 +101,8 @@ impl Tracker {
         self.field_expiries.remove(&digest_of(name));
     }
 
-    /// Records that a command sets or deletes a key regardless of its old value, so the key needs no new
-    /// copy.
+    /// Records that a command overwrites or deletes a key, so that it need not be copied from the source
+    /// again.
     pub(super) fn overwrite(&mut self, name: &[u8], expiry: Option<i64>) {
         self.set_expiry(name, expiry);
         self.forget_field_expiries(name);
@@ -111,7 +112,7 @@ impl Tracker {
         }
     }
 
-    /// Records that a command's result depends on these keys, and so is wrong if one has expired too early.
+    /// Records that a command depends on these keys, and so goes wrong if the cluster expires one too early.
     pub(super) fn expose(&mut self, names: &[Vec<u8>], depends_on_fields: bool) {
         let fields = names
             .iter()
@@ -133,13 +134,13 @@ impl Tracker {
         self.changed.insert(name.to_vec());
     }
 
-    /// Records that a flush of database 0 has removed the stored set of keys to recopy.
+    /// Records that a flush of database 0 has deleted the cluster's set of keys that must be copied again.
     pub(super) fn forget_stored(&mut self) {
         self.changed.extend(self.stored.drain());
     }
 
-    /// Returns the keys that the open transaction must add to the cluster's set of keys to copy again from
-    /// the source, and the keys that it may remove from that set.
+    /// Returns the keys to add to and to remove from `stored`, the cluster's list of keys that must be copied
+    /// again from the source. The open transaction makes both changes.
     pub(super) fn changes(&mut self, now_ms: i64) -> [Vec<Vec<u8>>; 2] {
         let soon = self
             .exposed
@@ -158,8 +159,8 @@ impl Tracker {
         [add, remove]
     }
 
-    /// Marks the keys whose old values the committed transaction used to be copied again from the source, if
-    /// they may have expired by `now_ms`.
+    /// Call after a commit. If a key that the transaction read may have expired in the cluster by `now_ms`,
+    /// marks it to be copied from the source again.
     pub(super) fn settle(&mut self, now_ms: i64) {
         for (name, expiry) in std::mem::take(&mut self.exposed) {
             if expiry <= now_ms + CLOCK_MARGIN_MS {
@@ -168,8 +169,9 @@ impl Tracker {
         }
     }
 
-    /// Forgets expiry times that passed long before the stream's present time. The source deletes such keys
-    /// before it uses them, and the stream does not report collections that became empty.
+    /// Forgets expiry times long before `stream_ms`, the time that replication has reached. That is safe, as
+    /// the source sends a DEL before it reuses an expired key. Entries for emptied collections would
+    /// otherwise leak.
     pub(super) fn forget_before(&mut self, stream_ms: i64) {
         self.expiries
             .retain(|_, expiry| *expiry > stream_ms - HORIZON_MS);

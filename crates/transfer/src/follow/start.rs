@@ -161,8 +161,8 @@ async fn read_indexes(
     Ok(indexes)
 }
 
-/// Refuses to delete keys that may exist only in the cluster. `snapshots` has the replication positions and
-/// the key count of the snapshots that would replace them.
+/// Fails if loading the source's snapshots would delete keys that may exist only in the cluster. `snapshots`
+/// has their replication positions and their total key count.
 fn check_overwrite(
     cluster: &mut Cluster<'_>,
     earlier: Option<&Checkpoint>,

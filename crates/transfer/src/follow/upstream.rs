@@ -12,7 +12,7 @@ use crate::source::Source;
 pub(super) struct Upstream {
     address: Address,
     tls: Tls,
-    /// Further nodes that know the present primaries; none for a single server.
+    /// Other nodes of the source's Redis Cluster to ask for its current primaries; empty for a single server.
     seeds: Vec<String>,
     pub(super) slots: SlotSet,
 }
@@ -63,7 +63,7 @@ impl Upstream {
         link.map_err(Error::Source)
     }
 
-    /// Returns the current primary of this upstream's slots, according to `node`.
+    /// Asks `node` for the current primary of this source server's slots. Fails if slots have moved.
     ///
     /// A key that moves is written in one stream and deleted in another, and nothing orders the two. So only
     /// a new snapshot is right after slots have moved.

@@ -110,13 +110,14 @@ impl Archive {
         )
     }
 
-    /// Reads the heartbeat file `idle`: it names a batch, and a time up to which no write has followed it.
+    /// Reads the heartbeat file `idle`, which says until what time the data stayed unchanged after a batch.
     pub(crate) fn idle(&self) -> Result<Option<Header>> {
         let bytes = files::read(&self.location, &self.idle_name())?;
         Ok(bytes.and_then(|bytes| Some(Batch::decode(String::new(), &bytes).ok()?.header)))
     }
 
-    /// Returns `header`, with a later time if the file `idle` shows that nothing has changed since its batch.
+    /// Returns `header`, with a later time if the heartbeat file shows that nothing has changed since its
+    /// batch.
     pub(crate) fn with_idle(&self, header: Header) -> Result<Header> {
         Ok(self
             .idle()?
@@ -199,7 +200,7 @@ impl Archive {
             .max(idle))
     }
 
-    /// Checks that these batches exist, and so do the separate data files of the large batches in `bodies`.
+    /// Checks that these journal batches exist, including the separate data file of each one in `bodies`.
     pub(super) fn audit(
         &self,
         numbers: RangeInclusive<u64>,

@@ -12,8 +12,8 @@ use crate::file::{each_key, known_database};
 use crate::source::PART_BYTES;
 use crate::streams::Argv;
 
-/// Passes `take` the commands that create the wanted keys in an empty store, including keys that have expired
-/// since. Damage is detected only at the end of a file.
+/// Reads the full backup `base`, and passes `take` the commands that recreate each key that `wants` accepts,
+/// even if it has expired since. A corrupt file is detected only at its end.
 pub(crate) fn each_command(
     folder: &Folder,
     base: &Backup,

@@ -37,9 +37,9 @@ pub(crate) struct Header {
     pub(crate) id: BatchId,
     /// The previous batch; `None` for the first batch of an unbroken chain (a span), which has no commands.
     pub(crate) parent: Option<BatchId>,
-    /// The number of the first batch after the journal's last gap before this batch.
+    /// The number of the first batch in the gapless run of batches that this one belongs to.
     pub(crate) span_start: u64,
-    /// The time until which the previous batch's state is known to have lasted.
+    /// The latest time at which the cluster is known to have still been in the previous batch's state.
     pub(crate) previous_ms: u64,
     pub(crate) moment_ms: u64,
     pub(crate) every_ms: u64,
@@ -47,21 +47,21 @@ pub(crate) struct Header {
     pub(crate) keys: u64,
     /// A bit for each database that keeps its keys sorted.
     pub(crate) ordered: u16,
-    /// The value of the system catalog's row that closes the cluster to clients, if it was closed at this
-    /// batch.
+    /// The value of the metadata entry that closes the cluster to clients; `None` if the cluster was open.
     pub(crate) closed: Option<String>,
     /// Identifies the cluster's last forced recovery from a lost majority; 0 if none. Absent in 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) recovery: Option<u32>,
-    /// The last timestamp in the cluster's [history](super::history), to detect rollbacks; 0 before 0.6.0.
+    /// The newest timestamp in the cluster's [history](super::history), by which a reader detects that the
+    /// cluster was rolled back. Versions before 0.6.0 leave it 0.
     #[serde(default)]
     pub(crate) stamp_ms: u64,
     /// The functions, users and settings. Present if they have changed, or a full backup is made at this
     /// batch.
     pub(crate) definitions: Option<Definitions>,
-    /// The shard snapshots at the end of this batch. The next writer of the journal diffs against them.
+    /// The shard snapshots that this batch's changes lead to. A new journal writer diffs against them.
     pub(super) views: Vec<View>,
-    /// The names of earlier shard snapshots that the journal's writer had yet to release.
+    /// The names of obsolete shard snapshots that were still held, so that a later writer can release them.
     pub(super) retired: Vec<String>,
     pub(crate) delete_frames: u64,
     pub(crate) frames: u64,

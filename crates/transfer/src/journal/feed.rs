@@ -58,7 +58,7 @@ struct Feed<'a> {
     pattern: &'a [u8],
     out: &'a mut dyn Write,
     since_ms: u64,
-    /// The number of the next batch, and the index of its next line. Line 0 reports a gap before the batch.
+    /// The next output position: a batch number, and a line in it. Line 0 is reserved for a notice of a gap.
     next: (u64, u64),
     /// The id of the previous batch, if that was read.
     previous: Option<BatchId>,
@@ -105,7 +105,7 @@ impl FromStr for Since {
     }
 }
 
-/// Writes the lines, and flushes them after each batch.
+/// Prints the journal's changes to `out` as lines of text, and flushes after each batch.
 pub fn print(options: &Options, out: &mut dyn Write) -> Result<()> {
     let folder = Folder::read(&options.from)?.choose_cluster(options.cluster.as_deref(), None)?;
     let base = Archive::newest_base(&folder)?;
@@ -204,7 +204,8 @@ impl Feed<'_> {
                 while low < high {
                     let middle = low.midpoint(high);
                     let batch = sound(self.archive.batch(middle))?;
-                    // If this batch is missing or damaged, use the next batch's time for the search.
+                    // If batch `middle` is missing or damaged, let the binary search use the next batch's
+                    // time.
                     let batch =
                         batch.map_or_else(|| self.archive.batch((middle + 1).min(last)), Ok)?;
                     match batch.header.moment_ms < since_ms {

@@ -34,7 +34,7 @@ pub(crate) fn list(location: &Location, name: &str) -> Result<Vec<String>> {
 /// Creates a small file durably, unless it exists. Returns true if it was created.
 pub(crate) fn create(location: &Location, name: &str, content: Vec<u8>) -> Result<bool> {
     match location {
-        // Unlike a rename, a link replaces nothing.
+        // Publish the file by a hard link, which unlike a rename fails if the name exists.
         Location::Disk(root) => {
             put_on_disk(
                 &root.join(name),

@@ -21,7 +21,7 @@ use crate::store::parsed;
 
 /// A frame (a block of commands that is compressed as a unit) takes no more commands once it has this size.
 const FRAME_BYTES: usize = 512 << 10;
-/// The hard size limit of a block of commands, which one huge element in its last command may reach.
+/// The hard size limit of a frame, which may exceed `FRAME_BYTES` if its last command has a huge element.
 const FRAME_BYTES_MAX: u32 = 640 << 20;
 /// A spool keeps this many compressed bytes in memory before it spills to a file.
 const SPOOL_MEMORY_BYTES: usize = 1 << 20;
@@ -54,7 +54,7 @@ pub(crate) fn pack(plain: &[u8]) -> Vec<u8> {
     [&crc.to_le_bytes(), lens.as_flattened(), &block].concat()
 }
 
-/// Reads one frame. Damage is `InvalidData` or `UnexpectedEof`.
+/// Reads and decompresses one block of commands. Corruption fails with `InvalidData` or `UnexpectedEof`.
 pub(crate) fn unpack(from: &mut impl Read) -> io::Result<Vec<u8>> {
     let (mut head, mut block) = ([[0; 4]; 3], Vec::new());
     from.read_exact(head.as_flattened_mut())?;
@@ -67,7 +67,7 @@ pub(crate) fn unpack(from: &mut impl Read) -> io::Result<Vec<u8>> {
     plain.flatten().ok_or(io::ErrorKind::InvalidData.into())
 }
 
-/// Parses the commands in the decompressed bytes of a frame or a page, and passes each to `take`.
+/// Parses a decompressed block of RESP commands, and passes each to `take` with its database and key.
 pub(crate) fn each_command(
     plain: &[u8],
     mut take: impl FnMut(&Command<'_>) -> Result<()>,

@@ -26,9 +26,10 @@ const BLANKS_MAX: usize = 32;
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct History {
-    /// The periods whose writes a rollback may have lost, each as the recorded times before and after it.
+    /// The periods whose writes a rollback may have lost, each given by the timestamps that enclose it.
     blanks: Vec<(u64, u64)>,
-    /// The id of each cluster that the data came from, and when it was taken over.
+    /// The clusters whose data this one has inherited by restore or promotion: each id, with the time of
+    /// that.
     ancestors: BTreeMap<String, u64>,
 }
 
@@ -40,7 +41,7 @@ pub(crate) struct Row {
 }
 
 impl History {
-    /// Returns true if the writes of the time `stamp_ms` lie in a period that the cluster has lost.
+    /// Returns true if the time `stamp_ms` lies in a period whose writes a rollback may have lost.
     pub(crate) fn has_lost(&self, stamp_ms: u64) -> bool {
         (self.blanks.iter()).any(|(before, behind)| *before < stamp_ms && stamp_ms < *behind)
     }

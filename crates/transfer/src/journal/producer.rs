@@ -31,20 +31,20 @@ use crate::units::now_ms;
 
 /// The interval at which a waiting node checks whether it is still the one that writes the journal.
 const POLL: Duration = Duration::from_millis(50);
-/// The interval between snapshots while the cluster is closed to clients: a planned switchover waits for one.
+/// The journal's snapshot interval while the cluster is closed for a switchover, which waits for a snapshot.
 const CLOSED_EVERY: Duration = Duration::from_millis(500);
-/// How long the shards keep the journal's last snapshot after its writer has died, for a successor.
+/// How long the shards keep the journal's last snapshot if its writer dies, so the next one can resume.
 const LAST_MARK_LIFE: Duration = Duration::from_secs(600);
 /// How long a failover or a slot migration may delay a batch.
 const SLACK_MS: u64 = 10_000;
 /// A failure that lasts is logged again after this time.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
-/// After the backup location refuses to overwrite the heartbeat file `idle`, heartbeats are written as empty
-/// batches for this long.
+/// If the backup location refuses to overwrite the heartbeat file `idle`, the writer tries again only after
+/// this long. Meanwhile it writes empty batches as heartbeats.
 const IDLE_RETRY: Duration = Duration::from_secs(600);
 
-/// The interval at which the time is recorded in the cluster's history while the data changes. Each such
-/// record is sent to all nodes.
+/// How often a timestamp for detecting rollbacks is written to the cluster's metadata while the data changes.
+/// Each such write is sent to all nodes.
 const STAMP_EVERY_MS: u64 = 30_000;
 
 const CANNOT_WRITE: &str = "cannot write the journal";
@@ -67,8 +67,8 @@ pub enum Duty {
     Rest,
     /// This node writes the journal.
     Produce {
-        /// The system catalog's row that closes the cluster to clients. Its change triggers a snapshot
-        /// immediately, since clients wait for the switchover.
+        /// The value of the metadata entry that closes the cluster to clients for a planned switchover. A
+        /// change triggers a snapshot at once, since the clients are waiting.
         closed: Option<String>,
         /// Identifies the cluster's last forced recovery from a lost majority; 0 if there was none.
         recovery: u32,
@@ -81,9 +81,10 @@ pub enum Duty {
 #[serde(default)]
 pub struct Status {
     pub every_ms: u64,
-    /// The time of the journal's last durable restore point that this node knows, in Unix milliseconds.
+    /// The latest time to which this node knows that the journal can restore, in Unix milliseconds.
     pub moment_ms: Option<u64>,
-    /// The value of the system catalog's row that closes the cluster to clients, if closed at `moment_ms`.
+    /// Set if the cluster was closed to clients at `moment_ms`: the value of the metadata entry that closed
+    /// it.
     pub closed: Option<String>,
     /// True if the current chain of batches has no full backup to build on yet, and so cannot be restored.
     pub lacks_base: bool,
@@ -106,8 +107,8 @@ struct Shared {
     marked: Option<Instant>,
     /// The kind of the failure that was logged last, and when; `None` after a success.
     logged: Option<(&'static str, Instant)>,
-    /// The channel to a backup that waits for the journal's next snapshot, so that the journal can build on
-    /// it.
+    /// The channel to a backup that waits to share the journal's next cluster snapshot. That backup then
+    /// becomes the base to which later batches apply.
     borrower: Option<Sender<(BatchId, Arc<Mark>)>>,
 }
 
@@ -118,9 +119,9 @@ struct Term<'a> {
     archive: Archive,
     tracker: Tracker<'a>,
     cluster: (&'a Runtime, &'a Connector),
-    /// The time that this run last recorded in the cluster's history, or 0.
+    /// The last timestamp that this run has written to the cluster for detecting rollbacks, or 0.
     stamp_ms: u64,
-    /// The header of the last durable batch. If it names no shard snapshots, the journal has a gap after it.
+    /// The header of the last durable batch. If its `views` are empty, the next batch will follow a gap.
     last: Header,
     definitions: Option<Definitions>,
     /// When the backup location last refused to overwrite the journal's heartbeat file `idle`.
@@ -156,8 +157,8 @@ impl Producer {
         }
     }
 
-    /// Returns the age of the journal's last durable restore point. A cluster's clock never steps back, so
-    /// that point may lie in the future; it ages all the same.
+    /// Returns the age of the journal's last durable restore point. Its timestamp may lie in the future after
+    /// a clock was set back, so the age is at least the time elapsed since this node saw it.
     #[must_use]
     pub fn age_ms(&self) -> Option<u64> {
         let shared = self.shared();
@@ -181,8 +182,8 @@ impl Producer {
         (shared.last, shared.bodies, shared.logged) = (0, Vec::new(), None);
     }
 
-    /// Waits for the journal's next cluster snapshot and its batch, so that a backup can read the same state.
-    /// The shards keep the snapshot while the caller holds and renews it.
+    /// Waits for the journal's next cluster snapshot, and returns it with its batch id, so that a backup can
+    /// read the same state. The shards keep that snapshot as long as the caller holds it and renews its TTL.
     pub(crate) fn lend_mark(&self, timeout: Duration) -> Option<(BatchId, Arc<Mark>)> {
         let (sender, marks) = channel();
         self.shared().borrower = Some(sender);
@@ -318,8 +319,8 @@ impl<'a> Term<'a> {
                     due = began + closed.map_or(every, |_| every.min(CLOSED_EVERY));
                 }
                 Err(Error::ViewLost) => {
-                    // The snapshots to compare with are gone. That is no gap if the journal's previous writer
-                    // has taken newer ones since the journal was read; then start over from those.
+                    // The shard snapshots to diff against are gone, which leaves a gap in the journal. But if
+                    // the previous writer has taken newer ones since we read the journal, restart from those.
                     if self.archive.with_idle(self.last.clone())?.moment_ms > self.last.moment_ms {
                         return Ok(());
                     }
@@ -336,7 +337,7 @@ impl<'a> Term<'a> {
     }
 
     fn publish(&mut self, mut mark: Mark, mut spools: [Spool; 2], is_for_base: bool) -> Result<()> {
-        // Read the id of the last forced recovery after taking the snapshot, which may already reflect one.
+        // Look up the last forced quorum recovery only now, since the snapshot may already include a new one.
         let Duty::Produce {
             recovery,
             password_hash,
@@ -382,9 +383,9 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// Stores the current time in the cluster's system catalog: after a gap in the journal, before this run's
-    /// first changes, and then periodically. A cluster restarted from an old copy of its disks lacks the
-    /// newer times, which reveals the rollback.
+    /// Writes a timestamp to the cluster's metadata after a gap in the journal, before this writer's first
+    /// changes, and then periodically. If the cluster is later restarted from an old copy of its disks, the
+    /// missing timestamps reveal that rollback.
     fn maybe_stamp(&mut self, mark: &mut Mark, is_unchanged: bool) -> Result<()> {
         let (moment_ms, begins_span) = (mark.moment.clock_ms, self.last.views.is_empty());
         if begins_span || !is_unchanged && moment_ms >= self.stamp_ms + STAMP_EVERY_MS {
@@ -396,7 +397,7 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// Tries to record a snapshot without changes in the heartbeat file `idle`, instead of in a new batch.
+    /// When nothing has changed, tries to just update the heartbeat file `idle` instead of writing a batch.
     fn try_idle(&mut self, header: &mut Header) -> bool {
         if (self.idle_refused).is_some_and(|refused| refused.elapsed() < IDLE_RETRY) {
             return false;
@@ -418,8 +419,8 @@ impl<'a> Term<'a> {
         published.is_ok()
     }
 
-    /// Writes a batch, retrying with the same content, since a write that failed may still have been stored.
-    /// The shards keep the snapshots from before and after the batch meanwhile.
+    /// Writes a batch. Retries with identical content, since a failed write may have been stored after all.
+    /// Until then, the shards keep both snapshots that the batch is the diff of.
     fn write_batch(&self, header: &mut Header, spools: &mut [Spool; 2]) -> Result<()> {
         loop {
             match self.archive.publish(header, spools, &self.producer.scratch) {

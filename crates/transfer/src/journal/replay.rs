@@ -47,7 +47,7 @@ pub(crate) struct Changes<'a> {
 /// The keys that the journal has changed, with their values at the time that is restored.
 pub(crate) struct Replayed {
     pub(crate) files: Vec<Opened>,
-    /// The keys of the full backup that `files` replace.
+    /// The keys that the journal has changed. A restore skips them in the full backup.
     pub(crate) named: KeySet,
 }
 
@@ -71,7 +71,7 @@ impl<'a> Changes<'a> {
         let is_newest_base = folder
             .bases()
             .all(|(other, _)| other.moment_ms <= base.moment_ms);
-        // Retention keeps some full backups for longer than the journal batches that follow them.
+        // Retention may have deleted the journal batches after this full backup while keeping the backup.
         let is_cut =
             (archive.first_number()?).is_none_or(|first| first > id.number && !is_newest_base);
         if is_cut
@@ -132,7 +132,8 @@ impl<'a> Changes<'a> {
             let header = &batch.header;
             let known_ms = header.previous_ms.max(self.last.moment_ms).max(backup_ms);
             if header.id != first && header.parent != Some(self.last.id) {
-                // A time in a gap of the journal can be restored only from a backup made in that gap.
+                // The chain of batches breaks here. That is fine only if the time to restore precedes the
+                // gap, or a backup was made after the gap began.
                 let is_covered = until_ms <= header.previous_ms || backup_ms > header.previous_ms;
                 return match header.parent.is_none() && is_covered {
                     true => check_age(options, known_ms, header.every_ms, None),
@@ -198,9 +199,9 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// Warns if `--at` lies in an outage: restore points were due every `every_ms`, but none lies between
-/// `known_ms` and `--at`. With `--replace`, a much older state is an error. `next_ms` is the next restore
-/// point.
+/// Warns if the journal was not being written at the time `--at`, so that the state to restore, from
+/// `known_ms`, is over two intervals (`every_ms`) older. With `--replace`, a much older state is an error.
+/// `next_ms` is the time of the next restore point, if any.
 pub(crate) fn check_age(
     options: &Options,
     known_ms: u64,

@@ -19,9 +19,9 @@ pub struct Span {
     pub until_ms: u64,
     /// Whether the period ends at the next full backup.
     pub reaches_next: bool,
-    /// The batch that is missing or damaged, if that ends the period.
+    /// A description of the missing or damaged journal batch at which the restorable period ends, if any.
     pub error: Option<String>,
-    /// The moment of the next full backup, if the period reaches it.
+    /// The time of the next full backup, if this restorable period extends to it.
     #[serde(skip)]
     pub next_ms: Option<u64>,
     #[serde(skip)]
@@ -63,7 +63,8 @@ pub fn verify(folder: &Folder, until_ms: Option<u64>) -> Result<Vec<Span>> {
     spans
 }
 
-/// Computes the restorable period after each wanted full backup. `follow` finds its last good batch.
+/// For each wanted full backup, computes the period that the journal can restore from it. `follow` advances
+/// its header argument to the last usable batch.
 fn each_base(
     folder: &Folder,
     is_wanted: impl Fn(&Backup) -> bool,

@@ -28,7 +28,7 @@ use crate::topology::{Connector, Shard};
 
 /// The pause after a failed attempt at a cluster snapshot. Attempts block writes, so clients need a break.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// Once attempts at a cluster snapshot have failed for this long, they may pause writes for longer.
+/// After this long without a successful cluster snapshot, each further attempt may block writes for longer.
 const LONGER_HOLD_AFTER: Duration = Duration::from_secs(3);
 /// Shard snapshots count as lost when no node has had them for this long. A replica may only be lagging.
 const LOST_AFTER: Duration = Duration::from_secs(3);
@@ -38,7 +38,7 @@ pub(crate) struct Mark {
     pub(crate) moment: Moment,
     /// A bit for each database that keeps its keys sorted.
     pub(crate) ordered: u16,
-    /// The system catalog's row that closes the cluster to clients, if it is closed.
+    /// The value of the metadata entry that closes the cluster to clients; `None` if the cluster is open.
     pub(crate) closed: Option<String>,
     pub(crate) definitions: Definitions,
 }
@@ -100,7 +100,7 @@ impl<'a> Tracker<'a> {
         })));
     }
 
-    /// Returns the names of the last accepted shard snapshots; none while a backup still reads them.
+    /// Returns the names of the shard snapshots that the next diff starts from; none if a backup reads them.
     pub(super) fn held_names(&self) -> Vec<String> {
         let marks = self.last.iter().filter(|mark| Arc::strong_count(mark) == 1);
         marks
@@ -109,8 +109,9 @@ impl<'a> Tracker<'a> {
             .collect()
     }
 
-    /// Tries once to take a cluster snapshot. Also returns the deletes and the writes since the last accepted
-    /// one. Only [`Error::ViewLost`] is final. Both snapshots are kept until the next [`Self::accept`].
+    /// Tries once to take a cluster snapshot, and returns it with the deletes and writes since the last
+    /// accepted one. Both snapshots are kept until [`Self::accept`]. Any error but [`Error::ViewLost`] may be
+    /// retried.
     pub(crate) fn next(&mut self) -> Result<(Mark, [Spool; 2])> {
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let hold_ms = match since.elapsed() < LONGER_HOLD_AFTER {
@@ -181,8 +182,8 @@ impl<'a> Tracker<'a> {
         }
     }
 
-    /// Leaves the shard snapshots to a successor. If the cluster has become a standby, releases them instead:
-    /// they would keep its old data in memory beside the data that it copies.
+    /// Stops tracking, and leaves the shard snapshots for the next journal writer. If the cluster has become
+    /// a standby, releases them instead, or they would keep its old data in memory beside the new copy.
     pub(super) fn end(self) -> Result<()> {
         let mut nodes = Link::find(self.runtime, self.connector)?.nodes;
         nodes.call(STANDBY_WRITER);
@@ -291,8 +292,8 @@ fn read_changes(
             &[b"SINCE", old.name.as_bytes()],
             &mut add,
         ) {
-            // The slots have moved to another shard, so no replica has both snapshots. Fetch digests of the
-            // old snapshot's keys, and ask the new shard for the keys that differ from them.
+            // The slots have moved to another shard, so no replica has both snapshots to diff. Instead, fetch
+            // digests of the keys from the old shard, and ask the new shard which keys differ from them.
             Err(Error::ViewLost) => {
                 each_page(nodes, "DIGESTS", old, run, &[], &mut |nodes, mut page| {
                     let digests = page.text().ok_or(Error::Protocol)?;

@@ -17,7 +17,7 @@ use crate::topology::{Connector, Shard};
 
 pub(crate) const OLDER_NODE: &str = "a node runs an older version: upgrade all nodes first";
 
-/// A named snapshot that all replicas of a shard keep, or the part of it that has some of its slots.
+/// A handle to a named snapshot that all replicas of one shard keep, limited to the given `slots`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct View {
     pub(crate) name: String,

@@ -20,7 +20,7 @@ use crate::topology::{Connector, Topology};
 /// How long a request about a shard snapshot is retried. A snapshot that is not renewed expires by itself.
 const BRIEFLY: Duration = Duration::from_secs(5);
 
-/// Some slots, the node whose primary answered for them, and its result.
+/// One shard's reply to a cluster-wide command: the slots covered, its primary's address, and the result.
 pub(crate) struct ShardReply {
     pub(crate) slots: SlotSet,
     pub(crate) address: String,
@@ -60,7 +60,7 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Sets the client name of new connections. A cluster closed to clients still admits its tools' names.
+    /// Sets the client name of new connections, by which a cluster closed to clients admits kvorum's tools.
     pub fn call(&mut self, name: &'static str) {
         self.cluster.set_name(name);
     }
@@ -125,7 +125,7 @@ impl<'a> Nodes<'a> {
         Err(Error::ViewLost)
     }
 
-    /// Sends a command with slot ranges appended to `args`, until each slot is covered exactly once.
+    /// Runs a command on every shard, by resending `args` plus the slot ranges that none has answered for.
     pub(crate) fn cover(&mut self, args: &[&[u8]]) -> Result<Vec<ShardReply>> {
         let (mut left, mut parts) = (SlotSet::all(), Vec::new());
         while !left.is_empty() {
@@ -136,8 +136,8 @@ impl<'a> Nodes<'a> {
                 .chain(ends.iter().map(Vec::as_slice))
                 .collect();
             let (address, reply) = self.query_primary(&args, TIMEOUT)?;
-            // Ignore the reply's checksum, which reveals keys that moved between slots meanwhile: snapshots
-            // check that themselves, and during a restore no client writes.
+            // Ignore the checksum by which a caller could detect keys moving between slots meanwhile.
+            // Snapshots make their own check for that, and during a restore no client writes.
             let Covered { slots, result, .. } = Covered::read(&reply)
                 .filter(|covered| !covered.slots.is_empty())
                 .ok_or(Error::Protocol)?;
@@ -235,8 +235,8 @@ impl<'a> Nodes<'a> {
         work(self)
     }
 
-    /// Sets rows in the system catalog and in the shards' copies of it, unless they have changed since
-    /// `before`.
+    /// Sets entries of the cluster's metadata catalog, and sends the result to all shards. Fails if the
+    /// entries have changed since `before` was read.
     pub(crate) fn set_rows(&mut self, before: &Catalog, rows: &[(&[u8], &[u8])]) -> Result<()> {
         let value_in = |catalog: &Catalog, name: &[u8]| {
             catalog

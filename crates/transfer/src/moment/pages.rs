@@ -20,7 +20,7 @@ pub(crate) struct Pages<'a, 'r> {
     earlier: Option<&'a str>,
     pattern: &'a [u8],
     pager: Pager,
-    /// The runs of slots that are not fully read. `position` is the cursor in the first of them.
+    /// The slot ranges that remain to be read. `position` is the cursor within the first.
     runs: &'a [(u16, u16)],
     position: Vec<u8>,
     page: Vec<u8>,
@@ -106,8 +106,8 @@ impl<'a, 'r> Pages<'a, 'r> {
         Ok(())
     }
 
-    /// Fetches the next page. Waits for nodes that are down and may have the shard snapshot, except when it
-    /// reads only the differences from an earlier snapshot.
+    /// Fetches the next page. If a node that may have the shard snapshot is down, waits for it, unless only
+    /// the differences from an earlier snapshot are being read.
     fn query(&mut self) -> Result<Vec<u8>> {
         let ends = <[u16; 2]>::from(self.runs[0]).map(|slot| slot.to_string());
         let mut args = vec![&b"KVORUM.VIEW"[..], b"DUMP", self.view.name.as_bytes()];

@@ -9,8 +9,9 @@ use std::collections::VecDeque;
 
 use crate::error::{Error, Result};
 
-/// The number of `REPLCONF GETACK` requests in each transaction; as many ACKs prove that the replica ran it.
-/// Its unsolicited ACKs, one a second, cannot add up to this: no data stays in the sockets for that long.
+/// The number of `REPLCONF GETACK` commands in each transaction. Getting this many ACKs proves that the
+/// replica ran it. A replica also sends one ACK a second unasked, but never this many while data is in
+/// transit.
 pub(super) const REQUESTS: u32 = 16;
 
 #[derive(Default)]
@@ -41,7 +42,7 @@ impl Confirmations {
             .saturating_add((!self.pending.is_empty()).into());
     }
 
-    /// Returns the acknowledged offset, or fails if the replica has discarded a transaction.
+    /// Returns the offset that the Redis replica has acknowledged. Fails if it has aborted a transaction.
     pub(super) fn executed(&self) -> Result<u64> {
         match &self.failure {
             Some(failure) => Err(Error::UnfitReplica(failure.clone())),

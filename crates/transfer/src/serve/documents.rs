@@ -17,7 +17,7 @@ use crate::moment::pages::Pages;
 /// How many leading bytes of a key go into the glob pattern that finds it. Patterns have a length limit.
 const PREFIX_BYTES: usize = 64;
 
-/// Returns true if a command of RedisJSON has a path that its versions read differently.
+/// Returns true if a RedisJSON command's path has a backslash, which RedisJSON's versions parse differently.
 pub(super) fn is_ambiguous(args: &[&[u8]]) -> bool {
     args.get(2).is_some_and(|path| path.contains(&b'\\'))
 }

@@ -28,7 +28,7 @@ use crate::topology::Connector;
 
 /// The maximum number of connections. Further ones are closed immediately.
 const CONNECTIONS_MAX: usize = 64;
-/// The maximum number of Redis replicas. Each holds two of the few snapshots that a shard can keep.
+/// The most Redis replicas. Each pins two snapshots in every shard, and a shard can keep only a few.
 const REPLICAS_MAX: usize = 4;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -76,7 +76,7 @@ fn accept(
     options: &Options,
     stop: &Sender<Error>,
 ) {
-    // The reference counts serve as counters: of connections, and of replicas.
+    // Count the open connections, and the replicas among them, by the reference counts of two `Arc`s.
     let (connections, replicas) = (Arc::new(()), &Arc::new(()));
     std::thread::scope(|threads| {
         loop {

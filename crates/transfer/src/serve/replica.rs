@@ -138,7 +138,8 @@ fn keeping_alive<T>(mut sign: impl FnMut() + Send, work: impl FnOnce() -> T) -> 
     })
 }
 
-/// Takes the next cluster snapshot, with the changes up to it. Retries through failovers and slot migrations.
+/// Takes the next cluster snapshot, with the changes since the last. Retries through failovers and slot
+/// moves.
 fn next_mark(tracker: &mut Tracker<'_>) -> Result<(Mark, [Spool; 2])> {
     let began = Instant::now();
     loop {
@@ -261,7 +262,7 @@ impl Replica<'_> {
         tracker: &mut Tracker<'_>,
         find_nodes: FindNodes<'_, '_>,
     ) -> Result<()> {
-        // This message is printed once the replica has acknowledged the offset.
+        // A replication offset, and the message to print once the replica has acknowledged it.
         let mut news = Some((
             1,
             "the replica has loaded the snapshot, and follows".to_owned(),
@@ -334,8 +335,9 @@ impl Replica<'_> {
         }
     }
 
-    /// Checks that the replica has this database, although replicas send no replies. If SELECT fails, the SET
-    /// hits a watched key in database 0, so the replica discards the next transaction, which its ACKs reveal.
+    /// Probes whether the replica has this database, although a replica sends no replies. If its SELECT
+    /// fails, the SET lands on a watched key in database 0. That aborts the next transaction, which the ACKs
+    /// reveal.
     fn check_database(&mut self, database: u8) -> Result<()> {
         let key = format!("kvorum-export:{}", to_hex(&random::<8>())).into_bytes();
         self.send(&[b"SELECT", b"0"])?;
@@ -351,7 +353,8 @@ impl Replica<'_> {
         ))
     }
 
-    /// Ends the open transaction. The export fails with this text if the replica discards it.
+    /// Sends EXEC for the open transaction. If the replica aborts it, the export fails with the text
+    /// `failure`.
     fn execute(&mut self, failure: String) -> Result<()> {
         const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
         (0..REQUESTS).try_for_each(|_| self.send(&[b"REPLCONF", b"GETACK", b"*"]))?;
@@ -372,8 +375,8 @@ impl Replica<'_> {
         if !matches(self.pattern.unwrap_or("*").as_bytes(), key) {
             return Ok(());
         }
-        // Send no command that the replica lacks, or it would discard the whole transaction. Skipping a key
-        // leaves no stale value there: a key that changes its type is preceded by a DEL.
+        // Send no command that the replica lacks, or it would discard the whole transaction. Skipping such a
+        // key leaves no old value of another type in the replica, since a DEL precedes every change of type.
         let name = || name_in(database.into(), key);
         let version = || self.server.version.ok_or_else(|| needs_server(&name()));
         match kind_of(args[0]) {
@@ -400,8 +403,8 @@ impl Replica<'_> {
                     self.queue_in(database, &Vec::from_iter(command.iter().map(Vec::as_slice)))?;
                 }
             }
-            // Use `pcall`: Redis refuses XIDMPRECORD for a trimmed entry, and a replica may stop if a command
-            // from its primary fails.
+            // Suppress errors with `pcall`: Redis refuses XIDMPRECORD for a stream entry that was trimmed,
+            // and a replica may stop if a command from its primary fails.
             None if args[0] == b"XIDMPRECORD" => {
                 let script: [&[u8]; 3] = [
                     b"EVAL",

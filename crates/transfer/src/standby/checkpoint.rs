@@ -13,26 +13,26 @@ pub(super) const POSITION_KEY: &[u8] = b"kvorum-import:{standby}:position";
 /// The key that holds the source's libraries, users and settings, as JSON.
 pub(super) const DEFINITIONS_KEY: &[u8] = b"kvorum-import:{standby}:definitions";
 
-/// The value of [`POSITION_KEY`], as JSON.
+/// The standby's replication state, stored as JSON in [`POSITION_KEY`].
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     /// A random number that makes each checkpoint unique.
     pub(super) stamp: u64,
     /// A random id of the operator's last `ctl standby follow` or `resume` command.
     pub(super) order: u32,
-    /// The journal's backup location. `source` is the id of its cluster.
+    /// The backup location that has the source's journal. `source` is the id of the source cluster.
     pub(super) from: String,
     pub(super) source: Option<String>,
     /// The point in the source's journal that the standby's keys reflect, unless `work` is in progress.
     pub(super) applied: Option<Position>,
-    /// The number of blocks of commands (frames) that may be staged: stored in keys before they are applied.
+    /// An upper bound on how many blocks of commands are stored in temporary keys, waiting to be applied.
     pub(super) staged: u64,
-    /// Set once all commands of an update are stored in the standby. From then on they must be applied.
+    /// The update in progress. Set once all its commands are stored here, after which it must be finished.
     pub(super) work: Option<Work>,
     /// The first command of the journal that has failed here since the last full backup was loaded.
     pub(super) flaw: Option<String>,
-    /// True if no node may apply the journal, because a `ctl` command is changing the standby, or it is
-    /// paused. Version 0.4.0 obeys this field too.
+    /// True if no node may apply the source's journal: the standby is paused, or a `ctl` command is
+    /// reconfiguring it. Version 0.4.0 also obeys this flag, under its serialized name.
     #[serde(rename = "is_promoting")]
     pub(super) is_resting: bool,
     /// True if the journal must not be applied until the operator resumes the standby.
@@ -41,20 +41,20 @@ pub(super) struct Checkpoint {
     /// True if the keys are still those that the cluster had before `ctl standby follow`.
     #[serde(default)]
     pub(super) has_old_keys: bool,
-    /// The id of the cluster that this standby followed before, if its old keys are a complete copy of that.
+    /// The id of the standby's previous source, if it still holds a complete copy of that cluster.
     #[serde(default)]
     pub(super) old_source: Option<String>,
-    /// The source's known [forced recoveries](Header::recovery). An unknown one pauses the standby.
+    /// The source's [forced quorum recoveries](Header::recovery) seen so far. A new one pauses the standby.
     #[serde(default)]
     pub(super) recoveries: Vec<u32>,
-    /// Set if the standby has paused itself to avoid losing data: the id of the source's last forced recovery
-    /// from a lost majority. Version 0.5.0 ignores `loss`, but stays paused while this is set.
+    /// Set whenever the standby has paused itself to avoid losing data, to the id of the source's last forced
+    /// quorum recovery. It keeps the standby paused even under version 0.5.0, which ignores `loss`.
     #[serde(default)]
     pub(super) new_recovery: Option<u32>,
-    /// Why the standby has paused itself: the data that it would lose by going on.
+    /// Set if the standby has paused itself: a description of the data that it would lose by continuing.
     #[serde(default)]
     pub(super) loss: Option<String>,
-    /// The last applied batch when the operator accepted a loss, so that older data may replace that state.
+    /// The batch at which the operator accepted data loss. Older data may then overwrite that state.
     #[serde(default)]
     pub(super) given_up: Option<BatchId>,
 }
@@ -71,14 +71,14 @@ pub(super) struct Position {
     pub(super) stamp_ms: u64,
 }
 
-/// The progress of applying an update whose commands are all stored in keys of the standby.
+/// The progress of applying a large update from the source, which was first saved in temporary keys.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Work {
     pub(super) leads_to: Position,
     /// True if the update is a full backup, and the old keys have yet to be deleted.
     pub(super) must_wipe: bool,
-    /// The number of command blocks at the start of the update that only delete keys. After them, databases
-    /// can be switched to keeping their keys sorted, which needs them empty.
+    /// The number of leading command blocks, which only delete keys. Databases are switched to sorted keys
+    /// right after these blocks, since only an empty database can switch.
     pub(super) delete_frames: u64,
     /// The index of the next block of commands, and of the next command in it.
     pub(super) next: (u64, usize),

@@ -139,14 +139,14 @@ impl DataCopy<'_, '_> {
         transaction.add(self.ledger.database, &[b"SET", &key, &pack(plain)]);
         let staged = self.commit(&transaction, |next| next.staged += 1);
         if staged.as_ref().is_err_and(|error| error.is_reply("OOM")) {
-            // Delete the commands stored so far, since a promotion needs free memory to write its checkpoint.
+            // Free the blocks saved so far, or a promotion would lack the memory to write its checkpoint.
             let removal = self.unstaging();
             self.ledger.run(&mut self.cluster, &removal)?;
         }
         staged
     }
 
-    /// Applies the update that is stored in keys of the standby if it is complete, and otherwise removes it.
+    /// Applies the pending update saved in temporary keys, or discards it if it was not saved completely.
     pub(super) fn finish(&mut self) -> Result<()> {
         while let Checkpoint {
             work: Some(work),
@@ -186,8 +186,8 @@ impl DataCopy<'_, '_> {
         }
     }
 
-    /// Deletes all but the standby's bookkeeping keys. FLUSHALL would delete those too, and could arrive
-    /// late.
+    /// Deletes all keys but the standby's own bookkeeping keys. FLUSHALL would delete those too, and a
+    /// delayed FLUSHALL could wipe later writes.
     pub(super) fn wipe(&mut self) -> Result<()> {
         for database in 0..DATABASES {
             self.cluster.target.select(database);
@@ -214,7 +214,7 @@ impl DataCopy<'_, '_> {
         self.update(|next| next.flaw = None)
     }
 
-    /// Makes these databases keep their keys in order. They must be empty or ordered already.
+    /// Makes the databases in this bit mask range-partitioned. Each must be empty, or already be so.
     pub(super) fn order(&mut self, databases: u16) -> Result<()> {
         for database in databases_in(databases & !self.cluster.target.ordered) {
             let number = database.to_string();

@@ -35,9 +35,10 @@ const LISTING_AFTER: Duration = Duration::from_secs(3);
 /// The interval at which the standby lists the backups, to find out why the journal has stopped growing.
 const EXPLANATION_PAUSE: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after an OOM error. It is long, so that a promotion seldom finds the memory filled by a retry.
+/// The pause after an OOM error. Each retry fills the memory again, which would hinder a promotion.
 const FULL_PAUSE: Duration = Duration::from_secs(60);
-/// The most command blocks in a batch that is tried as one transaction. A larger one is first stored in keys.
+/// A journal batch of up to this many blocks of commands is tried as one transaction. A larger one is first
+/// saved in temporary keys, and applied from there.
 const DIRECT_FRAMES_MAX: u64 = 8;
 
 /// The part of a node that applies the source's journal to a standby.
@@ -74,7 +75,8 @@ impl Follower {
         (self.lock().as_ref()).map_or(0, |report| report.marked.elapsed().as_millis() as u64)
     }
 
-    /// Follows the journal for as long as `is_duty` returns true. `password_hash` is of this node's password.
+    /// Applies the source's journal while `is_duty` returns true. `password_hash` hashes this node's
+    /// password.
     pub fn run(&self, connector: &Connector, password_hash: &str, is_duty: &dyn Fn() -> bool) {
         while is_duty() {
             match contained_job(|| self.follow(connector, password_hash, is_duty)) {
@@ -163,7 +165,7 @@ impl Follower {
         let position = checkpoint.reachable();
         self.update_status(|status| {
             if status.order != checkpoint.order {
-                // A new `ctl standby follow` or `resume` waits for progress, and must not see the old status.
+                // Reset the status, since the new `ctl standby follow` or `resume` command is polling it.
                 *status = Status {
                     order: checkpoint.order,
                     ..Status::default()
@@ -173,7 +175,8 @@ impl Follower {
             status.is_source_recovered = checkpoint.new_recovery.is_some();
             status.loss.clone_from(&checkpoint.loss);
             status.from = for_all_to_read(&checkpoint.from);
-            // The status may be ahead of the checkpoint, which omits an idle source's heartbeats.
+            // Keep a later time in the status: an idle source's heartbeats advance it, but not the
+            // checkpoint.
             status.moment_ms = position.map(|at| at.moment_ms.max(status.moment_ms.unwrap_or(0)));
             status.every_ms = position.map_or(0, |at| at.every_ms);
             status.is_source_closed = position.is_some_and(|at| at.is_closed);
@@ -351,9 +354,9 @@ impl Term<'_, '_> {
         self.copy.finish()
     }
 
-    /// Pauses the standby if this batch follows a forced recovery of the source, which may have lost writes.
-    /// A standby set up by version 0.4.0 has no list of known recoveries, so it goes on if the batch directly
-    /// follows its data (`continues`).
+    /// Pauses the standby if this batch shows a new forced quorum recovery of the source, which may have lost
+    /// writes. A standby set up by version 0.4.0 cannot tell which recoveries are new, so it carries on if
+    /// the batch directly follows the last one applied (`continues`).
     fn check_recovery(&mut self, header: &Header, continues: bool) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
         let is_new = |recovery: &u32| !checkpoint.recoveries.contains(recovery);
@@ -368,7 +371,8 @@ impl Term<'_, '_> {
         self.pause_for(Loss::Recovered, header)
     }
 
-    /// Pauses before loading a full backup that is older than the standby's data, or is empty.
+    /// Pauses the standby instead of loading a full backup that is empty, or lacks writes that it has
+    /// applied.
     fn check_base(&mut self, header: &Header) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
         let Some(applied) = (checkpoint.applied).filter(|at| Some(at.batch) != checkpoint.given_up)
@@ -443,8 +447,8 @@ impl Term<'_, '_> {
         Ok(())
     }
 
-    /// Checks that the standby can apply a batch, and adopts its users and settings. Returns the commands
-    /// that store its libraries, users and settings, if they have changed.
+    /// Checks that the standby can apply a batch, and applies the batch's ACL users and settings. If those or
+    /// its function libraries have changed, returns a block of commands that saves a copy of them.
     fn prepare(&mut self, header: &Header) -> Result<Option<Vec<u8>>> {
         let own = self.copy.ledger.database;
         if is_among(header.ordered & !self.copy.cluster.target.ordered, own) {
@@ -457,7 +461,7 @@ impl Term<'_, '_> {
             return Ok(None);
         };
         let old = self.copy.definitions()?;
-        // A node of 0.4.0 does not record its password's hash.
+        // Keep the old password hash if the batch is from version 0.4.0, which records none.
         new.password_hash = new.password_hash.or(old.password_hash.clone());
         password::add_to_rows(&mut new, self.password_hash);
         if old.rows != new.rows {
@@ -478,7 +482,7 @@ impl Term<'_, '_> {
         let nodes = &mut *self.copy.nodes;
         let before = nodes.put_rows(&[])?;
         self.copy.ledger.check(&mut self.copy.cluster)?;
-        // Require that the cluster is still a standby: a late change must not reach a promoted cluster.
+        // Make the write conditional on `STANDBY_ROW`, so that it fails if the cluster has been promoted.
         wanted.insert(
             STANDBY_ROW,
             before.rows().get(STANDBY_ROW).ok_or(Error::TakenOver)?,

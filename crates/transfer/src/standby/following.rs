@@ -28,7 +28,7 @@ use crate::progress::notice;
 use crate::topology::Connector;
 use crate::units::now_ms;
 
-/// The highest feature level at which nodes may still run version 0.4.0, which misreports a paused standby.
+/// Up to this feature level, a cluster may have nodes of version 0.4.0, which misreport a paused standby.
 const LEVEL_WITHOUT_PAUSES: u32 = 4;
 
 const HAS_KEYS: &str =
@@ -47,7 +47,7 @@ pub struct Options<'a> {
     pub from: &'a Path,
     /// The id of the source, if the location has several clusters.
     pub of_cluster: Option<&'a str>,
-    /// The cluster may have keys, which the copy replaces.
+    /// True to allow a cluster that has keys. The copy of the source then replaces them.
     pub replaces: bool,
     /// True to replace the keys even if the source's journal has stopped growing.
     pub allows_stopped: bool,
@@ -138,8 +138,8 @@ fn absolute(location: &Location, given: &Path) -> Result<PathBuf> {
     }
 }
 
-/// Refuses a journal whose data is older than this cluster's. If the source is empty instead, returns why the
-/// standby will pause.
+/// Fails if following this journal would replace the cluster's data with older data. If the source is merely
+/// empty, succeeds with the reason for which the standby will pause itself.
 fn check_replacement(
     access: &mut Access<'_>,
     catalog: &Catalog,
@@ -174,8 +174,8 @@ fn check_replacement(
         _ if keys == 0 => return Ok(None),
         Some(_) if last.recovery.is_some_and(is_recovered) => Loss::Recovered,
         Some(at) if theirs.has_lost(at.stamp_ms) || last.moment_ms < at.moment_ms => Loss::PutBack,
-        // Sources before version 0.6.0 do not record being promoted. So only a source that is still closed
-        // to clients is known not to have been promoted again after it was replaced.
+        // Refuse a source that this cluster once replaced, unless it may have been promoted again since. A
+        // source before 0.6.0 records no promotions, so refuse it only if it is still closed to clients.
         None if ours.has_left_behind(id, &theirs)
             && (last.stamp_ms > 0 || last.closed.is_some()) =>
         {
@@ -234,8 +234,9 @@ pub fn resume(connector: &Connector, accepts_loss: bool) -> Result<Ordered> {
     })
 }
 
-/// Reopens a closed source, or a standby without a complete copy. The standby keeps its earlier keys if the
-/// copy has not begun, and is emptied otherwise. Returns true if the cluster has keys.
+/// Lets clients back into a source cluster that was closed for a switchover, or into a standby whose copy is
+/// incomplete. That standby keeps its old keys if the copy has not begun, and is emptied otherwise. Returns
+/// true if the cluster has keys.
 pub fn cancel(connector: &Connector) -> Result<bool> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, connector)?;
@@ -255,7 +256,7 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             if !found.has_old_keys {
                 copy.wipe()?;
             } else if copy.definitions()? != Definitions::default() {
-                // The keys are a complete copy of an earlier source: finish it as `promote` would.
+                // The keys are a full copy of a previous source, so make them usable as `promote` would.
                 load_functions(&mut copy)?;
                 end_sessions(copy.nodes, 0)?;
                 let history = copy.definitions()?.history;
@@ -263,7 +264,7 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             }
             copy.end()
         })?;
-        // Keep the cluster closed, but not with the value `opening`, which `promote` would take for its own.
+        // Keep the cluster closed, but not marked `opening`: `promote` would mistake that for its own mark.
         let rows = [(CLOSED_ROW, &b"cancelling"[..]), (STANDBY_ROW, b"")];
         let catalog = nodes.put_rows(&[])?;
         nodes.set_rows(&catalog, &rows)?;
@@ -279,8 +280,8 @@ fn checkpoint_of(access: &mut Access<'_>, catalog: &Catalog) -> Result<Option<Ch
     }
 }
 
-/// Closes the cluster to clients, and with `replaces` forgets the source that it followed before. `deletes`
-/// says that the cluster may have keys. Returns the database for the standby's checkpoint.
+/// Closes the cluster to clients. With `replaces`, also forgets the source that it followed before. `deletes`
+/// is true if it may have keys to delete. Returns the database that will hold the checkpoint.
 fn become_standby(
     access: &mut Access<'_>,
     catalog: &Catalog,
@@ -289,7 +290,8 @@ fn become_standby(
     deletes: bool,
 ) -> Result<u8> {
     let ordered = last.map_or(0, |last| last.ordered);
-    // Put the checkpoint in no database that must switch to sorted keys: only an empty one can switch.
+    // Avoid a database that has yet to switch to sorted keys: the checkpoint would keep it from being empty,
+    // which the switch requires.
     let stays =
         |number: &u8| !is_among(ordered, *number) || access.topology.ordered.contains(number);
     let earlier = own_database(catalog).or(opening_database(catalog));

@@ -42,7 +42,7 @@ pub struct Status {
     pub moment_ms: Option<u64>,
     /// The interval at which the source writes to its journal.
     pub every_ms: u64,
-    /// Whether the source was closed to its clients at `moment_ms`.
+    /// True if the source cluster was refusing clients at `moment_ms`, as it does for a switchover.
     pub is_source_closed: bool,
     /// True if the standby applies nothing until [`resume`].
     pub is_paused: bool,
@@ -50,8 +50,7 @@ pub struct Status {
     pub is_source_recovered: bool,
     /// Why the standby has paused itself, with the operator's choices. Absent before version 0.6.0.
     pub loss: Option<String>,
-    /// Why the source's journal has stopped growing, as far as is known, once the standby has applied all of
-    /// it.
+    /// Once the standby has applied the whole journal: why the source has stopped adding to it, if known.
     pub silence: Option<String>,
     /// The name of the source's full backup that is being loaded.
     pub base: Option<String>,
@@ -64,7 +63,7 @@ pub struct Status {
     pub waits: u64,
     /// Why the standby's last attempt to apply the source's journal has failed, if it has.
     pub failure: Option<String>,
-    /// The first journal command that failed here since the last full load: the standby may now differ.
+    /// The first replicated command that failed since the last full load. The standby's data may be wrong.
     pub flaw: Option<String>,
 }
 

@@ -41,7 +41,7 @@ pub(super) fn add_to_rows(definitions: &mut Definitions, own_hash: &str) {
     }
 }
 
-/// Returns the row of the user `default` as it is initially: a creation time and its ACL rules.
+/// Returns the stored form of the initial ACL user `default`: a creation time, followed by its rules.
 fn unchanged_user() -> Vec<u8> {
     let mut row = Vec::new();
     put_varint(&mut row, 0);

@@ -29,10 +29,10 @@ use crate::progress::notice;
 use crate::topology::Connector;
 
 const POLL: Duration = Duration::from_millis(500);
-/// How much longer `ctl standby follow` waits for a usable full backup while the source's journal grows.
+/// The extra time that `ctl standby follow` waits for a usable full backup if the source is seen to be alive.
 const BASE_TIMEOUT_MS: u64 = 50_000;
 
-/// The advice for a standby whose source has no full backup for the journal to build on.
+/// The advice to print if the source lacks a full backup from which a standby can replay its journal.
 pub(super) const FORCE_BASE: &str = "run 'kvorum ctl backup base' at the source";
 
 /// Returns why the journal after the backup `base` does not lead to the source's current data, if known.
@@ -57,8 +57,8 @@ pub(super) fn why_outdated(
     }))
 }
 
-/// Waits until the newest full backup is not outdated and, with `must_advance`, until the journal grows.
-/// `read` lists the backup location. Returns the last listing.
+/// Waits until the newest full backup is one from which the journal can be followed and, with `must_advance`,
+/// until the journal grows. `read` lists the backup location; its last result is returned.
 pub(super) fn await_current(
     read: impl Fn() -> Result<Folder>,
     must_advance: bool,
@@ -94,8 +94,8 @@ pub(super) fn await_current(
     }
 }
 
-/// Checks that the files of the full backup `base` exist, and reads all journal batches after it. The standby
-/// verifies the files' checksums later, before it deletes a key.
+/// Checks that the files of the full backup `base` exist, and verifies all journal batches after it. The
+/// backup's checksums are verified later, but before the standby deletes any of its keys.
 pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>) -> Result<()> {
     let refusal = |why: &dyn std::fmt::Display| {
         failed!("nothing was done: {why}. For a new base, {FORCE_BASE}")
@@ -108,9 +108,9 @@ pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>)
     (spans.iter().find_map(|span| span.error.as_ref())).map_or(Ok(()), |why| Err(refusal(why)))
 }
 
-/// Tests whether a standby could write its own backups to `location` once promoted, and marks any full backup
-/// that it made there before as outdated. The inner result is the test's outcome; the outer one fails if the
-/// cluster does not answer or is no standby.
+/// Tests whether a standby could write its own backups to `location` once promoted. Also marks as outdated
+/// any full backup that it made there before it became a standby. The inner result is the test's outcome; the
+/// outer one fails if the cluster does not answer or is no standby.
 pub fn test_location(
     connector: &Connector,
     location: &Path,
@@ -124,7 +124,7 @@ pub fn test_location(
         Folder::read(location)
     };
     let (listed, runtime) = (list(), Runtime::new()?);
-    // Check for a promotion only after listing, so that a backup made after one is never marked outdated.
+    // Check that this is still a standby after the listing, so no later backup gets marked as outdated.
     let (mut nodes, topology) = Nodes::find(&runtime, connector)?;
     nodes.call(STANDBY_WRITER);
     if !nodes.put_rows(&[])?.is_standby() {
@@ -142,7 +142,7 @@ pub fn test_location(
         let mut bases = folder.bases().map(|(base, _)| base);
         let name = marker(&archive, bases.find(|base| base.cluster == cluster));
         match files::create(&folder.location, &name, Vec::new()) {
-            // Only a journal needs hard links or conditional writes.
+            // The location may lack an atomic create-if-absent. That is fine unless it is to hold a journal.
             Err(_) if !has_journal => files::write(&folder.location, &name, &[][..], scratch),
             created => created.map(drop),
         }

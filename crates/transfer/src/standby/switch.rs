@@ -28,14 +28,15 @@ use crate::store::{Store, parsed};
 use crate::topology::{Connector, Topology};
 use crate::units::now_ms;
 
-/// The value of the system catalog's row that closes the cluster to clients, during a promotion's last steps.
-/// It is followed by the number of the database that holds the standby's checkpoint.
+/// The value of `CLOSED_ROW`, the metadata entry that keeps clients out, during a promotion's last steps. The
+/// number of the database that holds the standby's checkpoint is appended to it.
 const OPENING: &[u8] = b"opening ";
 /// How long a promotion waits for a standby that makes no progress in applying the journal.
 const STALL: Duration = Duration::from_secs(10);
-/// The number of failures to apply the journal after which a promotion stops waiting, despite any progress.
+/// A promotion stops waiting for the standby to catch up after this many failures, even if it progresses.
 const FAILURES_MAX: u32 = 8;
-/// The tolerated clock skew. A journal time further in the future does not prove that the standby is current.
+/// The tolerated clock skew. If the source's clock is further ahead, a promotion does not trust the journal's
+/// timestamps to show that the standby has caught up.
 const CLOCK_SKEW_MS: u64 = 1000;
 const POLL: Duration = Duration::from_millis(100);
 const NOTICE_PAUSE: Duration = Duration::from_secs(5);
@@ -54,9 +55,9 @@ const FLAWED: &str = "a command of the journal has failed here, so the standby w
 
 #[derive(Serialize)]
 pub struct Promoted {
-    /// The source's moment that the cluster shows, in Unix milliseconds.
+    /// The time of the source's state that the promoted cluster now holds, in Unix milliseconds.
     pub moment_ms: u64,
-    /// Whether the source was closed during the promotion, and the cluster keeps all its writes.
+    /// True if no write was lost: the source had stopped serving clients, and all its writes were applied.
     pub is_complete: bool,
     /// A command from the source's journal that failed on this cluster, so that its data may differ.
     pub flaw: Option<String>,
@@ -79,9 +80,9 @@ pub fn close(connector: &Connector) -> Result<String> {
         .map(|()| row)
 }
 
-/// Opens a standby to clients, with the newest data that it can reach. `is_planned` refuses to lose any
-/// write. `look` fetches the standby's status, and `find_shortage` checks the nodes' memory. Returns `None`
-/// if only the last steps of an earlier promotion were left.
+/// Promotes a standby: opens it to clients with the newest data available. With `is_planned`, fails rather
+/// than lose a write. `look` fetches the standby's status, and `find_shortage` checks the nodes' memory.
+/// Returns `None` if it only completed an interrupted promotion.
 pub fn promote(
     connector: &Connector,
     is_planned: bool,
@@ -96,7 +97,7 @@ pub fn promote(
     }
     let Some(database) = own_database(&catalog) else {
         if !catalog.is_closed() {
-            // An earlier promotion may have ended before it reached the last shard.
+            // Finish reopening the cluster: an interrupted promotion may not have reached every shard.
             open(&mut access.nodes)?;
         }
         return Err(NO_STANDBY.into());
@@ -248,8 +249,8 @@ pub(super) fn take_over<T>(
             Err(Error::TakenOver) => {}
             done => return done,
         }
-        // A busy node that applies the journal would always beat `ctl` to the checkpoint. It stops when the
-        // system catalog's row that closes the cluster changes, so give that row a random value.
+        // While a node is busy applying the journal, `ctl` always loses the race to update the checkpoint.
+        // Interrupt that node: it stops when `CLOSED_ROW` changes, so set that to a random value.
         let (catalog, row) = (access.nodes.put_rows(&[])?, random_row());
         if catalog.is_standby() {
             access

@@ -14,7 +14,7 @@ const SECOND_US: u64 = 1_000_000;
 pub struct Cpu {
     /// The microseconds of CPU time that the node gets per second.
     pub capacity_us: u64,
-    /// The nanoseconds of CPU time for each unit in the node's estimate of its own work.
+    /// The nanoseconds of CPU time charged for each work unit that the node reports.
     pub unit_ns: u64,
 }
 
@@ -42,8 +42,8 @@ impl Usage {
         self.busy_until.0.saturating_sub(now.0)
     }
 
-    /// Adds the CPU time of one event-loop iteration. `units` is the node's own running total of its work.
-    /// Returns the CPU usage once per simulated second.
+    /// Charges the CPU time of one event-loop iteration. `units` is the node's cumulative count of work
+    /// units. Once per simulated second, returns the CPU usage of that second.
     pub(super) fn count(&mut self, units: u64, cpu: Option<Cpu>, now: Time) -> Option<CpuTime> {
         let (capacity_us, unit_ns) = cpu.map_or((SECOND_US, 1), |it| (it.capacity_us, it.unit_ns));
         let turn_ns = (units - std::mem::replace(&mut self.units, units)) * unit_ns;

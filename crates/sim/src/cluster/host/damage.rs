@@ -77,7 +77,7 @@ impl Host {
         self.with_node(|node| node.suspension().is_some()) == Some(true)
     }
 
-    /// Fails the run if the node has suspended itself, although no disk was rolled back.
+    /// Fails the run if the node has left Raft on suspicion of data loss, although no disk was rolled back.
     pub(super) fn check_suspension(&self, state: &mut State) {
         let reason = state
             .process

@@ -57,8 +57,8 @@ impl Host {
         let now = cluster.world.now();
         let due = (now + state.disk.sync_time()).max(state.hangs_until);
         let (host, life) = (Rc::clone(self), state.lives);
-        // While the disk hangs, report every second log write to the node as waiting for disk space, so that
-        // it refuses clients' writes. Any part of that log write may be on disk all the same.
+        // While the disk hangs, tell the node that every other log write is waiting for disk space, so that
+        // it refuses clients' writes. Any part of such a log write may still have reached the disk.
         if state.hangs_until > now && upto.0.is_multiple_of(2) {
             let host = Rc::clone(self);
             let tell = move || host.deliver(life, Incoming::NoRoom(upto));

@@ -44,7 +44,7 @@ pub struct Manager {
     past: RefCell<VecDeque<Arc<State>>>,
     /// The outcomes of the shard manager's tasks that are to be reported to it late, or a second time.
     late: RefCell<Vec<(OrderNumber, Outcome)>>,
-    /// For each machine, the time until which it receives only outdated shard manager states, or none.
+    /// For each machine, the time until which the shard manager's latest updates are withheld from it.
     deaf: RefCell<BTreeMap<usize, Time>>,
     /// The number of the shard manager's newest task that was reported to the checkers.
     seen: Cell<OrderNumber>,
@@ -103,7 +103,7 @@ impl Manager {
         places.collect()
     }
 
-    /// Returns all Raft groups, including the shard manager's only if it really runs on the nodes.
+    /// Returns all Raft groups. Omits the shard manager's group if the simulator stands in for it.
     fn groups_of<'a>(&self, state: &'a State) -> impl Iterator<Item = (&'a GroupId, &'a Shard)> {
         let has_seat = self.cluster.options.seats();
         let groups = state.shards().iter();
@@ -343,7 +343,6 @@ impl Manager {
     }
 }
 
-/// Returns the index, from 0, of a node's machine.
 fn machine(node: NodeId) -> usize {
     node.get() as usize - 1
 }

@@ -105,7 +105,7 @@ impl Manager {
             shard,
         };
         self.order(assign);
-        // A shard manager that runs on the nodes starts the move by itself.
+        // A real shard manager starts the move by itself, but the simulator's stand-in must be told to.
         if !self.cluster.options.seats() {
             let from = Some(from);
             self.apply(&Command::OpenMove { from, to, slots });

@@ -13,7 +13,7 @@ use super::{Manager, machine};
 use crate::cluster::founding::{CLUSTER, directory_of};
 use crate::cluster::options::{GROUP, addresses_of, node_id};
 
-/// The fewest voters in a group. With fewer, no median of their clocks exists while one is down.
+/// The fewest voters in a group. Its clock is the median of theirs, which must survive the loss of one.
 const VOTERS_MIN: usize = 3;
 const VOTERS_MAX: usize = 5;
 const SHARDS_MAX: usize = 4;

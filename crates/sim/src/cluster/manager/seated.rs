@@ -33,13 +33,13 @@ struct Operator {
     sequence: u64,
 }
 
-/// The simulator's state for a shard manager that runs as a Raft group: its idle admin clients, and the Raft
-/// terms that show which of its work has outlasted a leader change.
+/// The simulator's state for a shard manager that runs as a real Raft group: the idle admin clients, and the
+/// Raft terms in which tasks began, to detect those that outlast a leader change.
 pub(super) struct Seat {
     free: RefCell<Vec<Operator>>,
     /// The shard manager's term in which each unfinished slot move began.
     opened: RefCell<BTreeMap<MoveId, Term>>,
-    /// The term in which the shard manager's leader first proposed a command on its own initiative.
+    /// The Raft term in which the shard manager first proposed a command that no admin had requested.
     planned: Cell<Option<Term>>,
 }
 
@@ -53,7 +53,6 @@ impl Default for Seat {
     }
 }
 
-/// Sending admin requests to the shard manager.
 impl Manager {
     /// Sends `command` to the shard manager through an idle admin client. Drops it if all are busy.
     pub(super) fn ask_for(self: &Rc<Self>, command: Command) {
@@ -164,7 +163,7 @@ impl Manager {
     }
 }
 
-/// Following the shard manager's committed requests.
+/// Methods that track the requests which the shard manager has committed.
 impl Manager {
     /// Updates the coverage and the simulator's copy of the shard manager's state with new commits.
     pub(in crate::cluster) fn heard(&self, decided: Vec<Decided>) {

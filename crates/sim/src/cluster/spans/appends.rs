@@ -163,7 +163,8 @@ impl Spanner {
         self.pipeline(self.routed(), &steps).await;
     }
 
-    /// Pipelines requests on `key`, which cross-shard requests lock, and on an unlocked key of its slot.
+    /// Pipelines requests on `key`, which cross-shard requests often lock, and on an idle key in the same
+    /// slot.
     async fn direct_pipeline(&self, key: &str) {
         let twin = format!("{key}.twin");
         let step = |_| match self.below(10) {
@@ -271,8 +272,8 @@ impl Spanner {
             .push(transaction);
     }
 
-    /// Returns whether an exactly-once session may answer every retry with a stored `OOM` error. That can
-    /// happen after a full disk, until all shards are upgraded to [`Rule::WholeSteps`].
+    /// Returns whether an exactly-once session may cache an `OOM` error, and so give it to every retry. A
+    /// full disk can cause that, until all shards are upgraded to the fix [`Rule::WholeSteps`].
     fn may_keep_refusal(&self) -> bool {
         let judge = self.cluster.judge.borrow();
         self.cluster.options.has(Danger::FullDisk) && !judge.owners().all_follow(Rule::WholeSteps)

@@ -140,7 +140,7 @@ impl Spanner {
         }
     }
 
-    /// Returns a key's number in the shards' snapshots, 0 if it is missing; `None` if the read fails.
+    /// Reads a key's integer value from the shard snapshots: 0 if it is missing, `None` if the read fails.
     async fn value_in(&self, views: &[View], key: &str) -> Option<i64> {
         let slot = slot_of(key.as_bytes());
         let (name, _) = views.iter().find(|(_, slots)| slots.contains(slot))?;

@@ -133,7 +133,7 @@ impl Theme {
 #[derive(Default)]
 pub(super) struct Records {
     transactions: Vec<Transaction>,
-    /// The last of the unique numbers that clients append to keys.
+    /// The last number appended to a key. Each append uses a new one.
     number: u64,
     /// The phases (periods with their own keys) in which clients transferred money between accounts.
     banks: BTreeSet<u64>,
@@ -205,8 +205,8 @@ impl Step {
         } else {
             "EVAL"
         };
-        // Servers remember by its text whether a script writes. The trailing Lua comment therefore gives the
-        // read-only and the writing uses of `SCRIPT` different texts.
+        // Nodes remember for each script text whether it writes. So append a Lua comment, to keep the
+        // read-only uses of `SCRIPT` apart from those that write.
         let delay = if self.form == Form::Long { DELAY } else { "" };
         let script = format!("{delay}{SCRIPT} --{only_reads}");
         let mut args = request(&[name, &script, &named.len().to_string()]);

@@ -19,8 +19,8 @@ pub(in crate::cluster) const MEMORY_BYTES_MAX: u64 = 1 << 20;
 const KEYS: u64 = 6;
 const CREATE: &str = "FT.CREATE found PREFIX 1 {z SCHEMA owner TAG n NUMERIC words TEXT";
 
-/// A script that makes a hash's field `n` expire 1 ms after 3,500 fields of another hash. The server removes
-/// those first, so `n` stays in memory for a while after it has expired.
+/// A script that keeps an expired hash field `n` in memory for a while. It lets 3,500 fields of another hash
+/// expire 1 ms earlier, which keeps the server busy removing those first.
 const EXPIRE_LAST: &str = "local all={} for i=1,7000 do all[i]=i end redis.call('HSET',KEYS[2],'stays',1) \
                            redis.call('HSETEX',KEYS[2],'PX',30,'FIELDS',3500,unpack(all)) \
                            return redis.call('HSETEX',KEYS[1],'PX',31,'FIELDS',1,'n',-1)";

@@ -13,7 +13,7 @@ use crate::progress::notice;
 /// Without `--at`, a restore refuses a backup whose key count has dropped by more than this factor.
 const REFUSED_DROP_FACTOR: u64 = 10;
 
-/// Returns advice that names the last state before a sharp drop in keys, if this backup still shows the drop.
+/// If the key count fell sharply before this backup and has not recovered, says what to restore instead.
 pub fn advice_after_drop(folder: &Folder, backup: &Backup) -> Option<String> {
     last_before_drop(folder, backup, None).map(|(_, advice)| advice)
 }
@@ -53,7 +53,7 @@ fn last_before_drop(
     Some((keys, advice))
 }
 
-/// Warns of a sharp drop in keys before this backup. Refuses an almost empty backup unless `--at` names it.
+/// Warns if the key count fell sharply before this backup. After a severe fall, fails unless `--at` is set.
 pub(super) fn check_drop(
     folder: &Folder,
     backup: &Backup,

@@ -20,14 +20,14 @@ use super::SPREAD;
 use crate::error::Result;
 use crate::moment::nodes::Nodes;
 
-/// The system catalog's row with the phase and lease token of the last restore. Version 0.4.0 ignores it.
+/// The metadata entry that holds the last restore's phase and lease token. Version 0.4.0 ignores it.
 const CLAIM_ROW: &[u8] = b"brestorer";
-/// The first phase: nothing is written yet, and the cluster may not be empty. Any keys belong to clients.
+/// A restore's first phase, in which it shuts clients out. It has written nothing, so any keys are theirs.
 const CLOSING: &str = "closing";
 const WRITING: &str = "writing";
 const ENDED: &str = "ended";
 
-/// How long a restore may keep writing after it last saw its own token in the system catalog.
+/// How long a restore may keep writing after it last confirmed that it holds the cluster's restore lease.
 const LEASE: Duration = Duration::from_secs(1);
 const RENEWAL_PAUSE: Duration = Duration::from_millis(250);
 const POLL: Duration = Duration::from_millis(10);
@@ -64,7 +64,7 @@ impl Claim {
         Ok(claim)
     }
 
-    /// Returns true if the cluster was empty when the restore began, so the restore has written all its keys.
+    /// Returns true if the restore found the cluster empty, so that any key in it now is the restore's own.
     pub(super) fn owns_keys(&self) -> bool {
         self.phase == WRITING
     }
@@ -80,8 +80,8 @@ impl Claim {
         Ok(!self.is_in(&catalog) || !catalog.rows().contains_key(RESTORING_ROW))
     }
 
-    /// Renews this restore's lease while `work` runs. Before each write, `work` calls its argument, which
-    /// waits while the renewal is overdue, and fails once another command has taken over.
+    /// Renews this restore's lease while `work` runs. `work` gets a check to call before each write, which
+    /// blocks while the lease has lapsed, and fails once another restore has taken over.
     pub(super) fn holding<T: Send>(
         &self,
         nodes: &mut Nodes<'_>,
@@ -122,7 +122,7 @@ impl Claim {
         })
     }
 
-    /// Lets clients in again, with these users and settings.
+    /// Ends the restore: installs the ACL users and settings in `rows`, and lets clients in again.
     pub(super) fn open(
         &mut self,
         nodes: &mut Nodes<'_>,
@@ -141,8 +141,8 @@ impl Claim {
         Ok(())
     }
 
-    /// Moves the restore to `phase` and sets system catalog rows atomically, unless another command took
-    /// over.
+    /// Atomically moves the restore to `phase` and sets the metadata entries `rows`. Fails if another restore
+    /// command has taken over.
     fn advance(
         &mut self,
         nodes: &mut Nodes<'_>,
@@ -179,7 +179,7 @@ fn value_in(catalog: &Catalog, name: &[u8]) -> Vec<u8> {
         .map_or(Vec::new(), |row| row.to_vec())
 }
 
-/// Sets these rows of the system catalog by compare-and-swap: none is set if one has changed since `seen`.
+/// Sets these entries of the cluster's metadata catalog, unless one has changed since `seen` was read.
 fn change(nodes: &mut Nodes<'_>, seen: &Catalog, rows: &[(&[u8], &[u8])]) -> Result<Catalog> {
     let changes =
         (rows.iter()).map(|(name, value)| [name.to_vec(), value_in(seen, name), value.to_vec()]);

@@ -61,7 +61,7 @@ impl Write {
     }
 }
 
-/// The prefix and the suffix of the keys that a SORT may read.
+/// A BY or GET pattern of SORT, as the key prefix before its `*` and the suffix after it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pattern(Vec<u8>, Vec<u8>);
 

@@ -59,10 +59,10 @@ pub(super) struct Log<'a> {
     files: &'a [Opened],
     /// The offset of the first command in the first file.
     offset: u64,
-    /// Keys that commands name, in any database, and those that they name together with other keys.
+    /// The keys that occur in any command, in any database. `linked` has those of multi-key commands.
     named: KeySet,
     linked: KeySet,
-    /// The BY and GET patterns of SORT commands. A key that matches one counts as in `named` and `linked`.
+    /// The BY and GET patterns of SORT commands. A matching key is treated as in both `named` and `linked`.
     patterns: BTreeSet<Pattern>,
     bytes: u64,
     flushed: BTreeSet<u64>,
@@ -114,7 +114,7 @@ impl<'a> Log<'a> {
         Ok(log)
     }
 
-    /// Returns true if no command names a key.
+    /// Returns true if none of the AOF's commands has a key argument.
     pub(super) fn is_empty(&self) -> bool {
         self.bytes == 0
     }
@@ -140,8 +140,8 @@ impl<'a> Log<'a> {
         })
     }
 
-    /// Replays the commands into a temporary RDB file with the matching keys that they name. Also returns the
-    /// digests of the keys that could not be rebuilt.
+    /// Replays the AOF's commands, and writes the keys that they touch and that match `pattern` to a
+    /// temporary RDB file. Also returns the name digests of the keys that could not be rebuilt.
     pub(super) fn replay(
         &self,
         base: Option<&Opened>,

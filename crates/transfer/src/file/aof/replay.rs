@@ -29,7 +29,7 @@ use crate::streams::Argv;
 use crate::target::is_too_long;
 use crate::units::now_ms;
 
-/// The amount by which expiry times are postponed during a replay: about 550 years.
+/// The offset of about 550 years that is added to expiry times, so that no key expires during the replay.
 const DELAY_MS: i64 = 1 << 44;
 
 pub(crate) struct Replay {
@@ -193,7 +193,7 @@ impl Replay {
         self.translate(args).map_err(|error| {
             let name = name_of(args[0]);
             match error.is_reply("ERR unknown command") {
-                // The key is missing, so this unknown command has created it: report an unsupported type.
+                // The key does not exist yet, so the unknown command creates it: report an unsupported type.
                 true if self.reply(&[b"EXISTS", args[1]]) == b":0\r\n" => {
                     Loss::Type(format!("\"made by {name}\""))
                 }
@@ -280,7 +280,7 @@ impl Replay {
 
 impl Store for Replay {
     fn exchange(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
-        // The idle times of streams are measured by this clock.
+        // Advance the keyspace's clock, by which the idle times of stream consumers are measured.
         self.keyspace.advance_clock(UnixMillis(now_ms() as u64));
         Ok(requests
             .iter()

@@ -22,12 +22,12 @@ pub(crate) struct CountedMark {
     pub(crate) keys: u64,
 }
 
-/// Finds sharp drops in keys in the headers of consecutive batches.
+/// Detects sharp drops in the cluster's key count, from the headers of consecutive journal batches.
 #[derive(Default)]
 pub(crate) struct DropFinder {
     last: CountedMark,
     has_indexes: bool,
-    /// The restore point at which the key count began its current fall.
+    /// The last point in the journal before the key count began its current decline.
     top: Option<CountedMark>,
     /// The last restore point before a drop from which the number of keys has not recovered.
     pub(crate) found: Option<CountedMark>,
@@ -56,7 +56,7 @@ impl DropFinder {
     }
 }
 
-/// Returns the time and journal batch of each full backup by the cluster of `state`, the newest first.
+/// Returns the time and journal batch of each full backup from the same cluster as `state`, newest first.
 fn bases_of<'a>(folder: &'a Folder, state: &'a Backup) -> impl Iterator<Item = (u64, BatchId)> {
     let own = folder
         .bases()
@@ -64,8 +64,8 @@ fn bases_of<'a>(folder: &'a Folder, state: &'a Backup) -> impl Iterator<Item = (
     own.map(|(base, id)| (base.moment_ms, id))
 }
 
-/// Searches the journal for a sharp drop in the key count, between the full backups before and after
-/// `time_ms`, up to the backup `state`. Stops at an unreadable batch, so the result can be restored.
+/// Returns the last point before a sharp drop in the key count. Searches the journal between the full backups
+/// around `time_ms`, no later than `state`, and only as far as it can be restored.
 pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Option<CountedMark> {
     let (archive, mut finder) = (Archive::of(folder, state), DropFinder::default());
     let (_, first) = bases_of(folder, state).find(|(base_ms, _)| *base_ms <= time_ms)?;
@@ -79,7 +79,7 @@ pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Opti
     for batch in archive.batches(first.number..=last).map_while(Result::ok) {
         let header = batch.header;
         let continues = header.id == first || parent.is_some() && header.parent == parent;
-        // The first batch after a gap in the journal reveals a drop that happened within the gap.
+        // Also count the first batch after a gap in the journal, to catch keys that vanished in the gap.
         if continues || header.parent.is_none() && header.previous_ms > 0 {
             finder.add(&header);
         }
@@ -91,8 +91,8 @@ pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Opti
     finder.found
 }
 
-/// Samples the journal before the last full backup for a time at which the cluster had more than `keys` keys.
-/// The backups alone would miss keys that were created and deleted between two of them.
+/// Looks for a time before the last full backup at which the cluster had more than `keys` keys, by sampling
+/// journal batches. The backups alone would miss keys that came and went between two of them.
 pub(crate) fn sample_above(folder: &Folder, state: &Backup, keys: u64) -> Option<u64> {
     let archive = Archive::of(folder, state);
     let (_, end) = bases_of(folder, state).find(|(base_ms, _)| *base_ms <= state.moment_ms)?;
