@@ -25,7 +25,8 @@ const FEW: usize = 8;
 #[derive(Debug)]
 pub struct Encoder<'a> {
     out: &'a mut Vec<u8>,
-    /// The wrapping command, if any: its operation number, and the prefix of its first argument.
+    /// An outer command, such as KVORUM.ONCE, to encode around this one: its operation number, and the bytes
+    /// that begin its first argument.
     wrapping: Option<(u16, &'a [u8])>,
     level: u32,
 }
@@ -50,8 +51,8 @@ impl<'a> Encoder<'a> {
         rule.holds_at(self.level)
     }
 
-    /// Returns an encoder that wraps its command in `operation`. The wrapper's first argument holds `head`
-    /// and the wrapped operation number, and the wrapped arguments follow.
+    /// Returns an encoder whose command is nested in an outer command `operation`. The outer command's first
+    /// argument is `head` plus the inner operation number; the inner command's arguments follow.
     pub(crate) fn wrapped_in<'b>(&'b mut self, operation: u16, head: &'b [u8]) -> Encoder<'b> {
         Encoder {
             out: self.out,
@@ -195,8 +196,8 @@ pub(crate) enum LoggedExpiry {
     Invalid,
 }
 
-/// The largest relative expiry in milliseconds. Adding any clock of the next hundred years still fits an
-/// `i64`, which is what Redis checks against the actual clock.
+/// The largest relative expiry in milliseconds. Redis refuses one that overflows an `i64` when added to the
+/// current time; this fixed bound avoids that overflow for the next hundred years.
 pub(crate) const RELATIVE_MS_MAX: i64 = i64::MAX - (1 << 42);
 
 impl LoggedExpiry {

@@ -23,8 +23,8 @@ pub fn matches_ignoring_case(pattern: &[u8], name: &[u8]) -> bool {
         && matches(&pattern.to_ascii_lowercase(), &name.to_ascii_lowercase())
 }
 
-/// The pattern bytes that a request may examine in one step, over all texts: a fraction of a second. A benign
-/// pattern takes one or two per byte of text. More is refused.
+/// The work limit of glob matching for a request that cannot pause, in pattern bytes examined over all texts:
+/// a fraction of a second. A benign pattern needs one or two per byte of text. More is refused.
 pub(crate) const STEPS_AT_ONCE: u64 = 4 * VALUE_BYTES_MAX as u64;
 
 /// The resumable state of matching one text against a glob pattern.
@@ -38,8 +38,9 @@ pub(crate) struct Trial {
 }
 
 impl Trial {
-    /// Matches about `steps` bytes of the pattern, one at least, and subtracts them. Returns whether the
-    /// whole text matches; after `None`, call it again with the same pattern and text.
+    /// Continues matching, and deducts the pattern bytes examined from `steps`; it always makes progress.
+    /// Returns whether the text matches, or `None` if `steps` ran out: then call it again with the same
+    /// pattern and text.
     pub(crate) fn go_on(&mut self, pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bool> {
         loop {
             let (is_match, len) = match (&pattern[self.at..], text.get(self.read)) {

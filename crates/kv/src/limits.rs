@@ -15,15 +15,15 @@ pub(crate) use kvorum_keyspace::limits::{
     ELEMENT_UNITS, KEYLESS_UNITS, LISTED_MEMBERS_MAX, LOOKUP_UNITS, PASSED_UNITS, REMOVED_AT_ONCE,
 };
 
-/// The most bytes of a client's request, of a script's command, and of a payload of DUMP, whatever
-/// `proto-max-bulk-len` says. Any element then fits a reply and a page of a backup, with its framing.
+/// The hard size limit of a client's request, a script's command and a DUMP payload, whatever
+/// `proto-max-bulk-len` says. It ensures that any stored element fits into one reply or one backup page.
 pub const WRITE_BYTES_MAX: usize = 500 << 20;
 
 /// The default of `proto-max-bulk-len`, where memory allows it.
 pub const BULK_BYTES_DEFAULT: usize = 128 << 20;
 
-/// The keys that one step of FLUSHDB examines if other databases have keys: about a millisecond, during which
-/// each node's other writers wait. A slot is never divided.
+/// How many keys FLUSHDB examines at a time if other databases have keys too: about a millisecond, during
+/// which other writes wait. It stops only between slots.
 pub(crate) const FLUSH_STEP_KEYS: u64 = 2_000;
 
 /// The most commands in one transaction. More are refused with an error reply before anything is proposed.
@@ -36,7 +36,7 @@ pub(crate) const CUT_COMMANDS_MAX: usize = 64 * 1024;
 /// it are not run, and get an error that says so.
 pub const TRANSACTION_UNITS_MAX: u64 = 200_000_000;
 
-/// A request that processes more bytes of values than this gets a work limit. Less takes a few ms at most.
+/// A request that processes more bytes of values than this runs under a time limit. Less takes a few ms.
 pub(crate) const UNGUARDED_BYTES_MAX: u64 = 1 << 20;
 
 /// A request with more arguments or commands than this gets a work limit, and can be rolled back.
@@ -48,25 +48,27 @@ pub(crate) const LISTED_ELEMENT_BYTES: u64 = 48;
 /// The least memory per randomly drawn member: its index, and its share of the reply.
 pub(crate) const DRAW_BYTES: u64 = 16;
 
-/// The reply of an optimistic read-only run may use the free memory divided by this, since it is copied on
-/// its way. With a longer reply the request goes through the log.
+/// A script or transaction outside the log may use the free memory divided by this for its reply, since the
+/// reply is copied on its way to the client. With a longer reply the request goes through the log.
 pub(crate) const SPECULATED_REPLY_COPIES: usize = 4;
 
-/// The work after which a pipelined batch runs no further command: one event-loop iteration. The sender
-/// resends the rest. Replicas must agree on it, so changing it needs a new feature level.
+/// The nanoseconds of work after which a pipelined batch stops: one event-loop iteration. Its sender resends
+/// the remaining commands. Replicas must stop at the same point, so a change needs a new feature level.
 pub(crate) const BURST_UNITS: u64 = 20_000_000;
 
 /// The bytes of replies after which a batch of pipelined commands runs no further command.
 pub(crate) const BURST_REPLY_BYTES: usize = 4 << 20;
 
-/// The memory limit for the keys that an optimistic run records as read. Beyond it the request is logged.
+/// The memory limit for the read set of a script or transaction that is tried outside the Raft log. A request
+/// that exceeds it goes through the log.
 pub(crate) const READ_SET_BYTES_MAX: usize = 128 << 20;
 
-/// The memory limit for the reads that an optimistic run fetches from other nodes at once: some 10,000.
+/// The memory limit for the reads that a script or transaction outside the log requests from other nodes in
+/// one round: about 10,000 reads.
 pub(crate) const FETCHED_BYTES_MAX: usize = 2 << 20;
 
-/// The memory limit for the keys that one optimistic read-only run copies from other nodes, to combine them.
-/// A request that needs more goes through the log.
+/// The memory limit for the keys that a script or transaction outside the log copies from other nodes, for a
+/// multi-key read such as SINTER. A request that needs more goes through the log.
 pub(crate) const COPIED_BYTES_MAX: u64 = 2 << 20;
 
 /// The estimated nanoseconds to restore one byte of a key that was copied from another node.
@@ -76,8 +78,8 @@ pub(crate) const COPIED_BYTE_UNITS: u64 = 20;
 /// read that needs another node, to find further such reads and fetch them together.
 pub(crate) const UNITS_AFTER_MISS_MAX: u64 = 100_000_000;
 
-/// The byte limit for the key names that a failed optimistic run of a script passes to the logged request, so
-/// that they are fetched from other shards up front. Running the script finds any further keys.
+/// When a script tried outside the Raft log must go through it after all, it passes on the key names that it
+/// has used, for prefetching from other shards. This limits their bytes; the rerun finds any further keys.
 pub(crate) const LEARNT_BYTES_MAX: usize = 256 << 10;
 
 /// The most work of a script, including its commands, in units of about a nanosecond.
@@ -102,22 +104,22 @@ pub(crate) const SCRIPT_REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + 1024;
 /// error replaces a larger reply.
 pub(crate) const SCRIPT_REPLY_ELEMENTS_MAX: usize = 1_000_000;
 
-/// The most bytes of a status or an error in the reply of a script: routers look no further for the end of a
-/// line. A longer error is truncated, a longer status refused.
+/// The longest status or error line in a script's reply, since routers search only this far for a line's end.
+/// A longer error is truncated, and a longer status is refused.
 pub(crate) const SCRIPT_LINE_BYTES_MAX: usize = 32 * 1024;
 
 /// How deep lists may nest in the reply of a script. Refused with the error text of Redis.
 pub(crate) const SCRIPT_REPLY_DEPTH_MAX: usize = 100;
 
-/// The longest script, in bytes. Real ones have up to some tens of thousands, and each replica parses a
-/// script in one step. A longer one is refused with an error reply before anything is proposed.
+/// The longest script, in bytes. It is limited because each replica parses a script without pausing; real
+/// ones are some tens of KiB at most. A longer one gets an error reply before anything is proposed.
 pub const SCRIPT_TEXT_BYTES_MAX: usize = 256 * 1024;
 
 /// The bytes of script text whose parsed form is cached, which takes about twenty times as much memory.
 /// Beyond that the cache is cleared.
 pub(crate) const KEPT_SCRIPTS_BYTES_MAX: usize = 2 << 20;
 
-/// The most reply bytes that a session stores for one request: enough for the longest value. In a
+/// The most reply bytes that are cached to answer a retry of one request: enough for the longest value. In a
 /// transaction, a command whose reply does not fit still runs, and gets an error that says so. Any other
 /// command is answered in full the first time, and with an error on a retry.
 pub const KEPT_REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX;
@@ -126,8 +128,8 @@ pub const KEPT_REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX;
 /// there is no error.
 pub(crate) const SCAN_COUNT_MAX: u64 = 10_000;
 
-/// The most keys without its pattern's literal prefix that one SCAN skips: a millisecond or two without the
-/// name index.
+/// The most keys that one SCAN skips because they lack its pattern's literal prefix. That takes a millisecond
+/// or two if the keys are not indexed by name.
 pub(crate) const SCAN_SKIPPED_MAX: u64 = 65_536;
 
 /// The work of each key that SCAN skips, in units of about a nanosecond.
@@ -165,11 +167,11 @@ pub(crate) const SORTED_BYTES_MAX: usize = 128 << 20;
 /// crosses the limit is the last. COUNT is a hint, so there is no error.
 pub(crate) const VIEW_REPLY_BYTES: u64 = 1 << 20;
 
-/// A page of a snapshot's keys ends when it has this many bytes: the node serves nobody else while it fills
-/// one. The reader asks for the next page.
+/// The size in bytes at which one page of keys read from a snapshot ends. It is small because the node serves
+/// no other client while it fills a page. The client then asks for the next page.
 pub(crate) const PAGE_BYTES: usize = 256 << 10;
 
-/// The most keys that one page of a named snapshot examines. A pattern may match none of them.
+/// The most keys examined for one page read from a snapshot. It bounds the work if a pattern matches few.
 pub(crate) const PAGE_KEYS: u64 = 8192;
 
 /// The longest time for which a shard pauses writes or cross-shard requests for a cluster-wide snapshot, in
@@ -180,8 +182,8 @@ pub const MARK_MS_MAX: u64 = 2000;
 /// holds only a few snapshots, so those of a dead client must expire soon.
 pub const MARK_LIFE_MS: u64 = 40_000;
 
-/// The most elements of a collection that KVORUM.VIEW READ returns, which also must not exceed the longest
-/// string in bytes: some ten milliseconds of work. A larger collection is listed without its value.
+/// The most elements of a collection that KVORUM.VIEW READ returns: about ten milliseconds of work. With more
+/// elements, or with more bytes than the longest string, the key is listed without its value.
 pub(crate) const VIEW_ELEMENTS_MAX: u64 = 500_000;
 
 /// The most random members that one request may draw with repetition: a few milliseconds of work. More is
@@ -194,22 +196,24 @@ pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'max
 /// The work to read any command, find its key and answer it, in units of about a nanosecond.
 pub(crate) const COMMAND_UNITS: u64 = 300;
 
-/// The work counted for starting a long read: as much as the node runs of it before it first yields.
+/// The nanoseconds charged for starting an incremental read, such as KEYS: the length of its first slice.
 pub const BEGIN_UNITS: u64 = 50_000;
 
-/// A blocking XREADGROUP that finds nothing is still logged if the consumer's last logged one is older than
-/// this. Transactions, scripts and new primaries see only logged reads, and would take the consumer for dead.
+/// An XREADGROUP that finds nothing normally skips the Raft log, but not if the consumer's last logged read
+/// is older than this. Transactions, scripts and new primaries see only logged reads, and would otherwise
+/// think that the consumer is dead.
 pub(crate) const POLL_UNLOGGED_MS_MAX: u64 = 60_000;
 
 /// The most entries of streams that one request reads or claims: tens of milliseconds of work, and nobody
 /// else is served meanwhile. Nothing is refused, since a client asks again for the rest.
 pub(crate) const STREAM_ENTRIES_AT_ONCE: u64 = 10_000;
 
-/// How many of the entries that XNACK released last in a group can wake blocked clients: each takes a search.
-/// More clients are woken as long as these stay unclaimed.
+/// How many of a group's most recently XNACKed entries count when blocked clients are woken. It is small
+/// since each costs a lookup. Further clients are woken later if these entries stay unclaimed.
 pub(crate) const RELEASED_WAKES_MAX: u64 = 16;
 
-/// The byte limit for stream entries in one reply; the last entry may cross it. A session stores no more.
+/// The byte limit for stream entries in one reply; the last entry may cross it. A larger reply could not be
+/// cached for retries.
 pub(crate) const STREAM_BYTES_AT_ONCE: u64 = VALUE_BYTES_MAX as u64;
 
 /// The most pending entries that a stream's consumer may have when it is deleted. Each may cost a tree
@@ -223,20 +227,21 @@ pub(crate) const COMBINED_ELEMENTS_MAX: u64 = 2_000_000;
 /// The largest DUMP payload whose value surely fits [`VALUE_BYTES_MAX`]: LZF expands less than 128-fold.
 pub(crate) const SMALL_PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX / 128;
 
-/// The copies of a large value that DUMP or RESTORE holds in its working memory.
+/// How many copies of a large value DUMP or RESTORE holds in memory at once.
 pub(crate) const PAYLOAD_COPIES: u64 = 3;
 
-/// The most matching keys that one shard lists for a transaction or script that runs in another. All shards
-/// are locked meanwhile. Beyond it KEYS is refused with an error that suggests SCAN, and SCAN queries again.
+/// The most matching keys that a shard lists for a script or transaction on another shard, since all shards
+/// are locked meanwhile. Beyond it KEYS fails with an error that suggests SCAN, and SCAN sends another query.
 pub(crate) const LISTED_KEYS_MAX: u64 = 100_000;
 
 /// The most bytes of keys that one shard lists for a script or transaction that runs in another shard.
 pub(crate) const LISTED_BYTES_MAX: usize = 16 << 20;
 
-/// The most work for which one shard lists keys for another: about two million keys that do not match.
+/// The most work, in nanoseconds, that a shard spends listing keys for a script or transaction on another
+/// shard: enough to skip about two million keys.
 pub(crate) const LISTING_UNITS_MAX: u64 = 150_000_000;
 
-/// The fewest keys that a multi-shard SCAN returns to a script, if there are that many. Lua can unpack them.
+/// The minimum page size of a SCAN across shards in a script. It is small enough for Lua's `unpack`.
 pub(crate) const LISTED_PAGE_KEYS: u64 = 1000;
 
 /// The most (entry, consumer group) checks for references in one command: each is a search, and may be two
@@ -247,8 +252,8 @@ pub const REFERENCES_AT_ONCE: u64 = 200_000;
 /// version far in the future would block all later ones, so it is refused with an error reply.
 pub(crate) const CATALOG_AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 
-/// The byte limit for the ACL permissions that all scripts of one transaction carry together. Beyond it the
-/// front end refuses the transaction: a small request would become gigabytes.
+/// The byte limit for the caller's ACL permissions in one transaction, where each script carries its own
+/// copy. A transaction beyond it is refused, since the copies could turn a small request into gigabytes.
 pub const CARRIED_PERMISSIONS_BYTES_MAX: usize = 16 << 20;
 
 /// The default LIMIT of KVORUM.RANGE.
@@ -278,7 +283,7 @@ pub(crate) const FILTER_CAPACITY_MAX: u64 = 1 << 30;
 /// The largest EXPANSION of a Bloom filter (the growth factor from one layer to the next), as in Redis.
 pub(crate) const FILTER_GROWTH_MAX: u64 = 1 << 15;
 
-/// The items that a Bloom filter command processes without a work limit, and between two checks of one.
+/// A Bloom filter command with more items than this gets a work limit, which it checks after each this many.
 pub(crate) const FILTER_ITEMS_AT_ONCE: usize = 256;
 
 /// The most search indexes and aliases in a cluster. Each change of the metadata examines all of them.
@@ -291,10 +296,12 @@ pub const DICTIONARIES_MAX: usize = 1024;
 /// search must scan such keys one by one.
 pub(crate) const DIRTY_KEYS_FEW: usize = 128;
 
-/// The most indexing work at a time. It is several times what writes may do meanwhile, so it keeps up.
+/// The most nanoseconds spent at a time on indexing written keys. It is several times the work that writes
+/// may do in between, so that indexing keeps up with them.
 pub(crate) const DIRTY_UNITS_AT_ONCE: u64 = 5 * WORK_UNITS_PER_TURN;
 
-/// The event-loop iterations from a mass deletion until its tombstones are purged: the index may be dropped.
+/// How many event-loop iterations a search index waits after a mass deletion before it purges the deleted
+/// documents. The purge is wasted if the index is dropped in the meantime.
 pub(crate) const PURGE_DELAY_TURNS: u32 = 200;
 
 /// With more dirty (not yet indexed) keys than this, writes wait, and a search scans the shard.
@@ -304,14 +311,15 @@ pub const DIRTY_KEYS_MAX: usize = 16 * 1024;
 /// otherwise evaluate one by one.
 pub(crate) const DIRTY_UNITS_PER_SEARCH: u64 = 200_000;
 
-/// HNSW graphs are saved again after this much work per document: about that of inserting 5% of them.
+/// An HNSW graph is saved again once its unsaved work reaches this many nanoseconds per document, which is
+/// about the cost of inserting 5% of its documents.
 pub(crate) const GRAPH_SAVE_UNITS_PER_KEY: u64 = 20_000;
 
-/// The least unsaved work on an HNSW graph that is worth writing a cache file.
+/// The least unsaved work on an HNSW graph, in nanoseconds, for which its cache file is rewritten.
 pub(crate) const GRAPH_SAVE_UNITS_MIN: u64 = 100_000_000;
 
-/// The longest slice of a scan of slots that are not indexed yet. Applications poll FT.INFO during a build,
-/// and each request of other clients waits for several slices.
+/// The most work, in nanoseconds, that a search does at a time on slots that are not indexed yet. It is small
+/// because applications poll FT.INFO during a build, and other requests wait for several such slices.
 pub(crate) const SCAN_UNITS_AT_ONCE: u64 = 40_000;
 
 /// An HNSW graph counts as built with at most this many unlinked vectors. Each search compares them all.

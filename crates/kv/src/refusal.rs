@@ -23,7 +23,7 @@ pub const NOT_DONE: [&[u8]; 8] = [
 /// The error for a connection beyond the client limit.
 pub const TOO_MANY_CLIENTS: &[u8] = b"ERR max number of clients reached";
 
-/// Returns true if an error is one with which a node reports a request's outcome, or redirects it.
+/// Returns true for an error, such as MOVED, that tells clients and routers whether or where to retry.
 pub(crate) fn is_of_nodes(text: &[u8]) -> bool {
     let word = text.split(|byte| *byte == b' ').next().unwrap_or_default();
     let is_arg = NOT_DONE.contains(&word) || matches!(word, b"MOVED" | b"UNKNOWN");
@@ -105,8 +105,8 @@ impl Refusal {
         &self.0
     }
 
-    /// Aborts the whole script or transaction with this error: Redis would have run the command, not failed
-    /// it.
+    /// Aborts the whole script or transaction with this error. For kvorum's own limits: Redis would have run
+    /// the command, so the script cannot be expected to handle its failure.
     pub(crate) fn stopping(self, keyspace: &KeyAccess) -> Self {
         keyspace.guard().exceeds(Limit::Fixed(
             String::from_utf8_lossy(self.text()).into_owned(),

@@ -23,9 +23,9 @@ use crate::refusal::Refusal;
 const TOO_LONG: &str = "ERR this takes too long for a transaction or a session, where everything else \
      waits for it: send it by itself";
 
-/// A read that runs in steps.
+/// A slow read, such as KEYS, that runs incrementally so that other requests can run in between.
 pub trait Work: Debug + Send {
-    /// Does about `units` of work. Returns true once the read is done.
+    /// Continues the read for about `units` nanoseconds. Returns true once it is done.
     fn step(&mut self, units: u64) -> bool;
 
     fn reply(&self, replies: &mut Replies<'_>);
@@ -36,13 +36,13 @@ pub trait Work: Debug + Send {
         u64::MAX
     }
 
-    /// Returns the work of starting the read, if that was more than a lookup.
+    /// Returns the estimated nanoseconds spent on setting up the read; 0 if that took only a key lookup.
     fn begin_units(&self) -> u64 {
         0
     }
 
-    /// Returns the most memory that the read holds, including data that writers would otherwise have freed. A
-    /// read that cannot know that in advance reports its current memory.
+    /// Returns the read's peak memory, including old data that its snapshot keeps alive. A read that cannot
+    /// know its peak in advance reports its current memory.
     fn bytes(&self) -> u64 {
         0
     }
@@ -74,7 +74,7 @@ pub fn begin_contained(begin: impl FnOnce() -> Box<dyn Work>) -> Box<dyn Work> {
     contained(begin).unwrap_or_else(|| Box::new(Refusal::new(FAILED)))
 }
 
-/// As [`Work::step`]. A read owns its snapshot, so after a panic it is simply replaced by an error.
+/// As [`Work::step`], but a panic turns the read into an error reply. That is safe: it changes no state.
 pub fn step_contained(work: &mut Box<dyn Work>, units: u64) -> bool {
     contained(|| work.step(units)).unwrap_or_else(|| {
         *work = Box::new(Refusal::new(FAILED));

@@ -260,8 +260,8 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
     for number in 1..=options.nodes + 1 {
         let dir = node_dir(&options.dir, number);
         if number > options.nodes {
-            // If the cluster was created with this many nodes, a further directory is a node that joined
-            // later.
+            // An extra node directory is an error, unless an earlier one has confirmed `--nodes`: then that
+            // node simply joined later.
             if !is_made && dir.join(kvorum_server::identity::MANIFEST_FILE).exists() {
                 return Err(format!(
                     "{} holds a cluster of more than {}: start it with its own --nodes",
@@ -659,8 +659,8 @@ impl Node {
     }
 }
 
-/// Builds a command whose output goes to a log file. Only `--tls` decides on its TLS, since the environment's
-/// TLS variables may be meant for tools.
+/// Builds a child process whose output goes to a log file. The child does not inherit the TLS environment
+/// variables, which may be meant for client tools: only `--tls` configures its TLS.
 fn process_of(program: &Path, log_path: &Path) -> Result<Command, String> {
     let log = private_file().append(true).open(log_path);
     let log = log.map_err(|error| format!("cannot write {}: {error}", log_path.display()))?;

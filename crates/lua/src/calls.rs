@@ -22,10 +22,11 @@ use crate::{Dialect, HostCall};
 
 const CALL_UNITS: usize = 40;
 
-/// The cost of moving one result to the caller, in work units of about a nanosecond.
+/// The estimated nanoseconds to move one return value to the caller.
 const RESULT_UNITS: usize = 2;
 
-/// The kilobytes of thread stack that a Lua call is charged, on top of its code's nesting depth.
+/// The kilobytes of thread stack that are charged for a native call. In `Dialect::Shallow` a Lua call is
+/// charged this too, plus the nesting depth of its function's code.
 const CALL_LEVELS: u32 = 2;
 
 /// The kilobytes of thread stack that are reserved for each nested run of the interpreter loop.
@@ -77,7 +78,6 @@ pub(crate) struct Chain {
 }
 
 impl Frame {
-    /// Returns the stack index of a slot.
     pub(crate) fn index(&self, slot: Slot) -> usize {
         self.base + slot as usize
     }
@@ -114,7 +114,7 @@ impl Frame {
 impl Run<'_> {
     // Calls from Rust into Lua, such as those by a library function or of a metamethod.
 
-    /// Calls a function on behalf of a library, so without a source line. Returns all results.
+    /// Calls a Lua function from a built-in function, so errors get no line number. Returns all results.
     pub(crate) fn call_with(
         &mut self,
         function: &Value,
@@ -249,7 +249,8 @@ impl Run<'_> {
                 Exit::Yield(yielded) => {
                     chain.waiting.push(frame);
                     self.count_chain(chain)?;
-                    // Free the suspended coroutine's spare stack, which the memory limit does not see.
+                    // Shrink the suspended coroutine's stack, since spare capacity is not charged to the
+                    // memory limit.
                     self.stack.shrink_to(2 * chain.counted / size_of::<Value>());
                     return Ok(Some(yielded));
                 }
@@ -358,7 +359,7 @@ impl Run<'_> {
 
     // Calling a Lua function, a native function, or a value with a `__call` metamethod.
 
-    /// Performs an instruction's call. Returns `None` if the results are already on the stack.
+    /// Runs a call instruction. Returns `None` if the call has finished, with its results on the stack.
     #[inline(always)]
     pub(crate) fn invoke(
         &mut self,
@@ -394,7 +395,8 @@ impl Run<'_> {
         }
     }
 
-    /// Returns the Lua function at stack index `at`. Runs a native function instead, and returns `None`.
+    /// Returns the callee at stack index `at` if it is a Lua function. If it is native, runs it and returns
+    /// `None`.
     #[inline(always)]
     fn begin_call(&mut self, at: usize) -> Outcome<Option<ClosureId>> {
         let native = loop {
@@ -428,14 +430,16 @@ impl Run<'_> {
     fn call_native(&mut self, native: Native, at: usize) -> Outcome<()> {
         let levels = self.levels;
         self.take_levels(CALL_LEVELS)?;
-        // The native function borrows its arguments while it may make calls, so move the stack aside.
+        // Take the stack out of `self`, so that the function can borrow its arguments and still call into
+        // Lua.
         let stack = std::mem::take(&mut self.stack);
         let values = &stack[at + 1..];
         let results = match native {
             Native::Standard(library, function) => {
                 let (name, body) = library::function(library, function);
                 let arguments = Arguments {
-                    // A function that a library calls has no name in errors.
+                    // Line 0 means that a built-in function is the caller. Errors then show `?` as the
+                    // callee's name.
                     name: if self.line == 0 { "?" } else { name },
                     is_method: std::mem::take(&mut self.is_method),
                     values,

@@ -98,7 +98,7 @@ pub(crate) enum Action {
     /// Creates a closure of the inner function with this index.
     Closure(u32),
     NewTable,
-    /// Sets a key and a value in the table under construction below them.
+    /// Sets `table[key] = value` in a table constructor. The new table is on the stack below both operands.
     Field(Source, Source),
     /// Moves all values above the new table in this slot into its array part.
     Fill(Slot),

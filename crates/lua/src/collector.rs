@@ -22,7 +22,7 @@ const GROWTH_BYTES_MIN: usize = 8 << 20;
 /// The memory that is counted for a value or an instruction.
 const SLOT_BYTES: usize = 24;
 
-/// A string of at least this length is counted once. A shorter one is counted for each reference to it.
+/// The garbage collector counts a string this long or longer once, and a shorter one once per reference.
 const SHARED_TEXT_BYTES_MIN: usize = 256;
 
 /// The cost of tracing a value or sweeping a slot, in work units of about a nanosecond.
@@ -49,7 +49,8 @@ impl Scope {
 }
 
 impl Run<'_> {
-    /// Returns the collector's state for a call from Rust into Lua. A short call triggers no collection.
+    /// Returns fresh collector state for a call from Rust into Lua. A call that allocates little never
+    /// collects.
     pub(crate) fn new_scope(&self) -> Scope {
         match self.limits.collects {
             true => Scope {

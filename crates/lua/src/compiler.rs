@@ -24,7 +24,8 @@ struct Compiler<'f> {
     code: Code,
     /// How many slots are in use at the next instruction.
     height: Slot,
-    /// The work of the code compiled since the last instruction. The next one charges it to the script.
+    /// The run-time cost of the code compiled since the last emitted instruction. The next one will charge
+    /// it.
     units: u32,
     /// The unpatched `break` jumps of the open loops.
     breaks: Vec<Address>,

@@ -212,7 +212,6 @@ impl Run<'_> {
         self.stack.push(first.unwrap_or_default());
     }
 
-    /// Creates a closure, capturing its upvalues.
     #[inline(never)]
     fn closure(&mut self, frame: &Frame, function: u32) {
         let code = &frame.code.functions[function as usize];

@@ -126,7 +126,6 @@ impl Heap {
         self.table_mut(id).set_text(name, value);
     }
 
-    /// Appends a value to a table's array part.
     pub fn push(&mut self, id: TableId, value: Value) {
         self.make(size_of::<Value>());
         self.table_mut(id).push(value);

@@ -56,7 +56,6 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Builds a syntax error that quotes the last token read.
     pub(crate) fn error_near(&self, what: &str) -> SyntaxError {
         self.error_at(what, self.read.clone())
     }

@@ -54,8 +54,8 @@ pub use crate::value::{ClosureId, CoroutineId, Native, TableId, Text, Value};
 /// The subset of Lua that an interpreter supports. All replicas must run a script in the same dialect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// A dialect without coroutines. Each call uses as much of the stack limit [`Limits::levels`] as its
-    /// function's code is deeply nested, and a call of a table through `__call` is never a tail call.
+    /// A dialect without coroutines. Each call counts against the stack limit [`Limits::levels`] with the
+    /// nesting depth of the called function's code. A call through `__call` is never a tail call.
     Shallow,
     /// The dialect with coroutines, and with calls as deep as in Redis. Call frames count as script memory.
     Full,
@@ -153,7 +153,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Creates a machine for [`Dialect::Shallow`].
+    /// Creates a Lua VM like [`Self::of_dialect`], with the dialect [`Dialect::Shallow`].
     #[must_use]
     pub fn new(secret: [u8; 16], host: &[(&str, &str, Value)]) -> Self {
         Self::of_dialect(Dialect::Shallow, secret, host)
@@ -227,8 +227,8 @@ impl Machine {
             limits,
             host,
         );
-        // If `call` follows, collect no garbage now: the collector cannot see the host's references to the
-        // functions that the script registers.
+        // Disable garbage collection while a library loads before `call`: the collector cannot see the host's
+        // references to the functions that the library registers.
         run.limits.collects &= call.is_none();
         let mut done = run.call_for_one(&function, &[]);
         run.limits = limits;

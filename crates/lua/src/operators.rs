@@ -47,7 +47,6 @@ impl Run<'_> {
 
     // Tables and metatables.
 
-    /// Returns the metamethod `name` of a value, or nil.
     pub(crate) fn metamethod(&self, value: &Value, name: &str) -> Value {
         match self.metatable(value) {
             Some(id) => self.heap.table(id).get_text(name.as_bytes()),

@@ -23,8 +23,8 @@ const COMPARISONS_MAX: usize = 50_000_000;
 
 type Parsed<T> = Result<T, SyntaxError>;
 
-/// Parses a script; `chunk` names it in errors. Adds the number of variable comparisons to `comparisons`,
-/// since that may far exceed the script's length.
+/// Parses a script; `chunk` names it in errors. Adds the name comparisons made to resolve variables to
+/// `comparisons`, since that work can be far more than the script's length suggests.
 pub(crate) fn parse(source: &[u8], chunk: &str, comparisons: &mut usize) -> Parsed<Function> {
     let mut parser = Parser {
         lexer: Lexer::new(source, chunk),
@@ -53,7 +53,7 @@ struct Scope {
     is_open: bool,
     /// The number of loops that are open in the function.
     loops: u32,
-    /// The nesting level at which the function begins; `deepest` is the deepest level in it.
+    /// The parser's nesting depth at the function's start; `deepest` is the greatest depth inside it.
     begins: u32,
     deepest: u32,
 }

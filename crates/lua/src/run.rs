@@ -158,8 +158,9 @@ impl<'a> Run<'a> {
         self.spend(bytes / at_once)
     }
 
-    /// Charges the script for `bytes` of memory like [`Self::take`], but always with the work of a large
-    /// allocation: these small allocations pile up, and so need fresh pages from the system too.
+    /// Like [`Self::take`], charges `bytes` to the script's memory limit, but always at the higher CPU cost
+    /// of a large allocation. For small allocations that accumulate, and so also need fresh pages from the
+    /// OS.
     pub(crate) fn take_new(&mut self, bytes: usize) -> Outcome<()> {
         self.heap.take(bytes);
         self.spend(bytes)
@@ -195,7 +196,6 @@ impl<'a> Run<'a> {
         self.stack.pop().expect("a value on the stack")
     }
 
-    /// Resizes the stack, dropping values or pushing nils.
     #[inline(always)]
     pub(crate) fn resize(&mut self, len: usize) {
         if len != self.stack.len() {

@@ -141,7 +141,7 @@ impl Expression {
         }
     }
 
-    /// Detaches and returns this expression's left operand, if that operand has a left operand itself.
+    /// Detaches the left operand if it has a left operand itself, so that long chains drop without recursion.
     fn take_chain(&mut self) -> Option<Self> {
         let left = match self {
             Self::Index(both, _)

@@ -217,14 +217,13 @@ impl Table {
         self.gone -= usize::from(std::mem::replace(&mut self.map[at], value) == Value::Nil);
     }
 
-    /// Appends a value to the table's array part.
     pub fn push(&mut self, value: Value) {
         self.list.push(value);
         self.adopt();
     }
 
-    /// Moves the integer keys that directly follow the table's array part from its hash part into the array
-    /// part. They leave no tombstone, or an iteration would resume from their old position in the hash part.
+    /// Moves integer keys that continue the array part from the hash part into the array part. Their hash
+    /// entries are removed outright: with a tombstone, `next` would resume from the key's old position.
     fn adopt(&mut self) {
         while self.map.len() > self.gone {
             let next = Key::Number(((self.list.len() + 1) as f64).to_bits());
@@ -332,7 +331,6 @@ impl Table {
             .for_each(|id| each(&Value::Table(id)));
     }
 
-    /// Releases spare capacity after removals.
     pub(crate) fn shrink(&mut self) {
         self.list.shrink_to(2 * self.list.len() + 4);
         self.map.shrink_to(2 * self.map.len() + 4);

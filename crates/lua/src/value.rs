@@ -57,13 +57,11 @@ impl Value {
         Self::Text(Arc::from(bytes))
     }
 
-    /// Returns true if the value is truthy: anything but nil and false.
     #[must_use]
     pub fn is_true(&self) -> bool {
         !matches!(self, Value::Nil | Value::Boolean(false))
     }
 
-    /// Returns the name that Lua's `type` reports.
     #[must_use]
     pub fn type_name(&self) -> &'static str {
         match self {

@@ -11,10 +11,10 @@ kvorum_base::bugs! {
     LOST_COUNTERS_KEPT = "lost-counters-kept",
     /// Reduces start when the maps are handed out, not when they are committed.
     REDUCE_BEFORE_MAPS = "reduce-before-maps",
-    /// An output is published before the record that says so is durable.
+    /// An output is published before the coordinator's record of that decision is durable.
     PUBLISH_BEFORE_RECORD = "publish-before-record",
     /// A coordinator that takes over reuses the attempt numbers of its predecessor.
     ATTEMPT_NUMBERS_REUSED = "attempt-numbers-reused",
-    /// A coordinator that was replaced treats its refused records as durable.
+    /// A deposed coordinator carries on as if its rejected writes of the job's state were durable.
     DEPOSED_GOES_ON = "deposed-goes-on",
 }

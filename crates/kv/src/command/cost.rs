@@ -45,7 +45,7 @@ fn cost_at(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Cost {
     }
 }
 
-/// Returns true if a read may copy a whole collection into its reply; assumed for any group not named here.
+/// Returns true if a read may copy a whole collection into its reply. A new command group defaults to true.
 fn copies_elements(spec: &Spec) -> bool {
     !spec.flags.has(Flags::FAST)
         && !matches!(
@@ -83,7 +83,7 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
             u64::MAX
         }
         Keys::Wrapped { .. } => weight_of(keyspace, session::wrapped(args).1, args.skip(1), true),
-        // A pipelined batch ends early by itself, so only its largest command counts.
+        // A pipelined batch can stop between commands, so only its largest command counts.
         Keys::Burst => {
             burst::each_logged(args, |spec, args| {
                 sum = sum.max(weight_of(keyspace, spec, args, false));
@@ -97,7 +97,7 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
                     count += keys_of_applied(spec, args).count() as u64;
                 }
             });
-            // A command may process all bytes that earlier commands have written or copied.
+            // Worst case: for each key, a command processes all bytes that earlier commands wrote or copied.
             sum.saturating_add(args.payload_bytes() as u64)
                 .saturating_mul(count.max(1))
         }
@@ -139,8 +139,9 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
     }
 }
 
-/// Returns the time limit that a read or a logged command needs, if any. `timeout` is the work allowed on the
-/// event loop. A pipelined batch never moves to another thread: its commands can run one by one.
+/// Returns the time limit under which a command must run, or `None` if it is cheap. `timeout` is the work
+/// allowed on the event loop before the command moves to another thread. A pipelined batch never moves, since
+/// its commands can be run one by one instead.
 #[must_use]
 pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, timeout: u64) -> Option<Pace> {
     let is_large =

@@ -21,8 +21,8 @@ fn state_of(keyspace: &Keyspace, name: &[u8]) -> KeyState {
     Some((found.version, found.expiry))
 }
 
-/// Returns the state of a command's keys before apply, if events are wanted. `None` for compound commands,
-/// whose inner commands are observed one by one.
+/// Records the state of a write's keys before it is applied, to derive keyspace notifications. `None` if they
+/// are off, and for scripts, transactions and other wrappers, whose inner commands are recorded singly.
 pub(crate) fn state_before(
     keyspace: &Keyspace,
     spec: &Spec,

@@ -70,7 +70,8 @@ pub fn find(args: Args<'_>) -> Result<&'static Spec, Refusal> {
     Ok(spec)
 }
 
-/// Returns true if a key is too long. Wrapped commands are checked when unwrapped, a script's keys when used.
+/// Returns true if a request has an overlong key. The keys of nested commands and of scripts are checked
+/// later: when the nested command is parsed, or when the script uses the key.
 #[cold]
 fn has_overlong_key(spec: &Spec, args: Args<'_>) -> bool {
     match spec.keys {
@@ -150,7 +151,7 @@ pub fn resolve(spec: &Spec, args: Args<'_>, out: &mut Vec<u8>) -> Result<(), Ref
     result
 }
 
-/// Returns the encoded form of a script's write.
+/// Validates and encodes a write that a script calls, by the rules of feature level `level`.
 pub(crate) fn resolve_at(level: u32, spec: &Spec, args: Args<'_>) -> Result<Vec<u8>, Refusal> {
     let mut encoded = Vec::new();
     resolve_into(spec, args, &mut Encoder::new(&mut encoded).at_level(level))?;
@@ -186,7 +187,7 @@ pub fn waits_ms(spec: &Spec, args: Args<'_>) -> Result<Option<u64>, Refusal> {
     (waits.for_ms)(args)
 }
 
-/// Returns true if Redis Cluster refuses this blocking request with CROSSSLOT before parsing it.
+/// Returns true if this blocking request gets CROSSSLOT ahead of any other error, as in Redis Cluster.
 #[must_use]
 pub fn waits_across_slots(spec: &Spec, args: Args<'_>) -> bool {
     slot_of_keys(keys_of(spec, args)).is_err()
@@ -243,7 +244,7 @@ fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     goes_on
 }
 
-/// As [`read`], but a panic only fails the request. Only outside the log, where replicas cannot diverge.
+/// As [`read`], but a panic fails only this request. Not for log entries, where replicas could diverge.
 #[inline]
 pub fn read_contained(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Replies<'_>) {
     if !replies.contained(|replies| {
@@ -284,7 +285,7 @@ impl<'a> Command<'a> {
         Self { spec, decoded }
     }
 
-    /// Decodes another command in place. Moving a new one here would cost as much as decoding it.
+    /// Decodes `bytes` into `self`, which avoids moving a new `Command`: a move costs as much as decoding.
     ///
     /// # Panics
     /// As [`Command::decode`].
@@ -329,7 +330,8 @@ impl<'a> Command<'a> {
         names
     }
 
-    /// Returns the slots of a command that works on all keys of some slots; `None` for other commands.
+    /// For a command that acts on every key in a set of slots, returns those slots; `None` for other
+    /// commands.
     #[must_use]
     pub fn swept_slots(&self) -> Option<SlotSet> {
         let args = self.decoded.args();
@@ -345,7 +347,8 @@ impl<'a> Command<'a> {
         self.spec().spread() == Spread::All
     }
 
-    /// Returns the first of the command's slots that is not served here. If there is one, do not apply it.
+    /// Returns a slot of the command that this shard does not own, if any. The command must then not be
+    /// applied.
     #[must_use]
     pub fn slot_not_served(&self, keyspace: &Keyspace) -> Option<Slot> {
         let is_elsewhere = |slot: &Slot| !keyspace.served().contains(*slot);

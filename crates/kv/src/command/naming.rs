@@ -18,7 +18,7 @@ use crate::limits::KEY_BYTES_MAX;
 use crate::refusal::{Refusal, key_too_long};
 use crate::spec::{AllKeys, Keys, NodeCommand, Run, Spec};
 
-/// Replaces the keys of a request by their names in `database`; `None` if that changes nothing.
+/// Prefixes a request's keys with `database`, as they are stored. Returns `None` if that changes nothing.
 ///
 /// # Errors
 /// The error reply, if the request is invalid or a key is too long.
@@ -43,7 +43,8 @@ pub(crate) fn named_at(
         && spec.takes(args.len())
         && scripts::check_count(script, args)? == 0
     {
-        // A script without keys carries its database as a negative key count: no key can carry it.
+        // The database normally travels as a key prefix. A script without keys sends it as a negative key
+        // count.
         let said = |at| at == 2 && database != 0;
         let count = format!("-{database}");
         let arg = |(at, arg)| if said(at) { count.as_bytes() } else { arg };
@@ -57,7 +58,8 @@ pub(crate) fn named_at(
     let mut argv: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
     for at in spec.keys.positions(args) {
         argv[at] = match spec.script {
-            // Prefix even the items of KEYS that are not keys: the first item selects the script's database.
+            // Prefix even overlong items of KEYS, since the first item's prefix selects the script's
+            // database.
             Some(_) => name_of(database, args.get(at)).into_owned(),
             None => checked_name(database, args.get(at))?,
         };
@@ -65,7 +67,8 @@ pub(crate) fn named_at(
     Ok(Some(argv.iter().collect()))
 }
 
-/// Adds the database to the keys of the request wrapped at index `at`. An invalid one is refused later.
+/// Prefixes the database to the keys of the inner command that starts at argument `at`. An invalid inner
+/// command is left unchanged, and is refused later.
 fn named_inside(args: Args<'_>, at: usize, database: u8) -> Result<Option<ArgsBuf>, Refusal> {
     let wrapped = args.skip(at);
     let inner = table::of_request(wrapped)
@@ -74,8 +77,8 @@ fn named_inside(args: Args<'_>, at: usize, database: u8) -> Result<Option<ArgsBu
     Ok(inner.map(|inner| args.iter().take(at).chain(inner.as_args().iter()).collect()))
 }
 
-/// Returns a client's key prefixed with its database. The length is checked first: the prefix makes it
-/// longer, and an overlong key would make every snapshot invalid.
+/// Returns a client's key prefixed with its database, or an error if the key is too long. The limit applies
+/// to the key without the prefix; storing an overlong key would make every snapshot invalid.
 pub(super) fn checked_name(database: u8, key: &[u8]) -> Result<Vec<u8>, Refusal> {
     match key.len() > KEY_BYTES_MAX {
         true => Err(key_too_long()),
@@ -83,7 +86,7 @@ pub(super) fn checked_name(database: u8, key: &[u8]) -> Result<Vec<u8>, Refusal>
     }
 }
 
-/// Adds the database to a request about all keys.
+/// Encodes the selected database into a keyspace-wide request, such as KEYS, SCAN, DBSIZE or FLUSHDB.
 fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<ArgsBuf> {
     let (job, sign) = (spec.all_keys?, sign_of(database));
     let mut argv: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
@@ -108,7 +111,7 @@ fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<Ar
                 argv[at] = name_of(database, &argv[at]).into_owned();
             }
             if matches.is_empty() && database != 0 {
-                // Put MATCH before the client's options, so that an incomplete last option stays an error.
+                // Put our MATCH first, or an incomplete last option of the client would take it as its value.
                 let all = [b"MATCH".to_vec(), name_of(database, b"*").into_owned()];
                 argv.splice(2..2, all);
             }

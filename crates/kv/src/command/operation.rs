@@ -20,7 +20,7 @@ use crate::spec::{Flags, Keys, Spec};
 /// A parsed request that a shard runs as one atomic step.
 #[derive(Clone, Debug)]
 pub struct Operation<'a> {
-    /// The command itself, without a session around it.
+    /// The command itself, unwrapped from any session (the wrapper that deduplicates retries).
     pub spec: &'static Spec,
     /// The command's arguments, with full names (database and key) in place of keys.
     pub args: Args<'a>,
@@ -79,15 +79,15 @@ impl<'a> Operation<'a> {
         })
     }
 
-    /// Returns true if the operation goes through the log. A read in a session does.
+    /// Returns true if the operation goes through the Raft log: a write, or any retry-deduplicated command.
     #[must_use]
     #[inline]
     pub fn is_write(&self) -> bool {
         self.session.is_some() || self.spec.is_write()
     }
 
-    /// Returns true if the operation can be refused before logging when memory is full. In a session it
-    /// cannot: it may have run before, which only apply can tell.
+    /// Returns true if the operation can be refused before logging when memory is full. A retry-deduplicated
+    /// one cannot: it may be the retry of a write that has run, which is known only when it is applied.
     #[must_use]
     pub fn needs_memory(&self) -> bool {
         let grows = |spec: &Spec| spec.flags.has(Flags::DENYOOM);

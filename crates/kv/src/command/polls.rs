@@ -19,15 +19,16 @@ pub struct Poll<'a> {
 }
 
 impl<'a> Poll<'a> {
-    /// Returns the request as a `Poll`, if it changes nothing when its keys are missing. Ignores blocking.
+    /// Returns a `Poll` if the command changes nothing when its keys are missing, whether or not it blocks.
     #[must_use]
     #[inline]
     pub fn of(spec: &'static Spec, args: Args<'a>) -> Option<Self> {
         spec.has(Traits::POLLS).then_some(Self { spec, args })
     }
 
-    /// Returns a request that the primary may answer as a read if it finds nothing: a non-blocking pop, or an
-    /// XREADGROUP, for which the primary itself records when the consumer last read.
+    /// Returns the request if the primary may answer it without a log entry when it finds no data. That holds
+    /// for a non-blocking pop, and for XREADGROUP, whose consumer's last-seen time the primary tracks by
+    /// itself.
     #[must_use]
     #[inline]
     pub fn at_primary(spec: &'static Spec, args: Args<'a>) -> Option<Self> {
@@ -76,7 +77,7 @@ impl<'a> Poll<'a> {
         let kept = &keyspace.derived().blank;
         let mut blank = kept.take().unwrap_or_else(|| Box::new(keyspace.blank()));
         blank.take_rules_of(keyspace);
-        // Drop the memory limit: it is the last log entry's and may be stale. The primary has checked it.
+        // Ignore the memory limit copied from the last log entry: it may be stale, and the primary checks it.
         blank.set_ceiling(None);
         apply(&mut blank, &logged, replies);
         assert!(blank.is_empty(), "'{}' has made a key", spec.name);

@@ -12,8 +12,8 @@ use crate::command::{Command, keys_of_applied, table};
 use crate::spec::{Group, Keys, ONE_KEY, Script, Spec, Spread, Traits};
 use crate::state::Keyspace;
 
-/// A read that only replies with an error, for a request that the shard's feature level does not support. Its
-/// arguments are the error and the feature level.
+/// A stand-in read that replaces a request which the shard's feature level does not support, and only replies
+/// with an error. Its arguments are the error text and the feature level.
 pub static REFUSAL: Spec = Spec::shard_read(0, "refusal", 1, |_, words, replies| {
     replies.error_bytes(words.get(0));
 });
@@ -26,7 +26,7 @@ pub fn is_about_all(spec: &Spec) -> bool {
         && (spec.spread() != Spread::One || sweep::is_sweep(spec) || ranges::is_part(spec))
 }
 
-/// Returns true if a command must wait while any key of its shard is lent to another shard.
+/// Returns true if a command must wait while a cross-shard transaction holds any key of its shard.
 #[must_use]
 pub fn meets_all_locks(spec: &Spec) -> bool {
     is_about_all(spec) && !crate::command::admin::mark::passes_locks(spec)
@@ -43,8 +43,8 @@ fn finds_keys_in_transaction(spec: &Spec) -> bool {
     finds_keys(spec) || is_about_all(spec)
 }
 
-/// Declares which keys a command will use, to detect those that are locked or in other shards. A transaction
-/// or script leaves that to its inner commands.
+/// Tells the keyspace which keys a command is about to use, so that it can detect keys that are locked or in
+/// other shards. Does nothing for a transaction or script, whose inner commands each do this.
 #[inline]
 pub(crate) fn announce(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
     if keyspace.current_step().reach().is_some() {
@@ -132,8 +132,8 @@ impl Operation<'_> {
     }
 }
 
-/// Returns true if a request's arguments prove that it uses only the keys that it names. It may then overtake
-/// its client's requests on other keys.
+/// Returns true if a request's arguments prove that it uses only the keys that it names. Such a request need
+/// not wait for the same client's earlier requests on other keys.
 #[must_use]
 #[inline]
 pub fn names_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
@@ -168,7 +168,7 @@ fn parts_name_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
 pub(super) fn calls_only_named_keys(text: &[u8]) -> bool {
     let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     let words = text.chunk_by(|one, next| is_letter(one) && is_letter(next));
-    // Line breaks are kept, so a call over several lines fails to match: it may begin in a comment.
+    // Keep line breaks, so that a multi-line call never matches: its first line might be a Lua comment.
     let mut words = words.filter(|word| !matches!(word, [b' ' | b'\t']));
     while let Some(word) = words.next() {
         match word {

@@ -83,7 +83,7 @@ const fn family(mut number: usize) -> Option<&'static [Spec]> {
     }
 }
 
-/// Returns all commands, in the order of the families; subcommands are within their containers.
+/// Returns all top-level commands. Subcommands are not listed: each is in its parent's `subcommands`.
 pub fn all() -> impl Iterator<Item = &'static Spec> + Clone {
     ALL.iter().copied()
 }
@@ -181,7 +181,7 @@ pub(crate) fn by_operation(operation: u16) -> Option<&'static Spec> {
     *BY_OPERATION.get(usize::from(operation))?
 }
 
-/// FNV-1a over the lower-case letters: names are short, and the table is fixed.
+/// Hashes a command name with FNV-1a, ignoring case. That suffices: names are short, and no client adds any.
 const fn hash_name(name: &[u8]) -> usize {
     let mut hash = 0x811c_9dc5u32;
     let mut at = 0;
@@ -230,7 +230,7 @@ const fn index_operations() -> [Option<&'static Spec>; OPERATIONS] {
 }
 
 const fn add_operations(indexes: &mut [Option<&'static Spec>], spec: &'static Spec) {
-    // The message is the name of a command that must state its `clock`, `all_keys` or `script`.
+    // If this fails, it names a command whose spec lacks a required `clock`, `all_keys` or `script`.
     assert!(!spec.is_incomplete(), "{}", spec.name);
     let operation = spec.operation as usize;
     if operation != 0 {

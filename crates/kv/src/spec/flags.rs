@@ -138,18 +138,19 @@ bits! {
         ONLY_REMOVES,
         /// The command changes nothing if its source keys are missing, so it can then be answered as a read.
         POLLS,
-        /// The command may write a key of another database, whose full name is not among its arguments.
+        /// The command may write a key in another database, so its arguments do not give that key's stored
+        /// name.
         HIDES_TARGET,
-        /// A command that needs no state and that scripts may call: replicas of different releases reply
-        /// alike.
+        /// A stateless command that scripts may call, since it replies the same in every release of kvorum.
         SAME_IN_ALL_RELEASES,
-        /// A keyless command of kvorum's own that reaches no key and no user.
+        /// A kvorum-specific command that takes no key, and gives no access to any key or ACL user.
         UNPRIVILEGED,
-        /// The caller could gain every permission, so must already have them all. The arguments are secret.
+        /// The command can grant any ACL permission, so its caller must have them all. Its arguments are
+        /// secret.
         GRANTS_RIGHTS,
         /// A key that is named twice gets two events.
         EVENT_PER_MENTION,
-        /// A key that the command removes gets `del`, and not the command's event before it.
+        /// If the command removes a key, only `del` is notified, without the command's own event before it.
         ONLY_DEL_EVENT,
         /// A key that the command removes gets the command's event, and no `del` after it.
         NO_DEL_EVENT,

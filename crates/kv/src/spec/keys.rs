@@ -21,7 +21,7 @@ pub enum Keys {
         last: i32,
         step: i32,
     },
-    /// The keys of the wrapped command.
+    /// The command wraps another one, as KVORUM.ONCE does, and has that command's keys.
     Wrapped {
         /// The position of the wrapped command's name.
         at: usize,
@@ -87,7 +87,7 @@ impl Keys {
 }
 
 impl<'a> Decoded<'a> {
-    /// Iterates over the keys among the arguments, with the lifetime of the underlying bytes.
+    /// Iterates over the command's keys. `name` is 1 if its logged arguments omit the command name, else 0.
     pub(crate) fn keys(&self, keys: Keys, name: i32) -> impl Iterator<Item = &'a [u8]> {
         let (next, end, step) = range_of(keys, self.args().len(), name);
         let told = variable_positions(keys, self.args().len(), name, |at| self.argument(at));
@@ -110,8 +110,8 @@ pub(crate) fn range_of(keys: Keys, len: usize, name: i32) -> (usize, usize, usiz
     ((first - name) as usize, end, step as usize)
 }
 
-/// Returns the positions of the keys that depend on the arguments' values, and the position of the
-/// destination. Invalid arguments give no keys: the command refuses them.
+/// Returns the key positions that depend on argument values, as with `numkeys` or STORE, including a
+/// destination key. Invalid arguments give no keys, since the command will refuse them.
 pub(crate) fn variable_positions<'a>(
     keys: Keys,
     len: usize,
@@ -143,7 +143,7 @@ pub(crate) fn variable_positions<'a>(
     target.chain(rest.step_by(distance))
 }
 
-/// Returns the position of the destination key that an option names. The last such option counts.
+/// Returns the position of the key after the last STORE or STOREDIST option, if there is one.
 fn stored_at<'a>(
     keys: Keys,
     len: usize,
@@ -168,7 +168,7 @@ fn stored_at<'a>(
     stored
 }
 
-/// Returns the destination key of a logged command. It is the same key that was found before logging.
+/// Returns the key after the last STORE or STOREDIST of a logged command: the same as in the request.
 pub(crate) fn stored_key(keys: Keys, args: Args<'_>) -> Option<&[u8]> {
     stored_at(keys, args.len(), 1, |at| args.get(at)).map(|at| args.get(at))
 }
@@ -189,8 +189,8 @@ pub(crate) fn keys_at<'a>(
     0..0
 }
 
-/// Returns the number of arguments of an XREAD option, including itself. CLAIM and its number count as two
-/// options, so that a request's keys are the same at every feature level.
+/// Returns how many arguments an XREAD option takes, including its name. CLAIM is deliberately not listed, so
+/// that a request's keys are found at the same positions whether or not the feature level supports it.
 pub(crate) fn args_of(option: &[u8]) -> usize {
     match &*Keyword::of(option) {
         b"group" => 3,

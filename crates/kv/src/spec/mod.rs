@@ -65,23 +65,25 @@ pub struct Spec {
     /// Set for a blocking command.
     pub waits: Option<Waits>,
     pub subcommands: &'static [Spec],
-    /// How the command splits by key. Without this, all its keys must come to one shard.
+    /// How the command can be split into one per key. If it cannot, all its keys must be brought to one
+    /// shard.
     pub split: Option<Split>,
-    /// Set for a client's command that covers all keys.
+    /// Set for a client command that acts on the whole keyspace, such as KEYS or DBSIZE.
     pub all_keys: Option<AllKeys>,
     /// Set for a command that runs Lua code.
     pub script: Option<Script>,
     traits: Traits,
     clock: Option<Clock>,
     pub(crate) event: Event,
-    /// What the command's work is proportional to. By default that is its whole values, unless it is `FAST`.
+    /// What the command's work grows with. The default is the size of its keys' values, unless it is `FAST`.
     pub(crate) cost: Option<fn(Args<'_>) -> Cost>,
-    /// Whether the logged command reads its keys' values. If not, another shard locks them without sending
-    /// them.
+    /// Whether the logged command reads its keys' values. If not, a cross-shard request only locks those
+    /// keys, and does not transfer their values.
     pub(crate) reads_values: fn(Args<'_>) -> bool,
     /// Whether the logged command replies OK and replaces its keys, whatever they hold.
     pub(crate) overwrites: fn(Args<'_>) -> bool,
-    /// Checks that a feature level supports a request's options. Needed once a write gains newer options.
+    /// For a write that gained options in a later release: whether a feature level supports those in a
+    /// request.
     pub(crate) options_known: Option<fn(&Spec, u32, Args<'_>) -> bool>,
     /// For a spec with `variable_flags`: returns the key access flags of a request that does not both read
     /// and update its key, such as SET without GET.
@@ -93,7 +95,7 @@ pub struct Spec {
 pub struct KeyHint {
     pub access: &'static [&'static str],
     pub notes: &'static str,
-    /// The keyword before the key, and where to start searching for it; `None` if it cannot be found.
+    /// The keyword before the key, and the position to search it from; `None` if no keyword locates the key.
     pub behind: Option<(&'static str, i32)>,
 }
 
@@ -121,9 +123,9 @@ pub struct Waits {
 /// A command's handler, by how much of the state it may access.
 #[derive(Clone, Copy, Debug)]
 pub enum Handler<OfKeys, OfShard> {
-    /// The command of a data type sees only the interface for keys.
+    /// The handler of a data type's command gets only `KeyAccess`, the API for reading and writing keys.
     Keys(OfKeys),
-    /// Any other command sees the whole keyspace.
+    /// The handler of a command that belongs to no data type gets the shard's whole state.
     Shard(OfShard),
 }
 
@@ -132,7 +134,7 @@ pub enum Handler<OfKeys, OfShard> {
 pub enum Run {
     /// A read, answered from the keyspace.
     Read(Handler<Read, Read<Keyspace>>),
-    /// A read that runs in steps.
+    /// A slow read, such as KEYS, that runs incrementally so that other requests can run in between.
     Long(Begin),
     /// A write: validated and encoded by the primary, then applied from the log by every replica.
     Write {
@@ -193,7 +195,6 @@ pub enum Group {
 }
 
 impl Group {
-    /// Returns the ACL category that the commands of the group share.
     const fn category(self) -> Categories {
         match self {
             Group::String => Categories::STRING,
@@ -239,13 +240,13 @@ impl Group {
     }
 }
 
-/// The tips of a command that each shard answers for itself.
+/// The Redis command tips (see COMMAND INFO) of a command to which each shard gives its own reply.
 pub(crate) const PER_SHARD: &[&str] = &[
     "nondeterministic_output",
     "request_policy:all_shards",
     "response_policy:special",
 ];
-/// The tips of a command that a cluster client sends to every node.
+/// The Redis command tips (see COMMAND INFO) of a command that a cluster client sends to every node.
 pub(crate) const ON_ALL_NODES: &[&str] =
     &["request_policy:all_nodes", "response_policy:all_succeeded"];
 
@@ -432,7 +433,7 @@ impl Spec {
         self
     }
 
-    /// Marks a command that goes through the log, but whose changes are unknown in advance.
+    /// Marks a command, such as EVAL, that goes through the log but may not write, so has no `write` flag.
     pub(crate) const fn perhaps_writes(self) -> Self {
         self.without(Flags::WRITE)
     }
@@ -503,7 +504,7 @@ impl Spec {
             .is_none_or(|are_known| are_known(self, level, args))
     }
 
-    /// Returns true unless a write is invalid only because the feature level `level` is too low.
+    /// Returns false if a write's arguments are valid at the newest feature level, but not at `level`.
     pub(crate) fn resolves_at(&self, level: u32, args: Args<'_>) -> bool {
         let Run::Write { resolve, .. } = self.run else {
             return true;

@@ -7,17 +7,17 @@ use kvorum_resp::Args;
 
 use super::{Categories, Flags, Group, Keys, Run, Spec, Traits};
 
-/// The largest offset of a string write that counts as small. Beyond it a short request may make a huge
-/// value.
+/// The largest SETRANGE or SETBIT byte offset that counts as cheap. Beyond it, zero padding may turn a short
+/// request into a huge value.
 const GAP_BYTES_MAX: u64 = 4096;
 
 /// How a command depends on the shard's clock, apart from the expiry of its keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Clock {
     Unused,
-    /// The command may store or report a time. A transaction with several of these runs on one shard's clock.
+    /// The command may store or report a time. All such commands in a transaction use the same shard's clock.
     Used,
-    /// The command may store or report a time, but only if this function accepts its logged arguments.
+    /// The command stores or reports a time only if this function returns true for its logged arguments.
     UsedIf(fn(Args<'_>) -> bool),
     /// The reply is relative to the current time, such as a TTL or an idle time. Only a primary may answer.
     UsedWithTime,
@@ -29,16 +29,16 @@ pub(crate) enum Cost {
     Nothing,
     /// The work is proportional to the reply, which is at most as large as the stored values that are read.
     Reply,
-    /// The work is proportional to the keys' values. The command checks its work limit once it knows them.
+    /// The work grows with the size of the keys' values. The command checks its own limit after the lookup.
     Values,
     /// The work is proportional to the keys' values, which the command may search from end to end.
     Search,
-    /// The command copies a stored value. Its size counts from feature level 5 on, and nothing before.
+    /// The command copies a stored value. The cost is the value's size from feature level 5 on, else nothing.
     Copy,
-    /// As for DUMP: the work counts as `Values` from feature level 5 on, and as `Reply` before.
+    /// The command serializes a value, like DUMP. It costs `Values` from feature level 5 on, else `Reply`.
     Payload,
-    /// The reply may repeat a stored value for each argument. That counts from feature level 6 on; before, a
-    /// read counts as `Reply` and a write as `Nothing`.
+    /// The reply may repeat a stored value once per argument. Before feature level 6 that is ignored: a read
+    /// then costs `Reply`, and a write `Nothing`.
     Repeats,
     Anything,
 }
@@ -60,7 +60,7 @@ impl Cost {
         }
     }
 
-    /// Returns the cost of a write at this byte of a string.
+    /// Returns the cost of writing at byte `offset` of a string: a far offset may need much zero padding.
     pub(crate) fn of_offset(offset: u64) -> Self {
         match offset {
             ..=GAP_BYTES_MAX => Self::Values,
@@ -123,16 +123,15 @@ pub(crate) enum Event {
     Chosen(fn(Args<'_>, usize) -> &'static str),
     /// `expire`, `persist` or `del`, by the key's new state.
     Expiry,
-    /// The command records its events itself, because in Redis they do not follow from a change of the key.
-    /// For consumer groups Redis notifies only about new consumers, and it notifies about XSETID even if
-    /// nothing changes.
+    /// The command emits its notifications itself, because in Redis they do not match changes of the key: a
+    /// group read notifies only if it creates a consumer, and XSETID notifies even if nothing changes.
     Own,
 }
 
 impl Spec {
-    /// Returns true if a shard command lacks a property that has no safe default. Exempt are kvorum's own
-    /// commands, which front ends handle one by one, and commands with key patterns, which run whole at a
-    /// primary.
+    /// Returns true if the spec of a command that shards run leaves `script`, `all_keys` or `clock` unset
+    /// although it needs it. Exempt are kvorum's own commands, which the client's node handles case by case,
+    /// and commands with key patterns (SORT), which run entirely on a primary.
     pub(crate) const fn is_incomplete(&self) -> bool {
         let has_keys = !matches!(self.keys, Keys::None);
         match self.group {
@@ -140,7 +139,8 @@ impl Spec {
             Group::Kvorum => false,
             Group::Scripting => has_keys && self.script.is_none(),
             _ if !has_keys && self.all_keys.is_none() => true,
-            // A write without an operation number is logged as another command, whose `clock` counts.
+            // A write with operation number 0 is logged as another command, so it needs no `clock` of its
+            // own.
             _ => self.clock.is_none() && (self.operation != 0 || self.is_read()),
         }
     }

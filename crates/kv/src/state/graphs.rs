@@ -11,7 +11,7 @@ use kvorum_vectors::CacheEncoder;
 
 use crate::limits::{GRAPH_SAVE_UNITS_MIN, GRAPH_SAVE_UNITS_PER_KEY};
 
-/// A file operation on the cached HNSW graphs of an index, for the I/O code. Each vector field has a file.
+/// A request to the I/O layer to load, save or delete an index's HNSW cache files: one per vector field.
 pub struct GraphJob {
     /// The hash of the index's definition.
     pub index: u64,
@@ -49,7 +49,8 @@ impl Graphs {
         spent
     }
 
-    /// Returns the file task that is due. `is_filled` is true once the index has all pre-existing documents.
+    /// Returns the load or save of HNSW cache files that is due. `is_filled` says that the initial scan is
+    /// done.
     pub(crate) fn next_task(&mut self, index: &mut Index, is_filled: bool) -> Option<GraphTask> {
         let worth_saving = GRAPH_SAVE_UNITS_MIN.max(index.key_count() * GRAPH_SAVE_UNITS_PER_KEY);
         match self {

@@ -32,7 +32,7 @@ use crate::limits::{
 /// The only database that has indexes, as in Redis.
 pub const DATABASE: u8 = 0;
 
-/// The memory of a key that waits to be indexed, for a name of a usual length.
+/// The estimated memory, in bytes, for one key of typical length in the queue of keys to index.
 const DIRTY_KEY_BYTES: usize = 96;
 
 #[derive(Default)]
@@ -45,10 +45,10 @@ pub(crate) struct Indexes {
     /// The total memory of the search indexes in `idle`, in bytes.
     idle_bytes: usize,
     prefixes: Prefixes,
-    /// How short of memory the node was at the last background work. Idle indexes have not been told yet.
+    /// The node's memory pressure at the last background work. Indexes in `idle` get it when they wake up.
     memory: Memory,
     garbage: Vec<Garbage>,
-    /// The operations on HNSW cache files that the next round of background work will return.
+    /// Queued loads, saves and deletions of HNSW cache files. Background work hands them to its caller.
     jobs: Vec<GraphJob>,
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct Maintained {
     postponed: BTreeSet<Name>,
     /// How short of memory the node was at the last background work.
     memory: Memory,
-    /// The event-loop turns that remain until tombstones are purged.
+    /// The event-loop iterations that remain until deleted documents are purged from the index.
     purge_delay: u32,
     pub(crate) stale: SlotSet,
     /// The stale slot that is being reindexed; `None` exactly if no slot is stale.
@@ -72,7 +72,7 @@ pub(crate) struct Maintained {
     is_built: bool,
     /// True if an update panicked, or the node builds no indexes. The index stays empty, and searches scan.
     is_off: bool,
-    /// The contents that the index had when it was turned off, to be freed in slices.
+    /// The contents that the index had when it was turned off. They are freed a little at a time.
     garbage: Option<Garbage>,
 }
 
@@ -171,7 +171,7 @@ pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) 
     })
 }
 
-/// Restores an index's graphs from the files of a [`GraphTask::Load`]. A missing file is empty.
+/// Restores a search index's HNSW graphs from the files of a [`GraphTask::Load`]; missing ones are empty.
 pub fn restore_graphs(keyspace: &Keyspace, index: u64, files: Vec<Vec<u8>>) {
     with_indexes(keyspace, |indexes| {
         indexes.wake_all();
@@ -216,7 +216,8 @@ impl Indexes {
         self.idle_bytes = 0;
     }
 
-    /// Moves indexes without work to `idle`. Call it only after [`Maintained::keep_up`], which may add work.
+    /// Moves search indexes without pending work to `idle`. Call [`Maintained::keep_up`] first: it may add
+    /// work.
     fn set_idle_aside(&mut self) {
         for (name, one) in self.busy.extract_if(.., |_, one| one.is_idle()) {
             self.idle_bytes += one.memory_bytes();
@@ -297,7 +298,7 @@ impl Indexes {
 }
 
 impl Maintained {
-    /// Creates an empty index, with every non-empty slot marked as stale.
+    /// Creates an empty search index. Every slot that has keys is marked stale, so that it gets indexed.
     pub(crate) fn new(row: &[u8], definition: Arc<Definition>, keyspace: &Keyspace) -> Self {
         let used = keyspace
             .memory_by_slot(keyspace.served())
@@ -370,7 +371,8 @@ impl Maintained {
         }
     }
 
-    /// Returns the index's memory, without removed vectors' reusable space, or eviction would never finish.
+    /// Returns the index's memory. The reusable space of removed vectors is left out: evicting keys does not
+    /// release it, so eviction would never reach its target.
     fn memory_bytes(&self) -> usize {
         self.index.memory_bytes() - self.index.reusable_bytes()
             + (self.dirty.len() + self.postponed.len()) * DIRTY_KEY_BYTES
@@ -468,8 +470,8 @@ impl Maintained {
                         &mut spent,
                         upkeep.units,
                         |key| {
-                            // After a switch to key ranges, an expired key of the same name may remain in its
-                            // hash slot.
+                            // Skip a key that is not in its current slot: after a switch to range sharding,
+                            // an expired key of the same name may remain in its old hash slot.
                             let is_current = keyspace.slot_of(key.name()) == at.slot();
                             let stored =
                                 document_of(key, keyspace.locator()).filter(|_| is_current);
@@ -491,8 +493,8 @@ impl Maintained {
     }
 }
 
-/// Calls `visit` for the leading keys that are in `slot`, until `spent` reaches `limit`. Returns where to
-/// resume.
+/// Calls `visit` for `keys` while they are in `slot`, adding its work to `spent`. If that reaches `limit`,
+/// stops early and returns the position at which to resume.
 pub(crate) fn visit_slot<'a>(
     keys: impl Iterator<Item = StoredKey<'a>>,
     slot: Slot,
@@ -503,7 +505,8 @@ pub(crate) fn visit_slot<'a>(
     let mut last = None;
     *spent += LOOKUP_UNITS;
     for key in keys.take_while(|key| key.position().slot() == slot) {
-        // Never stop between keys whose hashes collide: resuming at their position would repeat some.
+        // Never stop between keys with equal hashes: they share a position, so resuming would visit some
+        // twice.
         if last
             .replace(key.position())
             .is_some_and(|last| last != key.position())

@@ -24,12 +24,13 @@ use indexes::Indexes;
 /// The state of one shard, with its search indexes and its script interpreter.
 pub type Keyspace = kvorum_keyspace::Keyspace<Derived>;
 
-/// Owns a keyspace's indexes and interpreter. In cells, since reads have only a shared reference. Each is
-/// taken out while it is in use, so a panic drops it.
+/// Holds a keyspace's search indexes and Lua interpreter. They are in cells, since reads have only a shared
+/// reference. Each is moved out while in use, so that a panic drops it instead of leaving it half-updated.
 #[derive(Default)]
 pub struct Derived {
     indexes: RefCell<Option<Box<Indexes>>>,
-    /// The cached Lua interpreter. It is costly to create, and depends on the keyspace's secret.
+    /// The Lua interpreter, cached since it is costly to create. Its hash tables use this keyspace's hash
+    /// key.
     interpreter: Cell<Option<Box<Interpreter>>>,
     is_in_script: Cell<bool>,
     pub(crate) estimates: Estimates,
@@ -39,7 +40,7 @@ pub struct Derived {
 
 #[derive(Default, Debug)]
 pub(crate) struct Interpreter {
-    /// A Lua machine for scripts and one for libraries, each with the feature level of its table `redis`.
+    /// One Lua VM for scripts and one for function libraries, each with the feature level it was built for.
     pub(crate) machines: [Option<(u32, Machine)>; 2],
     /// The parsed scripts and libraries, by text. Comparing a long text is far cheaper than hashing it.
     pub(crate) read: [BTreeMap<Box<[u8]>, Kept>; 2],

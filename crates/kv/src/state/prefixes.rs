@@ -28,7 +28,8 @@ impl Prefixes {
         self.indexes.keys()
     }
 
-    /// Iterates over the names of the indexes that cover `key`, once for each matching prefix.
+    /// Iterates over the search indexes that have a key prefix matching `key`: each name once per such
+    /// prefix.
     pub(super) fn covering(&self, key: &[u8]) -> impl Iterator<Item = &Vec<u8>> {
         let lengths = self.lengths.range(..=key.len());
         lengths

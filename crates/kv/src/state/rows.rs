@@ -19,7 +19,7 @@ const DEFINITION: u8 = b'D';
 const SYNONYMS: u8 = b'S';
 const ALIAS: u8 = b'A';
 
-/// Encodes an index's definition as a row of the cluster-wide metadata.
+/// Encodes a search index's definition and synonyms for storage in the cluster-wide metadata.
 #[must_use]
 pub fn of_definition(definition: &Definition) -> Vec<u8> {
     let (mut row, synonyms) = (Vec::new(), definition.synonyms().encoded());
@@ -49,12 +49,12 @@ pub fn definition_in(row: &[u8]) -> Option<Definition> {
     Some(definition.with_synonyms(Synonyms::decode(synonyms_in(row))))
 }
 
-/// Returns the row without its synonyms. An index is rebuilt only if these bytes change.
+/// Returns an encoded index definition without its synonyms. The index is rebuilt only if these bytes change.
 pub(crate) fn schema_in(row: &[u8]) -> &[u8] {
     split(row).map_or(row, |(_, schema)| schema)
 }
 
-/// Returns the encoded synonyms in a row, which are empty if it has none.
+/// Returns the synonyms part of an encoded index definition; empty if it has none.
 #[must_use]
 pub fn synonyms_in(row: &[u8]) -> &[u8] {
     split(row).map_or(&[], |(synonyms, _)| synonyms)
@@ -65,14 +65,14 @@ fn split(row: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((reader.block("synonyms").ok()?, reader.rest()))
 }
 
-/// Returns the row of a dictionary, which is empty if there is none.
+/// Returns the encoded FT.DICTADD dictionary `name` from the cluster metadata; empty if there is none.
 #[must_use]
 pub fn dictionary<'a>(catalog: &'a Catalog, name: &[u8]) -> &'a [u8] {
     let name = [&[DICTIONARY_ROW], name].concat();
     catalog.rows().get(&name[..]).map_or(&[], |row| row)
 }
 
-/// Returns the index that the row of an alias names.
+/// If `row` encodes an alias, returns the name of the search index that it points to.
 #[must_use]
 pub fn alias_in(row: &[u8]) -> Option<&[u8]> {
     row.strip_prefix(&[ALIAS])
@@ -98,7 +98,7 @@ pub fn all(catalog: &Catalog) -> impl Iterator<Item = (&[u8], &[u8])> {
     rows_of(catalog.rows(), INDEX_ROW)
 }
 
-/// Returns the hash that identifies an index's row in messages and file names.
+/// Returns the hash of an encoded index definition, which identifies the index in messages and file names.
 pub(crate) fn hash_of(row: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(row)
 }

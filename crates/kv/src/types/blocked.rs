@@ -35,8 +35,8 @@ pub enum Demand {
 }
 
 impl Demand {
-    /// Returns how many elements a key has for clients that wait for this, or `u64::MAX` if it can serve any
-    /// number of them. Returns `None` if the key holds another type, for which no client is woken.
+    /// Returns how many elements `key` offers to clients blocked with this demand, or `u64::MAX` if it can
+    /// serve any number of clients. Returns `None` if the key holds another type, which wakes no client.
     #[must_use]
     pub fn supply(&self, keyspace: &KeyAccess, key: &[u8]) -> Option<u64> {
         let kind = match self {
@@ -169,7 +169,8 @@ impl<'a> Blocked<'a> {
         }
     }
 
-    /// Returns true if the command would find nothing now, fail at no key, and need no log entry.
+    /// Returns true if the command would just block: no key has data or would fail, and nothing needs
+    /// logging.
     #[must_use]
     pub fn finds_nothing(self, keyspace: &KeyAccess) -> bool {
         let preview = self.preview(keyspace);

@@ -23,7 +23,7 @@ const PAGE_ELEMENTS: u64 = 2 * PAGE_KEYS;
 const ELEMENTS_PER_KEY: u64 = 8;
 /// A generated command takes no further element once it has this many arguments.
 const COMMAND_ARGS: usize = 512;
-/// A flag in a cursor's `step`: the key was deleted, and is being rewritten whole.
+/// A flag in `PartPosition::step`: the diff has deleted the key, and is now writing its whole value.
 const REWRITING: u64 = 1 << 62;
 
 /// Why the diff of a value stopped early.
@@ -55,7 +55,7 @@ pub(crate) enum Before<'a> {
 /// The progress of the diff within one key, so that the next page can resume it.
 pub(crate) struct Steps {
     position: PartPosition,
-    /// The number of the next call of [`Self::run`] for this key. Calls that an earlier page did are skipped.
+    /// Counts the calls of [`Self::run`] for this key, so that stages done in earlier pages can be skipped.
     next: u64,
 }
 
@@ -80,8 +80,8 @@ struct Commands {
 }
 
 impl Steps {
-    /// Runs the next stage of a key's diff, unless an earlier page has finished it. The stage keeps its
-    /// progress in two numbers, which begin at zero.
+    /// Runs the next stage of a key's diff, unless an earlier page of the diff has finished it. `step` gets
+    /// two counters, initially zero, in which it saves its progress so that the next page can resume.
     pub(crate) fn run(&mut self, step: impl FnOnce(&mut (u64, u64)) -> Flow) -> Flow {
         self.next += 1;
         if self.position.step < self.next {
@@ -139,8 +139,9 @@ impl<'a> Changes<'a> {
         self.deletes.put(database, &[b"DEL", key]);
     }
 
-    /// Writes the commands that turn `before` into `key`, resuming at `begun`. If the page fills up, `Err` is
-    /// the position within the value at which the next page resumes.
+    /// Writes the Redis commands that change a key from its old state `before` to its new state `key`,
+    /// resuming at `begun`. If the output page fills up, `Err` holds the position in the value at which to
+    /// resume.
     pub(crate) fn put(
         &mut self,
         before: Before<'_>,
@@ -197,7 +198,8 @@ impl<'a> Changes<'a> {
                     _ => CollectionRef::empty(new.kind()),
                 };
                 (CollectionType::of(new).changes)(Versions { old, new }, steps, self)?;
-                // Set any TTL again: the commands may have emptied the collection for a moment, losing it.
+                // Treat a wanted TTL as missing, so that it is set again: the commands may briefly empty the
+                // key.
                 old_expiry.filter(|_| key.expiry().is_none())
             }
         };
@@ -213,7 +215,7 @@ impl<'a> Changes<'a> {
         self.examined += elements;
     }
 
-    /// Counts one element, or fails if the page is full.
+    /// Counts one examined element. Fails with `Stop::Full` if this page of the diff has reached its limits.
     pub(crate) fn visit(&mut self) -> Flow {
         self.count(1);
         let bytes = self.deletes.bytes.len()
@@ -232,7 +234,8 @@ impl<'a> Changes<'a> {
         self.close_command();
     }
 
-    /// Adds an element to the last command if that has this verb, and otherwise begins such a command.
+    /// Appends an element to the last generated command if that is also `verb`, and else starts a new
+    /// command.
     pub(crate) fn element(&mut self, verb: &str, args: &[&[u8]]) {
         let open = self.open.as_args();
         if open.iter().next() != Some(verb.as_bytes()) || open.len() >= COMMAND_ARGS {

@@ -16,11 +16,12 @@ pub struct Copying {
     pub scan: Option<&'static str>,
     /// The command that looks up elements by their first string, such as a field or member.
     pub lookup: &'static str,
-    /// Returns true if the next item in the reply to `lookup` matches the given element.
+    /// Verifies a copied element: returns true if the next item in the reply to `lookup` matches it.
     pub confirms: fn(&mut Elements<'_>, &[&[u8]]) -> bool,
     /// The command that adds elements, and the order in which it takes each element's strings.
     pub add: (&'static str, &'static [usize]),
-    /// Set if the whole value is one string: the arguments of `add` between the key and that string.
+    /// For a type that is copied as one string (JSON): the arguments of `add` between the key and that
+    /// string.
     pub single: Option<&'static [&'static str]>,
     /// True if elements can have TTLs, as hash fields do.
     pub has_expiries: bool,

@@ -208,7 +208,7 @@ pub(super) fn check_work<'a>(
             bytes + collection.row().bytes(),
         )
     });
-    // Bytes count too, since long members are compared repeatedly.
+    // When several collections are combined, charge for bytes too: long members are compared repeatedly.
     let units = if is_alone {
         elements * ELEMENT_UNITS
     } else {
@@ -241,9 +241,8 @@ pub(crate) fn buffer_to_store(
     has_room.then(|| Vec::with_capacity(bytes))
 }
 
-/// Returns true if a difference should look up each member of the first set in every other set. If that costs
-/// more than iterating the others, their union is used instead. A key costs only a few bytes of a request, so
-/// there may be very many others.
+/// Chooses how to compute a set difference, given the set sizes. True: look up each member of the first set
+/// in every other set. False: build the union of the others, which is cheaper if there are many small ones.
 pub(super) fn is_looked_up(first: u64, others: impl ExactSizeIterator<Item = u64>) -> bool {
     first.saturating_mul(others.len() as u64) <= others.sum::<u64>()
 }
@@ -364,7 +363,7 @@ pub(super) fn reply_random(
         return;
     };
     let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
-    // Only hash fields expire, so for a set `live` has all members.
+    // `fields` skips expired hash fields. Sets and sorted sets have none, so it returns all their members.
     let live = collection.fields(keyspace.expiry_clock());
     let Some(indexes) = draws.indexes(keyspace, live.len(), &mut chance, replies) else {
         return;
@@ -509,13 +508,13 @@ fn walk(
                 true => (0, element),
                 false => (element.hash(keyspace.locator()), element),
             });
-    // An earlier call returned the members below the cursor, when the collection was larger.
+    // If the collection has shrunk during the scan, skip the members that earlier calls have returned.
     let rest = hashed.filter(|(hash, _)| !is_listed || is_small || u64::from(*hash) >= cursor);
     reply_page(keyspace, collection.kind(), rest, &options, replies);
 }
 
-/// Replies with one page of a scan: the next cursor, and those of the first elements that match. Each element
-/// comes with its hash, which is its cursor.
+/// Replies with one page of HSCAN, SSCAN or ZSCAN: the next cursor, and the matches among the first COUNT of
+/// `elements`. Each element comes with its hash, which serves as its cursor.
 fn reply_page<'a>(
     keyspace: &KeyAccess,
     kind: Kind,

@@ -60,7 +60,7 @@ pub struct ValueType {
     pub(crate) collection: Option<CollectionType>,
     /// The type in RDB files and payloads.
     pub rdb: kvorum_rdb::Kind,
-    /// The first byte of a key in the [pages](crate::page) of a backup: 1 to 15, but not 7.
+    /// The type's tag byte before each key in the [pages](crate::page) of a backup: 1 to 15, but not 7.
     pub(crate) page_code: u8,
     /// The command (and subcommand) that returns the length of a value, such as `LLEN`.
     pub(crate) len_command: &'static str,
@@ -74,13 +74,13 @@ pub struct ValueType {
 #[derive(Debug)]
 pub(crate) struct CollectionType {
     pub(crate) kind: Kind,
-    /// The reply of OBJECT ENCODING: the form that Redis would choose for a value that was set as a whole.
+    /// Returns the reply of OBJECT ENCODING: the encoding that Redis would choose for these contents.
     pub(crate) encoding: fn(CollectionRef<'_>) -> &'static str,
     /// Writes the whole value as KVORUM.VIEW READ shows it, at the snapshot's time.
     pub(crate) reply: fn(&KeyAccess, CollectionRef<'_>, UnixMillis, &mut Replies<'_>),
     /// Emits the RDB parts of a value: see [`rdb::save`].
     pub(crate) save: fn(CollectionRef<'_>, UnixMillis, &mut PartPosition, Sink<'_>) -> Option<()>,
-    /// Makes encoded elements from RDB parts; `None` if they are not a valid value.
+    /// Builds the collection's stored encoding from RDB parts; `None` if they are not a valid value.
     pub(crate) load: fn(&KeyAccess, Source<'_>) -> Option<Vec<u8>>,
     /// Writes the commands that turn the old version into the new one: see [`changes`].
     pub(crate) changes: fn(Versions<'_>, &mut Steps, &mut Changes<'_>) -> Flow,
@@ -93,7 +93,6 @@ impl ValueType {
         Self::find(|one| one.name.as_bytes() == name)
     }
 
-    /// Returns the type of a value in an RDB file.
     #[must_use]
     pub fn of_rdb(kind: kvorum_rdb::Kind) -> Option<&'static Self> {
         Self::find(|one| one.rdb == kind)

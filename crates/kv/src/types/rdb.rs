@@ -11,16 +11,16 @@ use super::CollectionType;
 /// The position of an RDB part within its value, at which saving can resume. All zero for the first part.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct PartPosition {
-    /// The number of the next element. In a stream the entries are followed by one number for the counters,
-    /// and by three for each group: itself, its consumers, its pending entries. After XNACK or an idempotent
-    /// XADD there is a fourth for released entries, and two after the groups, for the settings and remembered
-    /// XADDs.
+    /// The index of the next element to save. In a stream, the indexes after the entries stand for its
+    /// counters, and then three per consumer group: the group, its consumers, its pending entries. A stream
+    /// that has seen XNACK or an idempotent XADD has a fourth per group, for released entries, and two final
+    /// ones, for the idempotency settings and the remembered XADDs.
     pub(crate) step: u64,
-    /// The position within `step`: the number of a consumer, released entry or XADD, or a pending entry's id.
+    /// Within a stream's `step`: the index of a consumer, released entry or idempotent XADD, or a pending id.
     pub(crate) within: (u64, u64),
 }
 
-/// Takes one part, or returns `None` to stop.
+/// A callback that receives the next RDB part of a value, such as an element. It returns `None` to stop.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(Part<'_>) -> Option<()>;
 /// Feeds all parts of a value to a sink. Returns `None` if the sink stops or the bytes are invalid.
 pub(crate) type Source<'a> = &'a mut dyn FnMut(Sink<'_>) -> Option<()>;
@@ -68,7 +68,7 @@ pub(super) fn save_each(
 /// The key, value and expiry time of an element.
 type Member = (Vec<u8>, Vec<u8>, Option<UnixMillis>);
 
-/// Loads a collection with one member for each part; `None` if a member comes twice.
+/// Builds a collection from RDB parts, one member from each; `None` for an invalid or duplicate member.
 pub(super) fn load_members(
     kind: Kind,
     source: Source<'_>,

@@ -47,7 +47,7 @@ pub(crate) enum Source {
 
 enum Ended {
     Answered,
-    /// The connection broke; the number of requests that were answered before.
+    /// The connection broke after this many requests of the pipeline were answered.
     Broke(usize),
 }
 
@@ -327,7 +327,7 @@ fn put_request(shared: &Shared, job: Job, prng: &mut Prng, out: &mut Vec<u8>) {
     let count = job.request.key_count() as usize;
     let mut names = Vec::with_capacity(key_bytes * count);
     shared.keys.put(job.key, &mut names);
-    // Record where each key ends: one with a large number is longer than `key_bytes`.
+    // Record where each key ends, since a key with a large numeric suffix can exceed `key_bytes`.
     let mut ends = Vec::new();
     for _ in 1..count {
         ends.push(names.len());

@@ -91,9 +91,9 @@ impl Keys {
     }
 }
 
-/// Zipf's distribution by inversion of an approximation (Gray et al., "Quickly generating billion-record
-/// synthetic databases", SIGMOD 1994, section 3.3). Ranks are scattered over the numbers, so that frequent
-/// keys do not lie side by side.
+/// A Zipf sampler that uses an approximate inverse CDF (Gray et al., "Quickly generating billion-record
+/// synthetic databases", SIGMOD 1994, section 3.3). Popularity ranks are scattered over the key numbers, so
+/// that hot keys are not adjacent.
 struct Zipf {
     count: u64,
     zeta: f64,

@@ -33,7 +33,6 @@ struct Measured<'a> {
     totals: &'a Totals,
 }
 
-/// Prints the statistics of one second to standard error.
 pub(crate) fn progress(second: &Second) {
     let Second {
         at_seconds,
@@ -68,7 +67,6 @@ fn brief(name: &str, count: &Count) -> String {
     )
 }
 
-/// Prints the result to standard output, and writes it to the `--out` file.
 pub(crate) fn print(options: &RunOptions, totals: &Totals) -> Result<(), String> {
     let result = Measured {
         addresses: &options.address,

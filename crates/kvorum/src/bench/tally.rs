@@ -127,7 +127,6 @@ impl Tally {
         self.seconds.last().expect("one was pushed")
     }
 
-    /// Ends the run and returns its totals.
     pub(crate) fn close(mut self, now: Instant, has_writes: bool) -> Totals {
         let lasted = (now - self.begin).as_secs_f64();
         if has_writes {

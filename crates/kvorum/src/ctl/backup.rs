@@ -273,7 +273,7 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
     Ok(folder.first().map(drop)?)
 }
 
-/// Adds each unbroken stretch of the change log to the JSON row of the backup on which it builds.
+/// Adds to each backup's JSON object the span of the journal (change log) that starts at that backup.
 fn with_spans(mut rows: Vec<serde_json::Value>, spans: &[Span]) -> Vec<serde_json::Value> {
     for span in spans {
         let name = name_of_moment(span.from_ms);

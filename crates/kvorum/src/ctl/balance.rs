@@ -47,7 +47,7 @@ pub(super) fn set(nodes: &[String], order: &Order, access: &Access) -> Result<()
 
 fn fetch(nodes: &[String]) -> Result<Balance, String> {
     client::query_any(nodes, |node| match client::get_soon(node, PATH) {
-        // A node of 0.4.0 has no such page. While it runs, balancing is unavailable.
+        // A node of release 0.4.0 lacks this HTTP endpoint. While such a node runs, balancing is unavailable.
         Err(Error::Status(404, _)) => Ok(Balance::default()),
         answer => answer,
     })

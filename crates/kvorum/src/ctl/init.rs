@@ -47,7 +47,7 @@ pub(crate) fn make_cluster(
         }
         Decision::GoOn(plan) => plan,
     };
-    // Nodes that have agreed to one plan for a cluster cannot accept another, so the flags must match it.
+    // An interrupted attempt binds the nodes to its shard and replica counts, so warn if the flags differ.
     let replicas = plan.shards.first().map_or(0, |shard| shard.replicas.len());
     if (plan.shards.len(), replicas, plan.grows)
         != (shape.shards.into(), shape.replicas.into(), shape.grows)
@@ -95,7 +95,7 @@ fn order(
 /// The next action, given the states of the nodes.
 #[derive(Debug)]
 enum Decision {
-    /// All nodes have already started with this plan.
+    /// All nodes already run as one cluster, created with this initial layout.
     Done(Plan),
     /// Create the cluster with this plan: a new one, or the one that an interrupted attempt left behind.
     GoOn(Plan),
@@ -149,8 +149,8 @@ fn decide(nodes: &[String], states: &[InitState], shape: Shape) -> Result<Decisi
     }
 }
 
-/// Returns the id of the plan's only node with this node's addresses. Ignores zone and host, which a restart
-/// may have changed.
+/// Finds a node's id in the new cluster's `plan` by its addresses; fails unless exactly one member has them.
+/// Zone and host are not compared, since a restart may have changed them.
 fn node_of(plan: &Plan, state: &InitState) -> Result<u64, String> {
     let mut placements = plan
         .members
@@ -169,7 +169,7 @@ fn node_of(plan: &Plan, state: &InitState) -> Result<u64, String> {
     }
 }
 
-/// Returns the secret for nodes that were started without one. It is sent only within this machine.
+/// Returns the cluster secret to give to nodes started without one. It is only sent to local addresses.
 fn secret_to_give(
     nodes: &[String],
     states: &[InitState],

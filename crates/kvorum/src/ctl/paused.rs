@@ -58,8 +58,7 @@ struct Nodes<'a> {
     answering: BTreeMap<u64, (String, Vec<Record>)>,
     /// The running nodes that cannot retry or skip a crashing command: they are too old, or refuse this tool.
     unable: BTreeSet<u64>,
-    /// The node ids and start counts of the processes that ran before the retry or skip, to detect a new
-    /// crash.
+    /// Each node's id and restart count before the retry or skip. A change means that it has crashed again.
     processes: BTreeSet<(u64, u64)>,
 }
 
@@ -149,8 +148,8 @@ impl<'a> Nodes<'a> {
         })
     }
 
-    /// Returns the latest crashing command before which a replica of the shard has paused. That replica has
-    /// applied all earlier ones.
+    /// Returns the crashing command at which the shard's most advanced paused replica has stopped. That
+    /// replica has applied any earlier command that crashed other replicas.
     fn paused_at(&self, shard: u64) -> Result<Crash, String> {
         let crashes = self.pauses(shard).map(|(_, record)| &record.crash);
         let furthest = crashes
@@ -201,8 +200,8 @@ impl<'a> Nodes<'a> {
             .map_err(|error| format!("Node {node}: {error}"))
     }
 
-    /// Has one replica retry the crashing command. Only one, so that other shards keep a majority if it
-    /// crashes.
+    /// Has one replica retry the command that crashed it. Only one, so that if its node crashes again, the
+    /// other shards on that node keep a majority.
     fn retry(&self, shard: u64, only: Option<u64>) -> Result<Crash, String> {
         self.paused_at(shard)?;
         let best = self
@@ -231,8 +230,8 @@ impl<'a> Nodes<'a> {
             })
     }
 
-    /// Sends a step of skipping a command to all nodes. Fails unless it succeeds at every node that has a
-    /// replica of the shard according to any node's log.
+    /// Sends one phase of `kvorum ctl paused skip` to all nodes. Fails unless it succeeds at every node that
+    /// any node's log lists as a member of the shard.
     fn order_all(&self, step: Step, crash: &Crash, left_out: &[u64]) -> Result<(), String> {
         let (mut members, mut hosts) = (BTreeSet::new(), BTreeSet::new());
         for node in self.answering.keys() {
@@ -263,8 +262,8 @@ impl<'a> Nodes<'a> {
         Ok(())
     }
 
-    /// Waits until a primary has applied the entry. A replica still shows as paused while it runs a long
-    /// command, so the attempt counts as failed only if a process ends.
+    /// Waits until the shard's primary has applied the entry that crashed. A replica still shows as paused
+    /// while it runs a long command, so the retry or skip counts as failed only if a process exits.
     fn await_service(&self, crash: &Crash) -> Result<(), String> {
         let (shard, mut progress) = (crash.shard, (Vec::new(), Instant::now()));
         let mut hopeful = Instant::now();

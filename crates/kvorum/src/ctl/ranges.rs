@@ -117,8 +117,8 @@ pub(crate) fn of(survey: &Survey, database: u8) -> impl DoubleEndedIterator<Item
         .filter(move |range| range.database == database)
 }
 
-/// Returns the range that has a key, given in hexadecimal digits. `None` if the key may lie in a gap of the
-/// list: a node that has restarted knows only the ranges of shards that have had a primary since.
+/// Returns the key range that contains the hex-encoded key, or `None` if that range may be unknown. After a
+/// restart, a node learns a shard's ranges only once that shard has a primary.
 fn range_with<'a>(survey: &'a Survey, database: u8, hex: &str) -> Option<&'a RangeInfo> {
     let next = of(survey, database).find(|range| *range.from_hex > *hex);
     let found = of(survey, database).rfind(|range| *range.from_hex <= *hex);

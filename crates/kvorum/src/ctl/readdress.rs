@@ -54,8 +54,8 @@ pub(super) fn run(options: &Options) -> Result<(), String> {
         changes.push((dir, lock, manifest, new, copy));
     }
     for (dir, _lock, mut manifest, new, copy) in changes {
-        // Store the new cluster id before the addresses: after a crash in between, the original cluster then
-        // refuses this node.
+        // Store the copy's new cluster id before its addresses. If we crash in between, the node has the
+        // original cluster's addresses but not its id, so the original refuses it.
         manifest.plan.copy = copy.or(manifest.plan.copy);
         manifest
             .store(dir)
@@ -178,7 +178,7 @@ fn id_of_copy(manifest: &Manifest, new: &Nodes) -> u64 {
     manifest.plan.cluster ^ (high << 32 | low | 1)
 }
 
-/// Checks that the cluster no longer runs at the addresses that it leaves.
+/// Checks that no node of the cluster still runs at an old address that is being given up.
 fn check_stopped(manifest: &Manifest, old: &Nodes, new: &Nodes) -> Result<(), String> {
     let name = Some(manifest.plan.cluster_name());
     for at in old
@@ -197,8 +197,9 @@ fn check_stopped(manifest: &Manifest, old: &Nodes, new: &Nodes) -> Result<(), St
     Ok(())
 }
 
-/// Checks that a copied cluster shares no address with its original, even a stopped one: a node forwards
-/// requests to any process with the secret. `given` are the addresses from an earlier run of this command.
+/// Checks that a copied cluster reuses no address of its original, even if that is stopped. Both have the
+/// same secret, so a node of one would forward requests to the other. `given` holds the addresses that an
+/// earlier run of this command has assigned to the copy.
 fn check_apart(old: &Nodes, given: &Moved, new: &Nodes) -> Result<(), String> {
     let of_original = old.iter().filter(|(node, _)| !given.0.contains_key(node));
     let of_original: BTreeSet<_> = of_original.flat_map(|(_, at)| at.all()).collect();

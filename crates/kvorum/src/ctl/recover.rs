@@ -57,7 +57,7 @@ struct Left {
     node: u64,
     http: String,
     replica: GroupStatus,
-    /// The request to send first if the node was taken out of service for having outdated data.
+    /// If the node was taken out of service for outdated data: the request that readmits it, sent first.
     pardon: Option<Pardon>,
 }
 
@@ -128,7 +128,7 @@ impl Group {
     }
 }
 
-/// The surviving replica chosen for each group to recover, and the groups without one on `--from-node`.
+/// The survivor chosen for each Raft group to recover, and the groups that have none on `--from-node`.
 struct Choice<'a> {
     chosen: Vec<(&'a Group, &'a Left)>,
     others: Vec<&'a Group>,
@@ -138,7 +138,7 @@ struct Choice<'a> {
 struct Recovered {
     shard: u64,
     node: u64,
-    /// The index of the last entry that was kept.
+    /// The last Raft log index that survives the forced recovery.
     kept: u64,
     keys: u64,
     #[serde(skip)]
@@ -158,7 +158,7 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
     if !options.even_if_starting {
         refuse_starting_nodes(nodes)?;
     }
-    // A loading replica may have the longest log, and its shard may lack a primary only until it has loaded.
+    // Wait for loading replicas: one may have the longest log, or restore the majority once it has loaded.
     if let Some(left) = lost
         .iter()
         .flat_map(|group| &group.left)
@@ -220,7 +220,8 @@ fn refuse_starting_nodes(nodes: &[String]) -> Result<(), String> {
     })
 }
 
-/// Warns of each cross-shard transaction that is open at a recovered shard: one shard may lack its writes.
+/// Returns a warning for each shard that shares an open transaction with a shard being force-recovered, since
+/// that transaction may be incomplete on one of the two.
 fn open_loans(nodes: &[String], chosen: &[(&Group, &Left)]) -> Vec<String> {
     let (all, mut warnings) = (poll(nodes, None).unwrap_or_default(), Vec::new());
     let deals = |left: &Left, with: &Group| {

@@ -48,7 +48,7 @@ struct Change<'a> {
     waits: bool,
     /// Nodes that have missed a step of the secret rotation. They are sent no later step.
     silent: BTreeSet<String>,
-    /// The processes whose links still use the old secret, and are closed by the last step.
+    /// The processes whose connections still use the old secret. The rotation's last step closes those.
     outdated: BTreeSet<String>,
 }
 
@@ -73,7 +73,7 @@ pub(super) fn run(entrances: &[String], command: &Command, access: &Access) -> R
         eprintln!("{what}");
         change.take(step)?;
     }
-    // Report only routers: a node that took part reconnects with the new secret by itself.
+    // Of the processes with old-secret connections, report only routers: nodes reconnect by themselves.
     let routers = change
         .outdated
         .into_iter()
@@ -159,7 +159,8 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Returns the name and the HTTP address of each node that takes part. Nodes may join at any time.
+    /// Returns the name and HTTP address of each node in the secret rotation, freshly read, since nodes may
+    /// join.
     fn nodes(&self) -> Result<Vec<(String, String)>, String> {
         let layout = layout(self.entrances).or_else(|_| {
             // With --http-login, a node that has retired the old secret needs the new one.

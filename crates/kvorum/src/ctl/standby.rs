@@ -162,8 +162,7 @@ fn find_shortage(cluster: &[String]) -> Result<Option<String>, String> {
     Ok(facts.memory_shortage())
 }
 
-/// Waits until the standby's nodes can read the source's change log or, with `is_copy_needed`, have caught
-/// up.
+/// Waits until the standby can read its source's change log; with `is_copy_needed`, until it has caught up.
 fn await_follower(
     cluster: &[String],
     ordered: &Ordered,
@@ -212,7 +211,7 @@ fn await_follower(
 
 fn await_last_mark(cluster: &[String], row: &str) -> Result<(), String> {
     let began = Instant::now();
-    // If no node answers, do not conclude that the cluster writes no journal (change log).
+    // If no node answers, use an empty journal state, so that the loop retries instead of ending.
     let journal_of = |facts: &Facts<'_>| {
         (facts.journal().cloned()).or((!facts.is_closed()).then(Journal::default))
     };

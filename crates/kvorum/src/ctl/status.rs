@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), String> {
     let survey = Survey::take(named);
     if json {
-        // Put a node that answers first, where scripts look for one.
+        // Sort nodes that answered to the front, since scripts read the first element of the array.
         let mut answers: Vec<_> = survey.all().collect();
         answers.sort_by_key(|answer| answer.status.is_none());
         print_json(&answers)?;
@@ -38,7 +38,8 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
             true => print_replicas(&survey),
             false => summary::print(&survey),
         }
-        // Repeat the addresses in suggested commands, or those could reach another cluster on this machine.
+        // Include `--cluster` in suggested commands; without it they could reach another cluster on this
+        // machine.
         let ctl = match named {
             [] => "kvorum ctl".to_owned(),
             _ => format!("kvorum ctl --cluster {}", named.join(",")),

@@ -155,7 +155,6 @@ fn follower_of(leader: &GroupStatus, follower: &FollowerStatus) -> String {
     format!("{}{how}", follower.node)
 }
 
-/// Formats the line of a member: its address and its state.
 pub(super) fn member_line(survey: &Survey, node: u64, member: &Answer) -> String {
     let state = match survey.known(node) {
         _ if survey.is_drained(node) => "  drained".to_owned(),

@@ -54,7 +54,8 @@ fn list(layout: &ClusterLayout, access: &Access) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the line of `kvorum ctl status` about slots that are kept on one shard, if one is needed.
+/// Returns the `kvorum ctl status` line, if any, on slots that are co-located since requests use them
+/// together.
 pub(super) fn summary(layout: &ClusterLayout) -> Option<String> {
     let text = match (bundled(layout), layout.together.on == Some(false)) {
         (0, false) => return None,

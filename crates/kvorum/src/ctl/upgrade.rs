@@ -106,7 +106,7 @@ fn hold(named: &[String], before: &Report) -> Result<Report, String> {
         );
     }
     catalog(named, Some(Order::Hold))?;
-    // Wait until all nodes know of the hold, so that `report` shows any level increase proposed before it.
+    // Wait until all nodes know that upgrades are blocked, so that `report` shows any earlier level increase.
     let report = wait(
         named,
         "the hold is stored, but not all nodes know it",
@@ -154,7 +154,7 @@ fn finish(named: &[String], before: &Report) -> Result<Report, String> {
     wait(named, &what, |report| report.finished && !report.held)
 }
 
-/// Returns whether an operator holds the upgrade back, if all nodes are too old to report that themselves.
+/// Reads from the cluster metadata whether the upgrade is on hold, if all nodes are too old to report it.
 fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
     if !report.has_catalog() || report.holders().next().is_some() {
         return Ok(false);
@@ -166,7 +166,7 @@ fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
 fn catalog(named: &[String], order: Option<Order>) -> Result<Catalog, String> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login::of_operator()))?;
-    // Set the client name that a cluster accepts even while it refuses other clients, as a standby does.
+    // A standby cluster refuses ordinary clients, so use the special client name that it accepts.
     nodes.call(STANDBY_WRITER);
     Ok(match order {
         Some(order) => nodes.change_row(ROW, |_| order.row())?,
@@ -174,7 +174,7 @@ fn catalog(named: &[String], order: Option<Order>) -> Result<Catalog, String> {
     })
 }
 
-/// Waits until two reports in a row meet a condition, and returns the second.
+/// Polls the cluster's upgrade status until `is_so` holds twice in a row, and returns the last status.
 fn wait(named: &[String], what: &str, is_so: impl Fn(&Report) -> bool) -> Result<Report, String> {
     let mut was_so = false;
     let report = Survey::poll(named, TIMEOUT, POLL, |survey| {
@@ -232,7 +232,7 @@ impl Report {
         levels.max().unwrap_or(0)
     }
 
-    /// Returns the answering nodes whose version can hold an upgrade back.
+    /// Returns the answering nodes whose binary is new enough to obey `kvorum ctl upgrade hold`.
     fn holders(&self) -> impl Iterator<Item = &NodeReport> {
         let can_hold = |node: &&NodeReport| node.level_max >= Some(LEVEL_HOLDS);
         self.nodes.iter().filter(can_hold)

@@ -15,7 +15,6 @@ const HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 pub(super) struct Certificates(PathBuf);
 
 impl Certificates {
-    /// Returns the certificate folder of `dir`, which need not exist yet.
     pub(super) fn of(dir: &Path) -> Self {
         let folder = dir.join("tls");
         Self(std::path::absolute(&folder).unwrap_or(folder))

@@ -17,7 +17,7 @@ pub(super) async fn check(dir: &Path, has_tls: bool, address: &str) -> Result<()
     let (marker, name) = (dir.join(PASSWORD_MARKER), dir.display());
     let is_open = is_open(address).await;
     if !has_tls && Certificates::of(dir).exist() {
-        // Also warn if no password is needed: a directory of version 0.2.0 does not record that it had one.
+        // Mention a missing password here too: release 0.2.0 wrote no marker file for the check below.
         let login = if is_open == Some(true) {
             ", and clients need no password"
         } else {

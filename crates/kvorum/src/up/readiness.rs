@@ -41,8 +41,8 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
     }
     let mut groups = survey.needed_groups().into_iter();
     let unled = groups.find(|(id, group)| *id != MANAGER && group.primary().is_none());
-    // Wait for a shard without a primary only while nodes are missing. Otherwise it needs a forced recovery,
-    // for which the cluster must keep running.
+    // Wait for a shard's primary only while some nodes are absent. If all are up, the shard needs `kvorum ctl
+    // recover`, which requires a running cluster, so startup must not fail.
     if let Some((shard, _)) = unled.filter(|_| !absent.is_empty()) {
         return Err(waiting(format!("shard {shard} has no primary")));
     }
@@ -66,8 +66,9 @@ fn level_max(survey: &Survey) -> u32 {
     levels.max().unwrap_or(0)
 }
 
-/// Returns true while a new cluster is still raising its feature level; at level 1, a script reaches only one
-/// shard. The level only rises while every group has a primary, and no upgrade is held back.
+/// Returns true while a new cluster is still raising its feature level. `up` waits for that, since at level 1
+/// a script reaches only one shard. False if the level cannot rise: a group has no primary, or upgrades are
+/// held.
 fn is_level_rising(survey: &Survey) -> bool {
     let groups = survey.needed_groups().into_iter();
     let levels: Option<Vec<u32>> = groups

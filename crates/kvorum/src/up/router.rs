@@ -40,8 +40,8 @@ impl RouterProcess {
         }
     }
 
-    /// Copies the newest secret in the nodes' `dirs` to the router's file. A single node may have missed a
-    /// rotation.
+    /// Copies the newest cluster secret to the router's file. It compares all nodes' `dirs`, since any one
+    /// node may have missed a rotation.
     pub(super) fn copy_secret<'a>(
         &self,
         dirs: impl DoubleEndedIterator<Item = &'a Path>,
@@ -54,7 +54,6 @@ impl RouterProcess {
             .map_err(|error| format!("cannot write {}: {error}", self.secret_file.display()))
     }
 
-    /// Starts the router, and prints its process id and ports.
     pub(super) fn start(&mut self, program: &Path, dir: &Path) -> Result<(), String> {
         let child = super::process_of(program, &dir.join("router.log"))?
             .args(self.arguments())

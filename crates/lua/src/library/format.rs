@@ -18,7 +18,6 @@ struct Shape {
 }
 
 impl Shape {
-    /// Parses flags, width and precision. Also returns the rest of the format.
     fn read(mut format: &[u8]) -> Result<(Self, &[u8]), Failure> {
         let mut shape = Self::default();
         loop {

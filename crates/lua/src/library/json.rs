@@ -268,7 +268,6 @@ fn expected(what: &str, found: &Token, mut at: usize) -> Failure {
 }
 
 impl Reader<'_> {
-    /// Skips white space, and returns the offset of the next token.
     fn skip_blanks(&mut self) -> usize {
         let rest = &self.text[self.at..];
         let is_blank = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\n' | b'\r');

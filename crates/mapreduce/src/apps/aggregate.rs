@@ -55,7 +55,7 @@ pub(super) fn terms(_: &Setup) -> Result<Terms> {
 impl Map for Terms {
     fn map(&mut self, record: &Record<'_>, out: &mut Emit<'_>) -> Result<()> {
         match number_of(record)? {
-            // The map's in-memory table of sums would saturate, so large numbers bypass it.
+            // Pre-sum only small integers in memory: large ones could saturate the 64-bit sums.
             Number::Small(small @ 0..0x1_0000_0000, 0) => out.sum(record.key, small as u64),
             _ => out.pair(record.key, record.value),
         }

@@ -34,7 +34,7 @@ impl Reduce for Repeated {
 
 /// A reduce that writes each key once.
 pub(super) struct Distinct {
-    /// True in a combiner, which emits the key as a pair: as a line it would be cut at its first tab.
+    /// True in a combiner, which must emit a key-value pair: a plain line would be split at its first tab.
     as_pairs: bool,
 }
 

@@ -118,7 +118,7 @@ impl Map for Index {
 }
 
 pub(super) struct Files {
-    /// True in a combiner, which emits each file as a pair of its own.
+    /// True in a combiner, which emits one (word, file name) pair per file instead of an output line.
     as_pairs: bool,
 }
 

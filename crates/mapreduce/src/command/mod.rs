@@ -136,8 +136,8 @@ pub fn main(apps: Vec<App>) -> ExitCode {
     })
 }
 
-/// Runs a command. `prefix` holds the arguments before it on this program's command line, with which workers
-/// are started.
+/// Runs a MapReduce subcommand. `prefix` holds the arguments that precede it on this program's command line,
+/// such as `mr`; worker processes are started with the same prefix.
 ///
 /// # Errors
 /// With a message that says what failed, and where.

@@ -162,7 +162,7 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
     let begun = if let Some(given) = resumed.filter(|_| folder.exists()) {
         let mut begun = host::resume(&output)?;
         resume::check(&given, &begun.job)?;
-        // Raising `--skip-bad` on a resume is safe: finished maps would have had the same result with it.
+        // A resume may raise `--skip-bad`: a higher limit would not have changed the finished map tasks.
         begun.job.bad_records_max = begun.job.bad_records_max.max(skip_bad);
         begun
     } else {
@@ -184,7 +184,7 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
     }
 }
 
-/// Runs a job with the workers of a cluster. With `resumed`, continues the job in that output, if any.
+/// Runs a job on a cluster's workers. With `resumed`, continues the job that has the same output, if any.
 fn run_shared(
     site: &Site,
     request: Option<Request>,
@@ -211,7 +211,7 @@ fn run_shared(
     shared::run(begun, &id, site, progress)
 }
 
-/// Replaces a `kv://` output by a local directory for the job's record and result files. Returns the URL.
+/// Replaces a `kv://` output URL with a local directory for the job's files, and returns the URL.
 fn folder_of_keys(output: &mut PathBuf) -> String {
     let url = output.to_string_lossy().into_owned();
     *output = host::folder_named_after(&url);
@@ -234,7 +234,7 @@ fn program(options: &Options) -> Option<Program> {
 }
 
 fn check_commands(options: &mut Options) -> Result<()> {
-    // Users of Hadoop ask for a map-only job with zero reducers.
+    // Accept `--reducers 0` without `--reduce`, since that is how Hadoop users ask for a map-only job.
     if options.map.is_some() && options.reduce.is_none() && options.reducers.take() > Some(0) {
         return Err(Error::new(
             "a job without --reduce writes one file for each map task: leave out --reducers",
@@ -268,7 +268,7 @@ fn given(options: &Options) -> Given {
     }
 }
 
-/// Splits the flags into the job request, `None` if they name no program, and the options of its cluster.
+/// Splits the flags into the job request (`None` without `--app` or `--map`) and the cluster options.
 fn request(options: Options, workers: u32) -> Result<(Option<Request>, SiteOptions)> {
     let Some(program) = program(&options) else {
         return Ok((None, options.site));

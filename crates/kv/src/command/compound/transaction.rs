@@ -139,7 +139,8 @@ impl<'a> Transaction<'a> {
         find(args).or_else(|refusal| table::of_request(args).filter(is_signed).ok_or(refusal))
     }
 
-    /// Refuses commands about all keys, such as KEYS: for a cluster client, and before [`Rule::Loans`].
+    /// Refuses a transaction with a keyspace-wide command, such as KEYS. Used where a transaction cannot span
+    /// shards: for a cluster client, and at feature levels before [`Rule::Loans`].
     pub fn check_keyed(&self) -> Result<(), Refusal> {
         let mut specs = self.commands().filter_map(table::of_request);
         specs
@@ -283,7 +284,6 @@ pub(crate) fn keys_of_logged(args: Args<'_>) -> Vec<&[u8]> {
     keys
 }
 
-/// Calls `each` for the commands of a logged transaction.
 pub(crate) fn each_logged(args: Args<'_>, mut each: impl FnMut(&Spec, Args<'_>)) {
     for command in commands_of(args).iter() {
         if let Logged::Command(spec, decoded) = Logged::of(command) {
@@ -301,7 +301,8 @@ fn not_queued(spec: &Spec) -> Refusal {
     Refusal::new(format!("ERR '{}' cannot be in a transaction", spec.name))
 }
 
-/// Returns true if a logged command needs memory. False in a session, until it is known not to be a retry.
+/// Returns true if a logged command must be refused when memory is full. False for a command wrapped in a
+/// session (retry deduplication), which is checked only once it is known not to be a retry.
 pub(crate) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     let takes = |command| match Logged::of(command) {
         Logged::Command(spec, decoded) => takes_memory(keyspace, spec, decoded.args()),
@@ -311,7 +312,7 @@ pub(crate) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> 
         Keys::Wrapped { .. } => false,
         Keys::Transaction => commands_of(args).iter().any(takes),
         _ if spec.flags.has(Flags::DENYOOM) => true,
-        // COPY is logged as RENAME, whose spec does not count as growing.
+        // COPY is logged as RENAME, which lacks the DENYOOM flag, so it needs its own check.
         _ => is_copy(spec, args) || makes_consumer(keyspace, spec, args),
     }
 }
@@ -328,7 +329,7 @@ pub(crate) fn named(args: Args<'_>, database: u8) -> Result<Option<ArgsBuf>, Ref
     let transaction = Transaction::parse(args)?;
     let mut selected = database;
     let named = transaction.parts.iter().map(|part| match part {
-        // Not `spec_of`, which would accept a database argument that the client has forged.
+        // Use `find`, not `spec_of`: that accepts an internal database argument, which a client could forge.
         Part::Command(argv) => match find(*argv)? {
             spec if is_keyed(spec) => naming::named(spec, *argv, selected),
             // SELECT stays in the request, so that the user's permission for it is checked.
@@ -368,8 +369,9 @@ fn resolve_exec(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     Transaction::parse(args)?.encode(out)
 }
 
-/// Encodes a command as it would be logged alone. Invalid arguments do not fail the other commands: the error
-/// is logged instead, with the keys, which determine the transaction's slot.
+/// Encodes one command of a transaction as it would be logged alone. If its arguments are invalid, the other
+/// commands must still run, so its error reply is logged instead. Its keys are logged too, since they
+/// determine the transaction's slot.
 fn encode_part(part: Part<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let args = match part {
         Part::Command(args) => args,
@@ -466,9 +468,9 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     }
 }
 
-/// Runs a command whose reply a session will keep, and returns the reply's length. If earlier replies have
-/// used up the size limit, the command runs but its reply is dropped: reads of large values would fill the
-/// memory of every replica.
+/// Runs one command of a transaction whose replies are cached for retries, and returns the reply's length. A
+/// reply that exceeds the remaining cache limit is replaced by an error, though the command has run.
+/// Otherwise reads of large values could fill the memory of every replica.
 fn run_to_keep(
     spec: &'static Spec,
     keyspace: &mut Keyspace,

@@ -17,7 +17,8 @@ use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_UNITS_MAX};
 use crate::spec::{Group, Keys};
 use crate::state::Keyspace;
 
-/// Runs commands for another shard's request, and returns their replies; empty at a work or size limit.
+/// Runs commands that another shard has sent to a key here, so that it need not fetch the key's large value.
+/// Returns their replies, or nothing if a work or size limit is exceeded.
 pub fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
     if let Some(commands) = trial_of_burst(trial) {
         return burst::run_trial(keyspace, commands);
@@ -50,7 +51,8 @@ impl Command<'_> {
         }
     }
 
-    /// Encodes a transaction's commands on the key `name` for that key's shard, if none uses another key.
+    /// Encodes those commands of a transaction that use the key `name`, so that they can be sent to that
+    /// key's shard. Returns `None` if there are none, or if one of them also uses another key.
     #[must_use]
     pub fn trial_for(&self, name: &[u8]) -> Option<Vec<u8>> {
         let mut trial = Vec::new();
@@ -60,7 +62,8 @@ impl Command<'_> {
             };
             let keys = || keys_of_applied(spec, decoded.args());
             if keys().any(|key| key == name) {
-                // KVORUM commands use key versions and fencing tokens, which can change even under a lock.
+                // Exclude KVORUM commands: they use key versions and fencing tokens, which can change while a
+                // key is locked.
                 let is_alone = keys().all(|key| key == name) && spec.group != Group::Kvorum;
                 is_alone.then(|| put_block(&mut trial, part))?;
             }
@@ -68,7 +71,8 @@ impl Command<'_> {
         (!trial.is_empty()).then_some(trial)
     }
 
-    /// Replaces the commands of a transaction that other shards have run by their replies, given by key.
+    /// Re-encodes this transaction with each command that another shard has already run replaced by its
+    /// reply. `replies` holds, for each such key, the replies of its commands in order.
     #[must_use]
     pub fn with_replies(&self, mut replies: Vec<(&[u8], Reader<'_>)>) -> Option<Vec<u8>> {
         let (args, parts, mut out) = (self.decoded.args(), self.parts()?, Vec::new());

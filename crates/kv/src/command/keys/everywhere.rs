@@ -35,7 +35,7 @@ const ORDER: u8 = 4;
 /// The cursor after all keys.
 pub(crate) const END: u64 = u64::MAX;
 
-/// The key limit that means all keys, as far as the configured limits of a request allow.
+/// A value for `Listing::most` that asks for all keys, up to the request's configured work and size limits.
 pub(crate) const ALL: u64 = u64::MAX;
 
 const TOO_MANY: &str =
@@ -50,7 +50,7 @@ pub(crate) struct Listing<'a> {
     pub(crate) pattern: &'a [u8],
 }
 
-/// A key's cursor, the key, and its type.
+/// One key of a listing: its SCAN cursor, its name, and the name of its type.
 type Listed<'a> = (u64, &'a [u8], &'a [u8]);
 
 /// One page of a listing: all matching keys before the cursor `next`.
@@ -98,7 +98,7 @@ impl Listing<'_> {
         Box::new(table.keys_by_cursor(database, ranges.map(|(slot, _)| slot), from))
     }
 
-    /// Returns the matching keys of this shard, except those in `lent`, which the borrowing shard lists.
+    /// Returns this shard's matching keys, except those in `lent`, which another shard holds and will list.
     pub(crate) fn here<'k>(self, keyspace: &'k Keyspace, lent: &Wants) -> Page<'k> {
         let mut page = Page {
             keys: Vec::new(),
@@ -132,7 +132,7 @@ impl Listing<'_> {
         page
     }
 
-    /// Returns the matching keys of the other shards, except those that this shard has borrowed.
+    /// Returns the other shards' matching keys, except those moved to this shard for the running transaction.
     fn elsewhere(self, keyspace: &Keyspace) -> Page<'_> {
         let mut page = Page {
             keys: Vec::new(),
@@ -153,7 +153,8 @@ impl Listing<'_> {
         page
     }
 
-    /// Adds this shard's own and borrowed matching keys to the other shards' keys in `page`, in SCAN order.
+    /// Merges into `page`, the other shards' matches, those on this shard, including keys moved here for the
+    /// running transaction. The result is in SCAN order.
     fn complete<'k>(
         self,
         keyspace: &'k Keyspace,
@@ -196,7 +197,8 @@ impl Listing<'_> {
     }
 }
 
-/// Answers another shard's query about all keys here, leaving out the keys `lent`, which that shard has.
+/// Answers a keyspace-wide query, such as DBSIZE or KEYS, from a transaction or script on another shard. It
+/// leaves out the keys `lent`, which were handed over to that shard for the transaction.
 #[must_use]
 pub fn answer_question(keyspace: &Keyspace, lent: &Wants, question: &[u8]) -> Vec<u8> {
     answer(keyspace, lent, &mut Reader::new(question)).unwrap_or_default()
@@ -210,7 +212,8 @@ fn answer(
     let (mut out, served) = (Vec::new(), keyspace.served());
     match (question.u8("question")?, question.u8("database")?) {
         (COUNT, database) => {
-            // Subtract lent keys even if they have expired: this shard counts them until they come back.
+            // Subtract the keys that the asking shard holds, even expired ones: they count here until
+            // returned.
             let is_counted =
                 |name: &[u8]| database_of(name) == database && keyspace.is_stored(name);
             let lent = lent.keys.keys().filter(|name| is_counted(name)).count();
@@ -245,7 +248,7 @@ fn answer(
     Ok(out)
 }
 
-/// Returns the query that is sent to all other shards when a database is switched to key ranges.
+/// Encodes the query to all other shards that prepares switching `database` from hash to range sharding.
 pub(crate) fn order_query(database: u8) -> [u8; 2] {
     [ORDER, database]
 }
@@ -314,8 +317,8 @@ pub(crate) fn listing_of<'a>(keyspace: &Keyspace, request: &Request<'a>) -> List
     }
 }
 
-/// Runs SCAN over all shards. Each new query costs two commits, so a script requests one long listing, as for
-/// KEYS, and takes its pages from that.
+/// Runs SCAN over all shards for a script or transaction. Each query to the other shards costs two Raft
+/// commits, so a script fetches one long listing, as KEYS does, and serves its successive pages from that.
 pub(crate) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
     let listing @ Listing { from, .. } = listing_of(keyspace, request);
     let long = Listing {

@@ -56,7 +56,7 @@ fn keys(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
     Box::new(Matching::new(keyspace, args.get(1), None))
 }
 
-/// The longest pattern: as long as a key. Matching cannot pause within one segment of a pattern.
+/// The longest KEYS pattern: that of the longest key. Matching can pause only between a pattern's segments.
 const PATTERN_BYTES_MAX: usize = KEY_BYTES_MAX;
 
 const LONG_PATTERN: &str = "ERR the pattern is longer than 65536 bytes, the longest key";
@@ -80,7 +80,8 @@ pub(crate) struct Matching {
     trial: Trial,
     /// The slots to scan. This shard owned all of them when the command began.
     slots: Arc<SlotSet>,
-    /// The slots that the request named, and the checksum of their key ranges. The reply reports both.
+    /// The slots that the request named, and a checksum of their key ranges if the database is range-sharded.
+    /// Both go into the reply, so that the sender can check that the shards together covered every key once.
     named: Option<(SlotSet, Option<u64>)>,
     /// Keys that had expired at this time are left out.
     clock: UnixMillis,
@@ -91,8 +92,9 @@ pub(crate) struct Matching {
     /// The matching keys, already encoded for the reply.
     found: Vec<u8>,
     count: usize,
-    /// The error to return, if any. The rest of the snapshot is still released in steps: it holds an old copy
-    /// of everything written meanwhile, and freeing that at once would stall the node.
+    /// The error to return, if any. Even then the scan goes on releasing its snapshot bit by bit: the
+    /// snapshot holds old copies of everything written meanwhile, and freeing those at once would stall the
+    /// node.
     refusal: Option<&'static str>,
     /// An upper bound of the whole command's work, in estimated nanoseconds.
     units: u64,
@@ -102,7 +104,8 @@ pub(crate) struct Matching {
 }
 
 impl Matching {
-    /// Matches the keys of the `named` slots, or of all served slots.
+    /// Starts a search for keys that match `pattern` in the `named` slots, or else in all of the shard's
+    /// slots.
     pub(crate) fn new(keyspace: &Keyspace, pattern: &[u8], named: Option<SlotSet>) -> Self {
         let slots = match &named {
             Some(named) => Arc::new(named.clone()),
@@ -147,7 +150,7 @@ impl Matching {
         }
     }
 
-    /// Returns the next group of stored keys, with the indexes of those that have the pattern's prefix.
+    /// Returns the next bucket of the key table, with the indexes of its keys that have the pattern's prefix.
     fn next_bucket(&mut self, left: &mut u64) -> Option<(KeyBucket, VecDeque<usize>)> {
         let bucket = self.walk.next_bucket()?;
         let len = bucket.keys_len() as u64 + 1;
@@ -192,8 +195,8 @@ impl Matching {
     }
 }
 
-/// Runs KEYS in one go, for a script or transaction. The counted work and the stopping point are the same on
-/// every replica, whatever its bucket boundaries.
+/// Runs KEYS without pausing, for a script or transaction. It charges work per key, not per bucket of the key
+/// table, so that all replicas charge the same and stop at the same key.
 pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     keyspace.need_all_here();
     if !keyspace.affords(keyspace.candidates_len(parts_of(args.get(1)).0) * UNITS_PER_KEY) {
@@ -203,7 +206,7 @@ pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Re
         return everywhere::keys(keyspace, args.get(1), replies);
     }
     let mut matching = Matching::new(keyspace, args.get(1), None);
-    // Allow one unit more than the request's work limit, so that exceeding the limit aborts the request.
+    // Allow one unit beyond the request's work limit, so that running out exceeds it and aborts the request.
     let units = keyspace
         .units_left()
         .map_or(SCRIPT_UNITS_MAX, |left| left + 1);
@@ -288,7 +291,7 @@ fn randomkey(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// Parses the random number that the receiving node has added to a RANDOMKEY request.
+/// Parses the random number that the client's node appends to RANDOMKEY, by which the shard picks a key.
 pub(crate) fn chance_of(text: &[u8]) -> Result<u64, Refusal> {
     let digits = std::str::from_utf8(text).ok();
     let chance = digits.and_then(|digits| digits.parse().ok());

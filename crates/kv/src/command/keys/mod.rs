@@ -164,7 +164,7 @@ fn dbsize(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if keyspace.reaches_others() {
         len += everywhere::count(keyspace, database(args));
     }
-    // Expired keys that are not removed yet are counted one by one.
+    // Charge for each expired key that is still stored, since counting has to subtract them one by one.
     keyspace
         .meter()
         .on_elements(keyspace.table().expired_len(keyspace.expiry_clock()));

@@ -130,7 +130,6 @@ fn event_for(args: Args<'_>, at: usize) -> &'static str {
     }
 }
 
-/// Returns true if a logged command is COPY.
 pub(crate) fn is_copy(spec: &Spec, args: Args<'_>) -> bool {
     spec.operation == RENAME && args.get(2)[0] & mode::COPY != 0
 }
@@ -141,7 +140,7 @@ fn apply_rename(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         && keyspace.current_step().reach().is_none()
         && !keyspace.serves(to.key())
     {
-        // Only a cluster client's script gets here: its KEYS do not reveal the key in the other database.
+        // Only a cluster client's script gets here: its KEYS could not name the target in the other database.
         return replies
             .error("ERR the other key is in another shard: send this script to a one-Redis port");
     }
@@ -154,7 +153,7 @@ fn apply_rename(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         };
     };
     if let (ValueRef::String(text), true) = (found.value, is_copy) {
-        // Both keys share the value, with copy on write.
+        // Charge for the string's size, although the copy shares its bytes until either key is written.
         let bytes = text.len();
         keyspace.meter().on_bytes(bytes);
     }

@@ -25,11 +25,11 @@ const SCAN: u16 = 128;
 
 const COUNT_DEFAULT: u64 = 10;
 
-/// How many keys a SCAN first searches for its pattern's literal prefix; later searches cover more.
+/// The size in keys of the first range in which SCAN skips to its pattern's prefix; later ranges are larger.
 const SKIPPED_FIRST: u64 = 256;
 
-/// For every this many skipped keys, a page may return one key more than COUNT. With only ten rare keys per
-/// page, the round trips would take longer than the search.
+/// SCAN may return one key beyond COUNT for every this many keys that it skips. Otherwise a rare prefix would
+/// yield ten keys per call, and the round trips would take longer than the search.
 const SKIPPED_PER_EXTRA_KEY: u64 = 512;
 
 pub(crate) const SPECS: &[Spec] = &[Spec::shard_read(SCAN, "scan", -2, scan)
@@ -53,7 +53,7 @@ pub(crate) struct Request<'a> {
     pub(crate) count: u64,
     pub(crate) type_name: Option<&'a [u8]>,
     pub(crate) last_slot: Slot,
-    /// The cursor to return after `last_slot`.
+    /// The cursor to return once the scan has passed `last_slot`.
     pub(crate) beyond: u64,
 }
 
@@ -93,7 +93,7 @@ pub fn scan_within(args: Args<'_>, cursor: u64, last: Slot, beyond: u64) -> Args
     let is_bounded = args.len() >= 5 && args.get(2).eq_ignore_ascii_case(WITHIN);
     let options = if is_bounded { 5 } else { 2 };
     let (cursor, last, beyond) = (cursor.to_string(), last.to_string(), beyond.to_string());
-    // Put WITHIN before the client's options, so that an incomplete last option stays an error.
+    // Put our WITHIN option first, or an incomplete last option of the client would take it as its value.
     let bound = [WITHIN, last.as_bytes(), beyond.as_bytes()];
     let mut bounded = vec![args.get(0), cursor.as_bytes()];
     bounded.extend(bound.into_iter().chain(args.iter().skip(options)));
@@ -132,7 +132,7 @@ impl<'a> Request<'a> {
         (database == self.database).then_some(key)
     }
 
-    /// Returns `Some(Some(key))` if SCAN should return the key, and `None` if matching has used up `steps`.
+    /// Filters one key for SCAN: `Some(None)` skips it, and `None` means that matching has used up `steps`.
     pub(crate) fn shown<'k>(
         &self,
         keyspace: &Keyspace,
@@ -149,7 +149,6 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Returns true if a value is of the type that was asked for, if one was.
     pub(crate) fn is_of_type(&self, value: ValueRef<'_>) -> bool {
         let is_it = |name: &[u8]| value.type_name().as_bytes().eq_ignore_ascii_case(name);
         self.type_name.is_none_or(is_it)
@@ -167,7 +166,7 @@ fn scan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// The keys that one call finds.
+/// The state of one SCAN call, with the keys that it has found so far.
 struct Page<'a> {
     keyspace: &'a Keyspace,
     request: &'a Request<'a>,
@@ -198,8 +197,8 @@ impl<'a> Page<'a> {
         Ok(None)
     }
 
-    /// Examines COUNT keys. If too few match, continues among the keys with the pattern's prefix. Returns
-    /// where the next call begins.
+    /// Fills one SCAN page: examines COUNT keys and, if too few match, skips ahead to keys with the pattern's
+    /// literal prefix. Returns the position at which the next SCAN call begins.
     fn fill(&mut self) -> Result<Option<Position>, Refusal> {
         let (keyspace, request) = (self.keyspace, self.request);
         let is_within = |at: &Position| at.slot() <= request.last_slot;
@@ -213,7 +212,8 @@ impl<'a> Page<'a> {
         let fixed = glob::prefix_of(request.pattern.unwrap_or_default());
         let prefix = name_of(request.database, &fixed);
         let skips = keyspace.follows(Rule::ScanSkips) && !prefix.is_empty();
-        // Search ever larger ranges, so that the work charged stays proportional to the keys skipped.
+        // Skip non-matching keys in ranges of growing size, so that the cost is proportional to the keys
+        // skipped.
         let mut skipped = 0;
         while skips
             && skipped < SCAN_SKIPPED_MAX

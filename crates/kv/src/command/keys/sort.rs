@@ -123,7 +123,8 @@ impl<'a> Pattern<'a> {
         })
     }
 
-    /// Returns true if all keys that the pattern can name lie in a slot: they have its tag before the star.
+    /// Returns true if every key that the pattern can name is in `slot`, because of a hash tag before its
+    /// `*`.
     fn is_in(self, slot: Slot) -> bool {
         let mut tags = self.before.splitn(2, |byte| *byte == b'{').skip(1);
         let tag_len = tags
@@ -224,7 +225,7 @@ enum SortString<'k> {
 }
 
 impl<'k> SortString<'k> {
-    /// Returns the string's bytes. It is never chunked, since [`Looker::look_up`] refuses chunked strings.
+    /// Returns the string's bytes. They are contiguous, since [`Looker::look_up`] refuses chunked strings.
     fn bytes(self) -> WordBytes<'k> {
         match self {
             Self::Key(text) => WordBytes::Borrowed(text.flat().unwrap_or_default()),
@@ -443,7 +444,7 @@ fn results<'k>(
     };
     let is_scripted = keyspace.derived().is_in_script() && keyspace.follows(Rule::ScriptsOf72);
     if request.is_unsorted && (stores || is_scripted) && source.kind() == Kind::Set {
-        // A set has no order to preserve, so Redis sorts it anyway.
+        // A set has no stable order, so for STORE or a script Redis sorts it despite `BY nosort`.
         (request.is_unsorted, request.is_text, request.by) = (false, true, None);
     }
     let mut looker = Looker {
@@ -465,7 +466,7 @@ fn results<'k>(
         return Err(TOO_MUCH_AT_ONCE);
     }
     let mut results = Vec::new();
-    // Ignore a failure: without a memory limit, the work limit stops an overlong result.
+    // Preallocation may fail for a huge `count` if memory is unlimited. The work limit then ends the loop.
     let _ = results.try_reserve_exact(count);
     for element in elements {
         for get in &request.gets {
@@ -506,7 +507,7 @@ fn sort_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn resolve_sort(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    // Whether patterns may name keys of other slots is known only when the command is applied.
+    // Be lenient about patterns that name other slots: only apply knows whether this request may use them.
     Request::parse(args.skip(1), true, out.follows(Rule::Loans))?;
     as_it_is::<SORT>(args, out)
 }

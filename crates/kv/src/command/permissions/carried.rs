@@ -45,7 +45,8 @@ impl Permissions {
         }
     }
 
-    /// Returns the request with these permissions prefixed to each script; `None` if it has no script.
+    /// Returns the request with these ACL permissions encoded in front of each script, so that replicas can
+    /// check the script's commands. Returns `None` if the request has no script.
     #[must_use]
     pub fn carried_by(&self, spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {
         match spec.keys {
@@ -146,7 +147,8 @@ fn put_list<'a>(
     }
 }
 
-/// A decoded list of patterns or arguments, each with a number; `None` allows everything.
+/// An ACL selector's decoded key patterns, channels or first arguments, each with its access flags or command
+/// number. `None` allows everything.
 struct List(Option<Vec<(u16, Vec<u8>)>>);
 
 fn read_list(reader: &mut Reader<'_>) -> Option<List> {

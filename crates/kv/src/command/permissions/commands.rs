@@ -41,7 +41,7 @@ const UNLOGGED: &[&str] = &[
 ];
 
 const FIRST_UNLOGGED: usize = table::OPERATIONS;
-/// The bound below which command numbers are stable across versions. Log entries carry only those.
+/// Command numbers below this are the same in every release. The permissions in log entries use only those.
 const LASTING: usize = FIRST_UNLOGGED + 128;
 const _: () = assert!(FIRST_UNLOGGED + UNLOGGED.len() <= LASTING);
 
@@ -74,7 +74,8 @@ impl Commands {
         *byte = if is_in { *byte | bit } else { *byte & !bit };
     }
 
-    /// Returns the bits of the commands that scripts can call.
+    /// Returns the part of the bit set that is the same in every release. It covers all that scripts can
+    /// call.
     pub(super) fn lasting(&self) -> &[u8] {
         &self.0[..LASTING_BYTES]
     }

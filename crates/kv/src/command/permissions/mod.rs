@@ -41,7 +41,7 @@ pub struct Permissions {
     pub selectors: Vec<Selector>,
 }
 
-/// The reason for an ACL refusal. If there are several, Redis reports the greatest in this order.
+/// The reason for an ACL refusal. Of several reasons, Redis reports the greatest by the derived `Ord`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Denial<'a> {
     /// The user may not run the command of this name.
@@ -73,7 +73,7 @@ impl Denial<'_> {
 }
 
 impl Denial<'static> {
-    /// Parses the denial at the start of an error text. A script's denial never names its key or channel.
+    /// Parses the ACL denial that starts a script's error text. Such a text omits the key or channel name.
     #[must_use]
     pub fn of_text(text: &[u8], user: &[u8]) -> Option<Self> {
         let after_user = text.get(b"User ".len() + user.len()..).unwrap_or_default();
@@ -93,13 +93,14 @@ impl Permissions {
         self.selectors.iter().any(Selector::allows_all)
     }
 
-    /// Returns true if the user has `~* +@all`. Such a user can give itself the channels too.
+    /// Returns true if the user has `~* +@all`. Channels are not checked: such a user can grant itself any.
     #[must_use]
     pub fn is_admin(&self) -> bool {
         self.selectors.iter().any(Selector::is_admin)
     }
 
-    /// Checks a request whose keys include their database. A transaction is judged by its commands.
+    /// Checks a request whose keys have their database prefix. For a transaction, checks each of its
+    /// commands.
     pub fn check<'a>(&self, spec: &'static Spec, args: Args<'a>) -> Result<(), Denial<'a>> {
         self.check_within(spec, args, &mut { STEPS_MAX })
     }
@@ -180,7 +181,8 @@ impl Permissions {
             .any(|selector| selector.allows_key(key, READ, &mut { STEPS_MAX }))
     }
 
-    /// Returns true if one selector allows a command and all keys with these prefixes, also for `writes`.
+    /// Returns true if one selector allows the command, and access to every key that starts with one of
+    /// `prefixes`. With `writes`, that must include write access.
     #[must_use]
     pub fn covers(
         &self,
@@ -190,8 +192,8 @@ impl Permissions {
         writes: bool,
     ) -> bool {
         let has_all = |selector: &Selector, prefix: &[u8], needed: u8| {
-            // A pattern that ends with `*` also matches any extension of a text that it matches. After a
-            // bracket or a backslash the `*` may be a literal.
+            // A pattern that ends with `*` and matches the prefix matches every key with that prefix. Exclude
+            // patterns with `[` or `\`, in which the final `*` may be a literal.
             let is_open = |pattern: &[u8]| {
                 pattern.ends_with(b"*") && !pattern.iter().any(|byte| b"[\\".contains(byte))
             };
@@ -243,7 +245,7 @@ fn wrapped<'a>(spec: &Spec, args: Args<'a>) -> Option<(&'static Spec, Args<'a>)>
     (!matches!(inner.keys, Keys::Wrapped { .. })).then_some((inner, argv))
 }
 
-/// Visits the plain commands of a request. A malformed part is left out: the request is refused for it later.
+/// Visits a request's command, or those nested in it. Skips malformed ones, which fail the request later.
 fn each_command<'a, E>(
     spec: &'static Spec,
     args: Args<'a>,

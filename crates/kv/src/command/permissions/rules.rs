@@ -61,7 +61,8 @@ impl Selector {
             b"resetkeys" => self.keys = Some(Vec::new()),
             b"allchannels" | b"&*" => self.channels = None,
             b"resetchannels" => self.channels = Some(Vec::new()),
-            // Valkey 9.1 writes one of these for every user.
+            // Valkey 9.1 writes a database rule for every user. Accept only the one that allows all
+            // databases.
             b"alldbs" => {}
             b"resetdbs" | [b'd', b'b', b'=', ..] => return Err(BY_DATABASE),
             b"allcommands" | b"+@all" => self.begin_commands(Commands::ALL, b"+@all"),
@@ -126,12 +127,13 @@ impl Selector {
                 .split(' ')
                 .any(|known| names_sentinel(name, known.as_bytes()))
         {
-            // Redis ACL files name commands that kvorum lacks. SENTINEL is checked by the rules' text.
+            // Accept Redis commands that kvorum lacks. Rules on SENTINEL take effect in `sentinel_verdict`.
             return Ok(());
         } else {
             return self.allow_first_argument(name, allows);
         }
-        // `+@all -flushall` must not still allow KVORUM.SLOTS FLUSH.
+        // Any `-` rule after `+@all` also forbids the internal commands, such as KVORUM.SLOTS, that could
+        // evade it.
         if had_all && !allows {
             for spec in table::all().filter(|spec| is_of_tools(spec)) {
                 self.set(spec, false);
@@ -178,7 +180,6 @@ impl Selector {
         Some(rule.starts_with(b"+"))
     }
 
-    /// Returns the selector's command rules, such as `+@read`.
     #[must_use]
     pub fn command_rules(&self) -> Vec<Vec<u8>> {
         self.command_rules.clone()
@@ -196,7 +197,6 @@ impl Selector {
         (self.keys.as_ref()).map_or_else(all, |keys| keys.iter().map(rule).collect())
     }
 
-    /// Returns the selector's channel rules, such as `&news`.
     #[must_use]
     pub fn channel_rules(&self) -> Vec<Vec<u8>> {
         let rule = |pattern: &Vec<u8>| [b"&", &pattern[..]].concat();

@@ -166,7 +166,7 @@ pub(crate) fn check_count(script: Script, args: Args<'_>) -> Result<usize, Refus
     }
 }
 
-/// As [`check_count`], after databases were added to the keys: a negative count then selects a database.
+/// As [`check_count`], for an internal request, in which a negative key count encodes the script's database.
 pub(super) fn check_named(script: Script, args: Args<'_>) -> Result<(), Refusal> {
     match parse_integer(args.get(2)) {
         Some(count @ ..0) if count > -i64::from(DATABASES) => Ok(()),
@@ -221,7 +221,7 @@ fn eval_to_read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) 
     eval_outside_log(keyspace, None, args, replies);
 }
 
-/// Runs EVAL_RO outside the log, or EVAL optimistically, in case it only reads.
+/// Runs a script outside the Raft log: EVAL_RO, or an EVAL that is tried here in the hope that it only reads.
 pub(crate) fn eval_outside_log(
     keyspace: &Keyspace,
     reader: Option<&Reader<'_>>,

@@ -34,12 +34,13 @@ pub enum Verdict<'a> {
     Partial(&'a [u8]),
     /// The shard has these newer index definitions. The sender must adopt them, and restart the search.
     Catalog(&'a [u8]),
-    /// The shard's index definitions are older than the sender's, which it needs first.
+    /// The shard's index definitions are outdated. It must get the sender's before it can search.
     Behind,
 }
 
 impl<'a> Question<'a> {
-    /// Wraps a [request](kvorum_search::Coordinator::request) on the index or alias `name` of `catalog`.
+    /// Builds the message that sends a search [request](kvorum_search::Coordinator::request) to a shard.
+    /// `name` is an index or alias in `catalog`, the sender's cluster metadata.
     #[must_use]
     pub fn new(catalog: &Catalog, name: &'a [u8], request: &'a [u8], verifies: bool) -> Self {
         Self {
@@ -51,7 +52,8 @@ impl<'a> Question<'a> {
         }
     }
 
-    /// Returns the arguments of KVORUM.SEARCH before its slots.
+    /// Returns the name and first argument of the KVORUM.SEARCH request. The caller appends the slots to
+    /// search.
     #[must_use]
     pub fn args(&self) -> [Vec<u8>; 2] {
         let mut out = Vec::new();
@@ -74,7 +76,7 @@ impl<'a> Question<'a> {
         })
     }
 
-    /// Returns the reply of a shard whose index definition differs, or `None` if the shard must search.
+    /// Returns the shard's answer if it needs no search, as when its index definition is not the sender's.
     pub(super) fn early_verdict<'c>(&self, catalog: &'c Catalog) -> Option<Verdict<'c>> {
         match self.request {
             [_, ..] if self.row_hash == row_hash(catalog, self.name) => None,

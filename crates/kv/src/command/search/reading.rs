@@ -34,7 +34,7 @@ struct Reading {
     slots: SlotSet,
     seam: Option<u64>,
     keys: KeysAt,
-    /// The unfinished runs of the search. One that is to be verified runs a second time, without the index.
+    /// The unfinished searches: one, plus a second without the index if the result is to be verified.
     passes: Vec<Pass>,
     /// The shard's encoded answer; empty until the first run of the search ends.
     verdict: Result<Vec<u8>, Refusal>,

@@ -403,7 +403,7 @@ const fn cluster(name: &'static str, arity: i32, command: NodeCommand) -> Spec {
 
 const BY_CTL: &str = "Refused: manage nodes and slots with `kvorum ctl`.";
 
-/// Builds the spec of a command with which operators assemble a Redis Cluster by hand.
+/// Builds the spec of a Redis Cluster setup subcommand, which kvorum refuses with a pointer to `kvorum ctl`.
 const fn not_by_clients(name: &'static str, arity: i32) -> Spec {
     by_hand(name, arity).flags(Flags::NO_ASYNC_LOADING)
 }

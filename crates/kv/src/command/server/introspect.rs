@@ -131,7 +131,7 @@ enum Found {
     Counted(i32),
     /// The keys are the first half of the arguments after a keyword, as in XREAD.
     Halved,
-    /// The argument after this keyword.
+    /// The key is the argument after this keyword.
     Behind(&'static str),
     Unknown,
 }
@@ -357,7 +357,6 @@ fn keys_in(args: Args<'_>) -> Result<(&'static Spec, Vec<&[u8]>), Refusal> {
     Ok((spec, keys))
 }
 
-/// Answers the HELP subcommand of any container command.
 pub(crate) fn help(args: Args<'_>, replies: &mut Replies<'_>) {
     match table::lookup(args.get(0)) {
         Some(container) => container.help(replies),

@@ -32,7 +32,7 @@ pub(super) struct Argument {
     arguments: Vec<Argument>,
 }
 
-/// The unparsed arguments of the commands, by name.
+/// Each command's syntax string by command name. It is parsed into arguments on demand.
 pub(super) struct Syntax(BTreeMap<&'static str, &'static str>);
 
 impl Syntax {
@@ -109,7 +109,7 @@ impl Argument {
         argument
     }
 
-    /// Parses the keyword, the names and the type of an argument.
+    /// Parses one argument of a command's syntax string, written as `KEYWORD=name:type` or a part of that.
     fn of_head(head: &'static str) -> Self {
         let (token, rest, kind) = match head.rsplit_once('=') {
             Some((token, rest)) => (Some(token), rest, "string"),

@@ -88,8 +88,9 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
     rows.collect()
 }
 
-/// Writes the BF.LOADCHUNK commands that update a Bloom filter. Redis refuses a header for an existing one,
-/// so a filter that has grown a layer is written whole; a Redis replica then misses only the item counts.
+/// Writes the BF.LOADCHUNK commands that update a Bloom filter. Redis refuses a header chunk for an existing
+/// filter, so a filter that has gained a layer is deleted and written whole. Any other header changes only
+/// the item counts, so a Redis replica that refuses it misses nothing else.
 fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
     let Versions { old, new } = versions;
     let header = header_of(new).expect("a stored filter has a header");

@@ -19,7 +19,7 @@ use crate::types::murmur;
 
 pub(super) const BLOCK_BYTES: u64 = 512;
 const SEED: u64 = 0xc6a4_a793_5bd1_e995;
-/// The square of ln 2, to the digits that the sizes in Redis's files show.
+/// The square of ln 2, with only as many digits as reproduce the filter sizes in Redis's RDB files.
 const LN_2_SQUARED: f64 = 0.480_453_013_918_201;
 
 const FULL: Refusal = fixed("ERR non scaling filter is full");
@@ -175,7 +175,8 @@ impl Item {
         Self(first, murmur::hash(item, first))
     }
 
-    /// Returns the offset and the mask of each bit in a layer that begins at `start`.
+    /// Yields the byte offset and mask of each of the item's bits in the sub-filter that begins at byte
+    /// `start`.
     fn bits(self, layer: Layer, start: u64) -> impl Iterator<Item = (u64, u8)> {
         (0..u64::from(layer.hashes)).map(move |number| {
             let bit = self.0.wrapping_add(number.wrapping_mul(self.1)) % layer.modulus();

@@ -73,7 +73,7 @@ const fn read(operation: u16, name: &'static str, arity: i32, read: Read) -> Spe
     of_filters(Spec::read(operation, name, arity, read)).keys(ONE_KEY, &["RO", "access"])
 }
 
-/// Looks up a filter for a write.
+/// Looks up a Bloom filter for a write. Returns the key's location, and the filter's header if it exists.
 fn settle<'a>(keyspace: &mut KeyAccess, key: &'a [u8]) -> Done<(Located<'a>, Option<Header>)> {
     let at = keyspace.locate(key);
     Ok((at, header_of(typed(keyspace.settled(at), Kind::Bloom)?)))
@@ -151,8 +151,8 @@ fn add_items(
     Ok(added)
 }
 
-/// Applies BF.LOADCHUNK. Unlike in Redis, a matching header updates an existing filter's counts, so that a
-/// backup's change log can be replayed.
+/// Applies BF.LOADCHUNK. Unlike in Redis, a header chunk may be loaded into an existing filter of the same
+/// dimensions, to update its item counts. Replaying a backup's change log needs that.
 fn loadchunk(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (cursor, chunk) = (at_least(args.get(1), 0, BAD_CURSOR)?, args.get(2));
     let (at, old) = settle(keyspace, args.get(0))?;

@@ -36,7 +36,6 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Parses the arguments of BF.RESERVE after the key.
     pub(super) fn of_reserve(args: Args<'_>) -> Done<Self> {
         let (mut options, mut rest) = (Self::default(), ArgCursor::new(args));
         options.set(b"error", &mut rest)?;
@@ -90,7 +89,6 @@ impl Options {
         Ok(())
     }
 
-    /// Returns the header of a filter with these options.
     pub(super) fn header(self) -> Done<Header> {
         match self.creates {
             true => new_header(

@@ -67,7 +67,7 @@ pub(super) struct Map {
     pub(super) latitudes: Span,
 }
 
-/// The map of scores: the square Mercator map, which leaves out the poles.
+/// The coordinate ranges that geo scores encode: those of Web Mercator, which leaves out the poles.
 pub(super) const SQUARE: Map = Map {
     longitudes: Span {
         least: -180.0,

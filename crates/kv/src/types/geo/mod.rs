@@ -58,7 +58,6 @@ pub(crate) const SPECS: &[Spec] = &[
         .complexity(PER_MEMBER),
 ];
 
-/// Parses and validates a client's longitude and latitude.
 fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Coordinates, Refusal> {
     let longitude = parse_score(longitude).ok_or(NOT_A_FLOAT)?;
     let latitude = parse_score(latitude).ok_or(NOT_A_FLOAT)?;
@@ -108,7 +107,6 @@ fn resolve_geoadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     Ok(())
 }
 
-/// Returns the coordinates of a member; `None` if the member is absent.
 fn find_point(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> Option<Coordinates> {
     set.score_of(keyspace.locator(), member).map(point_of)
 }

@@ -176,11 +176,11 @@ struct Found<'a> {
 struct Way<'a> {
     form: Form,
     may_store: bool,
-    /// The command's name as the client wrote it, where an error repeats that.
+    /// The command's name as the client spelled it, for the error messages that quote it.
     name: &'a [u8],
 }
 
-/// The searched set, and the arguments behind its key.
+/// The inputs of a geo search: the sorted set, and the arguments that follow its key.
 #[derive(Clone, Copy)]
 struct SearchArgs<'a, 'k> {
     keyspace: &'k KeyAccess,
@@ -260,7 +260,6 @@ impl Request {
         Ok(())
     }
 
-    /// Parses one option, given in lower case, and takes its values from `args`.
     fn parse_option(
         &mut self,
         asked: SearchArgs<'_, '_>,
@@ -409,7 +408,7 @@ impl Request {
         }
     }
 
-    /// The found members as encoded elements to store.
+    /// Appends the found members to `elements`, encoded as the sorted set that the STORE option writes.
     fn elements(&self, found: &[Found<'_>], mut elements: Vec<u8>) -> Vec<u8> {
         let mut keys: Vec<Vec<u8>> = (found.iter())
             .map(|one| match self.stores_distance {
@@ -516,7 +515,7 @@ fn apply_georadiusbymember(keyspace: &mut KeyAccess, args: Args<'_>, replies: &m
     apply_old(keyspace, Form::RadiusByMember, args, replies);
 }
 
-/// Logs the arguments followed by the command's name, whose spelling an error repeats.
+/// Encodes GEOSEARCHSTORE for the log. The name goes last, since an error quotes it as the client spelled it.
 fn resolve_geosearchstore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     out.begin(GEOSEARCHSTORE, args.len()).arguments(args, 1);
     out.argument(args.get(0));

@@ -155,7 +155,7 @@ fn note(keyspace: &mut KeyAccess, at: Located<'_>, event: &str) {
     }
 }
 
-/// Sets an existing field's expiry time, or removes the field if it is not in the future. Returns the event.
+/// Sets a hash field's expiry time, or deletes the field if that time is due. Returns the notification name.
 fn end_at(
     hash: &mut Edit<'_>,
     field: &[u8],

@@ -114,8 +114,8 @@ fn apply_pfadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
     Ok(())
 }
 
-/// Returns the counter with some registers raised, or `None` if it exists and is unchanged; and the work, in
-/// units of about a nanosecond.
+/// Applies the register updates of a PFADD. Returns the new HyperLogLog, or `None` if the existing one is
+/// unchanged, and the estimated nanoseconds spent.
 fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64), Refusal> {
     let raises = raises.chunks_exact(RAISE_BYTES).map(|raise| {
         let register = u16::from_le_bytes([raise[0], raise[1]]);
@@ -179,7 +179,7 @@ fn counted(keyspace: &Keyspace, key: &[u8]) -> Result<i64, Refusal> {
     if let Some(count) = registers.known_estimate() {
         return Ok(count);
     }
-    // Every replica counts the same work, whether or not it has the estimate cached.
+    // Charge the full work even if the estimate is cached, so that all replicas charge the same.
     keyspace.meter().add(2 * REGISTERS as u64);
     keyspace.derived().estimates.of(key, registers.text(), || {
         let mut highest = vec![0; REGISTERS];

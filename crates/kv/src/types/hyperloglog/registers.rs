@@ -28,10 +28,10 @@ const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * REGISTER_BITS / 8;
 const SPARSE_BYTES_MAX: usize = 3000;
 /// The largest register value in the sparse form.
 const SPARSE_VALUE_MAX: u8 = 32;
-/// The most updates in one command that stay sparse. More would outgrow that form anyway, so the counter is
-/// made dense first: each sparse update scans the runs.
+/// With more register updates than this in one command, the HyperLogLog is made dense first. It would outgrow
+/// the sparse form anyway, and each sparse update is a linear scan.
 const SPARSE_RAISES_MAX: usize = 4096;
-/// The longest one-byte run of zeros; `EQUALS_MAX` is the longest run of another value.
+/// The longest run of zeros that one sparse opcode byte encodes; `EQUALS_MAX` is the same for other values.
 const ZEROS_MAX: usize = 64;
 const EQUALS_MAX: usize = 4;
 
@@ -130,7 +130,6 @@ fn unpack(octet: [u8; OCTET_BYTES]) -> [u8; 8] {
     (twos & 0x003f_003f_003f_003f | (twos & 0x0fc0_0fc0_0fc0_0fc0) << 2).to_le_bytes()
 }
 
-/// Sets all dense registers.
 fn pack_all(values: &[u8], registers: &mut [u8]) {
     let octets = registers.as_chunks_mut::<OCTET_BYTES>().0;
     for (octet, values) in octets.iter_mut().zip(values.as_chunks::<8>().0) {
@@ -272,7 +271,8 @@ impl Counter {
         Ok(())
     }
 
-    /// Raises a register in the sparse form; `None`, and nothing done, if that form would get too long.
+    /// Raises a register in the sparse form, and returns whether it changed; `None` if it needs the dense
+    /// form.
     fn raise_sparse(&mut self, register: usize, count: u8) -> Result<Option<bool>, Corrupt> {
         let (mut before, mut at, mut first) = (HEADER_BYTES, HEADER_BYTES, 0);
         let run = loop {
@@ -301,7 +301,7 @@ impl Counter {
         Ok(Some(true))
     }
 
-    /// Joins equal neighbours among the next few runs.
+    /// Merges adjacent runs with equal values, among the first few sparse runs from byte `at` on.
     fn join_runs(&mut self, mut at: usize) {
         const STEPS: usize = 5;
         for _ in 0..STEPS {
@@ -347,7 +347,8 @@ pub(super) fn estimate(registers: &[u8]) -> i64 {
     const COUNT_MAX: usize = 51;
     /// 1 / (2 ln 2).
     const ALPHA: f64 = 0.721_347_520_444_481_7;
-    // Eight histograms: neighbours are often equal, and in one table each increment would wait for the last.
+    // Count register values in eight histograms. Adjacent registers are often equal, so with one histogram
+    // each increment would stall on the previous one.
     let mut tables = [[0u32; 64]; 8];
     for values in registers.as_chunks::<8>().0 {
         for (numbers, value) in tables.iter_mut().zip(values) {

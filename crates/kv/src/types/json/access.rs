@@ -23,7 +23,7 @@ pub(super) struct Target<'a> {
     spelled: &'a [u8],
 }
 
-/// The results of a command; `None` for a value of the wrong type.
+/// A JSON command's results, one for each value that its path selects; `None` for one of the wrong type.
 pub(super) struct Results<T> {
     pub(super) all: Vec<Option<T>>,
     pub(super) is_legacy: bool,
@@ -71,7 +71,7 @@ pub(super) fn inspect<T>(
     inspect_beside(keyspace, stored, &mut 0, look)
 }
 
-/// As [`inspect`], for a command on several documents. `held_bytes` sums their memory.
+/// As [`inspect`], for a command that reads several documents. `held_bytes` accumulates their memory use.
 pub(super) fn inspect_beside<T>(
     keyspace: &KeyAccess,
     stored: CollectionRef<'_>,

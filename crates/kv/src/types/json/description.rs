@@ -71,12 +71,12 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
     let [start, end] =
         [page.positions.start, page.positions.end].map(|at| text.ceil_char_boundary(at as usize));
     page.next = (end < text.len()).then(|| end.to_string());
-    // Canonical text has no control characters, and its backslashes must not be escaped again.
+    // Skip the usual escaping for display: serialized JSON has no control characters, and is escaped already.
     Some(vec![vec![text[start..end].to_owned()]])
 }
 
-/// Writes a document's whole diff in one page: the diff depends on which blocks this replica's two versions
-/// share, so no other replica could resume it.
+/// Writes the commands that update a JSON document, all in one page of the diff. The commands depend on which
+/// blocks this replica's old and new document share in memory, so another replica could not resume them.
 fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
     let Versions { old, new } = versions;
     steps.run(|_| {

@@ -17,7 +17,7 @@ use crate::refusal::{Done, Refusal, STOPPED, fixed};
 use crate::types::collections::typed;
 
 const ONLY_STRINGS: Refusal = fixed("ERR kvorum has no FORMAT but STRING");
-/// The work of turning a byte of JSON into elements of a reply.
+/// The estimated nanoseconds to convert one byte of JSON into RESP reply elements.
 const EXPANDED_BYTE_UNITS: u64 = 16;
 
 pub(super) fn get(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
@@ -50,7 +50,7 @@ pub(super) fn get(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_
         }
         if indentation != Indentation::default() {
             document.spend(out.len() as u64 * JSON_BYTE_UNITS)?;
-            // Use half of the free memory, since the reply is a copy of the result.
+            // Allow the formatted text only half of the free memory, since it is copied again into the reply.
             let formatted = indentation.format(&out, keyspace.room() / 2);
             if formatted == Err(kvorum_json::Error::TooMuchMemory) {
                 keyspace.guard().exceeds(Limit::Headroom);
@@ -147,8 +147,8 @@ pub(super) fn kind(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'
     Ok(())
 }
 
-/// Applies `look` to the selected values of one type. As in Redis, an absent key is an error only for a `$`
-/// path, and an absent legacy path is no error for objects.
+/// Applies `look` to each value of the `wanted` type that the request's path selects. As in Redis, an absent
+/// key is an error only for a `$` path, and a legacy path (no `$`) must match unless objects are wanted.
 fn describe<T>(
     keyspace: &KeyAccess,
     args: Args<'_>,

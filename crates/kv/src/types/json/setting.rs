@@ -87,7 +87,7 @@ pub(super) fn mset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repli
         let Some(planned) = plan(keyspace, args, text, Mode::Always, &mut held_bytes)? else {
             return Err(Target::of(keyspace, args, usize::MAX)?.missing());
         };
-        // An earlier path of this command may already have replaced the value, so count no freed bytes.
+        // Bound the document's size by ignoring freed bytes: two paths of this command may replace one value.
         let (own, sum) = (
             planned.plan.added_bytes(),
             added.entry(args.get(0)).or_insert(0),
@@ -111,7 +111,7 @@ struct Planned<'a> {
     old_bytes: u64,
 }
 
-/// Plans a write to the key and the path at the beginning of `args`; `None` if nothing is written.
+/// Plans setting `text` at the key and JSON path with which `args` begin; `None` if nothing is to be written.
 fn plan<'a>(
     keyspace: &mut KeyAccess,
     args: Args<'a>,

@@ -10,8 +10,8 @@ use kvorum_keyspace::collection::{Row, Splice, splices_within};
 
 use crate::types::changes::{Changes, Flow, Steps, Stop, Versions, digits};
 
-/// The most LINSERTs that a diff emits at one index, since each searches the list. Then it pushes the rest
-/// anew.
+/// The most LINSERTs that a list's diff emits at one index, since each searches the list. For more, it trims
+/// the list's head or tail and pushes those elements again.
 const INSERTS_MAX: u64 = 64;
 /// The most elements compared per changed range. It is small, since each page computes the diff again.
 const COMPARED_MAX: usize = 1024;
@@ -25,8 +25,8 @@ struct Edit<'a, 'c> {
     new: Row<'a>,
     steps: &'a mut Steps,
     out: &'a mut Changes<'c>,
-    /// The number of removed elements that the diff has overwritten with a marker. The markers stay until the
-    /// diff's end, and shift all later indexes.
+    /// How many elements the diff has so far marked for removal, by overwriting them with a placeholder. The
+    /// placeholders are removed only at the end, so until then they shift all later indexes.
     marked: u64,
 }
 
@@ -44,7 +44,7 @@ pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Chang
         out,
         marked: 0,
     };
-    // The elements that earlier splices have removed and added.
+    // How many elements the earlier splices have removed and added, to convert new indexes to old ones.
     let mut passed = (0, 0);
     for Splice {
         index,
@@ -76,7 +76,8 @@ pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Chang
     Ok(())
 }
 
-/// Diffs a short list that was pushed at one end and popped at the other, so that all its leaves differ.
+/// Diffs a short list that was pushed at one end and popped at the other. That changes every leaf of its
+/// tree, so the usual diff finds nothing in common.
 fn shifted(old: Row<'_>, new: Row<'_>) -> Option<[Splice; 2]> {
     let overlap = |one: Row<'_>, other: Row<'_>| {
         let first = other.get(0).filter(|_| one.len() <= SHIFTED_LEN_MAX)?;

@@ -286,7 +286,7 @@ fn values<'a>(list: CollectionRef<'a>, indexes: Range<u64>) -> impl Iterator<Ite
     elements.map(|element| element.value)
 }
 
-/// Lazily yields the indexes in `indexes` that hold an element, forwards or backwards.
+/// Lazily yields those of `indexes` at which the list holds `wanted`, forwards or backwards.
 fn indexes_with<'a>(
     list: CollectionRef<'a>,
     indexes: Range<u64>,
@@ -346,7 +346,7 @@ fn apply_ltrim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
     if len > 0 {
         let kept = indexes_of(start, end, len);
         keyspace.edit_collection(at, Kind::List, |list| {
-            // WATCH sees a change, even if nothing is trimmed.
+            // Mark the key as modified, so that WATCH sees a change even if nothing is trimmed.
             list.touch();
             list.splice(kept.end, len - kept.end, &[]);
             list.splice(0, kept.start, &[]);

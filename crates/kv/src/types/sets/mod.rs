@@ -274,9 +274,10 @@ fn scard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// Looks up the input sets, without duplicates. A difference deduplicates only the subtracted sets, since a
-/// set minus itself is empty. Writes an error and returns `None` for a wrong type or too much work. A single
-/// set that is only replied is never too much.
+/// Looks up the input sets of a union, intersection or difference, skipping repeated keys. The first key of a
+/// difference may recur once, since a set minus itself is empty. Writes an error and returns `None` for a
+/// wrong type or too much work; the work limit does not apply to a single set that is returned and not
+/// stored.
 fn sets<'a>(
     keyspace: &'a KeyAccess,
     keys: Args<'_>,
@@ -313,7 +314,7 @@ fn sets<'a>(
     Some(sets)
 }
 
-/// A member with its keyed hash first, which orders large results.
+/// A set member, preceded by its hash so that large results are sorted by hash.
 type Key<'a> = (u32, WordBytes<'a>);
 
 /// Returns the members of a union, intersection or difference. Only an intersection stops at the limit.
@@ -424,7 +425,6 @@ fn sintercard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// Parses the keys and the LIMIT of SINTERCARD.
 fn keys_and_limit(args: Args<'_>) -> Result<(Args<'_>, usize), Refusal> {
     let count = usize::try_from(at_least(args.get(1), 1, NUMKEYS)?).ok();
     let (mut limit, mut rest) = (0, args.cursor_from(2));

@@ -85,7 +85,7 @@ fn are_options_known(level: u32, args: Args<'_>) -> bool {
         || !(options + 1..args.len()).any(|at| is(at - 1, b"aggregate") && is(at, b"count"))
 }
 
-/// Returns the name of a command, for the only error that quotes it.
+/// Returns a command's name, for the error "at least 1 input key is needed".
 fn name_of(operation: u16) -> &'static str {
     match operation {
         ZUNIONSTORE => "zunionstore",
@@ -98,7 +98,6 @@ fn name_of(operation: u16) -> &'static str {
     }
 }
 
-/// How the scores of one member are combined.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Aggregate {
     Sum,
@@ -256,7 +255,6 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// Returns the members that only the first set has.
     fn difference(&self, locator: &Locator) -> Vec<(WordBytes<'a>, f64)> {
         let (first, others) = (&self.sources[0], &self.sources[1..]);
         if is_looked_up(first.set.len(), others.iter().map(|other| other.set.len())) {

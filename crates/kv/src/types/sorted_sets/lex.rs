@@ -59,14 +59,13 @@ impl<'a> Bytes<'a> {
     }
 }
 
-/// Returns true if a sorted set has more than one score.
 pub(super) fn scores_differ(row: Row<'_>) -> bool {
     let score_at = |index| Some(row.get(index)?.rank);
     score_at(0) != score_at(row.len().saturating_sub(1))
 }
 
-/// Returns the start and exclusive end of a lexicographic range in a set with several scores. The first
-/// `offset` members in the direction of iteration count as inside it without being compared.
+/// Returns the start and exclusive end index of a lexicographic range in a sorted set whose scores are not
+/// all equal. The `offset` members that LIMIT skips are assumed to be in the range, and are not compared.
 pub(super) fn over_scores(
     row: Row<'_>,
     low: Bytes<'_>,

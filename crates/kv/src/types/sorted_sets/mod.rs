@@ -454,7 +454,6 @@ fn rank<const IS_MAX: bool>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut 
     }
 }
 
-/// Replies the members of elements, with their scores on request.
 fn reply_elements(elements: &[Element<'_>], with_scores: bool, replies: &mut Replies<'_>) {
     if with_scores {
         replies.pairs(elements.len());

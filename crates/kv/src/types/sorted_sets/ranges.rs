@@ -38,7 +38,7 @@ const LIMIT_WITH_RANKS: Refusal =
 const SCORES_OF_BYTES: Refusal =
     fixed("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
 
-/// The kinds of bounds of a range. `ANY` leaves the choice to the options.
+/// What a range's bounds are: ranks, scores or members. `ANY` lets ZRANGE's BYSCORE or BYLEX decide.
 const ANY: u8 = 0;
 const RANKS: u8 = 1;
 const SCORES: u8 = 2;
@@ -193,7 +193,7 @@ impl<'a> Ends<'a> {
         })
     }
 
-    /// Returns the ascending ranks between the bounds. The caller skips the first `offset` of them.
+    /// Returns the ranks between the bounds, in ascending order. `offset` is LIMIT's; the caller applies it.
     fn indexes(
         self,
         keyspace: &KeyAccess,
@@ -279,7 +279,7 @@ impl<'a> Request<'a> {
             self.ends
                 .indexes(keyspace, row, self.is_falling, self.offset.max(0) as u64);
         if let Ends::Ranks(..) = self.ends {
-            // As in Redis, which accepts a limit of -1 here and ignores the offset.
+            // With ranks, LIMIT is accepted only with a count of -1, and its offset is ignored, as in Redis.
             return start..end;
         }
         let len = end - start;

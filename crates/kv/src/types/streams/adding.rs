@@ -56,7 +56,7 @@ pub(super) struct Options<'a> {
     kept: Option<Kept>,
     references: Option<References>,
     is_approximate: bool,
-    /// True if `~` stops where it does in Redis, and not always at a multiple of 100 entries.
+    /// True if approximate trimming (`~`) mimics Redis's node sizes, and not fixed nodes of 100 entries.
     trims_by_size: bool,
     /// The most entries that approximate trimming removes; zero for no limit.
     limit: u64,

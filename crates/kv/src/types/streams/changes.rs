@@ -20,9 +20,10 @@ use kvorum_keyspace::collection::{Comparison, Pair};
 
 use crate::types::changes::{Changes, Flow, Steps, Stop, Versions, digits};
 
-/// The number of new ids that are gathered at a time from the entries and from all groups' pending lists.
+/// How many new ids a stream's diff collects at a time, from its entries and its groups' pending lists.
 const IDS_AT_ONCE: usize = 256;
-/// The longest stream that is rewritten whole only to get its largest deleted id right.
+/// If XDEL would leave the wrong `max-deleted-entry-id`, a stream up to this length is rewritten whole
+/// instead.
 const REWRITTEN_LEN_MAX: u64 = 256;
 
 struct Edit<'a, 'c> {
@@ -66,7 +67,8 @@ pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Chang
     edit.record_requests()
 }
 
-/// Finds a consumer group in the stream's other version, unless it was destroyed and created again.
+/// Looks up a consumer group in `other`, the older or newer snapshot of the stream being diffed. Returns
+/// `None` if the group is absent there, or was destroyed and created again in between.
 fn same_group(other: StreamRef<'_>, name: &[u8], group: Group) -> Option<Group> {
     other
         .group(name)
@@ -96,7 +98,8 @@ impl<'a> Edit<'a, '_> {
         })
     }
 
-    /// Runs a stage of the diff that calls `put` for each new entry or pending id above `after`, in order.
+    /// Runs a stage of the diff that calls `put`, in order, for each id above `after` that the old stream had
+    /// not reached, and that is now an entry or is pending in a consumer group.
     fn each_new_id(
         &mut self,
         after: Id,
@@ -140,7 +143,8 @@ impl<'a> Edit<'a, '_> {
             before.consumer_indexes(group.number),
             self.new.consumer_indexes(group.number),
         );
-        // A new consumer may reuse a deleted one's number, so equal pending entries may differ in owner.
+        // Pending entries name their consumer by number. Check whether a number may now mean another
+        // consumer.
         let is_renumbered =
             self.comparison
                 .pairs(olds.clone(), news.clone(), &mut (0, 0), |pair| {
@@ -218,7 +222,7 @@ impl<'a> Edit<'a, '_> {
         })
     }
 
-    /// Replays a group's new XNACK releases in their order.
+    /// Writes an XNACK for each entry that the group has released since `before`, in the order of release.
     fn release_entries(&mut self, name: &[u8], group: u64, before: StreamRef<'a>) -> Flow {
         if self.new.extension().is_none() {
             return Ok(());
@@ -253,8 +257,8 @@ impl<'a> Edit<'a, '_> {
         })
     }
 
-    /// Replays the new idempotent XADDs. No command removes one; the receiving server drops expired or
-    /// displaced ones itself.
+    /// Writes the commands that transfer new idempotency records of XADD. Removals need no command: the
+    /// receiving server drops expired and surplus records by itself.
     fn record_requests(&mut self) -> Flow {
         let (mut old, new, retention) = (self.old, self.new, self.new.retention());
         if old.extension().or(new.extension()).is_none() {
@@ -309,8 +313,8 @@ impl<'a> Edit<'a, '_> {
         if old.first_id() < first && (!old.is_empty() || may_have_placeholders) {
             self.command("XTRIM", &[b"MINID", &text(first)])?;
         }
-        // Use XDEL only if the source has: trimming with ACKED leaves gaps too, and XSETID cannot reset the
-        // largest deleted id to zero.
+        // Emit XDEL only if the source's `max-deleted-entry-id` is set. Trimming with ACKED leaves gaps
+        // without setting it, and after an XDEL no XSETID could reset it to zero.
         let keeps_counter = self.head.deleted > Id::MIN;
         let (olds, news) = (
             old.indexes(first, Id::MAX),

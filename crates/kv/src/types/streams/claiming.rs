@@ -87,7 +87,7 @@ pub(super) fn delivered_again(times: u64, level: u32) -> u64 {
     }
 }
 
-/// Looks up the group named after the key.
+/// Looks up the consumer group for a write whose arguments begin with the key and the group's name.
 pub(super) fn settled_group(keyspace: &mut KeyAccess, args: Args<'_>) -> Done<Group> {
     settle(keyspace, args.get(0))?;
     let group = stream_of(keyspace, args.get(0)).group(args.get(1));
@@ -143,7 +143,6 @@ impl<'a> Range<'a> {
     }
 }
 
-/// Parses an integer, and clamps it at zero.
 fn not_below_zero(text: &[u8], refusal: Refusal) -> Result<u64, Refusal> {
     let number = integer(text).map_err(|_| refusal)?;
     Ok(number.max(0).unsigned_abs())
@@ -250,7 +249,7 @@ fn find_in_group(
     found
 }
 
-/// A consumer's pending entries in a range. Each is looked up, unless scanning the whole group is cheaper.
+/// Returns one consumer's pending entries in a range. Scans the whole group if that is cheaper than lookups.
 fn find_of_consumer(
     keyspace: &KeyAccess,
     stream: StreamRef<'_>,
@@ -304,7 +303,8 @@ impl Claim {
             level,
             ..Self::default()
         };
-        // An impossible time becomes the current time: clients have clocks of their own.
+        // A negative or future delivery time is replaced by the current time, since a client's clock may be
+        // off.
         let possible = |ms: i64| u64::try_from(ms).map_or(now_ms, |ms| ms.min(now_ms));
         while let Some(option) = rest.keyword() {
             match &*option {

@@ -81,7 +81,7 @@ impl References {
         groups.map(|(_, group)| group).collect()
     }
 
-    /// Handles the groups' references to an entry. Returns whether the entry may be removed.
+    /// Applies ACKED or DELREF to the groups' references to entry `id`. Returns whether it may be deleted.
     fn release(self, stream: &mut StreamEdit<'_, '_>, groups: &[Group], id: Id) -> bool {
         stream.count_lookups(groups.len() as u64);
         if self == Self::Awaited {
@@ -96,8 +96,8 @@ impl References {
         true
     }
 
-    /// Removes up to `most` of the oldest entries, none after `last`, and returns their number. All entries
-    /// between two pending ones are removed in one edit.
+    /// Trims up to `most` of the oldest entries, none after `last`, under this reference policy. Returns
+    /// their number. Each run of entries that are not pending in any group is removed in one edit.
     pub(super) fn trim(self, stream: &mut StreamEdit<'_, '_>, most: u64, mut last: Id) -> u64 {
         let groups = self.groups(stream.view());
         if self == Self::Awaited {
@@ -163,7 +163,7 @@ fn apply<const ACKNOWLEDGES: bool>(
     Ok(())
 }
 
-/// Deletes entries; with a group, only entries that it can acknowledge. Reports each id's outcome.
+/// Implements XDELEX, or with a `group` XACKDEL, which skips ids not pending there. Returns a code per id.
 fn delete(
     keyspace: &mut KeyAccess,
     key: &[u8],

@@ -103,7 +103,7 @@ fn save(
     })
 }
 
-/// Saves a consumer group as RDB parts. `first` is the number of its first part, for resuming.
+/// Saves a consumer group as RDB parts, resuming at `position`. The group begins at step number `first`.
 fn save_group(
     stream: StreamRef<'_>,
     name: &[u8],

@@ -174,7 +174,7 @@ fn apply_setid(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
     Ok(())
 }
 
-/// Looks up a subcommand's group.
+/// Looks up the consumer group that an XGROUP subcommand names. Fails if the key or the group is missing.
 fn settled_group(keyspace: &mut KeyAccess, args: Args<'_>) -> Done<Group> {
     let (key, name) = (args.get(1), args.get(2));
     let (_, len) = settle(keyspace, key)?;

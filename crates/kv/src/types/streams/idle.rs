@@ -12,8 +12,8 @@ use super::reading::Request;
 use super::{Room, edit, stream_of};
 use crate::limits::{LOOKUP_UNITS, RELEASED_WAKES_MAX, STREAM_ENTRIES_AT_ONCE};
 
-/// Returns the entries that XREADGROUP with CLAIM takes in one stream, in their old state. Those that XNACK
-/// has released come first, and then the longest idle.
+/// Returns the pending entries that XREADGROUP with CLAIM takes from one stream, as they were before the
+/// claim. Those that XNACK has released come first, and then the longest idle.
 pub(super) fn find_claimed(
     keyspace: &mut KeyAccess,
     key: &[u8],
@@ -65,7 +65,7 @@ pub(super) fn find_claimed(
     claimed
 }
 
-/// Returns true if XREADGROUP might claim an entry now, or must first build the index by idle time.
+/// Returns true if XREADGROUP with CLAIM may find an idle entry. Without an idle-time index it assumes so.
 pub(super) fn may_claim(
     keyspace: &KeyAccess,
     stream: StreamRef<'_>,
@@ -79,8 +79,8 @@ pub(super) fn may_claim(
     }
 }
 
-/// Finds claimable entries without the idle index. It examines only the lowest pending ids: as many as one
-/// XAUTOCLAIM would, shared among the `streams` of the request.
+/// Finds claimable entries for a group that has no index by idle time. It examines only the lowest pending
+/// ids: as many as one XAUTOCLAIM would, divided among the request's `streams`.
 fn among_lowest_ids<'a>(
     keyspace: &'a KeyAccess,
     stream: StreamRef<'a>,

@@ -69,7 +69,7 @@ const BELOW_LAST: Refusal =
 const ADDED_TOO_FEW: Refusal =
     fixed("ERR The entries_added specified in XSETID is smaller than the target stream length");
 
-/// One in this many plain XADDs also forgets idle producers of idempotent XADDs; seldom enough to be free.
+/// One in this many plain XADDs also drops idle idempotent producers: so rarely that the cost is negligible.
 const ADDS_PER_SWEEP: u64 = 64;
 
 const READ_ACCESS: &[&str] = &["RO", "access"];
@@ -180,7 +180,7 @@ fn stream_or_empty<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<StreamRef<'a
     Ok(typed(keyspace.get(key), Kind::Stream)?.as_stream())
 }
 
-/// Looks up a stream for a write. Returns the located key, and a count that is 0 only if the key is absent.
+/// Looks up a stream for a write. Returns the key's location, and a number that is 0 only for an absent key.
 fn settle<'a>(keyspace: &mut KeyAccess, key: &'a [u8]) -> Done<(Located<'a>, u64)> {
     let at = keyspace.locate(key);
     Ok((at, typed(keyspace.settled(at), Kind::Stream)?.len()))

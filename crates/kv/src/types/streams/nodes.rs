@@ -10,7 +10,7 @@ use kvorum_keyspace::collection::stream::{Entry, StreamRef};
 
 /// The most entries in a node: Redis's `stream-node-max-entries`.
 pub(super) const NODE_ENTRIES_MAX: u64 = 100;
-/// An entry that would fill a node to this size begins the next node: Redis's `stream-node-max-bytes`.
+/// Redis's `stream-node-max-bytes`: an entry that would bring a listpack node to this size starts a new one.
 const NODE_BYTES_MAX: u64 = 4096;
 /// The most fields that one approximate trim measures to find Redis's node boundaries: a millisecond of work.
 /// Beyond them it assumes nodes of 100 entries.
@@ -43,12 +43,13 @@ pub(super) fn in_whole_nodes(stream: StreamRef<'_>, surplus: u64) -> u64 {
     start
 }
 
-/// Returns enough of an entry's fields to fill a node.
+/// Returns an entry's fields, capped at more than fit one Redis listpack node, to bound the work.
 fn fields(entry: Entry<'_>) -> impl Iterator<Item = (Word<'_>, Word<'_>)> {
     entry.fields().take(NODE_BYTES_MAX as usize)
 }
 
-/// Returns an entry's size in a node. Its id is relative to the node's first entry, whose names it may share.
+/// Returns the bytes that Redis needs for a stream entry in a listpack node. Redis stores the id relative to
+/// the node's `first` entry, and omits the field names if they equal that entry's.
 fn stored_entry_len(entry: Entry<'_>, first: Entry<'_>) -> u64 {
     let names = |entry| fields(entry).map(|(name, _)| name);
     let own_names = match names(entry).eq(names(first)) {

@@ -119,9 +119,9 @@ fn apply_xcfgset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     Ok(())
 }
 
-/// Applies XIDMPRECORD. It accepts more than Redis does, since a standby cluster sees only periodic diffs of
-/// its source: the entry may be trimmed by now, and a later entry replaces one whose XADD the source has
-/// forgotten.
+/// Applies XIDMPRECORD, which links an idempotent id to a stream entry. Unlike Redis, it accepts an entry
+/// that is already trimmed, and lets a later entry take over an idempotent id. A standby cluster needs both,
+/// since it sees only periodic diffs of its source, which may have forgotten and reused the id in between.
 fn apply_xidmprecord(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (producer, name, id) = (args.get(1), args.get(2), parse_id(args.get(3))?);
     if producer.is_empty() {

@@ -60,7 +60,8 @@ impl Progress {
         self.len > 0 && deleted > Id::MIN && self.first <= deleted && from <= deleted
     }
 
-    /// Returns the number of entries ever added up to `id`, if that is known.
+    /// Returns how many entries with an id up to `id` were ever added, deleted ones included, if that is
+    /// known.
     fn read_up_to(&self, id: Id) -> Option<u64> {
         let Head {
             last,

@@ -51,7 +51,6 @@ pub(super) fn reply_id_and_fields(
     }
 }
 
-/// Replies with the entries at the indexes `indexes`.
 pub(crate) fn reply_entries(
     keyspace: &KeyAccess,
     stream: StreamRef<'_>,

@@ -51,7 +51,8 @@ const LAST_OF_GROUP: Refusal = fixed(
      result set.",
 );
 
-/// The internal option that replaces BLOCK, so that an XREAD that finds nothing returns the ids for `$`.
+/// An internal variant of the BLOCK option. With it, an XREAD that finds nothing replies with the ids that
+/// `$` stands for, so that retries wait for entries after those ids.
 pub(super) const PINNING: &[u8] = b"KVORUM.BLOCK";
 
 const PER_ENTRY: &str = "O(log N + M) for each stream, of whose N entries M are told";
@@ -248,12 +249,13 @@ impl Wanted {
     }
 }
 
-/// Returns true if an XREAD can run stream by stream. `args` follow the command name.
+/// Returns true if an XREAD can be split into one read per stream. `args` follow the command name.
 pub(crate) fn reads_apart(args: Args<'_>) -> bool {
     Request::parse(args, false).is_ok_and(|request| !request.is_pinning)
 }
 
-/// Returns the group of a logged XREADGROUP that can run stream by stream: no bad id can fail it halfway.
+/// Returns the consumer group of a logged XREADGROUP, if the command can be split into one read per stream.
+/// That requires all ids to be valid, or it could fail after some streams were read.
 pub(crate) fn group_reading_apart(args: Args<'_>) -> Option<&[u8]> {
     let request = Request::parse(args, true).ok()?;
     let has_right_ids = request.ids.iter().all(|id| Wanted::parse(id).is_ok());
@@ -396,7 +398,7 @@ fn deliver(
     let mut group = stream.view().group(delivery.group)?;
     let mut consumer = stream.consumer(group.number, delivery.consumer, delivery.now_ms);
     consumer.seen_ms = delivery.now_ms;
-    // Omit the stream: an empty list would mean that the consumer has nothing pending.
+    // If the reply is full, omit this stream: an empty list would claim that nothing is pending.
     let told = match wanted {
         _ if room.is_full() => None,
         Wanted::Own(id) => {

@@ -67,8 +67,8 @@ pub(crate) fn supply_after(keyspace: &KeyAccess, key: &[u8], id: Option<Id>) -> 
     Some(if has_more { u64::MAX } else { 0 })
 }
 
-/// Counts the entries for [`Demand::UnreadBy`]. Unlimited if the group is gone, so all consumers get an
-/// error.
+/// Counts a group's unread entries, for [`Demand::UnreadBy`]. Returns `u64::MAX` if the group is gone, so
+/// that all blocked consumers wake up and get an error.
 pub(crate) fn unread(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     let indexes = stream_at(keyspace, key)
         .and_then(|stream| Some(stream.indexes_behind(stream.group(group)?.last)));
@@ -79,7 +79,8 @@ pub(crate) fn unread(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
 pub(crate) fn claimable(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     let released = stream_at(keyspace, key).and_then(|stream| {
         let group = stream.group(group)?.number;
-        // Skip the oldest entries that XNACK released: they may be trimmed, and then stay pending for ever.
+        // Look only at the latest entries that XNACK released: older ones may be trimmed but pending for
+        // ever.
         let older = (stream.released_len(group)).saturating_sub(RELEASED_WAKES_MAX);
         Some(
             (stream.released(group, older))
@@ -90,7 +91,7 @@ pub(crate) fn claimable(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     unread(keyspace, key, group).saturating_add(released.unwrap_or(0) as u64)
 }
 
-/// Returns the number of a group, and its consumer of this name.
+/// Looks up a consumer by name. Returns it with the internal id of its consumer group.
 fn consumer_at(
     keyspace: &KeyAccess,
     key: &[u8],
@@ -148,7 +149,8 @@ pub(crate) fn note_poll(blocked: Blocked<'_>, keyspace: &KeyAccess) {
     }
 }
 
-/// Rewrites a blocking XREAD so that its first attempt resolves `$` and `+`; `None` if it has neither.
+/// Rewrites a blocking XREAD so that its first attempt reports the ids that `$` and `+` stand for, for use in
+/// retries. Returns `None` if the request has neither.
 #[must_use]
 pub fn begin_waiting(args: Args<'_>) -> Option<ArgsBuf> {
     let ids = ids_at(args)?;

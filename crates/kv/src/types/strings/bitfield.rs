@@ -164,7 +164,7 @@ fn span(text: &[u8], offset: usize) -> u128 {
     u128::from_be_bytes(span)
 }
 
-/// Returns the distance in bits between a field of this width and the low end of its span.
+/// Returns the right shift that moves a field to the lowest bits of the number that `span` loads.
 fn shift(offset: usize, width: u8) -> usize {
     128 - offset % 8 - usize::from(width)
 }
@@ -257,7 +257,7 @@ fn apply_bitfield(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replie
         .map(Step::take)
         .collect();
     let at = keyspace.locate(args.get(0));
-    // Avoid copying the bytes between two fields of a long string.
+    // In a long string, run the operations one by one: together they would copy all bytes between them.
     let is_long = reach(&steps).end > VALUE_BYTES_MAX && keyspace.follows(Rule::LongStrings);
     let runs = steps.chunks(if is_long { 1 } else { usize::MAX });
     runs.clone()

@@ -201,11 +201,11 @@ struct BitScan {
     /// The offset of the next byte to scan.
     at: usize,
     wanted: Wanted,
-    /// The count or bit position; initially the reply for no match.
+    /// The count for BITCOUNT, or the position for BITPOS. It starts as the reply for finding nothing.
     result: i64,
 }
 
-/// The bytes that one unit of work scans.
+/// The bytes that BITCOUNT or BITPOS scans per unit of work, which is about a nanosecond.
 const BYTES_PER_UNIT: u64 = 3;
 
 impl BitScan {
@@ -320,12 +320,13 @@ impl Work for BitScan {
     }
 
     fn bytes(&self) -> u64 {
-        // The scan shares a long string, and holds extra memory only for chunks overwritten meanwhile.
+        // A long string is shared copy-on-write, so only chunks overwritten during the scan take extra
+        // memory.
         self.string.text().len().min(VALUE_BYTES_MAX) as u64
     }
 }
 
-/// A result that needs no scan.
+/// A BITCOUNT or BITPOS result that is known without scanning the string.
 #[derive(Debug)]
 struct Known(i64);
 
@@ -499,7 +500,7 @@ fn combined(keyspace: &KeyAccess, operation: u8, keys: Args<'_>) -> Result<Vec<u
     if operation > operation::NOT {
         keyspace.meter().on_bytes(2 * len);
     }
-    // One exhausted string stands in for all exhausted ones, since all read as zeros.
+    // Sort the longest first, so that the loop can drop all but one of the ended strings: all read as zeros.
     texts[1..].sort_by_key(|text| std::cmp::Reverse(text.len()));
     let mut result = Vec::with_capacity(len);
     for start in (0..len).step_by(COMBINED_BYTES) {

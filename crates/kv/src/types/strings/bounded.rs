@@ -134,7 +134,7 @@ enum Steps {
 
 #[derive(Clone, Copy)]
 struct Options {
-    /// SATURATE: a result beyond a bound becomes that bound. Otherwise nothing changes.
+    /// SATURATE: an out-of-bounds result is clamped. Without it, such an increment leaves the key unchanged.
     saturates: bool,
     expiry: LoggedExpiry,
     /// ENX: a key that already has a TTL keeps it.

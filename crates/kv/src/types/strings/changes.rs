@@ -73,7 +73,8 @@ pub(crate) fn changes(
     Ok(old_expiry)
 }
 
-/// Returns the ranges to write. SETRANGE fills gaps with zeros, so new zeros count only at the string's end.
+/// Returns the byte ranges that SETRANGE must write to turn `old` into `new`. Appended zeros are skipped,
+/// since SETRANGE pads with zeros, unless they end the string (`is_end`) and so set its length.
 fn changed_ranges(old: &[u8], new: &[u8], is_end: bool) -> Vec<Range<usize>> {
     let mut ranges: Vec<Range<usize>> = Vec::new();
     for (start, block) in (0..).step_by(BLOCK_BYTES).zip(new.chunks(BLOCK_BYTES)) {

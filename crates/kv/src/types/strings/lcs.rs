@@ -71,12 +71,13 @@ struct Table {
     options: Options,
     /// The next pair of bytes to compare: an index into each string.
     next: [usize; 2],
-    /// Lengths for each prefix of the second string: the current row up to the next pair, then the previous
-    /// row. Allocated in the first step, so that merely beginning the work costs nothing.
+    /// One row of the LCS length table: new values before position `next`, the previous row's values after
+    /// it. It is allocated only when computing starts, so that creating a `Table` costs nothing.
     lengths: Vec<u32>,
-    /// The cell of the table that lies diagonally before the next pair.
+    /// The LCS length in the previous row and previous column of position `next`.
     corner: u32,
-    /// For each pair of differing bytes, whether backtracking skips the byte of the first string.
+    /// For each table cell whose bytes differ, whether backtracking steps back in the first string or the
+    /// second.
     leaves_first: Vec<bool>,
     /// The backtracking position; `run_len` counts the common bytes of the current run.
     back: [usize; 2],
@@ -113,7 +114,8 @@ impl Table {
             let refusal = Refusal::new(
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
             );
-            // Redis refuses this too, and continues the script or transaction.
+            // As in Redis, the script or transaction continues after this error. Older feature levels abort
+            // it.
             return Err(match keyspace.level() >= LEVEL_LCS_ERROR {
                 true => refusal,
                 false => refusal.stopping(keyspace),

@@ -383,7 +383,6 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Returns the expiry of the keys that this command writes.
     pub(crate) fn expiry(&self, command: &str) -> Result<LoggedExpiry, Refusal> {
         match self.time {
             Some((unit, value)) => unit.parse_expiry(value, command),

@@ -38,7 +38,7 @@ const BAR_COLUMNS: usize = 3;
 /// The height of a bar, and the gap between the bars of two cluster sizes.
 const BAR: f64 = 14.0;
 const BAR_GAP: f64 = 6.0;
-/// The length of a load's longest bar.
+/// The length in pixels of the longest bar in each workload's chart.
 const BAR_LENGTH: f64 = 190.0;
 
 /// A cluster size and its three rates, in the order of [`LINES`].
@@ -273,7 +273,6 @@ fn short(value: f64) -> String {
     }
 }
 
-/// Wraps a caption into lines of at most `CAPTION_CHARS`.
 fn wrapped(text: &str) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {

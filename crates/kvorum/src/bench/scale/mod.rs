@@ -168,7 +168,7 @@ fn measure_size(options: &ScaleOptions, settings: &Settings, size: Size) -> Resu
     point
 }
 
-/// Writes every key, and then limits the nodes' CPU time. Returns the options of a cluster client.
+/// Preloads all keys, then limits the nodes' CPU time. Returns benchmark options for cluster-mode clients.
 fn prepare(
     settings: &Settings,
     size: Size,

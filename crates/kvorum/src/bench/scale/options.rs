@@ -140,7 +140,7 @@ impl ScaleOptions {
         }
     }
 
-    /// Returns true if the result needs a comparison of loads, not only reads and writes by number of nodes.
+    /// Returns true if the options ask for more than the default GET and SET runs, so results go by workload.
     pub(super) fn compares_loads(&self) -> bool {
         !self.loads.is_empty()
             || self.distribution != [Distribution::Uniform]
@@ -155,7 +155,7 @@ impl ScaleOptions {
         (self.clients_per_node).map_or(self.clients, |count| count * u32::from(nodes))
     }
 
-    /// Refuses a mistake before the first cluster starts, so that no measurement is lost.
+    /// Validates the options for all cluster sizes up front, so that a mistake cannot abort a long benchmark.
     pub(super) fn check(&self) -> Result<(), String> {
         for load in self.loads().into_iter().filter(|_| !self.one_redis) {
             load.check_for_cluster_client("add --one-redis")?;

@@ -45,12 +45,12 @@ pub(crate) struct Machine {
 
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(crate) struct Settings {
-    /// The number of clients of the largest cluster.
+    /// The number of benchmark clients that run against the largest cluster.
     pub(crate) clients: u32,
     /// The clients per node; if `None`, every size has the same number of clients.
     #[serde(default)]
     pub(crate) clients_per_node: Option<u32>,
-    /// Whether the clients use the nodes' one-Redis ports instead of their cluster ports.
+    /// Whether the clients use the ports that present the cluster as a single Redis, not the cluster ports.
     #[serde(default)]
     pub(crate) one_redis: bool,
     pub(crate) pipeline: u32,

@@ -61,7 +61,6 @@ pub(crate) struct Slices {
 }
 
 impl Slices {
-    /// Finds the cgroup hierarchy of the CPU controller.
     pub(crate) fn new() -> Result<Self, String> {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
         let (generation, root) =

@@ -23,29 +23,30 @@ use crate::spec::{Flags, Group, Keys, Script, Spec, Split};
 use crate::state::Keyspace;
 use crate::types::streams;
 
-/// The memory overhead that is counted for each recorded key or fetched argument, beyond its bytes.
+/// The bytes of overhead counted per key in the read set, and per argument of a read sent to another node.
 const NOTED_ARG_BYTES: usize = 32;
 
-/// The state of one optimistic read-only run: routes its commands to replicas, and records what they read.
+/// Runs a script or transaction outside the log, assuming that it only reads. It routes each command to a
+/// replica on this node, and records the reads for later validation.
 pub(crate) struct Reader<'a> {
     blank: &'a Keyspace,
     replicas: &'a dyn Replicas,
     fetched: &'a Fetched,
-    /// The replica and the slot of the first key.
+    /// The local replica and the slot of the first key that the script or transaction names.
     home: (Replica<'a>, Slot),
     requests: &'a Requests,
     pace: Pace,
     reads: RefCell<ReadSet>,
     stop: Cell<Option<Stop>>,
-    /// Whether the running script was sent as one that may write.
+    /// Whether the running script came by a command that allows writes, such as EVAL and not EVAL_RO.
     may_write: Cell<bool>,
     calls_function: Cell<bool>,
-    /// The work counter when the run first needed a reply that must be fetched from another node.
+    /// The work done up to the first read that needed data from another node, if there was such a read.
     missed_at: Cell<Option<u64>>,
     draws: Cell<u64>,
     noted_bytes: Cell<usize>,
     fetched_bytes: Cell<usize>,
-    /// The size of the keys that the run has copied from other nodes.
+    /// The bytes of keys and values that this script or transaction has copied from other nodes.
     pub(super) copied_bytes: Cell<u64>,
 }
 
@@ -112,7 +113,8 @@ impl<'a> Reader<'a> {
         self.stop.take()
     }
 
-    /// Returns the read set. A run that read only cluster metadata is validated at its first key's shard.
+    /// Returns the reads to validate. If only cluster metadata, such as a function library, was read locally,
+    /// adds the first key's shard, so that the metadata is validated there.
     pub(super) fn into_reads(self) -> ReadSet {
         let mut reads = self.reads.into_inner();
         if reads.local.is_empty() && (reads.remote.is_empty() || self.calls_function.get()) {
@@ -133,7 +135,8 @@ impl<'a> Reader<'a> {
         (now, home.keyspace.table().slot_version(slot) % 1000)
     }
 
-    /// Answers a command whose keys include their database. A fetched reply comes in RESP `version`.
+    /// Answers a read whose keys have their database prefix. A reply from another node comes in RESP
+    /// `version`.
     pub(crate) fn read(
         &self,
         spec: &'static Spec,
@@ -147,7 +150,8 @@ impl<'a> Reader<'a> {
         let Some(first) = keys_of(spec, args).next() else {
             return match spec.all_keys {
                 Some(job) if spec.is_read() => all_keys::read(self, job, spec, args, replies),
-                // A read whose keys cannot be found among invalid arguments only replies with an error.
+                // No key was found, so the arguments are invalid. Run the read on an empty keyspace for its
+                // error.
                 _ if spec.is_read() && spec.keys != Keys::None => {
                     read_contained(spec, args, self.blank, replies);
                 }
@@ -188,7 +192,8 @@ impl<'a> Reader<'a> {
         if !is_whole && let Some(Split::Each(merge)) = spec.split {
             return self.read_each(merge, spec, args, version, replies);
         }
-        // Prefer a reply fetched from the primary, since its key may be locked again by now.
+        // If an earlier attempt fetched this reply from the primary, use it: the key may be locked again
+        // here.
         if !self.fetched.is_empty() && self.replay(Fetch::new(version, spec, args), replies) {
             return;
         }
@@ -226,18 +231,21 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns true if this pop, which may find nothing, would also be accepted if it went through the log.
-    /// There it may be refused for memory, or because a cluster client's destination key is in another shard.
+    /// Returns true if this pop may be answered as a read when it finds nothing. It may not if the normal
+    /// write path would refuse it: for lack of memory, or because a cluster client names keys of several
+    /// shards.
     fn may_poll(&self, spec: &Spec, args: Args<'_>) -> bool {
         let is_here = |name| self.replica_for(spec, name).is_some();
         (self.requests.may_grow || !spec.flags.has(Flags::DENYOOM))
             && (!self.has_one_shard() || keys_of(spec, args).all(is_here))
     }
 
-    /// Returns true if the key of a pop is missing, and records that as read. Counts no keyspace miss.
+    /// Returns true if a pop's source key is missing, and adds it to the read set. Leaves miss statistics
+    /// alone.
     fn lacks(&self, spec: &Spec, name: &[u8]) -> bool {
         let args = [b"EXISTS", name];
-        // Prefer a reply fetched from the primary, since the key may be locked again by now.
+        // If an earlier attempt fetched this reply from the primary, use it: the key may be locked again
+        // here.
         let is_fetched = || !self.fetched.is_empty() && self.fetched.has(&fetch_of(&args));
         let here = self.replica_for(spec, name).filter(|_| !is_fetched());
         let Some((replica @ Replica { keyspace, .. }, slot)) = here else {
@@ -255,7 +263,8 @@ impl<'a> Reader<'a> {
         first.is_some_and(|first| slots.any(|slot| !self.replicas.share_shard(first, slot)))
     }
 
-    /// Runs a read with the same random draws in every run: a drawn member may name a key that gets fetched.
+    /// Runs a read so that a rerun of the script draws the same random members. A member may name a key on
+    /// another node, and the reply fetched for it is of use only if the rerun asks for the same key.
     fn read_repeatably(
         &self,
         spec: &Spec,
@@ -286,13 +295,13 @@ impl<'a> Reader<'a> {
         out.to_vec()
     }
 
-    /// Runs a read for the run's own use, not for the client, and returns its reply.
+    /// Runs an internal read command, whose reply is returned to the caller and not sent to the client.
     pub(super) fn query(&self, args: &[&[u8]]) -> Vec<u8> {
         let own = fetch_of(args);
         self.reply_to(own.spec, own.args.as_args(), own.version)
     }
 
-    /// Returns the replica here that serves a slot, if the requests may use it.
+    /// Returns this node's replica of a slot's shard. A cluster client may use only its first key's shard.
     pub(super) fn replica_at(&self, slot: Slot) -> Option<Replica<'a>> {
         self.replicas.at(slot).filter(|replica| {
             replica.keyspace.served().contains(slot)
@@ -304,7 +313,7 @@ impl<'a> Reader<'a> {
         self.requests.has_one_shard
     }
 
-    /// Returns the replica here that can answer a command about a key now, and the key's slot.
+    /// Returns this node's replica for the key `name` and the key's slot, if it can answer the command now.
     pub(super) fn replica_for(&self, spec: &Spec, name: &[u8]) -> Option<(Replica<'a>, Slot)> {
         let slot = self.replicas.slot_of(name);
         let replica = self.replica_at(slot).filter(|replica| {
@@ -316,15 +325,15 @@ impl<'a> Reader<'a> {
         Some((replica?, slot))
     }
 
-    /// Returns true if the requests should run at the primary of `name`, since only a primary may report a
-    /// TTL.
+    /// Returns true if the whole script or transaction should be sent to the primary of the key `name`, since
+    /// only a primary may report a TTL.
     fn is_better_at_primary(&self, name: &[u8]) -> bool {
         let (home, _) = self.home;
         self.requests.may_move && !home.is_primary && home.keyspace.serves(name)
     }
 
-    /// Returns true if a command's reply may be fetched from another node. A fetched reply is reused only if
-    /// the next run has the same arguments, and arguments derived from TIME may differ in each run.
+    /// Returns true if a command's reply may be fetched from another node. The script is then rerun and must
+    /// repeat the same arguments to use the reply, so fetching stops once a rerun has read the time.
     fn may_fetch(&self, spec: &Spec, args: Args<'_>) -> bool {
         Role::of(spec, args) == Some(Role::Read)
             && !self.requests.has_one_shard
@@ -332,7 +341,8 @@ impl<'a> Reader<'a> {
             && (self.fetched.is_empty() || self.reads.borrow().returned_time.is_none())
     }
 
-    /// Returns true if the run may go on. With made-up replies for other nodes' keys it might never end.
+    /// Returns true if the next command may run. Limits the work after the first read that needs another
+    /// node, since a script that gets placeholder replies might never end.
     fn may_begin(&self, args: Args<'_>) -> bool {
         let now = self.blank.meter().certain();
         if (self.missed_at.get()).is_some_and(|at| now - at > UNITS_AFTER_MISS_MAX) {
@@ -345,14 +355,14 @@ impl<'a> Reader<'a> {
                 .has_time_for(args.len() as u64 * 2 * LOOKUP_UNITS)
     }
 
-    /// Returns a random number. Each run of the same requests draws the same ones.
+    /// Returns a random number. A rerun of the same script or transaction gets the same sequence.
     pub(crate) fn draw(&self) -> u64 {
         self.draws.update(|draws| draws + 1);
         let seed = [self.requests.seed, self.draws.get()].map(u64::to_le_bytes);
         self.blank.locator().draw(seed.as_flattened())
     }
 
-    /// Records the expiry times of keys that a replica has listed; with `None`, of all its keys.
+    /// Adds to the read set the expiry times of the keys `names`, or of all the replica's keys for `None`.
     pub(super) fn note_expiries(&self, replica: Replica<'_>, names: Option<&ArgsBuf>) {
         let times = match names {
             Some(names) => Times::of(replica.keyspace, names.as_args().iter()),
@@ -413,7 +423,8 @@ impl<'a> Reader<'a> {
         self.blank.meter().add(keyspace.spent() - before);
     }
 
-    /// Runs `work` at a replica. Its keyspace hits and misses go to the read set, to be counted later.
+    /// Runs `work` on a replica. Its hit and miss statistics are held back in the read set, and counted
+    /// later.
     pub(super) fn run_at(&self, replica: Replica<'_>, slot: Slot, work: impl FnOnce(&Keyspace)) {
         let keyspace = replica.keyspace;
         let before = keyspace.effects().lookups();
@@ -425,7 +436,7 @@ impl<'a> Reader<'a> {
         (*hits, *misses) = (*hits + after.0 - before.0, *misses + after.1 - before.1);
     }
 
-    /// Runs `work` in another keyspace, under the request's limits.
+    /// Runs `work` on `keyspace`, under the time limit of the whole script or transaction.
     pub(super) fn run_in(&self, keyspace: &Keyspace, work: impl FnOnce(&Keyspace)) {
         let (guard, before) = (self.blank.guard(), keyspace.meter().certain());
         let pace = match self.pace {

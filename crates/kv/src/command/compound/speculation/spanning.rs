@@ -102,8 +102,8 @@ impl Reader<'_> {
         self.copied_bytes.get() > 0
     }
 
-    /// Copies a key from another node; `None` if the run lacks the memory. Its size is fetched first, in a
-    /// separate request, so that a large key is not dumped in vain.
+    /// Copies a key from another node into `copies`; `None` if that exceeds a limit or fails. It asks for the
+    /// key's size first, so that a key that is too large is never dumped.
     fn fetch_copy(&self, name: &[u8], copies: &mut Keyspace) -> Option<()> {
         let size = self.query(&[b"MEMORY", b"USAGE", name]);
         let Some(bytes) = Elements::new(&size).integer() else {

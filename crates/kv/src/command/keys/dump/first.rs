@@ -30,7 +30,8 @@ const MARK: &[u8] = b"kvorum";
 const VERSION: u8 = 1;
 const CRC_BYTES: usize = 4;
 const SCORE_BYTES: usize = 8;
-/// The most bytes per element that a payload saves: it omits the hash, the expiry time and some lengths.
+/// The most bytes by which an element is smaller in a DUMP payload than in the keyspace's encoding, which
+/// also has a hash, an expiry time and more length fields.
 const OMITTED_BYTES_MAX: u64 = 16;
 
 /// The bytes of a DUMP payload besides its value: marker, version, type and checksum.
@@ -95,13 +96,13 @@ fn bytes_of(kind: Kind, encoded: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Returns the collection type with this number; `None` for a string, or a type above feature level 1.
+/// Decodes a payload's type number; `None` for a string, or for a type added after feature level 1.
 fn collection_of(kind: u8) -> Option<Kind> {
     Kind::of_number(kind.checked_sub(1)?).filter(|kind| ValueType::stored_as(*kind).rule.is_none())
 }
 
-/// Validates a payload, and returns its type and value bytes. With `names_redis`, a Redis payload gets its
-/// own error instead of a corruption error, since its sender is trying to migrate.
+/// Validates a DUMP payload in kvorum's own format, and returns its type and value bytes. With `names_redis`,
+/// a payload in Redis's format gets an error that explains how to migrate, and not a corruption error.
 pub(super) fn checked(payload: &[u8], names_redis: bool) -> Result<(u8, &[u8]), Refusal> {
     let content = payload.strip_prefix(MARK).and_then(|rest| {
         let (content, crc) = rest.split_last_chunk::<CRC_BYTES>()?;
@@ -175,14 +176,14 @@ fn is_valid(kind: Kind, bytes: &[u8]) -> bool {
     is_collection && (kind != Kind::Stream || is_stream(bytes))
 }
 
-/// Returns true if ordered elements form a consistent stream: its parts refer to each other.
+/// Returns true if a payload's elements form a valid stream, with consistent references among its parts.
 fn is_stream(bytes: &[u8]) -> bool {
     let locator = Locator::new([0; 16]);
     let encoded = elements(Kind::Stream, bytes, &locator, false);
     collection::is_stream(&locator, &encoded)
 }
 
-/// Converts validated bytes to encoded elements.
+/// Converts a DUMP payload's validated value bytes to the keyspace's encoding of a collection.
 fn elements(kind: Kind, bytes: &[u8], locator: &Locator, keeps_order: bool) -> Vec<u8> {
     let mut reader = Reader::new(bytes);
     let mut elements: Vec<(Vec<u8>, &[u8])> = Vec::new();

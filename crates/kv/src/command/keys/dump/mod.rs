@@ -59,12 +59,12 @@ pub(crate) const SPECS: &[Spec] = &[
 
 enum Restored<'a> {
     String(Cow<'a, [u8]>),
-    /// The elements, in leaf encoding.
+    /// A collection, with its elements in the encoding of the keyspace's tree leaves.
     Collection(Kind, Vec<u8>),
 }
 
-/// Returns the largest value that DUMP or RESTORE accepts, or `None` if the request was aborted. A large
-/// value is allowed only under a work limit, and if there is temporary memory for its copies.
+/// Returns the size limit for a DUMP or RESTORE value, or `None` if the request was aborted. The limit
+/// exceeds `VALUE_BYTES_MAX` only if the request has a work limit, and enough free memory for the copies.
 fn bytes_max_of(keyspace: &KeyAccess, is_small: bool) -> Option<usize> {
     if is_small || !keyspace.follows(Rule::LargeValues) || !keyspace.guard().is_on() {
         return Some(VALUE_BYTES_MAX);
@@ -117,9 +117,9 @@ fn dump(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 mod restore {
     /// An existing key is replaced.
     pub(crate) const REPLACE: u8 = 1;
-    /// The logged value is an error text, which is the reply unless the key exists (BUSYKEY comes first).
+    /// The request was invalid: the logged value is its error reply. BUSYKEY still wins if the key exists.
     pub(crate) const REFUSED: u8 = 2;
-    /// The value is a whole payload of Redis, and the logged type is ignored.
+    /// The logged value is a complete DUMP payload in Redis's format, so the logged type byte is ignored.
     pub(super) const OF_REDIS: u8 = 4;
 }
 

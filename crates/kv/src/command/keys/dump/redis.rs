@@ -18,7 +18,7 @@ use crate::types::rdb::{PartPosition, Sink, Source, is_extended, is_timed, save}
 /// Bytes of a payload around a long string: code, length, version and checksum.
 pub(super) const AROUND_STRING_BYTES: usize = 16;
 
-/// The searches that DUMP makes in a stream for each consumer group.
+/// The lookups that DUMP is charged for each consumer group of a stream.
 const SEARCHES_PER_GROUP: u64 = 8;
 
 /// The running size of a value's parts.
@@ -29,7 +29,7 @@ struct Size {
 }
 
 impl Size {
-    /// Counts a part; false once the value is beyond the limits.
+    /// Adds one RDB part to the running size. Returns false once the value has too many elements or bytes.
     fn admits(&mut self, part: Part<'_>, bytes_max: usize) -> bool {
         let (elements, bytes) = match part {
             Part::Text(text)
@@ -38,7 +38,7 @@ impl Size {
             | Part::Chunk(_, text) => (1, text.len()),
             Part::Field(field, value, _) => (1, field.len() + value.len()),
             Part::Entry(_, args) => (1, args.iter().map(|arg| arg.len() + 1).sum()),
-            // A stream stores each of these as two elements.
+            // kvorum stores each consumer, pending entry and idempotency record as two elements.
             Part::Consumer(name, _) => (2, name.len()),
             Part::Pending { consumer, .. } => (2, consumer.map_or(0, <[u8]>::len)),
             Part::Request(producer, name, _) => (2, producer.len() + name.len()),
@@ -135,8 +135,9 @@ pub(super) fn restored(
     restored
 }
 
-/// Passes a stream's part to `take` at a feature level without XNACK and idempotent XADD. An entry that XNACK
-/// released goes to the consumer named ""; `has_nameless` says whether the last group has that consumer.
+/// Passes a part of a restored stream to `take`, adapted to a feature level without XNACK and idempotent
+/// XADD. Idempotency data is dropped, and a pending entry without an owner goes to a consumer named "".
+/// `has_nameless` says whether the current group already has that consumer.
 fn take_simplified(mut part: Part<'_>, has_nameless: &mut bool, take: Sink<'_>) -> Option<()> {
     match &mut part {
         Part::Retention(..) | Part::Request(..) | Part::RequestCounters(..) => return Some(()),

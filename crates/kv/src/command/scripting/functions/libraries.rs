@@ -62,7 +62,8 @@ pub(super) fn clear(rows: &mut Rows) {
     rows.retain(|name, _| !matches!(name.first(), Some(&(LIBRARY_ROW | FUNCTION_ROW))));
 }
 
-/// Runs a library, and adds it and its functions to `rows`. After an error `rows` must be discarded.
+/// Runs a function library, and adds it and its functions to the cluster metadata `rows`. After an error,
+/// `rows` may be half-updated and must be discarded.
 pub(super) fn add(keyspace: &Keyspace, rows: &mut Rows, text: &[u8]) -> Result<(), Vec<u8>> {
     let name = library::name_of(text)?;
     if rows

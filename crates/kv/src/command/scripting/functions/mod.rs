@@ -117,7 +117,7 @@ const fn changing(name: &'static str, arity: i32) -> Spec {
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
 }
 
-/// Applies FUNCTION LOAD, DELETE, FLUSH or RESTORE to the original cluster metadata, all or nothing.
+/// Applies FUNCTION LOAD, DELETE, FLUSH or RESTORE atomically to the master copy of the cluster metadata.
 pub(crate) fn change(
     keyspace: &mut Keyspace,
     args: Args<'_>,
@@ -191,7 +191,8 @@ fn restore(
 
 /// Returns the texts of the libraries in a payload of Redis.
 fn texts_in(keyspace: &Keyspace, payload: &[u8]) -> Result<Vec<Vec<u8>>, Vec<u8>> {
-    // Charge for the most libraries possible: an empty text takes two bytes, and texts may be compressed.
+    // Charge for the worst case: one library per two payload bytes, and texts that decompress to the size
+    // limit.
     keyspace.meter().on_elements(payload.len() as u64 / 2);
     keyspace.meter().on_bytes(CATALOG_BYTES_MAX);
     if !kvorum_rdb::is_payload(payload) {
@@ -290,7 +291,7 @@ fn call(
     if asked.forbids_writes(&access) && !function.only_reads() {
         return replies.error("ERR Can not execute a script with write flag using *_ro command.");
     }
-    // Count the work for the library's text, which is hashed and compared though not in the request.
+    // Charge for hashing and comparing the library's source, which the request's own size does not cover.
     access.keyspace().meter().on_bytes(4 * text.len());
     let function = Some(&function);
     let asked = ScriptRequest {

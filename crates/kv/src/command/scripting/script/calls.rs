@@ -122,11 +122,12 @@ pub(super) struct Calls<'a> {
     spent: u64,
     /// The work budget at the script's start, if it runs under a work limit.
     units_max: Option<u64>,
-    /// The microseconds that TIME adds to the logged millisecond. They differ between scripts on one slot,
-    /// since applications derive unique names from the time.
+    /// The sub-millisecond part of TIME's reply, since the log's clock has only milliseconds. It differs
+    /// between scripts on one slot, because applications derive unique names from the time.
     us: u64,
-    /// Guesses replies for keys of other shards, so that one run finds many such keys. Set for an optimistic
-    /// run, and for a request that sends commands to other shards or was rolled back several times.
+    /// Guesses the replies for keys of other shards, so that the script goes on and reveals more such keys in
+    /// one attempt. Set outside the log, and for a request that sends commands to other shards or was rolled
+    /// back several times.
     guesses: Option<Guesses>,
 }
 
@@ -178,7 +179,6 @@ impl<'a> Calls<'a> {
         self.spent
     }
 
-    /// Dispatches a call to one of [`FUNCTIONS`].
     pub(super) fn call(&mut self, call: HostCall<'_>) -> Result<Value, Value> {
         let HostCall {
             function,
@@ -253,7 +253,8 @@ impl<'a> Calls<'a> {
         if self.keyspace().guard().is_stopped() {
             by_command = BEYOND_ANY_LIMIT;
         } else if self.reader.is_some_and(|reader| reader.misses() > 0) {
-            // With made-up replies for other nodes' keys the script may loop for ever, so cut its budget.
+            // Other nodes' replies are only placeholders so far, so the script may loop for ever. Cut its
+            // budget.
             let left = self.units_max.unwrap_or(0).saturating_sub(*spent);
             by_command = by_command.max(left.saturating_sub(UNITS_AFTER_MISS_MAX));
         }
@@ -316,7 +317,7 @@ impl<'a> Calls<'a> {
         if !spec.takes(args.len()) {
             return Err("ERR Wrong number of args for redis.acl_check_cmd()".into());
         }
-        // A script carries permissions only for the commands that scripts can call.
+        // Only commands that scripts can call are in the logged permissions, so any other counts as denied.
         let before = self.keyspace().meter().certain();
         let is_allowed = self.permissions.is_none()
             || may_call(spec) && self.check_permissions(spec, args).is_ok();
@@ -371,7 +372,7 @@ impl<'a> Calls<'a> {
         Ok(reply)
     }
 
-    /// Returns a counter that rises whenever a command needs a key that is not available here.
+    /// Returns how often the script's commands have so far needed a key from another shard or node.
     fn lacks(&self) -> u64 {
         (self.reader).map_or_else(|| self.keyspace().current_step().lacks(), Reader::misses)
     }
@@ -402,7 +403,7 @@ impl<'a> Calls<'a> {
                 // Apply the logged form of the command, since keyspace events are derived from that.
                 let was_full = keyspace.is_full();
                 command::apply(keyspace, &encoded, replies);
-                // As in Redis, only the first write can be refused for memory.
+                // As in Redis, once one write of a script has passed the memory check, later ones are exempt.
                 if !was_full || replies.failure() != Some(OUT_OF_MEMORY.as_bytes()) {
                     keyspace.admit();
                 }
@@ -459,7 +460,8 @@ impl<'a> Calls<'a> {
             }
             NodeCommand::Wait => {
                 wait_numbers(args.as_args())?;
-                // Reply 0, since each replica would count differently.
+                // WAIT in a script always replies 0: replicas would count acknowledgements differently, and
+                // diverge.
                 replies.integer(0);
             }
             NodeCommand::Select => {
@@ -478,7 +480,7 @@ impl<'a> Calls<'a> {
                     reader.stop(Stop::NeedsLog);
                 }
                 if let Access::Everything(keyspace) = &mut self.access {
-                    // The primary copies the message for its subscribers.
+                    // Charge the message's memory twice, since the primary copies it for its subscribers.
                     let bytes = args.as_args().payload_bytes() + MESSAGE_OVERHEAD_BYTES;
                     keyspace.guard().keep(2 * bytes);
                     let messages = &mut keyspace.effects_mut().side_effects.messages;
@@ -515,7 +517,7 @@ fn args_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<A
             let text = format!("ERR the arguments are longer than {} MiB", most >> 20);
             return Err(Refusal::new(text).stopping(keyspace).into());
         }
-        // One Lua string may be passed as many arguments, and each argument is copied twice.
+        // Check memory first: one Lua string may be passed many times, and each argument is copied twice.
         if is_large && 2 * (bytes - KEY_BYTES_MAX) as u64 > keyspace.scratch_room() {
             keyspace.guard().exceeds(Limit::Scratch);
             return Err(OUT_OF_MEMORY.into());
@@ -561,7 +563,7 @@ fn admitted(args: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8
     if is_too_new || !may_call(spec) {
         return refuse("ERR This Redis command is not allowed from script");
     }
-    // `find` can now fail only for an overlong key, so a short request skips it.
+    // Of `find`'s checks only the key length is left, and a request this short cannot fail it.
     if args.payload_bytes() <= KEY_BYTES_MAX {
         return Ok(spec);
     }
@@ -579,7 +581,7 @@ pub(crate) fn may_call(spec: &Spec) -> bool {
                 )
         }
         Run::Container => false,
-        // Other commands that need no keys describe the binary, and replicas may run different versions.
+        // Most stateless commands describe the binary, so replicas of different releases would diverge.
         Run::Pure(_) => spec.has(Traits::SAME_IN_ALL_RELEASES),
         _ => spec.group != Group::Kvorum,
     };

@@ -11,14 +11,16 @@ const GUESSES_PER_COMMAND: u64 = 3;
 
 #[derive(Default)]
 pub(super) struct Guesses {
-    /// The last real reply of each command, by command name.
+    /// By command name, the last reply before the script first lacked a key. It is the guess for that
+    /// command.
     replies: BTreeMap<&'static str, Vec<u8>>,
     left: u64,
     has_lacked: bool,
 }
 
 impl Guesses {
-    /// Records a command's reply. If the command `lacks` a key of another shard, may return a guess instead.
+    /// Records a command's reply, or if it `lacks` another shard's key, may return an earlier reply as a
+    /// guess.
     pub(super) fn instead_of(
         &mut self,
         name: &'static str,

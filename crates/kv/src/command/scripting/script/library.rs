@@ -50,7 +50,7 @@ impl Function {
 pub(super) struct Registry(BTreeMap<String, (Function, Value)>);
 
 impl Registry {
-    /// Runs a function of `redis` for a library that is being run.
+    /// Handles a `redis.*` call from a library's top-level code, which may only log and register functions.
     pub(super) fn call(&mut self, call: &mut HostCall<'_>) -> Result<Value, Value> {
         let done = match FUNCTIONS.get(usize::from(call.function)) {
             Some(&"log") => Ok(()),
@@ -76,7 +76,6 @@ impl Registry {
             .map_err(|text| error(&text, call.heap))
     }
 
-    /// Returns the Lua callback that was registered for a function.
     pub(super) fn callback(mut self, function: &Function) -> Value {
         let found = self.0.remove(&function.name.to_ascii_lowercase());
         found.map_or(Value::Nil, |(_, callback)| callback)
@@ -130,7 +129,7 @@ fn function(name: &[u8], description: Option<&[u8]>, flags: u8) -> Result<Functi
     })
 }
 
-/// Reads the table of named arguments.
+/// Parses the table form of `redis.register_function`'s arguments. Returns the function and its callback.
 fn named(id: TableId, heap: &Heap) -> Result<(Function, Value), &'static str> {
     let (mut name, mut description, mut callback, mut flags) = (None, None, None, 0);
     for (key, value) in heap.table(id).pairs() {
@@ -159,7 +158,7 @@ fn named(id: TableId, heap: &Heap) -> Result<(Function, Value), &'static str> {
 }
 
 fn flags_in(list: &Value, heap: &Heap) -> Result<u8, &'static str> {
-    /// The most flags that are read. More are ignored, since a long list could be passed again and again.
+    /// The most flags that are read. The rest is ignored, to bound the work for each function registered.
     const LISTED_MAX: usize = 32;
     let Value::Table(id) = list else {
         return Err(

@@ -92,7 +92,8 @@ pub(crate) struct ScriptRequest<'a> {
 }
 
 impl ScriptRequest<'_> {
-    /// Returns true if a write is an error. In an optimistic run it may instead send the script to the log.
+    /// Returns true if a write command in this script is an error. If the script is only being tried outside
+    /// the Raft log and may write, a write is no error: it makes the script rerun through the log.
     pub(crate) fn forbids_writes(&self, access: &Access<'_>) -> bool {
         matches!(access, Access::Reads(_)) && !self.reader.is_some_and(Reader::may_write)
     }
@@ -119,7 +120,7 @@ impl Interpreter {
         if let Some(kept) = read[form as usize].get(text) {
             return Ok(kept.clone());
         }
-        // Count it as local work, since another replica may have the script cached.
+        // Charge the parsing to this replica only, since other replicas may have the script cached.
         keyspace.meter().on_own_copy(text.len() * 100);
         let (script, only_reads) = match form {
             Form::Script => parse(text)?,
@@ -224,7 +225,6 @@ fn limits(keyspace: &Keyspace, seed: u64) -> Limits {
     }
 }
 
-/// Runs a script or a function, and replies its return value.
 pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &mut Replies<'_>) {
     let mut interpreter = access.keyspace().derived().begin_script();
     let form = asked.function.map_or(Form::Script, |_| Form::Library);
@@ -236,7 +236,7 @@ pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &m
         }
     };
     let machine = interpreter.machine(access.keyspace(), form);
-    // An optimistic run outside the log gets its random numbers and its time from `reader`.
+    // The slot seeds `math.random` and TIME. A script that runs outside the log gets both from `reader`.
     let slot = (asked.names.iter())
         .find(|name| asked.reader.is_none() && !is_overlong(name))
         .map_or(Slot::default(), |name| access.keyspace().slot_of(name));
@@ -250,13 +250,13 @@ pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &m
     let mut calls = Calls::new(access, asked, only_reads, slot);
     let (reply, spent) = execute(machine, &kept.script, asked, limits, &mut calls);
     let (keyspace, by_commands) = (calls.keyspace(), calls.spent());
-    // The commands' work is counted already. Cap the rest: an operation that the interpreter refused as too
-    // costly may have added any amount.
+    // Charge the interpreter's own work; the script's Redis commands are charged already. Cap it, since
+    // `spent` includes the arbitrarily large cost of any operation that was refused as too costly.
     keyspace
         .meter()
         .add(spent.saturating_sub(by_commands).min(limits.units + 1));
     keyspace.derived().end_script(interpreter);
-    // Check the work limit first: a script beyond it may be rerun with more time, and end differently.
+    // Report a memory or reply limit only if time has not run out: else a rerun with more time may differ.
     if keyspace.affords(0) {
         match reply {
             Err(Failed::Limit(_))
@@ -280,8 +280,8 @@ pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &m
     }
 }
 
-/// Runs a script, and returns its stored reply or its error, and its work. A library is run again for each
-/// function call, so no variable outlives a call: replicas that started from a snapshot would not have it.
+/// Runs a script. Returns its encoded reply or its error, and the work spent. For FCALL the whole library is
+/// run anew, so that no Lua variable outlives a call: a replica restored from a snapshot would lack it.
 fn execute(
     machine: &mut Machine,
     script: &Script,

@@ -78,7 +78,8 @@ impl<'a> Reader<'a> {
             (b'-', _) => self.heap.new_record("err", Value::text(line)),
             (b':', _) => (parse_integer(line).unwrap_or(0) as f64).into(),
             (b'_', _) => self.nothing(),
-            // A RESP2 null occurs only in a reply that an optimistic run has fetched from another node.
+            // A RESP2 null occurs only if the script runs outside the log and got this reply from another
+            // node.
             (b'$', _) if line == b"-1" => self.nothing(),
             (b'$' | b'=', _) => {
                 let text = self.cut(count().unwrap_or(0));
@@ -336,8 +337,8 @@ fn whole(number: f64) -> i64 {
     }
 }
 
-/// Sanitises a script's error: one line, of limited length, and never a text by which nodes report a refusal
-/// or an unknown outcome. Such a text would make the receiver send the script again.
+/// Sanitises a script's error: makes it one line of limited length, and prefixes ERR to a code such as MOVED
+/// or TRYAGAIN. With such a code, a client or router would send the script again.
 pub(super) fn as_own(text: &[u8]) -> Vec<u8> {
     let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
     let len = text.iter().rposition(|byte| !is_line_end(byte));
@@ -350,7 +351,7 @@ pub(super) fn as_own(text: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Returns the text for a single-line reply, which receivers read as a whole.
+/// Converts a script's status text to one line. Fails if it is longer than routers accept.
 fn on_one_line(text: &[u8]) -> Result<String, Failed> {
     if text.len() > SCRIPT_LINE_BYTES_MAX {
         let text =
