@@ -46,7 +46,7 @@ pub struct RangeNote {
     pub walks: bool,
 }
 
-/// The ranges of all shards.
+/// The key ranges of all shards, each as a [`RangeNote`]: its primary's latest report on it.
 ///
 /// Invariant: no two notes overlap.
 #[derive(Clone, Default, Debug)]
@@ -54,7 +54,7 @@ pub struct RangeTable {
     ordered: u16,
     /// The ranges of each database, by their first key.
     notes: [BTreeMap<Bytes, RangeNote>; DATABASES as usize],
-    /// Counts the updates that changed the slot of some key.
+    /// The number of updates to this table that moved some key to another slot.
     pub changes: u64,
 }
 

@@ -40,7 +40,7 @@ pub enum Verdict<'a> {
     Ran(&'a [u8]),
     /// The write has not run, and never will.
     NotRun,
-    /// The write may have run, but its stored reply (its receipt) is gone.
+    /// The write may have run, but the shard no longer has its stored reply.
     Gone,
 }
 
@@ -65,7 +65,7 @@ impl Leadership {
 }
 
 impl<'a> Verdict<'a> {
-    /// Writes the verdict as a reply. The reply inside [`Self::Ran`] must be in the stored form.
+    /// Writes whether a write has run as a reply. [`Self::Ran`] must hold a reply as stored for retries.
     pub fn write_reply(self, replies: &mut Replies<'_>) {
         match self {
             Self::Ran(stored) => {

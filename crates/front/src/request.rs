@@ -86,7 +86,6 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Returns the same request with another command in its place.
     pub(crate) fn with<'b>(&self, spec: &'static Spec, args: &'b ArgsBuf) -> Call<'b> {
         self.with_args(spec, args.as_args())
     }
@@ -114,7 +113,7 @@ pub(crate) enum Cause {
     SubscriptionLink,
     /// A login waits until this process has the cluster's ACL users. At its deadline it runs without them.
     Users,
-    /// Waits for the shards' feeds of changed keys to start. That wait has its own timeout.
+    /// Waits for the subscriptions to the shards' changed keys to start, with a timeout of its own.
     Feeds,
     /// Waits for an event-loop iteration that has time for another published message.
     Messages,
@@ -122,9 +121,9 @@ pub(crate) enum Cause {
     Pause,
     /// Waits for the replies to the earlier requests of its connection.
     Earlier,
-    /// The request lists this node's keys, and waits until no other thread is using the shards' data.
+    /// A request that lists this node's keys waits until no other thread is using the shards' data.
     Keys,
-    /// Waits for answers from all other nodes, even before it is queued in a transaction.
+    /// Waits for all other nodes to answer a query. In a MULTI that happens before the command is queued.
     Broadcast,
 }
 
@@ -134,20 +133,19 @@ pub(crate) type Ran = Result<(), Cause>;
 /// Where a request comes from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Origin {
-    /// From a cluster client. Its requests take effect in their order.
+    /// From a Redis Cluster client. Its requests take effect in the order in which it sent them.
     #[default]
     Client,
-    /// From another front end, over a connection that is answered in order. Its reads run in their order.
+    /// Forwarded by another process, over a connection that is answered in order. Its reads run in order.
     OrderedLink,
-    /// From another front end, over a connection whose answers carry request numbers and come in any order.
+    /// Forwarded by another process, over a connection whose replies are numbered and may come in any order.
     NumberedLink,
-    /// From this front end's own routing layer, which orders its requests itself and retries refused ones.
+    /// From this process's own router, which orders its requests itself and retries refused ones.
     SubRequest,
-    /// From the group itself. Such a request gets no reply.
+    /// An internal command of a Raft group. Such a request gets no reply.
     Group,
 }
 
-/// Uniquely identifies a request among all requests in flight.
 pub type RequestKey = (ConnId, u32, Origin);
 
 /// The return address of one request.
@@ -194,7 +192,6 @@ impl ReplyTo {
         self.origin != Origin::Group
     }
 
-    /// Returns the key that identifies this request among all requests in flight.
     #[must_use]
     pub fn key(self) -> RequestKey {
         (self.conn, self.seq, self.origin)
@@ -205,7 +202,8 @@ impl ReplyTo {
         RequestId { conn, seq, stamp }
     }
 
-    /// Returns an ordering key. Reads with equal keys must run in order; others must not wait for each other.
+    /// Identifies the request's pipeline. Reads of one pipeline must run in order; reads of different
+    /// pipelines must not wait for each other.
     #[must_use]
     pub fn pipeline(self) -> (ConnId, Option<u32>) {
         let is_free = matches!(self.origin, Origin::NumberedLink | Origin::SubRequest);

@@ -25,7 +25,6 @@ impl Groups for NoGroups {
 }
 
 impl RouterCore {
-    /// Creates a router that knows only the addresses of its seed nodes.
     #[must_use]
     pub fn new(config: Config) -> Self {
         Self(Front::new(config))
@@ -37,7 +36,6 @@ impl RouterCore {
         effects.extend(self.0.effects());
     }
 
-    /// Returns the router's front end, which holds the output for the sockets.
     pub fn front(&mut self) -> &mut Front {
         &mut self.0
     }

@@ -88,7 +88,7 @@ impl Scripts {
         args: Args<'_>,
     ) -> Option<(&'static Spec, ArgsBuf)> {
         if let Keys::Wrapped { at } = spec.keys {
-            // A KVORUM.ONCE that wraps no command, or wraps another KVORUM.ONCE, is refused later.
+            // Ignore a KVORUM.ONCE that wraps nothing or another KVORUM.ONCE: a later check refuses it.
             let wrapped = (args.len() > at).then(|| args.skip(at))?;
             let inner = table::of_request(wrapped).filter(|spec| spec.group == Group::Scripting);
             let (_, request) = self.spelled_out(inner?, wrapped)?;
@@ -100,7 +100,7 @@ impl Scripts {
         }
         let name: &[u8] = match spec.script? {
             Script::Text => {
-                // A longer script is refused later, so it is not cached.
+                // Do not cache a script over the size limit: a later check refuses it.
                 let text = without_permissions(args.get(1));
                 if text.len() <= SCRIPT_TEXT_BYTES_MAX {
                     self.learn(text);
@@ -146,7 +146,7 @@ impl Scripts {
 }
 
 fn lower_case(hash: &[u8]) -> Cow<'_, [u8]> {
-    // Without an early exit the CPU compares many bytes at once.
+    // Use `fold`, not `any`: without an early exit the loop is vectorized.
     match (hash.iter()).fold(false, |has, byte| has | byte.is_ascii_uppercase()) {
         true => hash.to_ascii_lowercase().into(),
         false => hash.into(),

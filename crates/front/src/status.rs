@@ -24,11 +24,11 @@ pub struct Status {
     pub refusals: Vec<(&'static str, u64)>,
     /// The number of clients that are blocked on keys, as by BLPOP.
     pub blocked: usize,
-    /// The number of waiters in the wait queues of the keys led here, including those of other front ends.
+    /// The number of blocked clients, of any process, that are queued on keys whose primary is here.
     pub waiters: u64,
     /// The number of requests that wait for a primary, for capacity, or for the end of CLIENT PAUSE.
     pub held: u64,
-    /// The routers connected to this node: each one's HTTP address, and its number of connections.
+    /// The routers (proxy processes) connected to this node: each one's HTTP address and connection count.
     pub routers: Vec<(String, u64)>,
     /// The number of connections from the front ends of other nodes.
     pub node_links: u64,

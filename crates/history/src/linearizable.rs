@@ -400,8 +400,8 @@ impl<'a, M: Model> Search<'a, M> {
         Time::NEVER
     }
 
-    /// Removes from `nexts` the states that `operation` also reaches directly from the state `before`, that
-    /// is, without the preceding operation, whose outcome is unknown.
+    /// Prunes from `nexts` the states that `operation` reaches from `before` even if the preceding operation,
+    /// whose outcome is unknown, is left out.
     fn drop_pointless(&self, before: &M::State, operation: usize, nexts: &mut Vec<M::State>) {
         let mut without = Vec::new();
         self.model
@@ -417,7 +417,7 @@ impl<'a, M: Model> Search<'a, M> {
         self.unknown.is_empty() && self.candidates().nth(1).is_none()
     }
 
-    /// Pops `nexts` until a state is new to the search, and does not rule out an upcoming read's reply.
+    /// Pops states from `nexts` until one is unvisited and can still explain the upcoming reads' replies.
     fn first_unseen(&mut self, nexts: &mut Vec<M::State>, is_forced: bool) -> Option<M::State> {
         while let Some(next) = nexts.pop() {
             let is_new = self.seen.insert(print_of_state(&next) ^ self.placed_print);

@@ -20,7 +20,6 @@ pub enum Outcome<O> {
     Unknown,
 }
 
-/// One operation of one client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation<I, O> {
     /// The client that sent the request; only for people who read a history.
@@ -33,7 +32,6 @@ pub struct Operation<I, O> {
     pub outcome: Outcome<O>,
 }
 
-/// Names an operation in its history.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct OperationId(usize);
 

@@ -55,7 +55,6 @@ pub enum Ttl {
 }
 
 impl Input {
-    /// Returns a SET without options.
     #[must_use]
     pub fn set(value: &[u8]) -> Self {
         Self::Set {
@@ -67,7 +66,6 @@ impl Input {
     }
 }
 
-/// What a command returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
     Ok,
@@ -353,7 +351,6 @@ fn integer(bytes: &[u8]) -> Option<i64> {
     (number.to_string() == text).then_some(number)
 }
 
-/// A command and the key it is on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyInput {
     pub key: Value,

@@ -41,7 +41,7 @@ pub fn difference(old: &Document<'_>, new: &Document<'_>) -> Option<Vec<(Vec<u8>
         dirty: dirty_nodes(old, new),
         path: b"$".to_vec(),
         patches: Vec::new(),
-        // Bound the patches' total size, so that the document stays within its size limit between them.
+        // Limit the patches, so that the document stays within its size limit while they are applied.
         bytes_left: new
             .text_len()
             .min(DOCUMENT_BYTES_MAX.saturating_sub(old.text_len())) as usize,
@@ -105,7 +105,7 @@ impl Comparison<'_> {
         let [olds, news] = [old, new].map(|node| Vec::from_iter(node.runs(0).map(|(_, run)| run)));
         let addresses = BTreeMap::from_iter(olds.iter().map(|run| run.as_ptr()).zip(0..));
         let is_array = new.header.opening == b'[';
-        // The first uncompared block of children in `old` and `new`, and its first item's array index.
+        // Where the comparison continues: a block of `olds`, a block of `news`, and an array index.
         let (mut old_from, mut new_from, mut index) = (0, 0, 0);
         for new_at in 0..=news.len() {
             let old_at = match news.get(new_at).map(|run| addresses.get(&run.as_ptr())) {
@@ -223,7 +223,7 @@ impl Comparison<'_> {
     }
 }
 
-/// Returns a member's name in brackets, with only the escapes that every server reads in a path.
+/// Returns the JSON path step `["name"]`. It escapes only quotes and backslashes, which every server accepts.
 fn selector(name: &[u8]) -> Vec<u8> {
     let mut out = b"[\"".to_vec();
     for byte in unescape(name).iter() {

@@ -24,7 +24,7 @@ pub(crate) enum Change<'t> {
 }
 
 impl<'t> Change<'t> {
-    /// Replaces or removes one child.
+    /// Returns the change that replaces one child with `text`, or removes it for `None`.
     pub(crate) fn of_child(step: Step<&'t [u8]>, text: Option<&'t [u8]>) -> Self {
         match step {
             Step::Name(name) => Self::Member(name, text),
@@ -82,7 +82,6 @@ impl Effect {
     }
 }
 
-/// An editor of a stored JSON document.
 pub(crate) struct Editor<'a, 'e>(pub(crate) &'a mut Edit<'e>);
 
 impl Editor<'_, '_> {

@@ -30,7 +30,6 @@ impl Number {
             .then_some(Self::Integer(value))
     }
 
-    /// Creates a double. Returns `None` unless the value is finite.
     #[must_use]
     pub fn double(value: f64) -> Option<Self> {
         value.is_finite().then_some(Self::Double(value))

@@ -36,7 +36,6 @@ enum Action<'t> {
 }
 
 impl Text<'_> {
-    /// Returns an array of these items.
     #[must_use]
     pub fn array(items: &[Text<'_>]) -> Text<'static> {
         let body = Vec::from_iter(items.iter().map(Text::bytes)).join(&b',');
@@ -108,7 +107,7 @@ impl<'t> Plan<'t> {
         self.push(array, Action::Splice(index..index, inside(items.bytes())))
     }
 
-    /// Removes items of an array. Of several ranges in one array, the highest must come first.
+    /// Removes array items. Callers must remove several ranges of one array from back to front.
     pub fn cut(&mut self, array: &Match<'_>, range: Range<u64>) -> Result<(), Error> {
         match range.is_empty() {
             true => Ok(()),
@@ -190,7 +189,7 @@ impl<'t> Plan<'t> {
         self.actions.len() as u64 * CHANGE_UNITS + 4 * self.added_bytes
     }
 
-    /// Applies the changes. A change is skipped if an earlier plan has removed its location.
+    /// Applies the changes. It skips any whose location no longer exists because another plan ran first.
     pub fn apply(mut self, edit: &mut Edit<'_>) {
         self.actions.sort_by(|one, other| other.0.cmp(&one.0));
         let (mut editor, mut actions) = (Editor(edit), self.actions.iter().peekable());

@@ -27,7 +27,7 @@ pub struct Document<'a> {
     locator: Option<&'a Locator>,
     spent: Cell<u64>,
     units_max: u64,
-    /// The bytes that a command uses for its selected values, pending changes and reply; then their limit.
+    /// The bytes that a command uses for its selected values, pending changes and reply.
     held_bytes: Cell<u64>,
     held_bytes_max: u64,
 }
@@ -56,7 +56,7 @@ pub enum Type {
 pub enum Step<N> {
     /// A member's name as JSON text, with its quotes and escapes.
     Name(N),
-    /// The index of an item.
+    /// The index of an array item.
     Index(u64),
 }
 
@@ -306,19 +306,16 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Returns the value as a boolean; `None` for another type.
     #[must_use]
     pub fn as_bool(self) -> Option<bool> {
         matches!(self.item[0], b't' | b'f').then_some(self.item[0] == b't')
     }
 
-    /// Returns the value as a number; `None` for another type.
     #[must_use]
     pub fn as_number(self) -> Option<Number> {
         matches!(self.item[0], b'-' | b'0'..=b'9').then(|| Number::parse(self.item))?
     }
 
-    /// Returns the UTF-8 bytes of a string; `None` for another type.
     #[must_use]
     pub fn as_string(self) -> Option<Cow<'a, [u8]>> {
         self.quoted().map(unescape)
@@ -407,7 +404,7 @@ impl<'a> Value<'a> {
     #[must_use]
     pub fn equals(self, other: Value<'_>) -> bool {
         match (self.kind(), other.kind()) {
-            // Compare the lengths first, or a long value would be scanned for each short one.
+            // Compare the lengths first, so that a long value is not scanned against many short ones.
             (Type::Array | Type::Object, _) if self.text_len() != other.text_len() => false,
             (Type::Array, Type::Array) => {
                 self.child_count() == other.child_count()

@@ -32,13 +32,12 @@ use crate::table::Table;
 use crate::undo::UndoLog;
 use crate::value::ValueRef;
 
-/// Flag in the version of a key that has expired but is not removed yet. The result differs both from the
-/// key's version while it was live and from the version that it had before it was created (the last
-/// removal's).
+/// A bit that is set in the version of a key that has expired but is not removed yet. It makes that version
+/// differ from both earlier ones: that of the live key, and that of the absent key before it was created.
 const EXPIRED_VERSION: u64 = 1 << 62;
 
-/// Flag in the version of a hash with fields that have expired but are not removed yet. More fields may
-/// expire with any log entry, so the rest of that version depends on the clock.
+/// A bit that is set in the version of a hash whose expired fields are not removed yet. The other bits then
+/// depend on the clock, since more fields may expire with any log entry.
 const FIELDS_EXPIRED_VERSION: u64 = 1 << 61;
 
 /// The part of a shard's state that ordinary commands may use: its keys, without migration or snapshots.
@@ -101,7 +100,7 @@ impl KeyAccess {
         self.level
     }
 
-    /// Returns true if the shard is a standby copy of another cluster, which alone expires and evicts keys.
+    /// Returns true in a standby cluster, which leaves expiry and eviction to the cluster that it copies.
     #[inline]
     pub fn is_standby(&self) -> bool {
         self.catalog.is_standby() && self.follows(Rule::Standby)
@@ -237,9 +236,9 @@ impl KeyAccess {
         self.guard.has_time_for(units, self.meter())
     }
 
-    /// Returns true if a command may do `units` of work in one go. Without a work limit it must be
-    /// `is_small`. So must batched and tentatively run commands, since they are rerun without a limit at
-    /// commit.
+    /// Returns true if a command may do `units` of work without interruption. If no work limit applies, only
+    /// a command that `is_small` may. The same holds for batched and tentatively run commands, since they are
+    /// rerun without a limit at commit.
     #[must_use]
     pub fn permits(&self, is_small: bool, units: u64) -> bool {
         self.guard.permits(is_small, units, &self.table)
@@ -251,8 +250,8 @@ impl KeyAccess {
     }
 
     /// Returns the temporary memory that one command may use. It is derived from the memory limit and the
-    /// free memory recorded in the log entry, so all replicas agree. A command that runs without limits may
-    /// use any amount: it is small, or repeats a tentative run that stayed within the limit.
+    /// free memory recorded in the log entry, so all replicas agree. A command outside the request limits may
+    /// use any amount, since it is either small or has already stayed within them in a tentative run.
     pub fn scratch_room(&self) -> u64 {
         (self.scratch_below_ceiling()).min(self.guard.scratch_headroom(&self.table))
     }
@@ -287,7 +286,7 @@ impl KeyAccess {
         !self.guard.is_stopped()
     }
 
-    /// As [`Self::has_room_for`], for copies of a reply. Skipped if an operator has set a reply limit.
+    /// Checks memory for copies of a reply with [`Self::has_room_for`], unless a reply limit is configured.
     #[must_use]
     pub fn has_room_for_reply(&self, bytes: u64) -> bool {
         self.has_room_for(bytes * u64::from(!self.catalog.limits().is_reply_set))
@@ -334,8 +333,8 @@ impl KeyAccess {
         (self.polls.borrow_mut()).note(poller, self.reading_clock().get());
     }
 
-    /// Returns when a consumer last polled the stream, in Unix ms. Empty polls bypass the Raft log, so a read
-    /// that runs from the log ignores them.
+    /// Returns when a consumer last polled the stream, in Unix ms. Only this replica knows of polls that
+    /// found nothing, so a read that every replica runs from the Raft log must ignore them.
     pub fn last_poll_ms(&self, stream: &[u8], group: u64, consumer: &Consumer) -> u64 {
         if self.rng.is_logged() {
             return consumer.seen_ms;

@@ -35,7 +35,7 @@ pub const DICTIONARY_ROW: u8 = b'd';
 /// Name prefix of the bookkeeping rows of backups and restores. These rows are never backed up.
 pub const BACKUP_ROW: u8 = b'b';
 
-/// Returns true if the row is written for clients' commands: a setting, user, search index or dictionary.
+/// Returns true if client commands write this metadata row: a setting, user, search index or dictionary.
 pub fn is_of_front_ends(name: &[u8]) -> bool {
     matches!(
         name,
@@ -49,13 +49,13 @@ pub fn rows_of(rows: &Rows, kind: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
     rows.map_while(move |(name, value)| Some((name.strip_prefix(&[kind])?, &value[..])))
 }
 
-/// The row with the last good backup and the last failure.
+/// The metadata row that records the last successful backup and the last failed one.
 pub const LAST_BACKUP_ROW: &[u8] = b"bstate";
-/// The row in which a restore from backup stores the first valid client session number.
+/// The metadata row in which a restore from backup stores the lowest client session number that is valid.
 pub const FIRST_SESSION_ROW: &[u8] = b"bfirst-session";
-/// The row that records the origin of the cluster's data.
+/// The metadata row that records the origin of the cluster's data.
 pub const HISTORY_ROW: &[u8] = b"bhistory";
-/// While this row exists, the shards refuse their clients.
+/// While this metadata row exists, the shards refuse their clients.
 pub const CLOSED_ROW: &[u8] = b"bclosed";
 /// While this row exists, the cluster is a standby of another cluster, and no key expires or is evicted.
 pub const STANDBY_ROW: &[u8] = b"bstandby";
@@ -63,8 +63,8 @@ pub const STANDBY_ROW: &[u8] = b"bstandby";
 pub const RESTORING_ROW: &[u8] = b"srestoring";
 /// Connections with this name may use keys during a restore, if they have the cluster secret or `~* +@all`.
 pub const RESTORER: &str = "kvorum-restore";
-/// The name of the connection that copies changes into a standby cluster. It is treated like [`RESTORER`],
-/// and after KVORUM.ROUTED any port serves it all keys, as a single Redis would.
+/// The client name of the connection that copies changes into a standby cluster. It has the rights of
+/// [`RESTORER`]. After it sends KVORUM.ROUTED, it can reach all keys through any port, without redirects.
 pub const STANDBY_WRITER: &str = "kvorum-standby";
 
 /// The operator's limits for one request. They are replicated settings, so all replicas enforce the same.
@@ -124,7 +124,7 @@ impl RequestLimits {
 #[derive(Default, PartialEq, Eq, Debug)]
 pub struct Catalog {
     version: u64,
-    /// The rows, which share the memory of `encoded`.
+    /// The metadata rows. Their bytes are slices of `encoded`.
     rows: Rows,
     encoded: Bytes,
     limits: RequestLimits,
@@ -158,8 +158,8 @@ impl Catalog {
         })
     }
 
-    /// Encodes `rows` as the next version. Versions follow the clock, since a shard manager restored from
-    /// older state may have forgotten versions that shards already hold.
+    /// Encodes `rows` as the next version of the metadata. The version is at least the clock, so that it
+    /// still grows if the metadata's Raft group is restored to an older state than the shards have seen.
     pub(crate) fn encode_next(&self, rows: &Rows, clock: UnixMillis) -> Vec<u8> {
         let mut encoded = Vec::new();
         put_varint(&mut encoded, clock.get().max(self.version + 1));
@@ -175,7 +175,7 @@ impl Catalog {
         &self.encoded
     }
 
-    /// Returns the version, which grows with each change and is at least the logged clock of that change.
+    /// Returns the version. It grows with each change, and is at least that change's timestamp in the log.
     pub fn version(&self) -> u64 {
         self.version
     }

@@ -57,9 +57,9 @@ pub use order::Finder;
 pub use tree::{PIECE_ELEMENTS_MAX, Range, Row, Splice, splices_within};
 pub use word::{Word, WordBytes};
 
-/// The element limit of a small collection; `SMALL_BYTES_MAX` is the byte limit. A small collection is
-/// scanned in one step regardless of COUNT, and searched linearly where its order does not help. Redis treats
-/// its compact encodings the same way, up to the same number.
+/// The element limit of a small collection; `SMALL_BYTES_MAX` is the byte limit. SSCAN and the like return a
+/// small collection whole regardless of COUNT, and lookups may search it linearly. Redis treats its compact
+/// encodings the same way, up to the same size.
 pub const SMALL_ELEMENTS_MAX: u64 = 128;
 pub(crate) const SMALL_BYTES_MAX: u64 = 16 * 1024;
 
@@ -86,7 +86,7 @@ pub struct CollectionRef<'a> {
 
 #[derive(Clone, Copy)]
 enum Stored<'a> {
-    /// The header and leaf from [`Collection::as_inline`]; empty for an empty collection.
+    /// The bytes from [`Collection::as_inline`]: a header and one B-tree leaf. Empty for an empty collection.
     Inline(&'a [u8]),
     Trees(&'a Collection),
 }
@@ -101,7 +101,6 @@ impl Collection {
         }
     }
 
-    /// Creates an owned copy of an inline collection.
     pub(crate) fn of_inline(kind: Kind, inline: &[u8]) -> Self {
         let elements = Tree::of_row(CollectionRef::of_inline(kind, inline).row());
         Self {
@@ -375,8 +374,8 @@ impl fmt::Debug for CollectionRef<'_> {
     }
 }
 
-/// Reorders a collection's edits so that all removals precede all additions. A member whose score changes, or
-/// that is removed from an unsorted collection and added again, moves, and must never be at both indexes.
+/// Reorders a collection's edits so that all removals precede all additions. Otherwise a member that moves,
+/// as when its score changes, could briefly be in the collection twice.
 fn removals_first(splices: &VecDeque<Splice>) -> VecDeque<Splice> {
     let mut passed = 0;
     let removals = splices.iter().map(|splice| {

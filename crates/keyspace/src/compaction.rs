@@ -22,7 +22,7 @@ pub struct Compaction {
     pub(crate) elements_done: u64,
     /// The work done in the current slice of the defragmentation.
     step_units: u64,
-    /// The number of keys and elements that the pass has visited; `skipped` counts the shared ones.
+    /// The number of keys and elements visited so far. `skipped` counts those that a snapshot shares.
     reached: u64,
     skipped: u64,
 }
@@ -45,7 +45,7 @@ impl Compaction {
         self.next.is_none()
     }
 
-    /// Returns true if so much data was skipped, being shared with snapshots, that a later run may gain more.
+    /// Returns true if snapshots pinned so much of the data that a later defragmentation may free more.
     #[must_use]
     pub fn is_partial(&self) -> bool {
         self.skipped > self.reached / 8
@@ -55,7 +55,7 @@ impl Compaction {
         self.step_units < COMPACTION_STEP_UNITS
     }
 
-    /// Ends a slice of the defragmentation, and returns its work.
+    /// Ends one time slice of the defragmentation, and returns the work units that it took.
     pub(crate) fn end_step(&mut self) -> u64 {
         std::mem::take(&mut self.step_units)
     }
@@ -64,7 +64,7 @@ impl Compaction {
         (self.next, self.elements_done) = (next, 0);
     }
 
-    /// Counts an allocation of `count` keys or elements. Returns true if it is small enough to be copied.
+    /// Counts an allocation that holds `count` keys or elements. Returns true if it is small enough to move.
     pub(crate) fn admit(&mut self, count: u64, bytes: usize) -> bool {
         let is_small = bytes <= COMPACTED_BYTES_MAX;
         self.reached += count;

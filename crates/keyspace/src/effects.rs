@@ -89,9 +89,9 @@ pub(crate) struct Uses {
 #[derive(Default, Debug)]
 struct Events {
     noted: Vec<KeyEvent>,
-    /// Secondary events, which follow the main events of the running command.
+    /// Events that are deferred until the running command has recorded its main events.
     besides: Vec<KeyEvent>,
-    /// The memory of the events since they were last taken.
+    /// The memory of the events that were recorded since the node last took them.
     bytes: u64,
 }
 
@@ -153,7 +153,7 @@ impl Effects {
         self.lookups.get()
     }
 
-    /// Restores earlier hit and miss counts, because the reads since then served no client.
+    /// Resets the key hit and miss counts to earlier values, to discount reads whose replies were dropped.
     pub fn reset_lookups(&self, lookups: (u64, u64)) {
         self.lookups.set(lookups);
     }
@@ -199,7 +199,7 @@ impl Effects {
         self.events.is_some()
     }
 
-    /// Appends the secondary events of the running command to its main events.
+    /// Queues the keyspace notifications that the running command has deferred until after its main ones.
     pub fn end_command_events(&mut self) {
         if let Some(Events { noted, besides, .. }) = &mut self.events {
             noted.append(besides);

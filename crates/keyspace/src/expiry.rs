@@ -16,7 +16,7 @@ use moments::Moments;
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Clock {
-    /// The largest clock of any applied entry.
+    /// The largest timestamp of any applied log entry.
     logged: UnixMillis,
     /// The estimated milliseconds since the last entry's timestamp, for TTL replies only. Not replicated.
     elapsed_ms: u64,
@@ -67,7 +67,8 @@ impl Clock {
         }
     }
 
-    /// Returns true if a request's fixed timestamp is set, and is at most [`FIXED_CLOCK_MS_MAX`] old.
+    /// Returns true if `fixed`, the time pinned for a request's reruns, is set and at most
+    /// [`FIXED_CLOCK_MS_MAX`] old.
     pub(crate) fn is_recent(&self, fixed: UnixMillis) -> bool {
         fixed != UnixMillis::ZERO && self.logged - fixed <= FIXED_CLOCK_MS_MAX
     }

@@ -60,7 +60,7 @@ impl FenceTable {
         self.0.get(&(end, Bytes::copy_from_slice(name))).copied()
     }
 
-    /// Creates a fencing token or raises it to `number`. `clock` is the request's; it may lag `logged_clock`.
+    /// Creates a fencing token or raises it to `number`. A rerun request's `clock` may lag `logged_clock`.
     pub(crate) fn raise(
         &mut self,
         end: UnixMillis,

@@ -17,9 +17,9 @@ use crate::storage::{Bucket, Entry, Walk};
 #[derive(Default, Debug)]
 pub(crate) struct Garbage {
     batches: Vec<Batch>,
-    /// The sorted keys of dropped ranges.
+    /// The sorted key names of dropped key ranges, which have yet to be freed.
     names: Vec<btree_set::IntoIter<Box<[u8]>>>,
-    /// How many steps of freeing garbage have become due so far: one per fixed amount of commands' work.
+    /// The total number of garbage batches that commands' work has so far made due for freeing.
     steps_paid: u64,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct Garbage {
 struct Batch {
     keys: Vec<Walk<Entry>>,
     expiries: ExpiryIndex,
-    /// The nodes of large collections.
+    /// The B-tree nodes of large collections that have yet to be freed.
     nodes: Vec<Node>,
 }
 
@@ -72,15 +72,16 @@ impl Garbage {
         self.names.extend(unshared.map(BTreeSet::into_iter));
     }
 
-    /// Returns how many more batches of garbage to free, now that commands have done `spent` work in total.
+    /// Returns how many batches of deleted data to free now. Freeing keeps pace with `spent`, the total work
+    /// that commands have done so far.
     pub(crate) fn steps_due(&mut self, spent: u64) -> u64 {
         let paid = spent / UNITS_PER_GARBAGE_STEP;
         let steps = paid.saturating_sub(std::mem::replace(&mut self.steps_paid, paid));
         steps.min(GARBAGE_STEPS_MAX) * u64::from(!self.is_empty())
     }
 
-    /// Frees inner nodes of large collections. A write passes the number that it has allocated, so a key that
-    /// is replaced a hundred times in one entry leaves only one old value behind.
+    /// Frees up to `nodes` inner B-tree nodes of deleted collections. A write frees as many as it allocates,
+    /// so that replacing a key a hundred times in one log entry leaves only one old value in memory.
     pub(crate) fn free_nodes(&mut self, nodes: usize) {
         if let Some(batch) = self.batches.last_mut() {
             tree::free(&mut batch.nodes, nodes);
@@ -110,7 +111,7 @@ impl Batch {
                     for entry in Bucket::into_values(bucket) {
                         entry.into_garbage(&mut self.nodes);
                     }
-                    // Free the collections' nodes right away: in a dropped snapshot most buckets add a few.
+                    // Free tree nodes as they are found: most buckets of a dropped snapshot yield a few.
                     steps = tree::free(&mut self.nodes, steps);
                 }
             }

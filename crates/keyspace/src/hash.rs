@@ -78,7 +78,7 @@ pub fn bytes(data: &[u8]) -> u64 {
     let mut second = KEYS[3];
     let mut blocks = data.chunks_exact(32);
     for block in &mut blocks {
-        // Two chains, so that the next multiplication need not wait for the last.
+        // Hash in two independent lanes, so that the CPU can overlap their multiplications.
         state = fold(
             whole_word(&block[..8]) ^ KEYS[0] ^ state,
             whole_word(&block[8..16]) ^ KEYS[1],

@@ -16,7 +16,7 @@ use crate::position::{Located, Locator, Name, Position};
 use crate::ranges::Ranges;
 use crate::storage::{Directory, Entry, StoredKey};
 
-/// The link between a table and its search indexes. In cells, since a search has only a shared reference.
+/// What a table tracks for its search indexes. The fields are cells, since a search gets only `&self`.
 #[derive(Default, Debug)]
 pub struct Indexing {
     /// The key prefixes that indexes watch: sorted, and none a prefix of another. Empty if there is no index.
@@ -28,7 +28,7 @@ pub struct Indexing {
 /// The keys and slots that may have changed since the search indexes last fetched changes.
 #[derive(Default, Debug)]
 pub struct Dirty {
-    /// The names that were written or removed.
+    /// The keys that were written or removed.
     pub keys: BTreeSet<Name>,
     /// The slots that started or stopped being served.
     pub slots: BTreeSet<Slot>,

@@ -48,7 +48,7 @@ pub enum Rule {
     PayloadsOfRedis,
     /// All shards can keep snapshots of the same consistent moment, for backups.
     Marks,
-    /// A database can keep its keys in order, in ranges.
+    /// A database can be sharded by sorted key ranges instead of by hash.
     Ranges,
     /// A batch of pipelined commands is logged as one command, whose parts run at their keys' shards.
     Bursts,
@@ -64,7 +64,8 @@ pub enum Rule {
     AsksInTerm,
     /// Scripts and transactions send commands to the shard that has a large value, instead of fetching it.
     RemoteKeys,
-    /// Applying an entry removes expired data before its commands, and after them as much as they added.
+    /// Applying a log entry removes expired data before its commands run, and afterwards again, as much as
+    /// the commands added.
     ExpiryKeepsPace,
     /// Memory limits count collections at their packed size.
     PackedSizes,
@@ -75,30 +76,31 @@ pub enum Rule {
     /// A script or a JSON command is refused if it needs more temporary memory than its log entry allows.
     /// Commands that copy a value out of a large document run under the request limits.
     ScratchMemory,
-    /// INCREX, XNACK, idempotent XADD, and AGGREGATE COUNT.
+    /// The features of Redis 8.8: INCREX, XNACK, idempotent XADD, and AGGREGATE COUNT.
     CommandsOf88,
-    /// A script's KEYS may hold any data. A name is checked when a command uses it as a key.
+    /// A script's KEYS may hold any data: an element is validated only when a command uses it as a key.
     DataInKeys,
     /// A write may carry a value of up to `proto-max-bulk-len`.
     LargeValues,
     /// The definition of a search index may have a FILTER. Also, the steps of a search read a JSON path as
     /// numbers, which changes their results and adds a kind of value to a shard's reply.
     IndexFilters,
-    /// Log entries carry the nodes' free memory, and a request that needs more is rolled back. Commands that
-    /// repeat a value in their reply run under the request limits.
+    /// Log entries carry the nodes' free memory, and a request that needs more is rolled back. Commands whose
+    /// reply can contain one value many times are subject to the request limits.
     Headroom,
-    /// Shards report which keys of a read have changed since a given log position. Writes are unaffected.
+    /// Shards can report which of a read's keys have changed since a given log position. This changes nothing
+    /// about how writes are applied.
     Points,
-    /// One shard coordinates the pipelined batches of all nodes, and runs them as one atomic unit. The
-    /// commands that it forwards to other shards may come with replies that are already known.
+    /// One shard coordinates the pipelined batches of all nodes, and runs them as one atomic unit. Commands
+    /// that it forwards to other shards may be mixed with precomputed replies.
     Epochs,
-    /// Log entries and connections between nodes carry a script's text once, and afterwards only its number.
+    /// Log entries and node connections carry a script's text once, and then refer to it by number.
     TextsOnce,
     /// XREADGROUP claims from an index of the pending entries by idle time, and so finds all of them.
     IdleIndex,
     /// Approximate trimming of a stream removes groups of about 4 KiB, not always of 100 entries.
     TrimBySize,
-    /// SSCAN, HSCAN and ZSCAN return pages from the size at which Redis does.
+    /// SSCAN, HSCAN and ZSCAN begin to paginate at the same collection size as in Redis.
     SmallScanPages,
     /// KEYS, SCAN and RANDOMKEY in a script or transaction skip the slots without keys of their database.
     ListingSkipsSlots,

@@ -30,10 +30,10 @@ pub const LISTED_MEMBERS_MAX: u64 = 512;
 /// The byte limit of a hash or set in insertion order: 64 KiB of members and values, plus lengths and hashes.
 pub(crate) const LISTED_BYTES_MAX: u64 = 64 * 1024 + 8 * LISTED_MEMBERS_MAX;
 
-/// The most entries in a bucket, which is the unit of copy-on-write.
+/// The most keys in a bucket: a leaf of the key trie, and the unit of copy-on-write.
 pub(crate) const BUCKET_ITEMS_MAX: usize = 256;
 
-/// The most unsorted new keys that a bucket's name index holds. A scan prefetches that many keys together.
+/// The most new keys that a bucket's index by key name may hold unsorted. A scan prefetches them all at once.
 pub(crate) const INDEX_UNSORTED_MAX: usize = 16;
 
 /// Two neighbouring buckets are merged when together they hold at most this many items. It is far below the
@@ -65,7 +65,7 @@ pub const SESSION_LIFE_MS_MAX: u64 = 24 * SESSION_LIFE_MS_DEFAULT;
 /// The accounted memory of a session's record in a slot, and of each reply in it, beyond their bytes.
 pub(crate) const ROW_OVERHEAD_BYTES: u64 = 64;
 
-/// The largest backward step of a replica's time estimate that is ignored so that no TTL grows, in ms.
+/// A replica's time estimate ignores backward steps of up to this many ms, so that no TTL appears to grow.
 pub(crate) const CLOCK_WAVER_MS_MAX: u64 = 1000;
 
 /// The most expired but not yet removed keys that RANDOMKEY skips.
@@ -75,19 +75,20 @@ pub(crate) const EXPIRED_PASSED_MAX: usize = 1000;
 /// overwritten. More are refused with VIEWLIMIT, and nothing is done.
 pub const VIEWS_MAX: usize = 16;
 
-/// The longest lease of a named snapshot, in milliseconds: an hour. A reader that needs it longer renews it,
-/// so a dead reader costs at most an hour's copies. More is refused with an error reply.
+/// The longest lease of a named snapshot: an hour, in milliseconds. Readers renew it, so a crashed reader
+/// pins old data for an hour at most. A longer lease is refused with an error reply.
 pub const VIEW_LIFE_MS_MAX: u64 = 3_600_000;
 
 /// The longest name that KVORUM.VIEW accepts for a snapshot, in bytes. A longer one gets an error reply.
 pub const VIEW_NAME_BYTES_MAX: usize = 128;
 
-/// The most fencing tokens of a shard: some ten MB of names. More are refused with FENCELIMIT. Those that
-/// arrive with migrating slots may exceed the limit, since their writers may still be active.
+/// The most fencing tokens that a shard stores: about 10 MB of names. More are refused with FENCELIMIT,
+/// except for tokens that arrive with migrating slots, since clients may still be writing under those.
 pub const FENCES_MAX: usize = 100_000;
 
-/// How far in the future a fencing token may expire, in milliseconds: a week. It is never removed earlier, or
-/// a stalled writer could create it again. A later time is refused with an error reply.
+/// The latest expiry time accepted for a fencing token, in milliseconds from now: a week. A token is never
+/// removed before it expires, since a stalled writer could then recreate it. A later time gets an error
+/// reply.
 pub const FENCE_LIFE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 
 /// The longest name of a fencing token, in bytes. A longer one gets an error reply.
@@ -103,29 +104,30 @@ pub(crate) const KEYS_PER_FREED_BUCKET: u64 = 32;
 /// How many buckets (up to 256 removed keys each) one step of cleanup frees: a fraction of a millisecond.
 pub(crate) const GARBAGE_BUCKETS_AT_ONCE: usize = 16;
 
-/// The inner nodes of large collections that one step frees, each with up to 64 leaves.
+/// How many inner B-tree nodes, each with up to 64 leaves, one step of garbage cleanup frees.
 pub(crate) const GARBAGE_NODES_AT_ONCE: usize = 32;
 
 /// The work of one slice of defragmentation. A node runs one every 10 ms, so a tenth of a core at most.
 pub(crate) const COMPACTION_STEP_UNITS: u64 = UNITS_PER_MS;
 
-/// Compaction skips allocations larger than this: the allocator gives them pages of their own.
+/// Defragmentation skips allocations larger than this: the allocator gives them pages of their own.
 pub(crate) const COMPACTED_BYTES_MAX: usize = 512 << 10;
 
-/// After this much work by commands, one batch of garbage is freed: twice the buckets that they can copy.
+/// One batch of garbage is freed whenever commands have done this much work. That frees buckets of keys twice
+/// as fast as commands can copy them.
 pub(crate) const UNITS_PER_GARBAGE_STEP: u64 =
     GARBAGE_BUCKETS_AT_ONCE as u64 * BUCKET_COPY_UNITS / 2;
 
-/// The most batches of garbage freed at a time: more than become due in one event-loop iteration.
+/// The most batches of garbage freed at a time. One event-loop iteration's commands make fewer than this due.
 pub(crate) const GARBAGE_STEPS_MAX: u64 = 128;
 
-/// The inner nodes above a leaf in the largest collections.
+/// The depth, in inner nodes, of the B-tree of the largest collections.
 pub(crate) const PATH_NODES: usize = 4;
 
 /// The most elements that one change in a slot migration removes: in a sorted set each may cost a lookup.
 pub(crate) const SPLICE_REMOVED_MAX: u64 = 1024;
 
-/// The reply size that is stored for retries even when memory is full, so that deletes still get replies.
+/// A reply up to this size is stored for retries even when memory is full, so that deletes still work.
 pub(crate) const SHORT_REPLY_BYTES: u64 = 1024;
 
 /// The estimated nanoseconds for a command without keys, which reads the counters of up to 16384 slots.
@@ -156,8 +158,8 @@ pub const REMOVED_AT_ONCE: u64 = 20_000;
 /// hundreds of thousands. A call that does not fit still runs, but MONITOR does not show it.
 pub const NOTED_CALLS_BYTES_MAX: usize = 16 << 20;
 
-/// The number of stream consumers whose last empty XREADGROUP, which is not logged, a primary is sure to
-/// remember. For any others XINFO may report the last logged one.
+/// An XREADGROUP that returns nothing bypasses the Raft log, so the primary keeps its time in memory, for at
+/// least this many consumers. For other consumers, XINFO may report the time of their last logged read.
 pub(crate) const POLLS_MAX: usize = 1 << 15;
 
 /// A key of up to this size is lent to another shard with its value, even if the request does not read the
@@ -167,33 +169,33 @@ pub(crate) const LENT_UNREQUESTED_BYTES_MAX: u64 = 512;
 /// Once a message with lent keys has this size, it includes no more values that the request does not read.
 pub(crate) const PARCEL_UNREQUESTED_BYTES_MAX: usize = 16 << 10;
 
-/// The limit on the bytes of values that one shard lends to another at a time, and on their growth: they must
-/// be transferred within a request's deadline. More is refused with an error, and nothing is done.
+/// The most bytes of values that one shard lends another for one request, and the most that they may grow:
+/// they must be transferred within the request's deadline. A larger request is refused without any effect.
 pub const LOAN_BYTES_MAX: u64 = 128 << 20;
 
-/// The byte limit for all keys that a shard has borrowed from others, which are one snapshot item. At the
-/// limit, requests for large values wait, and writes that grow borrowed keys are refused.
+/// The byte limit for all keys that a shard has borrowed from others, since a snapshot stores them as one
+/// item. At the limit, requests for large values wait, and writes that grow borrowed keys are refused.
 pub const BORROWED_BYTES_MAX: u64 = 384 << 20;
 
-/// The number of copies of a value sent between two shards that a node with replicas of both holds at once:
-/// the message, its log entries, and the value that is built from them.
+/// How many copies of a value exist at once while it is sent between two shards, on a node with replicas of
+/// both: the message, its log entries, and the decoded value.
 pub const TRAVEL_COPIES: u64 = 3;
 
-/// The least free memory that a process reports, however full it is. The largest value of a small node can
-/// then still be read, and data can be deleted.
+/// The least free memory that a process reports, however full it is. This lets even a small, full node read
+/// its largest value and delete data.
 pub const HEADROOM_BYTES_MIN: u64 = 64 << 20;
 
-/// The memory of an undo record, or of an item in another per-step list, not counting its key.
+/// The memory of an undo record, or of an item in another per-request list, not counting its key.
 pub(crate) const RECORD_BYTES: u64 = 96;
 
-/// Keyspace events may use at most the free memory divided by this. Each event becomes two messages.
+/// Keyspace notifications may use the free memory divided by this, since each is published twice.
 pub(crate) const EVENT_COPIES: u64 = 4;
 
-/// The memory of the counters of all slots, which undo saves at each flush.
+/// The memory of all slots' counters, which the undo log saves whenever the keys are flushed.
 pub(crate) const SAVED_SLOTS_BYTES: usize = SLOT_COUNT as usize * 64;
 
-/// The assumed number of concurrent requests that write to keys borrowed from one shard. A request that adds
-/// less than that shard's free memory divided by this skips summing up what the other requests have added.
+/// The most requests that are assumed to write at once to keys borrowed from one shard. A request whose keys
+/// grow by at most that shard's free memory divided by this is accepted without further memory checks.
 pub(crate) const LOANS_AT_ONCE: u64 = 8192;
 
 const _: () = assert!(SLOT_COUNT.is_power_of_two());
@@ -201,7 +203,7 @@ const _: () = assert!(BUCKET_ITEMS_JOIN < BUCKET_ITEMS_MAX / 2);
 const _: () = assert!(INLINE_BYTES_MAX < kvorum_resp::SHARED_BYTES_MIN);
 const _: () = assert!(SESSION_LIFE_MS_DEFAULT <= SESSION_LIFE_MS_MAX);
 
-/// The low bits of a session's number count the sessions of one shard; the others name the shard.
+/// How many low bits of a session id are a per-shard counter. The high bits identify the shard.
 pub const SESSION_COUNT_BITS: u32 = 40;
 
 /// The number of hash partitions in which a key range tracks its last removal. Removing a key aborts every
@@ -216,19 +218,19 @@ pub const UNITS_PER_MS: u64 = 1_000_000;
 pub(crate) const TRIAL_UNITS_MAX: u64 = 200 * UNITS_PER_MS;
 
 /// How long a request that is rerun to reach other shards' keys keeps its first timestamp, in milliseconds.
-/// Then it takes a new one, or a short TTL would already have expired when it is set.
+/// After that it takes a new one, since a short TTL counted from the old one would be over at once.
 pub(crate) const FIXED_CLOCK_MS_MAX: u64 = 1000;
 
 /// How many commands on other shards' keys a script may issue with only guessed replies, before it is stopped
 /// to fetch real ones: guessed replies can make a loop endless.
 pub(crate) const MISSES_MIN: u64 = 1024;
 
-/// How many keys may each exhaust [`TRIAL_UNITS_MAX`] while a shard runs commands for another; their values
-/// are sent instead. After that it tries no further keys, since its event loop is blocked meanwhile.
+/// A shard that runs commands for another shard gives up on a key after [`TRIAL_UNITS_MAX`] work, and sends
+/// its value instead. After this many such keys it tries no more, since its event loop is blocked meanwhile.
 pub(crate) const TRIAL_STOPS_MAX: u32 = 2;
 
-/// Each real reply from another shard lets a script run this many more commands on guessed replies than
-/// [`MISSES_MIN`], so that a long loop needs few round trips.
+/// A script may run [`MISSES_MIN`] commands on guessed replies, plus this many for each real reply from
+/// another shard. The allowance grows, so that a long loop needs few round trips.
 pub(crate) const MISSES_PER_MATCH: u64 = 16;
 
 /// The work limit for a batch of pipelined commands. Beyond it the commands run one by one.
@@ -237,7 +239,7 @@ pub(crate) const BRIEF_UNITS_MAX: u64 = 60 * UNITS_PER_MS;
 /// The largest reply that a request builds on the event loop. Beyond it, it is rerun on another thread.
 pub(crate) const INLINE_REPLY_BYTES_MAX: u64 = 16 << 20;
 
-/// The least work for which a request runs on after it needs another shard's key, to find more such keys.
+/// A request that hits another shard's key may do at least this much more work, to find its other keys.
 pub(crate) const FINDING_UNITS_MIN: u64 = 1000 * UNITS_PER_MS;
 
 /// The work of lending one key to another shard, or of receiving it, in units of about a nanosecond.
@@ -252,16 +254,16 @@ pub(crate) fn overdraft_of(bytes: u64) -> u64 {
     (bytes / 4).max(128 << 20)
 }
 
-/// Returns the scratch memory that a command gets under the memory limit `ceiling`, even if no memory is
-/// free. Deleting must stay possible, and a cache is always full.
+/// Returns the temporary memory that a command gets even when the memory limit `ceiling` is reached. Commands
+/// must still run then: deletes free memory, and a cache is always at its limit.
 pub(crate) fn scratch_min_of(ceiling: u64) -> u64 {
     (ceiling / 4).max(64 << 20)
 }
 
-/// If the names of the keys that one command changes exceed about this size, all keys count as changed.
+/// If the key names that one command changes exceed about this size, CLIENT TRACKING invalidates all keys.
 pub(crate) const CHANGES_BYTES_MAX: usize = 8 << 20;
 
-/// The most key accesses that are recorded in one event-loop turn. Eviction does not learn of further ones.
+/// The most key accesses recorded for eviction in one event-loop iteration. Further ones are ignored.
 pub(crate) const USES_MAX: usize = 1 << 20;
 
 /// Returns the size that the allocator rounds `bytes` up to. It has four size classes per doubling.
@@ -277,12 +279,13 @@ pub const RETAINED_SECONDS_MAX: u64 = 86_400;
 /// The most idempotent XADDs that a stream remembers per producer, as in Redis. XCFGSET refuses more.
 pub const RETAINED_REQUESTS_MAX: u64 = 10_000;
 
-/// The most idle producers of idempotent XADDs that one XADD forgets. It adds at most one, so none pile up.
+/// Each idempotent XADD removes up to this many idle producers. It adds at most one, so none pile up.
 pub(crate) const PRODUCERS_FORGOTTEN_AT_ONCE: usize = 16;
 
-/// The most producers whose expired idempotent XADDs XINFO leaves out of its count. Each costs two searches.
+/// XINFO excludes expired idempotent XADDs from its count for at most this many producers, to bound its work.
 pub(crate) const PRODUCERS_INSPECTED_MAX: usize = 1000;
 
-/// The cells in a replica's hash table of the log index of each key's last write: 384 KiB. If a thousand keys
-/// of the shard change during a multi-shard read, one unchanged key in 2,000 is read again.
+/// The size of a replica's hash table from keys to the log index of their last write (384 KiB). Collisions
+/// cause needless rereads: if 1,000 of the shard's keys change during a multi-shard read, one unchanged key
+/// in 2,000 seems changed too.
 pub(crate) const STAMP_CELLS: usize = 1 << 15;

@@ -94,13 +94,11 @@ impl<'a> Loans<'a> {
         self.locks().is_empty() && self.borrowed().is_empty()
     }
 
-    /// Returns the locks on this shard's keys that other shards have borrowed.
     #[inline]
     pub fn locks(self) -> &'a BTreeMap<LoanId, Lock> {
         self.locks.all()
     }
 
-    /// Returns the keys that this shard has borrowed from other shards, by loan.
     pub fn borrowed(self) -> &'a BTreeMap<LoanId, Borrowed> {
         self.borrows.all()
     }
@@ -123,7 +121,7 @@ impl<'a> Loans<'a> {
         self.borrows.trial_answer(id, REPLIES)
     }
 
-    /// Returns true if `loans` is not empty, and each lending shard's replies to commands are still valid.
+    /// Returns true if `loans` is not empty, and each lending shard has sent still valid command replies.
     pub fn has_remote_results(self, loans: &[LoanId]) -> bool {
         !loans.is_empty()
             && (loans.iter()).all(|id| self.borrows.trial_answer(*id, RESULTS).is_some())

@@ -11,7 +11,7 @@ use siphasher::sip::SipHasher13;
 /// The name of a key: its database and the key itself.
 pub type Name = std::sync::Arc<[u8]>;
 
-/// The length of the hash prefix in the key of a member's record.
+/// How many bytes of a member's hash precede the member in its encoded sort key.
 pub const HASH_BYTES: usize = 4;
 
 /// How many low bits of a position are hash; the others are the slot.
@@ -54,7 +54,7 @@ impl Position {
         self.0 >> CURSOR_SHIFT
     }
 
-    /// Returns the last position with the same cursor.
+    /// Returns the last position that has the same SCAN cursor as this one.
     pub(crate) fn end_of_cursor(self) -> Self {
         Self(self.0 | ((1 << CURSOR_SHIFT) - 1))
     }
@@ -111,7 +111,7 @@ impl Locator {
         (self.hasher.hash(member) >> (u64::BITS - u32::BITS)) as u32
     }
 
-    /// Returns the key of a member's record: the member's hash, then the member.
+    /// Returns a member's encoded sort key: its hash, then the member itself.
     pub fn member(&self, member: &[u8]) -> Vec<u8> {
         [&self.member_hash(member).to_be_bytes(), member].concat()
     }
@@ -127,7 +127,7 @@ impl Locator {
         Located { key, position }
     }
 
-    /// Returns the position of a key or of a session's row in a slot.
+    /// Returns the position (slot and hash) of a key or a session record in `slot`.
     pub(crate) fn within(&self, slot: Slot, name: &[u8]) -> Position {
         let hash = self.hasher.hash(name) >> (u64::BITS - HASH_BITS);
         Position(Position::first_of(slot).0 | hash)

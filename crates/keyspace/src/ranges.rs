@@ -48,13 +48,13 @@ pub(crate) use founding::{Founding, RANGES_EACH};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Range {
     pub bounds: Bounds,
-    /// Whether only an operator may join it with the range below.
+    /// Whether only an operator may join this range with the one that precedes it in key order.
     pub is_fixed: bool,
-    /// During a split or join, the key to which the range's upper bound is being lowered. If that is at or
-    /// below the lower bound, the range disappears.
+    /// A split or join gradually lowers the range's upper bound to this key, moving the keys above it to
+    /// another range. If this key is at or below the lower bound, the range disappears.
     pub goal: Option<Bytes>,
-    /// The slot's version at the last key removal, per hash partition. An absent key has its partition's
-    /// version: with one number for the whole range, any removal would abort every WATCH of an absent key.
+    /// The slot's version when a key was last removed, for each partition of the key hashes. WATCH uses it as
+    /// an absent key's version. With a single number, any removal would abort every WATCH of an absent key.
     removals: Arc<[u64; REMOVAL_PARTS]>,
 }
 
@@ -84,7 +84,6 @@ pub struct Ranges {
     leaving: SlotSet,
 }
 
-/// Returns true if the bit mask `databases` contains `database`.
 #[inline]
 #[must_use]
 pub fn is_among(databases: u16, database: u8) -> bool {
@@ -146,7 +145,7 @@ impl RangeTable {
         out
     }
 
-    /// Encodes the ranges of moving slots that differ from `old`; `None` if nothing has changed.
+    /// Encodes the key ranges of migrating slots that have changed since `old`; `None` if nothing has.
     pub(crate) fn encode_since(&self, old: &Self, moves: impl Fn(Slot) -> bool) -> Option<Vec<u8>> {
         let is_news = |slot, range: &Range| moves(slot) && old.by_slot.get(&slot) != Some(range);
         let mut ranges = self.by_slot.iter();
@@ -188,7 +187,7 @@ impl ServedRanges {
         let bounds = |(slot, range): (Slot, &Range)| (range.bounds.clone(), slot);
         let mut in_order: Vec<_> = ranges.of(served).map(bounds).collect();
         in_order.sort_unstable();
-        // Pick an unserved slot to stand for other shards' keys. A shard with all slots never needs it.
+        // Map other shards' keys to a slot that this shard does not own. If it owns all, none is needed.
         let stray = match served.contains(Slot(0)) {
             true => Slot((served.end_of_run(Slot(0)).get() + 1) % SLOT_COUNT),
             false => Slot(0),
@@ -248,8 +247,8 @@ impl Ranges {
 
     /// Returns a checksum of the key ranges in `slots`. Splits and joins move keys between slots, so a
     /// command that visits each slot once may still miss or repeat a key. Each range adds a hash of its start
-    /// and subtracts one of its end, and slot 0 closes the ring. So the checksums of all visits sum to zero
-    /// exactly if they cover every key once, barring collisions.
+    /// and subtracts one of its end, and slot 0 cancels the start of the lowest range. So the checksums from
+    /// all shards sum to zero exactly if they cover every key once, barring collisions.
     pub(crate) fn seam(
         &self,
         database: Option<u8>,
@@ -337,8 +336,8 @@ impl Ranges {
         }
     }
 
-    /// Updates the list of this shard's key ranges after it has gained or lost `slot`, and also the
-    /// placeholder slot to which it maps the keys of other shards' ranges.
+    /// Updates the sorted list of this shard's key ranges after it has gained or lost `slot`. Also updates
+    /// the placeholder slot that stands for all keys in other shards' ranges.
     pub(crate) fn set_served(&mut self, slot: Slot, served: &SlotSet) {
         let stray = self.served.stray;
         let moves_stray = self.table.ordered != 0 && (slot <= stray || served.contains(stray));

@@ -33,7 +33,7 @@ impl Rng {
         self.fixed.set(fixed);
     }
 
-    /// Changes the random numbers for the next request, which may use other shards' keys.
+    /// Advances the counter, so that the next request gets different random numbers even on borrowed keys.
     pub(crate) fn next_step(&mut self) {
         self.logged += 1;
     }
@@ -74,8 +74,8 @@ impl Rng {
         self.logged | 1 << 61
     }
 
-    /// Returns the counter for a write's random draw. Normally the slot's version makes draws differ, but it
-    /// does not change for a key borrowed from another shard.
+    /// Returns a counter to mix into a write's random seed. The slot's version normally makes each seed
+    /// differ, but it does not change when a key borrowed from another shard is written.
     pub(crate) fn of_write(&self, is_borrowed: bool) -> u64 {
         1 << 62 | if is_borrowed { self.logged } else { 0 }
     }

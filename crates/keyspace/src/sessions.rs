@@ -91,7 +91,7 @@ impl Sessions {
     }
 
     /// Returns the next session id and the open sessions, which snapshots carry besides the stored replies.
-    /// The pattern names every field, so that a new one cannot be left out of snapshots by accident.
+    /// `Self` is destructured in full, so that a new field cannot be left out of snapshots by accident.
     pub(crate) fn meta(&self) -> (SessionId, &BTreeMap<UnixMillis, u64>) {
         let Self {
             next_id,
@@ -141,7 +141,7 @@ impl Sessions {
         Some(Token { session, end })
     }
 
-    /// Decides whether a command is new or a retry. `clock` is the request's, and may lag `logged_clock`.
+    /// Decides whether a command is new or a retry. A rerun request's `clock` may lag `logged_clock`.
     pub(crate) fn judge(
         &self,
         once: Once,
@@ -149,8 +149,8 @@ impl Sessions {
         logged_clock: UnixMillis,
         catalog: &Catalog,
     ) -> Result<(), NotRun> {
-        // No real session expires this late, and a forged token must not leave a row for ever. The margin
-        // allows for a token from another shard, whose clock is ahead of this one's.
+        // Refuse a forged expiry time, which would keep the session's record forever. The margin allows for a
+        // real token from another shard, whose clock is ahead of this one's.
         if once.token.end > clock + (SESSION_LIFE_MS_MAX + END_STEP_MS + CLOCK_LAG_MS_MAX) {
             return Err(NotRun::WrongToken);
         }
@@ -277,7 +277,7 @@ impl Sessions {
         }
     }
 
-    /// Drops the replies stored for retries in a slot that this shard does not own; not the slot's counters.
+    /// Drops the replies stored for retries in a slot that this shard does not own. Keeps its counters.
     pub(crate) fn drop_slot(&mut self, slot: Slot, state: &SlotState) {
         self.bytes -= state.row_bytes;
         drop(self.rows.take_slot(slot));
@@ -327,7 +327,8 @@ impl Sessions {
     }
 }
 
-/// Returns how far a session's number is below the first one issued since a restore from backup, or 0.
+/// Returns how far a session's number is below the first number issued after a restore from backup. The
+/// result is 0 unless the session is older than the restore.
 fn lead_of_restore(catalog: &Catalog, session: SessionId) -> u64 {
     let count = session.get() % (1 << SESSION_COUNT_BITS);
     catalog.first_session().saturating_sub(count)

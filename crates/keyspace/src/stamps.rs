@@ -47,7 +47,7 @@ struct Cells {
     stamps: Box<[Cell]>,
 }
 
-/// One cell of the hash table of keys' last writes. Its log indexes are offsets from the table's first one.
+/// One cell of the hash table that maps keys to the log index of their last write, stored as a 32-bit offset.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Cell {
     fingerprint: u32,
@@ -60,14 +60,13 @@ pub(crate) struct Cell {
 pub(crate) enum Since<'a> {
     All,
     None,
-    /// The keys whose last write, as recorded in these cells, is after the given log offset.
+    /// The keys whose last write, according to this hash table, has a log offset above the given one.
     Above(&'a [Cell], u32),
 }
 
 impl Point {
     pub const BYTES: usize = 24;
 
-    /// Encodes group, term and index, each in little-endian order.
     #[must_use]
     pub fn encode(self) -> [u8; Self::BYTES] {
         let numbers = [self.group.0, self.term.0, self.index.0].map(u64::to_le_bytes);
@@ -156,7 +155,7 @@ impl Since<'_> {
     }
 }
 
-/// Returns a key's cell and fingerprint. They ignore the slot, so a key keeps them when its range is split.
+/// Returns a key's hash table index and fingerprint. Both ignore the slot, which a range split changes.
 fn cell_of(at: Position) -> (usize, u32) {
     let (hash, cells) = (at.key_hash(), STAMP_CELLS as u64);
     ((hash % cells) as usize, (hash / cells) as u32)

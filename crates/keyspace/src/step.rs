@@ -38,7 +38,8 @@ pub struct Terms {
     pub reach: Option<Reach>,
     /// How long the request may take; `None` if it is so small that it needs no limit.
     pub pace: Option<Pace>,
-    /// Whether a client waits at this replica. If not, a request with limits stops at its first unusable key.
+    /// Whether a client at this replica awaits the reply. If not, a request with a work limit stops at the
+    /// first key that is locked or belongs to another shard.
     pub is_awaited: bool,
 }
 
@@ -74,12 +75,12 @@ pub enum TakenBack {
     Abandoned,
     /// The request has exceeded a limit on its work, memory or reply size.
     Limit(Limit),
-    /// The request is too long for the event loop, and has left no trace. It must run again on another
+    /// The request was rolled back because it takes too long for the event loop. It must rerun on another
     /// thread.
     Long,
 }
 
-/// The state of the running request. Not replicated. In cells, since reads have only a shared reference.
+/// The running request's state. Not replicated. Its fields are cells, since read commands get only `&self`.
 #[derive(Default, Debug)]
 pub struct Step {
     reach: Cell<Option<Reach>>,
@@ -106,9 +107,9 @@ impl Step {
         self.is_carried_out.set(false);
     }
 
-    /// Decides whether a request's result is valid; `stop` says which limit it hit, if any. Missing keys are
-    /// reported before a limit, which they may have caused. A request that is too long for the event loop
-    /// runs again regardless, to find the rest of its keys.
+    /// Decides whether a request's result is valid; `stop` says which limit it hit, if any. Unavailable keys
+    /// take precedence over a limit, since running without them may have caused it. But a request that is too
+    /// long for the event loop reports that first, so that its rerun finds the rest of its keys.
     pub(crate) fn end_read(&self, stop: Option<TakenBack>) -> Result<(), TakenBack> {
         self.reach.set(None);
         if stop.is_none() && !self.has_wants() {
@@ -229,8 +230,8 @@ impl Step {
         }
     }
 
-    /// Returns the other shards' answers to a query about all keys. Unless they and this shard cover every
-    /// slot, which a migration may prevent, the request is rolled back to ask again.
+    /// Returns the other shards' answers to a query about all keys. If the shards that answered and this one
+    /// do not cover all slots, as during a migration, the request is rolled back and the query is sent again.
     pub(crate) fn query_others<'a>(
         &self,
         database: u8,
@@ -262,14 +263,15 @@ impl Step {
         self.reach().is_some() && !served.contains(at.slot()) && !self.visitors.contains_key(at.key)
     }
 
-    /// Returns the version at which this batch of commands removed a borrowed key. A later one may WATCH it.
+    /// Returns the version at which the running batch removed a borrowed key, for a WATCH later in the batch.
     pub(crate) fn removal_of_visitor(&self, at: Located<'_>, table: &Table) -> Option<u64> {
         let came_at = self.visitors.get(at.key)?;
         let removal = table.slots().get(at.slot()).last_removal;
         (removal > *came_at).then_some(removal)
     }
 
-    /// Copies a borrowed key into the table for writing, displacing any copy that a migration has put there.
+    /// Copies a key borrowed from another shard into the table, so that it can be written. It replaces any
+    /// copy of the key that a slot migration has put there.
     pub(crate) fn visit(
         &mut self,
         at: Located<'_>,
@@ -287,7 +289,7 @@ impl Step {
         table.set_slot_version(at.slot(), version);
         self.visitors.insert(name, version);
         if let Some(entry) = self.lent_entry(at.key, borrows).cloned() {
-            // A borrowed key must not count against this shard's memory limit.
+            // Raise the limit by the key's size: a borrowed key must not count against this shard's memory.
             guard.memory.raise_ceiling(entry.weight().bytes);
             guard.note_visitor(entry.weight().bytes);
             table.put_new(at, entry);

@@ -158,7 +158,6 @@ impl PartialEq for Text<'_> {
 impl Eq for Text<'_> {}
 
 impl ValueRef<'_> {
-    /// Returns the type name that TYPE reports.
     #[must_use]
     pub fn type_name(self) -> &'static str {
         match self {

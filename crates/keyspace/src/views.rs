@@ -42,7 +42,7 @@ pub struct PinnedItem {
 #[derive(Debug)]
 struct Pinned {
     item: PinnedItem,
-    /// The view's keys; `None` if this replica started from a later Raft snapshot, or had no memory for them.
+    /// The snapshot's keys; `None` if this replica started from a later Raft snapshot, or lacked the memory.
     content: Option<Content>,
 }
 
@@ -106,7 +106,7 @@ impl<'a> PinnedKeys<'a> {
         self.keys.range(from).map(StoredKey)
     }
 
-    /// Calls `each` with the old and new state of every key that differs from an `earlier` view, from
+    /// Calls `each` with the old and new state of every key that differs from the snapshot `earlier`, from
     /// position `from` to the end of slot `last`. Without `earlier` all keys are new. Returns the number of
     /// keys examined.
     pub fn changes(
@@ -164,7 +164,7 @@ impl Views {
         copy
     }
 
-    /// Adds a named view that a Raft snapshot lists, without keys. Returns false if invalid or repeated.
+    /// Restores a named snapshot's metadata, not its keys, from a Raft snapshot. False if invalid or known.
     pub(crate) fn load(&mut self, item: &PinnedItem) -> bool {
         (1..=VIEW_NAME_BYTES_MAX).contains(&item.name.len())
             && item.taken <= item.end
@@ -253,7 +253,7 @@ impl Views {
         }
     }
 
-    /// Returns true if nothing, not even a Raft snapshot, was applied since `view` was taken for a backup.
+    /// Returns true if no command or Raft snapshot was applied since the backup snapshot `view` was taken.
     pub fn stands_at(&self, view: &[u8]) -> bool {
         self.marked.as_deref() == Some(view)
     }

@@ -33,7 +33,7 @@ kvorum_base::bugs! {
     /// The shard that coordinates all nodes' pipelined batches runs commands on keys that it lacks or has
     /// lent.
     EPOCH_TRUSTS_SPLIT = "epoch-trusts-split",
-    /// A transaction with watched keys is included in the joined pipelined batches of all nodes.
+    /// A transaction with watched keys is merged into a batch with the pipelined commands of other nodes.
     EPOCH_TRIES_WATCH = "epoch-tries-watch",
 }
 

@@ -53,7 +53,7 @@ pub(super) struct Reporter {
     changed: BTreeSet<Name>,
     /// True if this node had any subscriber when it last reported. If not, `changed` lists all subscriptions.
     had_listeners: bool,
-    /// The number of the last batch of new subscriptions that this node has reported to the other nodes.
+    /// The sequence number of the last batch of new subscriptions that this node has reported to its peers.
     epoch: u64,
     /// True if a SUBSCRIBE waits for the other nodes to acknowledge a batch of subscriptions not yet sent.
     is_epoch_open: bool,
@@ -99,7 +99,6 @@ impl Reporter {
         self.is_heartbeat_due |= is_heartbeat_due;
     }
 
-    /// Returns true if [`Self::report`] may have work.
     pub(super) fn is_due(&self) -> bool {
         self.has_ticked || !self.changed.is_empty()
     }
@@ -124,12 +123,12 @@ impl Reporter {
                 .then(|| stream.continue_list(listeners))
                 .flatten();
             let mut bodies: Vec<&[u8]> = listed.iter().chain(&changes).map(Vec::as_slice).collect();
-            // Send an empty report as a heartbeat. An old peer needs none while there is no subscriber here.
+            // Send an empty report as a heartbeat. An old-version peer needs it only if we have subscribers.
             if bodies.is_empty() && is_heartbeat_due && (peer.is_current || had_listeners) {
                 bodies.push(&[]);
             }
             let messages = stream.number_reports(env, &bodies, is_first, self.epoch);
-            // A node before feature level 3 would deliver these internal reports to its clients.
+            // Send none to a peer that may be below feature level 3: it would deliver them to its clients.
             if !messages.is_empty() && (peer.is_current || !env.is_upgrading) {
                 out.push(Delivery {
                     to: vec![peer.node],
@@ -140,8 +139,8 @@ impl Reporter {
         }
     }
 
-    /// Keeps the reporting state of each peer. Only a peer that is up and runs a new enough version is
-    /// allowed to skip the messages that have no subscriber here.
+    /// Updates the per-peer state to match `peers`. A peer may withhold the messages that have no subscriber
+    /// here only while it is up and runs a new enough version.
     fn follow_peers(&mut self, peers: &[Peer]) {
         if !self.streams.keys().eq(peers.iter().map(|peer| &peer.node)) {
             let stream = |peer: &Peer| {
@@ -153,8 +152,8 @@ impl Reporter {
             self.streams = peers.iter().map(stream).collect();
         }
         for (peer, stream) in peers.iter().zip(self.streams.values_mut()) {
-            // A peer that only now may skip messages need not acknowledge earlier subscriptions: it has
-            // either received their reports, or noticed a lost one and sends all messages.
+            // A peer that only now becomes able to filter messages counts as having acknowledged all earlier
+            // subscriptions: it has their reports, or else has noticed the gap and forwards every message.
             let acknowledged = stream.acknowledged.unwrap_or(self.epoch);
             stream.acknowledged = peer.is_current.then_some(acknowledged);
         }

@@ -30,9 +30,9 @@ struct Source {
     number: u64,
     /// The number of the node's entries in [`SubscriberCounts::names`].
     name_count: usize,
-    /// True if no report was lost since the last full list.
+    /// True if no report was lost since the node last sent its full list of subscriber counts.
     is_gapless: bool,
-    /// True if the node's last report was complete, and allowed skipping messages without a subscriber there.
+    /// True if the node's last report was complete, and lets us withhold messages without a subscriber there.
     has_lease: bool,
     contact_tick: u64,
     contact_us: u64,
@@ -67,7 +67,7 @@ impl Source {
 
 #[derive(Default, Debug)]
 pub(super) struct SubscriberCounts {
-    /// For each name, the number of subscribers at each node that has any.
+    /// For each channel or pattern, the number of subscribers at each node that has any.
     names: Names<BTreeMap<NodeId, u64>>,
     sources: BTreeMap<NodeId, Source>,
 }
@@ -154,7 +154,7 @@ impl SubscriberCounts {
         })
     }
 
-    /// Returns the nodes with a subscriber for a message, each once for every name that matches.
+    /// Yields the nodes that have a subscriber for a message, once for each matching channel or pattern.
     pub(super) fn nodes_for(&self, message: &Message) -> impl Iterator<Item = NodeId> {
         self.names
             .reached_by(message)
@@ -182,7 +182,7 @@ impl SubscriberCounts {
 }
 
 fn remove_counts(names: &mut Names<BTreeMap<NodeId, u64>>, node: NodeId, source: &mut Source) {
-    // Skip the scan of all channels if the node has none. Such a node triggers this with every report.
+    // Avoid scanning all channels for a node without subscribers, which gets here with every report.
     if std::mem::take(&mut source.name_count) == 0 {
         return;
     }

@@ -125,7 +125,6 @@ impl PubSub {
         cx.clients.retries_held = true;
     }
 
-    /// Cancels a client's subscriptions to these names at the node.
     pub(crate) fn unsubscribe(&mut self, cx: &mut Context, conn: ConnId, names: Vec<Name>) {
         let SubscriptionLink {
             places: by_client,
@@ -141,7 +140,7 @@ impl PubSub {
         {
             let link = cx.router.remote.touch(SUBSCRIPTION_LINK);
             let left = counts.remove(&name).map_or(0, |count| count - 1);
-            // A node before 0.3.0 keeps one subscription per router, so unsubscribe only for the last client.
+            // Nodes before 0.3.0 do not count a router's subscriptions, so tell them only of the last client.
             if link.is_up() && (left == 0 || link.led.is_some()) {
                 link.say([name.0.word(false).as_bytes(), &name.1].into_iter());
             }

@@ -64,7 +64,8 @@ impl Router {
         if request.class != Class::Write || request_id.is_some() {
             return None;
         }
-        // If the primary's term is unknown, name term 0. The primary then refuses, and reports its term.
+        // A write's id names the primary's term. If that is unknown, send term 0: the primary then refuses
+        // the write, and reports its term.
         let has_id = led.is_some() && (to.is_some() || correction.is_none() && !env.is_upgrading);
         if has_id && matches!(request.owner, Owner::Wait(_)) {
             // Extend the deadline: a blocking pop that may have run must not be ended by its timeout.
@@ -116,8 +117,9 @@ impl Router {
         self.table.recall(id);
     }
 
-    /// Abandons the attempts that were sent to a primary which has since been replaced. Each gets until the
-    /// next call to be answered, since an old primary still answers after an orderly leadership transfer.
+    /// Abandons the attempts that were sent to a primary which has since been replaced. They are only marked
+    /// at first, and abandoned at the next call, since an old primary still answers after a leadership
+    /// transfer.
     pub(super) fn follow_terms(&mut self, env: &Env) {
         if self.table.len() == 0 || env.config.planted.has(bugs::HIGHER_TERM_IGNORED) {
             return;
@@ -149,7 +151,7 @@ impl Router {
             return None;
         };
         let outcome = match Verdict::parse(reply)? {
-            // Retry, since only a new attempt puts the client into the wait queues of the new primary.
+            // A blocking command found nothing. Retry it, to queue the client at the new primary.
             Verdict::Ran(reply) if matches!(request.owner, Owner::Wait(_)) && is_nothing(reply) => {
                 NOT_RUN.into()
             }

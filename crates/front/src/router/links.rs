@@ -27,13 +27,13 @@ impl Router {
             self.wake_all();
             self.routes_changed = true;
         }
-        // Reroute even if the map is unchanged: a slot's old owner may have fallen silent only since it came.
+        // Check even if the map is unchanged: a slot's former owner may have just stopped responding.
         self.remote
             .indexes()
             .for_each(|index| self.recall_astray(env, index));
     }
 
-    /// Records the groups that this process's node leads. Returns true if more than log indexes has changed.
+    /// Records the Raft groups that this node leads. Returns true if anything but their log indexes changed.
     pub(crate) fn follow_own_lead(&mut self, env: &Env, led: Vec<Led>) -> bool {
         let is_news = is_other_lead(&led, self.remote.own_led.as_deref().unwrap_or_default());
         if is_news && let Some(own) = self.remote.own.filter(|_| self.remote.are_needed) {
@@ -60,8 +60,8 @@ impl Router {
         self.link_down(env, id, reason);
     }
 
-    /// Reroutes a link's sub-requests for slots that its node does not own. Unsent ones are always rerouted;
-    /// sent ones only if the node is silent and they cannot change data.
+    /// Reroutes the sub-requests on a connection whose node does not own their slots. Unsent ones are always
+    /// rerouted; sent ones only if the node is silent and they cannot change data.
     fn recall_astray(&mut self, env: &Env, index: u32) {
         let link = &self.remote[index];
         let is_silent = link.is_silent(env.now_tick, LINK_DOUBT_TICKS);
@@ -103,7 +103,7 @@ impl Router {
                 // Refresh the slot map: the silent node may have stopped, and been replaced as primary.
                 self.remote.want_map();
             } else if link.is_silent(now_tick + 1, LINK_DOUBT_TICKS) && link.has_search() {
-                // A search may take minutes. The answer to a PING overtakes it, and shows the node is up.
+                // A search may take minutes, so ping the node: that reply does not wait for the search.
                 self.remote.ping(index, now_tick);
             }
         }

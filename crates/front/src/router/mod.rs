@@ -32,16 +32,17 @@ use table::{Id, SubRequest, Table};
 #[derive(Default, Debug)]
 pub(crate) struct Router {
     table: Table,
-    /// The unanswered attempts that were submitted to the groups in this process.
+    /// The unanswered attempts that were submitted to the Raft groups in this process.
     at_groups: Numbered<Ticket>,
     /// The sub-requests that the router has ended itself, whose outcome has yet to be passed on.
     ended: VecDeque<(SubRequest, Outcome<'static>)>,
-    /// True if a link has ended or a key has moved since the blocked clients were last rerouted.
+    /// True if a connection to a node has closed or a key has moved since blocked clients were last rerouted.
     pub(crate) routes_changed: bool,
     /// A scratch buffer for the encoded unique id of the write that is being sent.
     id_bytes: Vec<u8>,
-    /// For each recent write of a tracking client, by Raft group and write number: that client, and the tick
-    /// when this entry expires. `None` for a blocking command, whose client gets its own invalidations too.
+    /// Which CLIENT TRACKING client made each recent write (by Raft group and write number), and the tick
+    /// when this entry expires. The client is `None` for a blocking command, since it is then notified of its
+    /// own write.
     pub(crate) writers: BTreeMap<(GroupId, u64), (Option<ConnId>, u64)>,
     pub(crate) remote: Remote,
     pub(crate) wait_queues: WaitQueues,

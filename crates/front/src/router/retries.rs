@@ -94,7 +94,7 @@ impl Router {
         None
     }
 
-    /// Retries an attempt that a local group has handed back without running it.
+    /// Retries a sub-request that a Raft group in this process has handed back without running it.
     pub(crate) fn given_back(&mut self, env: &mut Env, number: u32) {
         if let Some((ticket, _)) = self.take_attempt(number) {
             self.try_at_once(env, ticket.id, RequestRefusal::NO_PRIMARY);
@@ -116,7 +116,7 @@ impl Router {
         self.remote.want_map();
         let request = &mut self.table[id];
         if burst::is_any(request.spec) && !request.is_in_doubt || request.is_for_round() {
-            // Fail a batch instead of retrying it, so that its commands for healthy shards need not wait.
+            // Fail a batch instead of backing off, so that its commands for healthy shards need not wait.
             return self.end(id, refusal);
         }
         request.refusal = Some(refusal.into());
@@ -163,7 +163,7 @@ impl Router {
         self.end(id, refusal);
     }
 
-    /// Refuses all sub-requests that may contain a command of this client, and have certainly not run.
+    /// Fails the sub-requests that have certainly not run and may contain a command of this client.
     pub(crate) fn withdraw(&mut self, conn: ConnId, refusal: &RequestRefusal) {
         let unsent = self.table.select(|request| {
             let may_be_own =

@@ -22,7 +22,7 @@ const WITHDRAWN: RequestRefusal =
     RequestRefusal::unavailable("TRYAGAIN the client waits no more; nothing was done");
 
 impl Router {
-    /// Sends all ready sub-requests. `is_needless` says whether a blocked client no longer needs one.
+    /// Sends all ready sub-requests, except those that `is_needless` says a blocked client no longer needs.
     pub(crate) fn send_due(
         &mut self,
         env: &mut Env,
@@ -174,7 +174,7 @@ impl Router {
         }
     }
 
-    /// Parses a call into a typed request, and submits it to the groups in this process.
+    /// Parses a request, and submits it to the Raft groups in this process.
     #[inline]
     pub(crate) fn admit(
         &self,

@@ -31,7 +31,7 @@ pub(crate) enum Class {
     Message,
 }
 
-/// Which replica of its shard gets a sub-request. A read is linearizable at each.
+/// Which replica of its shard gets a sub-request. Reads are linearizable at any of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Replica {
     Primary,
@@ -60,25 +60,25 @@ pub(crate) enum Owner {
     Copies,
     /// A client's KVORUM.RANGE, which reads keys in key order, one shard after another.
     InOrder,
-    /// A metadata change, and the node that was named as primary of the Raft group for metadata.
+    /// A change of cluster metadata, with the node that was last named as the metadata group's primary.
     Manager(Option<NodeAt>),
     /// A query to all nodes; this sub-request goes to the given node.
     Broadcast(NodeAt),
     /// An attempt to run the blocking command (such as BLPOP) of the waiting client with this id.
     Wait(u64),
-    /// A blocked client's entry in the wait queue of a key outside its first key's slot, by waiter number.
+    /// Enqueues a blocked client (by its id) for a key that is in a different slot than its first key.
     Registration(u64),
-    /// A check whether a blocked client's keys in one shard have an element. Holds its id in the wait queues.
+    /// Checks whether a blocked client's keys in one shard have an element. Holds the client's waiter id.
     Probe(u64),
     /// The blocked clients whose commands are retried in the batch with this number.
     Tries(u64),
-    /// A request over several slots that was sent whole, and is split if it cannot run atomically.
+    /// A multi-slot request that was sent unsplit. It is split by slot if it cannot run atomically.
     Whole,
-    /// The pipelines whose commands are in the batch with this number.
+    /// A batch of pipelined commands, by its number. The outcome goes to the clients that sent them.
     Burst(u64),
-    /// A batch of reads: its number, and the index of this shard's part.
+    /// A batch of reads that is split by shard: the batch's number, and the index of this shard's part.
     Reads(u64, u32),
-    /// A script that runs outside the Raft log: its number, and the index of this sub-request among its own.
+    /// A request of a script that runs outside the Raft log: the run's number, and the request's index.
     Speculation(u64, u32),
     Nobody,
 }
@@ -86,7 +86,7 @@ pub(crate) enum Owner {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
     Due,
-    /// Given to a local Raft group or written to a link if `is_handed`; otherwise still queued for the link.
+    /// Given to a local Raft group or written to a node's connection; if not `is_handed`, only queued.
     Sent {
         via: Via,
         is_handed: bool,
@@ -131,7 +131,7 @@ pub(crate) struct SubRequest {
     pub(super) sent_to: Option<(GroupId, Term)>,
     /// True if the last periodic check found that the primary named in `sent_to` has been replaced.
     pub(super) is_outdated: bool,
-    /// The Raft group and term to name in the next attempt, after a node refused the last for naming others.
+    /// The Raft group and term for the next attempt, as reported by a node that refused the last one.
     pub(super) correction: Option<Box<Leadership>>,
     /// An extended deadline that applies while a write may have run and its outcome is awaited.
     pub(super) extended_deadline_tick: u64,
@@ -201,7 +201,7 @@ impl SubRequest {
         self.home.or(self.range).unwrap_or(self.slot)
     }
 
-    /// Returns true if the sub-request only asks a local replica for a ReadIndex round.
+    /// Returns true if the sub-request reads no data, and only makes a local replica confirm a ReadIndex.
     pub(crate) fn is_for_round(&self) -> bool {
         std::ptr::eq(self.spec, &raw const kvorum_kv::speculation::CONFIRM)
     }
@@ -213,7 +213,8 @@ impl SubRequest {
         self.question.as_ref().filter(|_| self.is_in_doubt)
     }
 
-    /// Returns true if the last attempt cannot change data: a read, or a write with the invalid Raft term 0.
+    /// Returns true if the last attempt cannot change data: it is a read, or a write that was sent with the
+    /// invalid Raft term 0, which every primary refuses.
     pub(super) fn is_harmless(&self) -> bool {
         self.class == Class::Read
             || self
@@ -221,7 +222,6 @@ impl SubRequest {
                 .is_some_and(|question| question.id.term == Term::ZERO)
     }
 
-    /// Returns the tick at which the sub-request times out.
     pub(super) fn last_tick(&self) -> u64 {
         match self.is_in_doubt || self.is_handed() {
             true => self.deadline_tick.max(self.extended_deadline_tick),
@@ -241,7 +241,7 @@ impl SubRequest {
     }
 }
 
-/// Consecutive write numbers from `oldest` on, each with whether its stored reply may still be asked for.
+/// For each write from sequence number `oldest` on, whether its outcome may still have to be queried.
 #[derive(Debug, Default)]
 struct OpenNumbers {
     oldest: u64,
@@ -256,7 +256,7 @@ pub(super) struct Table {
     due: VecDeque<Id>,
     parked: BTreeSet<(u64, Id)>,
     attempts: u64,
-    /// For each Raft group, the numbers of the writes whose stored replies may still be asked for.
+    /// For each Raft group, the sequence numbers of the writes whose outcome may still have to be queried.
     receipts: BTreeMap<GroupId, OpenNumbers>,
     bytes: usize,
 }

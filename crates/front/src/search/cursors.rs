@@ -24,14 +24,14 @@ const SYNTAX: &str =
 #[derive(Default, Debug)]
 pub(super) struct Cursors {
     open: BTreeMap<u64, Open>,
-    /// The seed of the random ids, which keep a cursor of another node or an earlier process from matching.
+    /// Seeds the random cursor ids, so that an id from another node or an earlier process is not accepted.
     seed: u64,
 }
 
 #[derive(Debug)]
 struct Open {
     cursor: Cursor,
-    /// The index definition, without its synonyms, since the cursors' memory limit would not count those.
+    /// The index definition. Its synonyms are left out, since they would escape the cursors' memory limit.
     index: Arc<Definition>,
     end_tick: u64,
     /// The arguments of the search that opened this cursor. It is run again to fetch each batch of rows.
@@ -40,7 +40,7 @@ struct Open {
     reads: u64,
 }
 
-/// A READ that waits for the next batch of its cursor.
+/// An FT.CURSOR READ that waits for the next batch of rows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Refill {
     id: u64,
@@ -55,7 +55,7 @@ impl Cursors {
         }
     }
 
-    /// Replies with the first rows of one cursor, or with the ids of the two cursors of FT.HYBRID.
+    /// Opens one cursor and replies with its first rows; for FT.HYBRID, opens two and replies with their ids.
     pub(super) fn open(
         &mut self,
         cx: &mut Context,

@@ -29,8 +29,8 @@ pub(super) fn text_of(error: &Error) -> Vec<u8> {
     bare.unwrap_or(error.text()).into()
 }
 
-/// Returns the error for an unknown index. Client libraries look for one of Redis' two wordings, so it has
-/// both. For FT.DROPINDEX they compare the whole text, so it has only one.
+/// Returns the error for an unknown index. Client libraries search it for either of two Redis messages, so it
+/// contains both. For FT.DROPINDEX they compare the whole text, so that error is exactly Redis's.
 pub(super) fn unknown(spec: &Spec, name: &[u8]) -> Vec<u8> {
     if matches!(spec.run, Run::Node(NodeCommand::Search(Is::DropIndex))) {
         return "Unknown Index name".into();
@@ -136,7 +136,7 @@ impl<'a> Draft<'a> {
     fn run(&mut self) -> Done {
         let (spec, args) = self.request;
         let Run::Node(NodeCommand::Search(command)) = spec.run else {
-            // The command is a flush. Add a dummy row, since an empty change would get OK without flushing.
+            // A flush drops all indexes. Add a dummy row, or an empty change would get OK without flushing.
             self.read(b"");
             self.rows
                 .extend(rows::all(self.catalog).map(|(name, _)| (name, Vec::new())));
@@ -198,7 +198,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Removes the aliases of an index, and returns its name.
+    /// Removes the aliases of the index that FT.DROPINDEX names, and returns the index's real name.
     fn drop_aliases(&mut self, given: &'a [u8], options: &[&[u8]]) -> Done<&'a [u8]> {
         // Some client libraries send an empty argument to FT.DROPINDEX when they omit the option DD.
         if !matches!(options, [] | [b""]) {
@@ -211,7 +211,7 @@ impl<'a> Draft<'a> {
         Ok(name)
     }
 
-    /// Returns the new row of an alias.
+    /// Runs FT.ALIASADD, FT.ALIASUPDATE or FT.ALIASDEL. Returns the alias's new value, empty if deleted.
     fn alias(&mut self, command: Is, args: &[&'a [u8]]) -> Done<Vec<u8>> {
         let old = self.read(args[0]);
         match (command, rows::alias_in(old)) {

@@ -12,9 +12,9 @@ use crate::limits::{SEARCH_BYTES_MAX, SMALL_READ_BYTES, UNREAD_REPLIES, UNREAD_S
 
 #[derive(Default, Debug)]
 pub(super) struct Memory {
-    /// The bytes of each large search that runs, by the number of its attempt.
+    /// The memory in bytes that each running large search holds, by its attempt number.
     large: BTreeMap<u64, usize>,
-    /// The tick since which unread replies have filled the memory budget of large reads.
+    /// The tick since which replies that clients have not yet read have used up the memory for large reads.
     full_since_tick: Option<u64>,
     /// The searches that wait for memory, each with an estimate of its bytes.
     waiting: VecDeque<(Order, usize)>,

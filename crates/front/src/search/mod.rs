@@ -88,8 +88,8 @@ struct Search {
     stage: Stage,
     /// The number of unanswered sub-requests.
     open: usize,
-    /// The slots that the shards have answered for in this round of queries. `seam` sums their checksums of
-    /// key range bounds, and is not 0 if a key has moved between ranges meanwhile.
+    /// The slots that each shard has answered for in this round of queries. `seam` is the sum of the shards'
+    /// checksums of their key range bounds. It is nonzero if keys have moved between ranges meanwhile.
     covered: Vec<SlotSet>,
     seam: i64,
     /// The keys that FT.DROPINDEX has found at each shard.
@@ -101,7 +101,7 @@ enum Stage {
     /// The reply is ready, and is sent once a shard confirms that the index definitions here are current.
     Confirming(Vec<u8>),
     Searching(Box<Coordinator>, Arc<Definition>),
-    /// FT.ADD or FT.DEL sends this write to the slot's owner, unless a shard has newer index definitions.
+    /// The write of FT.ADD or FT.DEL, sent to its slot's shard once no shard reports newer index definitions.
     Writing(ArgsBuf, Slot),
     /// FT.DROPINDEX with DD deletes a page of documents at each shard.
     Deleting {
@@ -314,8 +314,8 @@ impl Searches {
 
     fn end_phase(&mut self, cx: &mut Context, mut search: Search) -> Done {
         let request_id = search.order.request_id;
-        // Stop a long FT.DROPINDEX DD if its client has disconnected. The client's retry must still find the
-        // index, and the documents that it writes afterwards must not be deleted.
+        // Stop a long FT.DROPINDEX DD if its client has disconnected. Otherwise the client's retry could find
+        // the index gone, or documents that the client writes after reconnecting could be deleted.
         let has_left = (cx.clients.get(request_id.conn)).is_none_or(|client| client.has_ended);
         if search.order.is_long_drop && has_left {
             return Err(ABANDONED.into());
@@ -348,7 +348,7 @@ impl Searches {
                         .iter()
                         .for_each(|slots| search.query(cx, slots)),
                     Next::Done(_) if search.order.command == Is::DropIndex => search.delete(cx),
-                    // FT.SPELLCHECK also used the local dictionaries, so ask a shard if they are current.
+                    // FT.SPELLCHECK used this process's dictionaries, so ask a shard if they are current.
                     Next::Done(answer) if search.order.command == Is::Spellcheck => {
                         search.stage = confirming(|replies| answer.reply(replies));
                         search.query(cx, &SlotSet::of_runs([(0, 0)]));
@@ -449,7 +449,8 @@ pub(crate) fn check_level(cx: &Context, is_known: bool) -> Done {
 }
 
 impl Order {
-    /// Returns the call for a sub-request of this search. It has its own deadline, and may go to any shard.
+    /// Returns the parameters for a sub-request of this search, which gets a fresh deadline and may go to any
+    /// shard.
     fn call(&self, cx: &Context) -> Call<'_> {
         Call::new(
             self.request_id,
@@ -502,7 +503,8 @@ impl Search {
         self.send_for(cx, question.args().iter().collect(), slots);
     }
 
-    /// Deletes the found keys. Each DEL has the keys of one shard, so it spans shards only if a slot moved.
+    /// Deletes the keys that FT.DROPINDEX has found. Each DEL has the keys of one shard, so it spans shards
+    /// only if a slot has moved.
     fn delete(&mut self, cx: &mut Context) {
         let found = std::mem::take(&mut self.found);
         for keys in &found {
@@ -519,7 +521,7 @@ impl Search {
         };
     }
 
-    /// Merges a shard's reply, and retries the slots it has not covered. Returns its index metadata if newer.
+    /// Merges a shard's reply, and retries uncovered slots. Returns the shard's cluster metadata if newer.
     fn take(
         &mut self,
         cx: &mut Context,
@@ -535,7 +537,7 @@ impl Search {
             }
             return Ok(None);
         };
-        // Other requests only copied index definitions to a shard, so all their slots are searched again.
+        // Only a search covers slots. After a request that installed index definitions, search them again.
         if is_shard_search(request.spec) {
             let covered = Covered::read(reply).filter(|covered| !covered.slots.is_empty());
             let mut covered = covered.ok_or(MALFORMED)?;

@@ -9,7 +9,7 @@ use crate::config::address;
 const UNSUPPORTED: &str = "ERR SENTINEL takes MASTERS or MYID, or a name after GET-MASTER-ADDR-BY-NAME, \
     MASTER, SENTINELS, REPLICAS or CKQUORUM. To move clients away from a node, stop or drain it";
 
-/// Returns true if a request runs at a Sentinel port as at any other.
+/// Returns true for a command that a Sentinel port handles like any other port, such as PING or AUTH.
 pub(crate) fn is_common(args: Args<'_>) -> bool {
     let common =
         "auth client command hello ping psubscribe punsubscribe quit reset subscribe unsubscribe";

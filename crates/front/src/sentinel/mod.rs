@@ -76,7 +76,7 @@ impl Hello {
         format!("{:040x}", self.node.0)
     }
 
-    /// Parses a hello. Fields that a later version appends are ignored.
+    /// Parses another Sentinel's announcement. Fields that a later version appends are ignored.
     fn parse(text: &[u8]) -> Option<Self> {
         let mut words = std::str::from_utf8(text).ok()?.split(' ');
         Some(Self {
@@ -95,19 +95,19 @@ pub(crate) struct Sentinel {
     own: Hello,
     /// Each other node's last Sentinel announcement, and when it arrived or the node was last seen down.
     others: BTreeMap<NodeId, (Hello, u64)>,
-    /// The other nodes that have sent a hello and are not down.
+    /// The other nodes that have announced a Sentinel and are not down.
     up: Vec<NodeId>,
     master: Hello,
     seen: Observation,
     seen_at_ms: u64,
     /// The last time at which no other node had been healthy for longer, so this one was the best master.
     eldest_at_ms: u64,
-    /// The last time at which this node was not cut off.
+    /// The last time at which this node could reach enough other nodes to serve.
     connected_at_ms: u64,
 }
 
-/// How long a Sentinel's hello stays valid. A live node that sends none was restarted without a Sentinel
-/// port. Congested connections drop hellos, so this is much longer than the timeout of a silent node.
+/// How long another Sentinel's announcement stays valid, in case its node restarts without a Sentinel port.
+/// Congested connections drop announcements, so this is much longer than the timeout of a silent node.
 const HELLO_KEEP_MS: u64 = 10_000;
 
 /// A node counts towards a majority if it was heard within `down_after_ms` divided by this.
@@ -200,8 +200,8 @@ impl Sentinel {
             .retain(|node, _| self.seen.silent_ms.contains_key(node));
         for (node, (hello, heard_ms)) in &mut self.others {
             if self.seen.silent_ms[node] > self.seen.down_after_ms {
-                // Once this silent node is heard again, it counts as up before its Sentinel's vote arrives.
-                // Until then, assume that it votes for the current master.
+                // When this silent node is heard again, it will count as up before its vote has arrived. For
+                // that interval, assume that it votes for the current master.
                 (hello.healthy_since_ms, hello.vote) = (None, Some(self.master.node));
                 *heard_ms = now_ms;
             } else if now_ms.saturating_sub(*heard_ms) > HELLO_KEEP_MS {
@@ -220,15 +220,15 @@ impl Sentinel {
         }
         let next = self.master_that_stays(now_ms).cloned().unwrap_or(eldest);
         self.own.vote = Some(next.node);
-        // No majority is needed to keep the master, or to replace this node, which names itself at start.
+        // Changing the master needs a majority, unless it is this node, which names itself at startup.
         let is_free = [next.node, self.own.node].contains(&self.master.node);
         if !self.is_cut_off() && (is_free || self.has_majority_against_master()) {
             self.master = next;
         }
     }
 
-    /// Returns the current master, unless it is unhealthy or yields to a node that has been healthy for
-    /// longer. This node yields at once if it has only just become healthy.
+    /// Returns the current master, or `None` if it is unhealthy or steps down for a node that has been
+    /// healthy for longer. This node steps down immediately if it has only just become healthy.
     fn master_that_stays(&self, now_ms: u64) -> Option<&Hello> {
         if self.master.node != self.own.node {
             let (master, _) = self.others.get(&self.master.node)?;
@@ -240,8 +240,9 @@ impl Sentinel {
             .then_some(&self.own)
     }
 
-    /// Returns true if this node has been cut off for so long that the others name another master. Until then
-    /// they would send a client back here, and the rueidis library would hang on its unanswered writes.
+    /// Returns true if this node has been cut off for so long that the other Sentinels have chosen another
+    /// master. A client that is turned away earlier would be sent back here, and with the rueidis client
+    /// library it would then hang on its unanswered writes.
     pub(crate) fn is_given_up(&self) -> bool {
         self.seen_at_ms.saturating_sub(self.connected_at_ms) > self.seen.down_after_ms / 2
     }

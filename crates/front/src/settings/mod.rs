@@ -28,10 +28,10 @@ pub(crate) const LOCAL_READS: &str = "local-reads";
 pub(crate) const BULK_LEN: &str = "proto-max-bulk-len";
 pub(crate) const POLICY: &str = "maxmemory-policy";
 pub(crate) const DATABASE_POLICIES: &str = "maxmemory-db-policies";
-/// The settings whose command-line defaults only the nodes know, so that CONFIG GET must query the nodes.
+/// The settings whose defaults come from the data nodes' flags, so CONFIG GET must ask those nodes.
 pub(crate) const OF_NODES: [&str; 3] = ["maxmemory", POLICY, DATABASE_POLICIES];
 
-/// The value that resets a setting to each process's own file or flags.
+/// The value for CONFIG SET that makes each process use its own configuration file or flags again.
 pub(crate) const UNSET: &str = "default";
 
 /// A setting that CONFIG SET changes.
@@ -238,7 +238,7 @@ pub(crate) fn row_in<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a [u8]> {
     rows.find_map(|(known, value)| (known == name.as_bytes()).then_some(value))
 }
 
-/// Encodes `local-reads` for storage; empty for `default`. "Off" is stored too, to override the flag.
+/// Encodes `local-reads` for storage; empty for `default`. "Off" is stored, to override the command line.
 pub(crate) fn row_of_staleness(value: &[u8]) -> Result<Vec<u8>, String> {
     if value.eq_ignore_ascii_case(UNSET.as_bytes()) {
         return Ok(Vec::new());

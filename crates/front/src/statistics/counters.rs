@@ -11,13 +11,13 @@ pub struct Counters {
     pub input_bytes: u64,
     /// The number of sub-requests sent to other nodes, counting each retry.
     pub sent: u64,
-    /// The attempts among `sent` that went to replicas.
+    /// How many of the attempts in `sent` went to followers instead of primaries.
     pub at_replicas: u64,
-    /// The number of reads answered under `local-reads`, without a ReadIndex round of their own.
+    /// The number of reads that the setting `local-reads` served without a ReadIndex round of their own.
     pub local_reads: u64,
-    /// The number of this front end's requests that a speculative run has answered, without a log entry.
+    /// The number of this process's client requests that were answered optimistically, without the Raft log.
     pub speculations_confirmed: u64,
-    /// The number of requests answered by speculative runs in this process, for clients of any front end.
+    /// The number of requests, of any process, that this one answered optimistically, without the Raft log.
     pub speculated_reads: u64,
     /// The number of requests that were tried as reads, but had to go through the Raft log after all.
     pub speculations_given_up: u64,
@@ -49,7 +49,7 @@ pub struct Counters {
 #[derive(Default, Debug)]
 pub(crate) struct Rates {
     pub(crate) memory_bytes_peak: u64,
-    /// Commands, input bytes and output bytes: in the last full second, and (`totals`) up to its end.
+    /// The commands, input bytes and output bytes of the last full second. `totals` has the running sums.
     pub(crate) per_second: [u64; 3],
     totals: [u64; 3],
 }

@@ -88,7 +88,7 @@ impl HotKeys {
     }
 }
 
-/// Answers KVORUM.HOTKEYS with the database, key and request count of the hottest of these rows.
+/// Answers KVORUM.HOTKEYS with the database, key and request count of the hottest keys in `rows`.
 pub(crate) fn write_reply(rows: &BTreeMap<Vec<u8>, u64>, replies: &mut Replies<'_>) {
     let keys = hottest(rows.iter().map(|(name, requests)| (&name[..], *requests)));
     replies.array(keys.len());

@@ -136,7 +136,6 @@ pub struct CommandStatus {
     pub took_us: Powers,
 }
 
-/// The statistics of all commands, with the slow log and the hot keys.
 #[derive(Default, Debug)]
 pub(crate) struct Statistics {
     now_us: u32,
@@ -170,7 +169,7 @@ impl Statistics {
         self.settle();
     }
 
-    /// Returns the statistics stamp for a request of this command that arrives now.
+    /// Returns the command's number and the current time, which identify a new request for the statistics.
     #[inline]
     pub(crate) fn stamp(&self, spec: &Spec) -> Stamp {
         Stamp {

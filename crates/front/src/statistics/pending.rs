@@ -115,7 +115,7 @@ fn is_secret(spec: &Spec, args: Args<'_>, at: usize) -> bool {
     match spec.run {
         Run::Node(NodeCommand::Auth) => at > 0,
         Run::Node(NodeCommand::Hello) => before(1) == b"auth" || before(2) == b"auth",
-        // This also covers the Redis settings that kvorum refuses, such as `masterauth`.
+        // Match by suffix, to also hide the secrets in settings that kvorum refuses, such as `masterauth`.
         Run::Node(NodeCommand::ConfigSet) => {
             before(1).ends_with(b"pass") || before(1).ends_with(b"auth")
         }

@@ -21,7 +21,7 @@ pub(crate) const ENTRIES_MAX: usize = 128;
 /// The number of entries that SLOWLOG GET returns by default.
 const ENTRIES_GIVEN: i64 = 10;
 
-/// The labels under which a process sends others its slow log's total of entries ever, and its length.
+/// The keys under which a process reports how many requests it ever logged as slow, and how many it holds.
 const EVER_ROW: &[u8] = b"ever";
 const LEN_ROW: &[u8] = b"len";
 
@@ -83,7 +83,7 @@ impl SlowLog {
         self.entries_max.unwrap_or(ENTRIES_MAX)
     }
 
-    /// Runs a SLOWLOG subcommand on this process's log, and returns rows with at most `limit` entries.
+    /// Runs SLOWLOG on this process's log. Returns its counters and at most `limit` encoded entries.
     pub(crate) fn run(
         &mut self,
         command: SlowCommand,
@@ -163,7 +163,6 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Parses the number of entries that SLOWLOG GET asks for.
 fn wanted(args: Args<'_>) -> Result<usize, Vec<u8>> {
     let count = match args.len() {
         2 => Some(ENTRIES_GIVEN),

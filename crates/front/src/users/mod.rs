@@ -111,7 +111,7 @@ impl Users {
         self.default.is_open()
     }
 
-    /// Returns a user's encoded row in the catalog; empty if it has none.
+    /// Returns a user's encoded form in the cluster metadata; empty if it is not stored there.
     pub(crate) fn row(&self, name: &[u8]) -> &[u8] {
         self.stored.get(name).map_or(&[], |(row, _)| row)
     }

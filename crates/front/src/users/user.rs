@@ -90,7 +90,6 @@ impl User {
         user
     }
 
-    /// Returns a user with this user's permissions and the passwords of `other`.
     pub(crate) fn with_passwords_of(&self, other: &Self) -> Self {
         Self {
             needs_no_password: other.needs_no_password,

@@ -85,7 +85,7 @@ impl Path {
             .all(|one| matches!(one, Segment::Select(Selector::Name(_) | Selector::Index(_))))
     }
 
-    /// Returns the work that parsing took, mostly for regular expressions.
+    /// Returns the work units (about a nanosecond each) that parsing took, mostly for regular expressions.
     #[must_use]
     pub fn parse_units(&self) -> u64 {
         self.parse_units

@@ -126,7 +126,7 @@ impl KeyAccess {
                 len,
                 version,
             } => {
-                // `edit` gives the key the slot's next version, so this makes it get its old `version` back.
+                // `edit` increments the slot's version and gives it to the key, so start one below `version`.
                 self.table.set_slot_version(at.slot(), version - 1);
                 let start = changed.start.min(len);
                 self.edit(at, changed, |text| {

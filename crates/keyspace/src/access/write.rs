@@ -31,7 +31,8 @@ impl KeyAccess {
         self.found(at)
     }
 
-    /// Replaces a key's whole value. With [`Lifetime::AsBefore`], call [`Self::settled`] first.
+    /// Replaces a key's whole value. To keep the TTL ([`Lifetime::AsBefore`]), first call [`Self::settled`],
+    /// which removes the key if it has expired.
     pub fn put(&mut self, at: Located<'_>, fresh: Fresh<'_>, lifetime: Lifetime) {
         self.begin_write(at);
         self.table.put(at, fresh, lifetime);
@@ -40,7 +41,7 @@ impl KeyAccess {
     /// Copies the value and the expiry time of an existing key to another key.
     pub fn put_copy(&mut self, from: Located<'_>, to: Located<'_>) {
         self.begin_write(to);
-        // A client that WATCHes the key must see one change, and no removal before it.
+        // Drop the old value without recording a removal, so that WATCH sees the copy as one change.
         self.table.take_out(to);
         let version = self.table.slot_version(to.slot()) + 1;
         self.table.set_slot_version(to.slot(), version);

@@ -20,7 +20,7 @@ pub enum Pair<T> {
     Both(T, T),
 }
 
-/// Two versions of a sequence of elements that is sorted by rank and name.
+/// Two versions of a sorted collection, whose elements are to be compared.
 #[derive(Debug)]
 pub struct Comparison<'a> {
     old: Row<'a>,
@@ -63,7 +63,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Calls `each` with every pair of elements in the index ranges `old` and `new` that may differ. `done`
-    /// counts the processed elements of both ranges; after an error it points at the pair that failed.
+    /// is the progress in both ranges; after an error, a further call resumes at the pair that failed.
     pub fn pairs<E>(
         &self,
         old: Range<u64>,

@@ -44,7 +44,6 @@ impl Lifetime {
     }
 }
 
-/// A collection that a command is changing.
 #[derive(Debug)]
 pub struct Edit<'a> {
     collection: Collection,
@@ -94,7 +93,6 @@ impl<'a> Edit<'a> {
         self.tools.locator
     }
 
-    /// Counts the work of searching for `count` elements.
     pub(crate) fn count_lookups(&mut self, count: u64) {
         self.spent += count * LOOKUP_UNITS;
     }
@@ -171,8 +169,8 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Prepares to remove `removed` elements. Returns the old length, and true if a sorted set's member index
-    /// counts as newly built afterwards, so that building it is charged as work.
+    /// Prepares to remove `removed` elements. Returns the old length, and whether the edit is to be charged
+    /// for building a sorted set's whole member index, instead of updating it.
     #[inline]
     fn begin(&mut self, removed: u64) -> (u64, bool) {
         self.is_changed = true;
@@ -232,7 +230,7 @@ impl<'a> Edit<'a> {
         } else if is_small && after <= SMALL_ELEMENTS_MAX / 2 {
             self.collection.index = None;
         }
-        // Count the work from the elements alone: replicas may differ in whether they had a member index.
+        // All replicas must count the same work, so ignore whether this one already had the member index.
         if !is_small {
             let added = after + removed - len;
             let indexed = if is_index_new { after } else { removed + added };
@@ -320,7 +318,7 @@ impl<'a> Edit<'a> {
         let Some(found) = self.field(field) else {
             return;
         };
-        // Skip the rewrite if nothing changes: one request can name a long field a million times.
+        // Skip an unchanged TTL: setting it copies the field, and one request can do so a million times.
         if found.expiry == expiry {
             return self.touch();
         }
@@ -341,7 +339,7 @@ impl<'a> Edit<'a> {
     }
 
     /// Returns the expiry time of a field that is about to be written. An expired field is removed first, so
-    /// that the write creates it anew regardless of the progress of background removal.
+    /// that the write behaves the same whether or not background expiry has already removed it.
     fn settled(&mut self, field: &[u8], hash: u32) -> Option<UnixMillis> {
         let clock = self.clock;
         let (index, found) = self.seek(field, hash)?;
@@ -413,7 +411,7 @@ impl<'a> Edit<'a> {
         if let (Some(position), Some(index)) = (old_index, index)
             && elements.row().len() > SMALL_ELEMENTS_MAX + 1
         {
-            // The member keeps its place in the index. The work counts as a removal and an insertion.
+            // Update the member index in place, but charge as much work as for a removal and an insertion.
             members::put(index, &fresh[0], &mut self.tools);
             elements.splice(position, 1, &[], &mut self.tools);
             let position = elements.row().lower_bound(rank, member);

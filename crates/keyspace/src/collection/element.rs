@@ -15,7 +15,7 @@ pub enum Rank {
     Id(Id),
     /// The keyed hash of a member or field. Small collections do not store it.
     Hash(u32),
-    /// A score, as [`score::rank`](super::score::rank) maps it.
+    /// A score, as the order-preserving integer from [`score::rank`](super::score::rank).
     Score(u64),
     /// The element is ordered by its name alone, or is unordered.
     None,

@@ -14,12 +14,12 @@
 use kvorum_base::cursor::put_varint;
 use kvorum_base::{Reader, UnixMillis};
 
-/// The marker that precedes an expiry time.
+/// The two bytes that precede a field's expiry time in an encoded element.
 const EXPIRY_MARK: [u8; 2] = [0x80, 0x00];
-/// The size of the marker plus the expiry time.
+/// The size of `EXPIRY_MARK` plus the expiry time that follows it.
 pub(super) const EXPIRY_BYTES: usize = 10;
 
-/// An element as it is encoded.
+/// A collection element in the encoding that snapshots and transfers use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Record<'a> {
     /// The sort key; empty in a list.
@@ -30,7 +30,6 @@ pub struct Record<'a> {
 }
 
 impl Record<'_> {
-    /// Returns the number of bytes that [`Self::put`] appends.
     #[inline]
     pub(crate) fn encoded_len(self) -> u64 {
         let expiry = self.expiry.map_or(0, |_| EXPIRY_BYTES as u64);

@@ -110,14 +110,12 @@ impl Kind {
         self as u8 + 1
     }
 
-    /// Returns the kind with this number, if there is one.
     #[must_use]
     #[inline]
     pub fn of_number(number: u8) -> Option<Self> {
         Some(LAYOUTS.get(usize::from(number).wrapping_sub(1))?.kind)
     }
 
-    /// Returns the type name that TYPE reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         self.layout().name

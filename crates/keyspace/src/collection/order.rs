@@ -35,7 +35,8 @@ fn encoded_len(records: &[Record<'_>]) -> u64 {
     records.iter().map(|record| record.encoded_len()).sum()
 }
 
-/// Encodes a whole hash or set in the order that its size requires; always by hash if `keeps_order` is false.
+/// Encodes a whole hash or set: in insertion order if it is small (a set of integers by value), and in hash
+/// order if it is large or `keeps_order` is false.
 pub fn arranged(kind: Kind, mut records: Vec<Record<'_>>, keeps_order: bool) -> Vec<u8> {
     let integer_in = |record: &Record<'_>| parse_integer(&record.key[HASH_BYTES..]);
     let bytes = encoded_len(&records);
@@ -78,7 +79,7 @@ impl CollectionRef<'_> {
         if row.form().has_hashes() {
             return row.search(Rank::Hash(hash), member);
         }
-        // Old feature levels sort small collections by hash values without storing them, so compute each.
+        // Below a certain feature level, small collections are sorted by hashes that they do not store.
         let (mut low, mut high) = (0u64, row.len());
         while let Some(middle) = row.get(low.midpoint(high)).filter(|_| low < high) {
             match (middle.hash(locator), &*middle.member()).cmp(&(hash, member)) {
@@ -105,8 +106,8 @@ impl CollectionRef<'_> {
     }
 }
 
-/// Finds members in one hash or set; valid until a member is added or removed. One request can name a million
-/// members, and a linear search of an unsorted collection for each would stall the node for seconds.
+/// A lookup cache for one hash or set; valid until a member is added or removed. One request can name a
+/// million members, and searching a small, unsorted collection for each would stall the node for seconds.
 #[derive(Default, Debug)]
 pub struct Finder {
     searches: Cell<u32>,

@@ -24,12 +24,12 @@ fn of_rank(rank: u64) -> f64 {
     f64::from_bits(if rank & SIGN == 0 { !rank } else { rank ^ SIGN })
 }
 
-/// Builds a record's key: the encoded score, then the member.
+/// Builds a sorted set element's sort key: the encoded score, then the member.
 pub fn key(score: f64, member: &[u8]) -> Vec<u8> {
     [&rank(score).to_be_bytes()[..], member].concat()
 }
 
-/// Returns the score of an element of a sorted set, or of its index.
+/// Returns the score of an element of a sorted set, or of an item of its member index.
 #[must_use]
 #[inline]
 pub fn score_of(element: &Element<'_>) -> f64 {
@@ -59,14 +59,14 @@ pub(super) fn rank_in(word: Word<'_>) -> u64 {
     }
 }
 
-/// Splits the key of a record into its score and its member.
+/// Splits the sort key of an encoded sorted set element into its score and its member.
 #[must_use]
 pub fn parts_of(key: &[u8]) -> (f64, &[u8]) {
     let (rank, member) = key.split_first_chunk().expect("a score in front");
     (of_rank(u64::from_be_bytes(*rank)), member)
 }
 
-/// Returns true if an untrusted record has a canonical score.
+/// Returns true if an untrusted sorted set element has a validly encoded score.
 pub(crate) fn is_scored(record: Record<'_>) -> bool {
     if record.key.len() < SCORE_BYTES || !record.value.is_empty() {
         return false;

@@ -295,7 +295,6 @@ fn first_numbers<const N: usize>(mut bytes: &[u8]) -> Option<([u64; N], &[u8])> 
     Some((numbers, bytes))
 }
 
-/// Decodes exactly `N` numbers.
 fn numbers<const N: usize>(bytes: &[u8]) -> Option<[u64; N]> {
     let (numbers, rest) = first_numbers(bytes)?;
     rest.is_empty().then_some(numbers)
@@ -341,7 +340,7 @@ fn record_of(element: Element<'_>) -> Record<'_> {
     }
 }
 
-/// Returns the index of a metadata key, or its insertion point.
+/// Returns the index of the stream's metadata element with this key, or its insertion point.
 fn index_of(row: Row<'_>, key: &[u8]) -> u64 {
     row.lower_bound(Rank::None, key)
 }
@@ -399,7 +398,6 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Iterates over the entry's field-value pairs.
     pub fn fields(self) -> impl Iterator<Item = (Word<'a>, Word<'a>)> + Clone {
         packing::fields_of(&self.element)
     }
@@ -462,17 +460,14 @@ impl<'a> StreamRef<'a> {
         }
     }
 
-    /// Returns the index of the entry with this id.
     pub fn index(self, id: Id) -> Option<u64> {
         self.row.search(Rank::Id(id), &[]).ok()
     }
 
-    /// Returns the entry at index `index`; the oldest is at 0.
     pub fn entry(self, index: u64) -> Option<Entry<'a>> {
         self.row.get(index).and_then(Entry::read)
     }
 
-    /// Iterates over the entries in a range of indexes, oldest first.
     pub fn entries(self, indexes: Range<u64>) -> impl Iterator<Item = Entry<'a>> {
         let elements = self.row.range(indexes.start, indexes.end);
         elements.filter_map(Entry::read)

@@ -54,7 +54,7 @@ pub(crate) struct Tree {
     form: Form,
 }
 
-/// A node, with the summary that its parent keeps.
+/// A B-tree node, with the element count, size, hash and first key that its parent keeps for it.
 #[derive(Clone, Debug)]
 pub(crate) struct Child {
     node: Node,
@@ -142,8 +142,8 @@ impl Tree {
     }
 }
 
-/// Frees up to `steps` inner nodes, and returns the unused steps. A node that another tree shares costs no
-/// step: after a copy-on-write, each copied node has dozens of shared children.
+/// Frees up to `steps` inner nodes from `garbage`, and returns how many of `steps` are left. Nodes that
+/// another tree still shares do not count, since each copy-on-write leaves dozens of them.
 pub(crate) fn free(garbage: &mut Vec<Node>, mut steps: usize) -> usize {
     while steps > 0
         && let Some(node) = garbage.pop()

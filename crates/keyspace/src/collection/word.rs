@@ -60,7 +60,7 @@ impl<'a> Word<'a> {
         }
     }
 
-    /// Returns the word's bytes, formatting an integer in decimal.
+    /// Returns the bytes of this member, field or value, formatting an integer in decimal.
     #[must_use]
     #[inline]
     pub fn bytes(self) -> WordBytes<'a> {
@@ -115,7 +115,7 @@ impl<'a> Word<'a> {
         }
     }
 
-    /// Reads the first word and advances `packed` past it.
+    /// Decodes the first member, field or value in `packed`, and advances `packed` past it.
     #[inline(always)]
     pub(super) fn unpack(packed: &mut &'a [u8]) -> Self {
         let first = packed[0];
@@ -173,7 +173,7 @@ pub(super) fn begin_text(len: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&len.to_le_bytes());
 }
 
-/// Returns the packed length of the first word, including any expiry time.
+/// Returns the length of the first member, field or value in `packed`, including any expiry time.
 #[inline(always)]
 pub(super) fn len_of_first(packed: &[u8]) -> usize {
     match packed[0] {
@@ -198,7 +198,7 @@ pub(super) fn pack_expiry(expiry: UnixMillis, out: &mut Vec<u8>) {
     out.extend_from_slice(&expiry.get().to_le_bytes());
 }
 
-/// Reads the first word's expiry time, if it has one, and advances `packed` past it.
+/// Reads the expiry time at the start of `packed`, if there is one, and advances past it.
 #[inline(always)]
 pub(super) fn unpack_expiry(packed: &mut &[u8]) -> Option<UnixMillis> {
     let (expiry, rest) = packed.strip_prefix(&[EXPIRY])?.split_first_chunk()?;

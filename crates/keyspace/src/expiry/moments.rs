@@ -10,7 +10,7 @@ use kvorum_base::UnixMillis;
 
 use crate::position::Position;
 
-/// An expiry time and a key's position. Two keys have the same moment only if their hashes collide.
+/// An expiry time and a key's position (slot and hash). It is unique unless two keys' hashes collide.
 pub(super) type Moment = (UnixMillis, Position);
 
 const RUN_MOMENTS_MAX: usize = 128;
@@ -18,8 +18,8 @@ const RUN_MOMENTS_MAX: usize = 128;
 /// The number of items by which one sorted vector of expiry times grows at a time.
 const GROWTH_MOMENTS: usize = 8;
 
-/// Sorted runs of expiry times. Each run's map key is an upper bound of its items, and is below all items of
-/// the next run. Invariant: no run is empty.
+/// A sorted set of expiry times, stored as short sorted vectors. Each vector's map key is an upper bound of
+/// its items, and is below all items of the next vector. Invariant: no vector is empty.
 #[derive(Default, Debug)]
 pub(super) struct Moments(BTreeMap<Moment, Vec<Moment>>);
 
@@ -29,7 +29,6 @@ impl Moments {
         self.0.first_key_value().map(|(_, run)| run[0])
     }
 
-    /// Returns the first item that is at least `from`.
     pub(super) fn first_from(&self, from: Moment) -> Option<Moment> {
         let within = |run: &Vec<Moment>| run.get(run.partition_point(|one| *one < from)).copied();
         self.0.range(from..).find_map(|(_, run)| within(run))

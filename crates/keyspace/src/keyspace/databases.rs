@@ -58,7 +58,7 @@ impl<D> Keyspace<D> {
 
     /// Removes all keys in this shard's own slots, in O(slots). Their memory is freed later.
     pub fn clear(&mut self) {
-        // One log entry may hold a hundred thousand flushes, so each frees the garbage of the previous one.
+        // Free some garbage at each flush: one log entry may hold 100,000 flushes, whose keys would pile up.
         self.meter().add(KEYLESS_UNITS);
         self.table_mut().free_garbage();
         self.access.save_all();
@@ -85,7 +85,6 @@ impl<D> Keyspace<D> {
         self.remove_database(database, slots);
     }
 
-    /// Removes a database's keys in these slots one by one.
     fn remove_database(&mut self, database: u8, slots: &SlotSet) {
         for (slot, _) in self.table().held_of(database, slots) {
             self.clear_slot(slot, Some(database));
@@ -100,8 +99,9 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// Switches an empty database from hash slots to sorted key ranges. `question` asks the other shards if
-    /// they hold keys of it; until they have answered, the request is rolled back whatever this returns.
+    /// Switches an empty database from hash slots to sorted key ranges. `question` is the query that asks the
+    /// other shards whether the database is empty there. Until they have answered it, the request is rolled
+    /// back, whatever this returns.
     pub fn order_database(&mut self, database: u8, question: &[u8]) -> Result<(), NotOrdered> {
         if self.ranges().is_ordered(database) {
             return Ok(());
@@ -134,7 +134,7 @@ impl<D> Keyspace<D> {
         Ok(())
     }
 
-    /// Applies this shard's part of switching a database to key ranges. Any keys it has here are expired.
+    /// Switches a database to key ranges in this shard. It first removes the keys, which have all expired.
     pub(super) fn found_ranges(&mut self, founding: Founding) {
         let served = Arc::clone(self.served());
         self.remove_database(founding.database(), &served);

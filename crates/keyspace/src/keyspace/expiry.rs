@@ -15,7 +15,7 @@ impl<D> Keyspace<D> {
         self.access.clock.set_elapsed(since_clock_ms);
     }
 
-    /// Adjusts an estimate of the time, so that no time to live grows.
+    /// Returns `now`, or the previous time estimate if that is slightly later, so that no TTL seems to grow.
     #[must_use]
     pub fn steadied(&self, now: UnixMillis) -> UnixMillis {
         self.access.clock.steadied(now)
@@ -28,7 +28,7 @@ impl<D> Keyspace<D> {
     }
 
     /// Returns the newest timestamp in the applied log, even while a request is rerun at an earlier time.
-    /// Sessions and fencing tokens expire by it, since their records may already be gone by this time.
+    /// Sessions and fencing tokens must be checked against it, since expiry may already have removed them.
     pub fn logged_clock(&self) -> UnixMillis {
         self.access.step.logged_clock().unwrap_or(self.clock())
     }

@@ -43,11 +43,11 @@ pub struct Loader {
     has_meta: bool,
     /// The header of the slot that is being loaded.
     slot: Option<SlotItem>,
-    /// The last key, if it holds a collection: elements follow.
+    /// The key that was loaded last, if it holds a collection, whose elements come next in the snapshot.
     collection: Option<Vec<u8>>,
     /// The key that was loaded last, if its value was an empty string: chunks of a long string may follow.
     string: Option<Vec<u8>>,
-    /// The latest keys, buffered so that the directory and the slot's sums are updated once for many keys.
+    /// The keys loaded last, buffered so that the key index and the slot's totals are updated once for many.
     /// Invariant: they are in the slot being loaded, in ascending positions.
     run: Vec<directory::Item<Entry>>,
     run_weight: Weight,

@@ -14,7 +14,7 @@ use crate::position::Name;
 use crate::storage::Entry;
 
 impl<D> Keyspace<D> {
-    /// Estimates the work of sending, receiving or applying the keys that one shard lends to another.
+    /// Estimates the CPU time to send, receive or apply the keys that one shard lends to another under `id`.
     pub fn loan_units(&self, id: LoanId) -> u64 {
         self.loans().units(id, self.table().stored_len())
     }
@@ -83,7 +83,8 @@ impl<D> Keyspace<D> {
         self.access.borrows.close(id, garbage);
     }
 
-    /// Ends the use of all borrowed keys when a new Raft term is applied: the new primary does not know them.
+    /// Makes all keys borrowed from other shards unusable. Called at a new Raft term, since the new primary
+    /// does not know the requests that borrowed them.
     pub fn close_loans(&mut self) {
         for id in self.loans().borrowed().keys().copied().collect::<Vec<_>>() {
             self.close_loan(id);

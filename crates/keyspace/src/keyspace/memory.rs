@@ -60,7 +60,7 @@ impl<D> Keyspace<D> {
         self.access.guard.memory.is_admitted = self.follows(Rule::WholeSteps);
     }
 
-    /// Runs a command, which may contain others, as one unit for the memory limit: see [`Self::admit`].
+    /// Runs a command, which may contain others. Any [memory limit exemption](Self::admit) ends with it.
     #[inline]
     pub fn as_one(&mut self, run: impl FnOnce(&mut Self)) {
         let was_admitted = self.access.guard.memory.is_admitted;
@@ -68,15 +68,15 @@ impl<D> Keyspace<D> {
         self.access.guard.memory.is_admitted = was_admitted;
     }
 
-    /// Returns the size limit for a reply that is stored for retries while memory is full: a short reply,
-    /// plus the bytes that the command has freed since the data had `bytes_before`.
+    /// Returns the largest reply that may be stored for retries while memory is full: `SHORT_REPLY_BYTES`,
+    /// plus what the command has freed. `bytes_before` is the data size before the command.
     pub fn room_since(&self, bytes_before: u64) -> usize {
         let room = (bytes_before + SHORT_REPLY_BYTES).saturating_sub(self.logical_bytes());
         usize::try_from(room).unwrap_or(usize::MAX)
     }
 
-    /// Returns the size that apply checks against the memory limit. It depends only on the replicated state,
-    /// never on how that is stored. It is also about the size of a snapshot.
+    /// Returns the data size that applying a command checks against the memory limit. It depends only on the
+    /// replicated state, not on its layout in memory, and is about the size of a snapshot.
     #[must_use]
     #[inline]
     pub fn logical_bytes(&self) -> u64 {

@@ -12,7 +12,7 @@ impl<D> Keyspace<D> {
         self.access.table.stamps.begin_entry(index);
     }
 
-    /// Records that the state is exactly at the log entry `applied`, after applying it or loading a snapshot.
+    /// Records that the state includes the log up to `applied`. Call it after an entry or a snapshot load.
     pub fn end_entry(&mut self, applied: Point) {
         self.access.table.stamps.end_entry(applied);
     }

@@ -27,7 +27,7 @@ impl<D> Keyspace<D> {
         self.catalog().is_closed() && self.follows(Rule::Standby)
     }
 
-    /// Applies `rows` as the next version of the original cluster-wide metadata; false if they are too large.
+    /// Stores `rows` as the next version of the authoritative cluster metadata. Returns false if too large.
     pub fn revise_catalog(&mut self, rows: &Rows) -> bool {
         self.take_catalog(&self.catalog().encode_next(rows, self.clock()))
     }
@@ -40,7 +40,7 @@ impl<D> Keyspace<D> {
         };
         if catalog.version() > self.catalog().version() {
             self.access.catalog = Arc::new(catalog);
-            // Count every key as changed: promoting a standby cluster lets keys expire.
+            // Treat all keys as changed: new metadata may promote a standby cluster, which lets keys expire.
             let planted = self.table().planted();
             self.access.table.stamps.raise_floor(planted);
         }
@@ -109,8 +109,8 @@ impl<D> Keyspace<D> {
         self.views.pin(name, slots, keys, clock, life_ms)
     }
 
-    /// Records that the shard is no longer in the state of its last backup snapshot. Called before a command
-    /// or a part of a slot migration is applied.
+    /// Records that the shard's data no longer equals its last backup snapshot. Called before a command or a
+    /// part of a slot migration is applied.
     #[inline]
     pub fn leave_mark(&mut self) {
         if !self.has_planted(bugs::MARK_SURVIVES_WRITES) {

@@ -25,7 +25,7 @@ use crate::snapshot::frozen::Frozen;
 use crate::snapshot::view::{MetaItem, View};
 
 impl<D: Default> Keyspace<D> {
-    /// Takes a point-in-time view of the whole state. Costs microseconds, plus a copy of the borrowed keys.
+    /// Takes a point-in-time snapshot of all state. Costs microseconds, plus a copy of any borrowed keys.
     ///
     /// The patterns name every field, so that a new one cannot be left out of snapshots by accident.
     #[must_use]
@@ -75,8 +75,8 @@ impl<D: Default> Keyspace<D> {
     }
 
     /// Applies a change to one of `slots`, which are migrating here and not served yet. Returns false, and
-    /// changes nothing, for any other slot, for invalid data, for a key that is newer than its slot, or if a
-    /// slot's version would fall.
+    /// changes nothing, for any other slot, for invalid data, if a key's version is above its slot's version
+    /// counter, or if that counter would decrease.
     pub fn stage(&mut self, slots: &SlotSet, change: Change<'_>) -> bool {
         let table = &mut self.access.table;
         let awaits = |slot: Slot, served: &SlotSet| {

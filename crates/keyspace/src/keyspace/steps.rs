@@ -41,7 +41,8 @@ impl<D> Keyspace<D> {
         access.rng.fix(None);
         let result = (access.step).end(stop, overdraft, &mut access.table, &mut access.borrows);
         access.end_undo(result.is_err());
-        // Undo random draws: replicas stop at different points, and skip reads that no client waits for.
+        // Rewind the random generator, since replicas may have drawn different counts: they stop the request
+        // at different points, and skip reads that no client waits for.
         let forgets_draws = result.is_err() && pace.is_some();
         if forgets_draws && !access.has_planted(bugs::HAND_OVER_LEAVES_TRACE) {
             access.rng.rewind(draws);
@@ -52,8 +53,9 @@ impl<D> Keyspace<D> {
         result
     }
 
-    /// As [`Keyspace::step`], where commands on other shards' keys get the replies that those shards sent
-    /// with `loans`. Then it releases the keys, unless the request moves to another thread.
+    /// Runs a request as [`Keyspace::step`] does, but commands on other shards' keys get the replies that
+    /// those shards sent along with the keys lent under `loans`. Afterwards it releases these keys, unless
+    /// the request must be rerun on another thread.
     ///
     /// # Errors
     /// If the request was rolled back. The error then lists the commands to send to those shards next, and
@@ -173,7 +175,7 @@ impl<D> Keyspace<D> {
         step.need(name, needs_value, self.table(), borrows, self.guard());
     }
 
-    /// Declares that the running step is about to use all keys of this shard.
+    /// Declares that the running request is about to use all keys of this shard.
     pub fn need_all_here(&self) {
         self.current_step().need_all_here(self.table());
     }
@@ -189,7 +191,7 @@ impl<D> Keyspace<D> {
         self.access.step.reach() == Some(Reach::Cluster) && !self.served().covers(0, SLOT_COUNT - 1)
     }
 
-    /// Returns the other shards' answers to a query about a database's keys, except those borrowed from them.
+    /// Returns the other shards' answers to a query about a database's keys, which omit keys lent to us.
     pub fn query_others(&self, database: u8, question: &[u8]) -> Vec<&[u8]> {
         (self.current_step()).query_others(database, question, self.served(), &self.access.borrows)
     }
@@ -219,7 +221,7 @@ impl<D> Keyspace<D> {
         let is_meant = |name: &&Name| database.is_none_or(|database| database_of(name) == database);
         let names = self.access.borrows.names().keys();
         let mut names: Vec<Name> = names.filter(is_meant).cloned().collect();
-        // Sort, since replicas hold the names in different orders, and each removal assigns a version.
+        // Sort so that all replicas remove the keys in the same order: each removal increments a version.
         names.sort();
         for name in names {
             self.access.remove(self.access.locate(&name));

@@ -20,7 +20,7 @@ use crate::position::Name;
 use crate::step::Pace;
 use crate::storage::Entry;
 
-/// A callback that runs commands for another shard's request, and returns their replies; empty at a limit.
+/// A callback that runs another shard's commands. It returns their replies, or nothing if they hit a limit.
 pub(super) type RunTrial<D> = fn(&mut Keyspace<D>, &[u8]) -> Vec<u8>;
 
 impl<D> Keyspace<D> {
@@ -48,8 +48,8 @@ impl<D> Keyspace<D> {
         let logged_clock = self.access.clock.replace(clock);
         let memory = std::mem::take(&mut self.access.guard.memory);
         self.access.rng.fix(Some(fixed));
-        // These commands run twice, but eviction must count each key access once: for a pipelined batch when
-        // it commits, and for other requests when their keys are locked.
+        // These commands run twice: tentatively, then at commit. Eviction must count each key access once, so
+        // a pipelined batch counts at commit, and other requests when their keys are locked.
         let counts_uses = trial_of_burst(trial).is_some() && !self.is_undoable();
         let uses = (!counts_uses).then(|| self.effects_mut().replace_uses(None));
         let replies = run(self, trial);
@@ -62,7 +62,7 @@ impl<D> Keyspace<D> {
         replies
     }
 
-    /// Runs commands and rolls them back. Returns their replies; empty if they hit a work or memory limit.
+    /// Runs commands and rolls them back. Returns their replies; none if they hit a work or memory limit.
     pub(super) fn try_out(&mut self, id: LoanId, trial: &[u8], run: RunTrial<D>) -> Vec<u8> {
         if trial.is_empty() {
             return Vec::new();
@@ -91,8 +91,8 @@ impl<D> Keyspace<D> {
         self.close_loan(id);
     }
 
-    /// Runs commands that another shard has sent for this shard's keys, and rolls them back. Returns their
-    /// clock and encoded [results](crate::loans::Results).
+    /// Runs commands that another shard has sent for this shard's keys, and rolls them back. Returns the
+    /// timestamp at which they ran, and their encoded [results](crate::loans::Results).
     pub(super) fn try_remote(
         &mut self,
         trial: &RemoteTrial,
@@ -157,7 +157,7 @@ impl<D> Keyspace<D> {
     }
 
     /// Runs one command for another shard, and returns its length-prefixed reply. Each command has its own
-    /// random seed, since the commit may leave out the commands on other keys.
+    /// random seed, so that it gives the same result at commit even if other commands are left out.
     fn run_remote(
         &mut self,
         trial: &RemoteTrial,

@@ -56,7 +56,7 @@ pub(crate) enum Overgrown {
 pub(crate) struct Overdraft {
     /// True if the keys may grow beyond the free memory that the shard which owns them has reported.
     pub(crate) is_allowed: bool,
-    /// The size limit for all of the request's borrowed keys together, since they are sent back concurrently.
+    /// The size limit for the sum of the request's borrowed keys, since all go back to their shards at once.
     pub(crate) bytes_max: u64,
 }
 
@@ -98,15 +98,15 @@ impl Borrows {
             .collect()
     }
 
-    /// Returns the lending shard's reply to an encoded query, if the loan is open and its keys are unchanged.
+    /// Returns the lending shard's answer to a query, if the keys borrowed as `id` are usable and unchanged.
     pub(crate) fn trial_answer(&self, id: LoanId, question: &[u8]) -> Option<&[u8]> {
         let loan = (self.by_id.get(&id)).filter(|loan| loan.phase == Phase::Open)?;
         let is_untouched = loan.parcel.keys.values().all(|key| !key.is_changed);
         Some(loan.parcel.answers.get(question).filter(|_| is_untouched)?)
     }
 
-    /// Registers keys arriving from shard `lender`. Returns whether chunks for its lock `since` are still
-    /// due.
+    /// Registers keys that shard `lender` is lending. Returns true if more chunks of them are expected, and
+    /// `since` is the log entry with which that shard locked them.
     pub(crate) fn admit(&mut self, id: LoanId, lender: GroupId, since: LockedAt) -> bool {
         let loan = self.by_id.entry(id).or_insert_with(|| Borrowed {
             lender,
@@ -129,7 +129,7 @@ impl Borrows {
         if !loan.parcel.receive(chunk, tools, |_| None) {
             return None;
         }
-        // Refuse a key that is already borrowed. Only a shard recovered without its quorum lends one twice.
+        // Refuse a key that is already borrowed. That happens only if its shard recovered from quorum loss.
         if !index_keys(&mut self.by_name, id, &loan.parcel) {
             self.close(id, garbage);
             return None;
@@ -166,7 +166,7 @@ impl Borrows {
         for ((id, index), entry, version) in changes {
             let key = &mut self.parcel_mut(id).keys[index];
             match std::mem::replace(&mut key.entry, entry) {
-                // Keep the old value, to send its shard only a diff; unless it was a mere placeholder.
+                // Keep the original value, unless it is a placeholder, so that only a diff is sent back.
                 Some(before) if !key.is_changed && !key.is_hollow => key.as_lent = Some(before),
                 before => garbage.add_entries(before),
             }
@@ -175,8 +175,8 @@ impl Borrows {
         Ok(())
     }
 
-    /// Checks that a request may grow borrowed keys by `growths`. All loans from one shard share that shard's
-    /// free memory, since it cannot refuse the keys when they come back.
+    /// Checks that a request may grow borrowed keys by `growths`. All requests that borrow from one shard
+    /// must together fit its free memory, since it cannot refuse the keys when they come back.
     fn check_growth(
         &self,
         growths: &BTreeMap<LoanId, i64>,
@@ -250,7 +250,7 @@ impl Borrows {
         }
     }
 
-    /// Returns a copy that has the lending shard and the state of each loan, but no keys.
+    /// Returns a copy that records which shards have lent keys, and in what phase, but holds no keys.
     pub(crate) fn outline(&self) -> Self {
         let mut outline = Self::default();
         for (id, loan) in &self.by_id {

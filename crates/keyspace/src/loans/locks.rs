@@ -26,7 +26,7 @@ pub struct Lock {
     pub(crate) tried: (UnixMillis, Vec<u8>),
     /// The part of the changes to the keys that has come back from the borrowing shard so far.
     pub(crate) returning: Parcel,
-    /// Whether any of the keys has an expiry time. Derived.
+    /// Whether any of the locked keys has an expiry time. It is computed from the keys.
     pub(crate) has_expiries: bool,
 }
 
@@ -35,7 +35,7 @@ pub struct Lock {
 #[derive(Default, Debug)]
 pub(crate) struct Locks {
     by_id: BTreeMap<LoanId, Lock>,
-    /// The loan that locks each key. Derived. Copied on write, since [`Self::outline`] shares it.
+    /// An index from each locked key to its lock's id. Copied on write, since [`Self::outline`] shares it.
     by_name: Arc<ByName<LoanId>>,
 }
 
@@ -156,7 +156,8 @@ impl Locks {
         true
     }
 
-    /// Lets `receive` add to the changes that come back for a lock. Once they are complete, removes the lock.
+    /// Calls `receive` to add a chunk of the changes that another shard has made to the keys it borrowed.
+    /// Once all changes have arrived, removes and returns the lock on those keys.
     pub(crate) fn take_back(
         &mut self,
         id: LoanId,

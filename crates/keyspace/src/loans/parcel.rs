@@ -46,7 +46,7 @@ const SPLICE: u8 = 5;
 const CONFIRMED: u8 = 6;
 const FOUNDING: u8 = 7;
 
-/// The reserved key in a lending shard's answers for the replies of commands that it ran tentatively.
+/// A lending shard returns a map of answers by query. Replies to tentative commands use this reserved key.
 pub(crate) const REPLIES: &[u8] = b"";
 
 const STRING: u8 = 0;
@@ -77,10 +77,10 @@ pub(crate) struct LentKey {
     pub(crate) entry: Option<Entry>,
     /// The version of the entry, or of the key's absence.
     pub(crate) version: u64,
-    /// True if the value stayed at the shard that owns it, and the entry is a placeholder from [`hollow`].
+    /// True if the shard that owns the key did not send its value, so `entry` is a [`hollow`] placeholder.
     pub(crate) is_hollow: bool,
     pub(super) is_changed: bool,
-    /// The key's entry as it was lent, once it has changed, if this replica has it. Not replicated.
+    /// The key's entry before its first change here, to send back only a diff. Not replicated; may be absent.
     pub(crate) as_lent: Option<Entry>,
 }
 
@@ -95,9 +95,10 @@ pub(crate) struct Parcel {
     pub(super) growth: u64,
     /// The databases that a command has flushed, as a bit mask.
     pub(crate) flushed: u16,
-    /// The lending shard's first key ranges, for each database that a command has switched to key ranges.
+    /// For each database that a command has switched to range sharding, the lending shard's initial ranges.
     pub(crate) foundings: Vec<Founding>,
-    /// Set if the lending shard must commit the commands that it ran tentatively; any bytes say how many.
+    /// Set if the lending shard must commit the commands that it ran tentatively. If not empty, the bytes
+    /// encode how many of them to commit.
     pub(crate) confirmation: Option<Vec<u8>>,
     /// The lending shard's slots, if all of their keys are locked.
     pub(crate) slots: Option<Box<SlotSet>>,
@@ -142,8 +143,8 @@ impl LentKey {
     }
 }
 
-/// Returns the placeholder for a value that is not sent to the borrowing shard: its size, as 8 bytes. A hash
-/// with field TTLs becomes two fields with its first and last expiry times, so that it expires alike.
+/// Returns a placeholder for a value that is not sent to the borrowing shard. It holds the size, as 8 bytes.
+/// For a hash with field TTLs it has two fields, with the earliest and latest expiry, so it expires alike.
 pub(super) fn hollow(entry: &Entry, locator: &Locator) -> Entry {
     let (size, due) = (entry.weight().bytes.to_le_bytes(), entry.due());
     if due.first_field.is_none() {
@@ -356,7 +357,8 @@ impl Parcel {
         (self.answers, self.partial) = Default::default();
     }
 
-    /// Encodes this message as far as it has arrived. `known` returns a value that the receiver already has.
+    /// Encodes this message as far as it has arrived. `known` returns the value of a key that the receiver
+    /// already has, so that only a diff is sent.
     pub(crate) fn pack(
         &self,
         clock: UnixMillis,
@@ -394,7 +396,7 @@ impl Parcel {
         out
     }
 
-    /// Hashes the message. Its slots and answers never change, so the received length stands in for them.
+    /// Hashes the message. Its `slots` and `answers` never change, so only the received length covers them.
     pub(super) fn hash(&self) -> u64 {
         let (stream, bytes) = self.received;
         let head = hash::numbers([

@@ -30,10 +30,10 @@ use kvorum_base::{Malformed, Reader, UnixMillis};
 use super::Wants;
 use crate::position::Name;
 
-/// The first byte of an encoded [`RemoteTrial`]. Other command lists begin with a length, or with zero.
+/// The first byte of an encoded [`RemoteTrial`], which tells it from the other formats of `Wants::trial`.
 const MARK: u8 = 1;
 
-/// The reserved key in a lending shard's answers under which it sends the results of a [`RemoteTrial`].
+/// A lending shard returns a map of answers by query. Its [`RemoteTrial`] results use this reserved map key.
 pub(crate) const RESULTS: &[u8] = &[255];
 
 /// The timestamp and random seed that are pinned for all reruns of one request. Otherwise a script that
@@ -76,7 +76,7 @@ impl Wants {
 }
 
 impl RemoteTrial {
-    /// Decodes the commands in `wants`, which is a request to another shard or comes from a rolled-back run.
+    /// Decodes the commands that `wants` asks other shards to run tentatively, if it has any.
     pub fn of(wants: &Wants) -> Option<Self> {
         Self::read(&mut Reader::new(wants.trial.strip_prefix(&[MARK])?)).ok()
     }

@@ -28,7 +28,7 @@ fn head(id: LoanId, since: LockedAt, parcel: &Parcel, rest: [u64; 2]) -> Vec<u8>
 }
 
 impl<'a> Loans<'a> {
-    /// Yields the encoded header and the received keys of each loan between this shard and another.
+    /// Yields, for each set of keys lent to or borrowed from another shard, a header and the data received.
     fn parts(self) -> impl Iterator<Item = (Vec<u8>, &'a Parcel)> {
         let locks = self.locks().iter().map(|(id, lock)| {
             let Lock {

@@ -30,7 +30,8 @@ pub struct Wants {
 /// The first byte of `trial` if its commands belong to a batch of pipelined commands (a burst).
 const OF_BURST: &[u8] = &[0];
 
-/// The first byte of `trial` if unvalidated commands from the batches of all nodes follow. No key is named.
+/// The first byte of `trial` if it carries pipelined commands that were merged from the batches of all nodes.
+/// The receiving shard must validate them and find their keys itself.
 const OF_PARTS: &[u8] = &[2];
 
 /// Returns the commands if `trial` is part of a pipelined batch. The asking shard then gets only replies.
@@ -47,7 +48,7 @@ impl Wants {
         }
     }
 
-    /// Starts a request that asks another shard to run its part of the joined pipelined batches of all nodes.
+    /// Starts a request that asks another shard to run its share of the pipelined commands from all nodes.
     pub fn for_parts() -> Self {
         Self {
             trial: OF_PARTS.to_vec(),

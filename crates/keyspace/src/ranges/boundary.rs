@@ -65,8 +65,8 @@ impl Ranges {
         self.table.by_slot[&slot].goal.is_some() || !self.is_still(slot, all_locked)
     }
 
-    /// Begins to split a range at `at`, moving its upper keys to the slot that `choose` returns; `choose`
-    /// gets the slot that stands for other shards' keys. Returns `None` if no key has to move.
+    /// Begins to split a range at `at`, moving its upper keys to the slot that `choose` returns. `choose` is
+    /// passed the placeholder slot of other shards' keys. Returns `None` if no key has to move.
     pub(crate) fn split(
         &mut self,
         at: KeyPosition<'_>,
@@ -112,8 +112,9 @@ impl Ranges {
         Ok(SlotPair { lower, upper })
     }
 
-    /// Returns the slots for the next step of a split or join, if it can proceed now. Abandons it if the next
-    /// higher key range, which receives the keys, has migrated to another shard.
+    /// Returns the source and target slots of an unfinished split or join, if it can proceed now. Abandons
+    /// the split or join if the next higher key range, which receives the keys, has migrated to another
+    /// shard.
     pub(crate) fn resume(&mut self, lower: Slot, all_locked: bool) -> Option<SlotPair> {
         let walks = |range: &&Range| range.goal.is_some() && self.is_still(lower, all_locked);
         let bounds = &self.table.by_slot.get(&lower).filter(walks)?.bounds;

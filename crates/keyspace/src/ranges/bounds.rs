@@ -18,7 +18,7 @@ pub struct Bounds {
     pub to: Bytes,
 }
 
-/// A position in key order: at a key, or just below it. Below the empty key means at the very end.
+/// A position in key order: at a key, or just before it. Before the empty key stands for after all keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyPosition<'a> {
     pub database: u8,

@@ -37,7 +37,7 @@ pub(crate) struct Founding {
 pub enum NotOrdered {
     /// The database has this many keys.
     HasKeys(u64),
-    /// No shard has slots for its ranges.
+    /// No shard has enough free slots for the initial key ranges.
     NoSlots,
 }
 
@@ -64,7 +64,8 @@ impl Founding {
         self.database
     }
 
-    /// Plans each shard's first key ranges from the shards' reports. Fails if one that `is_heard` has keys.
+    /// Plans each shard's initial key ranges from the shards' `answers`. Fails if the database has keys in a
+    /// shard for whose index `is_heard` is true.
     pub(crate) fn plan(
         database: u8,
         answers: &[&[u8]],
@@ -108,7 +109,7 @@ impl Ranges {
         Arc::make_mut(&mut self.table).ordered |= 1 << founding.database;
         for bounds in founding.ranges {
             let seed = [&[founding.database], &bounds.from[..]].concat();
-            // The shard had free slots when it answered, and has been locked since, so it still has them.
+            // This cannot fail: the shard had free slots when the ranges were planned, and is locked since.
             let Some(slot) = self.free_slots(locator.draw(&seed), served).next() else {
                 break;
             };
@@ -126,8 +127,8 @@ impl Ranges {
     }
 }
 
-/// Returns the first ranges of a database, each with the index of its shard among `shards`. Every shard gets
-/// a part of the alphabet, in both cases; three get `a-h`, `i-p` and `q-z`.
+/// Returns a database's initial key ranges, each with the index of its shard among `shards`. Keys are divided
+/// by their first letter, upper or lower case: three shards get `a-h`, `i-p` and `q-z`.
 fn first_ranges(database: u8, shards: usize) -> impl Iterator<Item = (usize, Bounds)> {
     let shards = shards.min(26);
     let cases: &[u8] = if shards == 1 { b"A" } else { b"Aa" };

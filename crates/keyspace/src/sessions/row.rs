@@ -98,7 +98,7 @@ impl SessionRow {
         }
     }
 
-    /// Records a new reply. Returns the replies that have left the window.
+    /// Records a new reply. Returns the older replies that no retry can ask for any more.
     pub(crate) fn record(&mut self, recorded: Recorded) -> Vec<Recorded> {
         let Err(index) = self.index(recorded.sequence) else {
             panic!("sequence number {} is answered twice", recorded.sequence);
@@ -112,7 +112,7 @@ impl SessionRow {
         self.replies.drain(..kept_from).collect()
     }
 
-    /// Returns this row merged with another row of its session; `None` if that adds no reply.
+    /// Returns a copy of this session record with the stored replies of `other` added; `None` if none is new.
     pub(crate) fn with_replies_of(&self, other: &Self) -> Option<Self> {
         let mut merged: Option<Self> = None;
         for reply in other.replies.iter().filter(|_| other.end == self.end) {
@@ -133,7 +133,7 @@ impl SessionRow {
             .fold(self.head_weight(slot), Weight::plus)
     }
 
-    /// Returns the row's hash and size without its replies, which may be long.
+    /// Returns the hash and size of this session record, not counting its stored replies.
     pub(crate) fn head_weight(&self, slot: Slot) -> Weight {
         Weight::of(
             hash::numbers([
@@ -146,7 +146,7 @@ impl SessionRow {
         )
     }
 
-    /// Returns the hash and size that one reply contributes to this row, whether or not the row holds it.
+    /// Returns the hash and size that a stored reply adds to this session record. It need not be in it yet.
     pub(crate) fn reply_weight(&self, slot: Slot, recorded: &Recorded) -> Weight {
         let Recorded {
             sequence,
@@ -172,7 +172,7 @@ impl SessionRow {
         sorted && last == self.last_sequence && last > 0 && first > self.edge()
     }
 
-    /// Validates an untrusted row: its invariants hold, and its stored replies are well-formed.
+    /// Validates an untrusted session record: its invariants hold, and its stored replies are well-formed.
     pub(crate) fn is_holdable(&self) -> bool {
         let is_reply = |one: &Recorded| kvorum_resp::check_stored(&one.reply).is_ok();
         self.is_valid() && self.replies.iter().all(is_reply)

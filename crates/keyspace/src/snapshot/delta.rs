@@ -51,7 +51,7 @@ pub enum Change<'a> {
     /// The current state of a new or changed key. Its name or its range determines the slot. A collection
     /// starts empty, and its elements follow.
     Key(KeyItem<'a>),
-    /// A key whose collection or long string the target already has. The following changes modify it.
+    /// A changed key whose collection or long string the receiver already has. Edits to that value follow.
     Kept {
         key: &'a [u8],
         expiry: Option<UnixMillis>,
@@ -97,13 +97,13 @@ pub struct Delta {
     catalog_is_due: bool,
     ranges: Vec<u8>,
     ranges_are_due: bool,
-    /// The runs of slots that are still to be compared, the current one first.
+    /// The ranges of adjacent slots that are still to be compared, the current one first.
     passages: VecDeque<Passage>,
-    /// The edits to the last key's collection that are still to be returned.
+    /// For a collection that was just returned, the edits to it that are still to be returned.
     splices: VecDeque<Splice>,
     /// The buffer for the encoded elements of the [`Change::Splice`] that was returned last.
     encoded: Vec<u8>,
-    /// The offsets of the remaining chunks of the last key's string.
+    /// For a long string that was just returned, the offsets of its chunks that are still to be returned.
     chunks: VecDeque<usize>,
     /// The number of keys and session records examined in the slot ranges that are fully compared.
     examined: u64,
@@ -118,7 +118,7 @@ struct Passage {
     keys: Difference<Entry>,
 }
 
-/// The kind of the next change, and which of the two snapshots has its data.
+/// The kind of the next change, and whether its data is in the old or the new snapshot.
 #[derive(Clone, Copy)]
 enum Found {
     Slot(SlotItem),

@@ -22,12 +22,12 @@ use crate::table::Table;
 #[derive(Clone, Debug)]
 pub struct Frozen {
     pub(super) slots: Slots,
-    /// The data of each range of adjacent slots in this view, in slot order.
+    /// The data of each range of adjacent slots in this snapshot, in slot order.
     pub(super) stretches: Vec<Stretch>,
     /// Fencing tokens and cluster metadata apply to all slots of a shard, so every migration carries them.
     pub(super) fences: Arc<Fences>,
     pub(super) catalog: Arc<Catalog>,
-    /// The key ranges of all the shard's slots, not only of the slots in this view.
+    /// The key ranges of all the shard's slots, not only of the slots in this snapshot.
     pub(super) ranges: Arc<RangeTable>,
     pub(super) locator: Locator,
 }

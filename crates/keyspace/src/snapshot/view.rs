@@ -30,9 +30,9 @@ use crate::value::chunks::Chunks;
 use crate::value::{Fresh, Text, ValueRef};
 use crate::views::PinnedItem;
 
-/// One item of a snapshot. The order is: the meta item; the catalog and the ranges, if there are any; then
-/// for each slot that ever changed, in order, its slot item, its sessions, its keys; after a key that holds a
-/// collection, its elements.
+/// One item of a snapshot. The order is: `Meta`; `Catalog` (cluster metadata) and `Ranges`, if there are any;
+/// then for each slot that ever changed, in order, its `Slot`, its `Session`s and its `Key`s. The `Elements`
+/// of a collection follow its `Key`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item<'a> {
     Meta(&'a MetaItem),
@@ -44,9 +44,9 @@ pub enum Item<'a> {
     Session(&'a SessionRow),
     /// A key in the slot of the preceding `Slot` item.
     Key(KeyItem<'a>),
-    /// The next elements of the last key's collection: few, or one that is long.
+    /// The next elements of the collection in the preceding `Key` item: a few, or a single long one.
     Elements(&'a [u8]),
-    /// A chunk of the last key's string, with its offset.
+    /// A chunk of the long string in the preceding `Key` item, with its byte offset.
     Chunk(u64, &'a [u8]),
 }
 
@@ -131,7 +131,7 @@ impl KeyItem<'_> {
     }
 }
 
-/// An iterator over the state of one moment. It can be sent to another thread.
+/// An iterator over a point-in-time snapshot of a shard's state. It can be sent to another thread.
 #[derive(Debug)]
 pub struct View {
     meta: MetaItem,
@@ -145,11 +145,11 @@ pub struct View {
     /// The number of the current slot's session records that are still to be returned.
     sessions_due: u64,
     keys_due: u64,
-    /// The indexes of the last key's elements that are still to be returned.
+    /// For a collection that was just returned, the indexes of its elements that are still to be returned.
     elements: std::ops::Range<u64>,
-    /// The elements or ranges that were handed out last, encoded.
+    /// The buffer for the encoded collection elements or key ranges that the iterator returned last.
     encoded: Vec<u8>,
-    /// The offsets of the last key's chunks that are still to come.
+    /// For a long string that was just returned, the offsets of its chunks that are still to be returned.
     chunks: std::vec::IntoIter<usize>,
     rows: Passage<Arc<SessionRow>>,
     keys: Passage<Entry>,
@@ -157,7 +157,7 @@ pub struct View {
     planted: Planted,
 }
 
-/// An iterator over the directory, with an index into its current bucket.
+/// An iterator over the items of a trie, with an index into its current bucket (leaf).
 #[derive(Debug)]
 struct Passage<T> {
     walk: Walk<T>,
@@ -174,7 +174,7 @@ impl<T: Compared> Passage<T> {
         }
     }
 
-    /// Returns the next item, and drops finished buckets.
+    /// Returns the next item, and frees each bucket of items once it has been read.
     fn advance(&mut self) -> &T {
         while (self.bucket.as_ref()).is_none_or(|bucket| self.next >= bucket.len()) {
             self.bucket = self.walk.next_bucket().inspect(|bucket| T::warm(bucket));

@@ -24,8 +24,8 @@ use crate::table::Table;
 /// How long a request may run before it is stopped and rolled back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pace {
-    /// A short limit, the same on every replica: for a pipelined batch, whose commands can run singly
-    /// instead.
+    /// A short limit, the same on every replica, for a batch of pipelined commands. If the batch exceeds it,
+    /// its commands run one by one instead.
     Brief,
     /// A longer limit, for commands that this shard runs for another shard's transaction. Beyond it this
     /// shard sends the values instead.
@@ -45,7 +45,7 @@ pub enum Limit {
     Reply,
     /// The configured limit on the memory of a script's variables: [`RequestLimits::script_bytes`].
     ScriptMemory,
-    /// The shard's memory limit, by more than a script or transaction that has started may exceed it.
+    /// The shard's memory limit, plus the margin by which a running script or transaction may exceed it.
     Memory,
     /// The temporary memory of one command: see [`crate::KeyAccess::scratch_room`].
     Scratch,
@@ -56,7 +56,6 @@ pub enum Limit {
 }
 
 impl Limit {
-    /// Returns the error text for the client.
     #[must_use]
     pub fn text(&self, limits: &RequestLimits) -> String {
         let (excess, setting) = match self {
@@ -123,7 +122,8 @@ pub struct Guard {
     footprint: Footprint,
     room_for_trial: u64,
     pace: Cell<Option<Pace>>,
-    /// Readings of the work counter: at the request's start, at its limit, and where it must change threads.
+    /// The work counter's value at the request's start; at which it is stopped (`limit`); and at which it
+    /// must leave the event loop for another thread (`timeout`).
     begun: Cell<u64>,
     limit: Cell<u64>,
     timeout: Cell<u64>,
@@ -164,7 +164,8 @@ impl Guard {
         self.stop.take()
     }
 
-    /// Lowers the work limit of a request that lacks a key and runs on only to find more: it might never end.
+    /// Lowers the work limit once a request has hit a key that is unavailable here. The request continues
+    /// only to discover what other keys it needs, and without the real value it might loop forever.
     pub(super) fn shorten(&self, meter: &Meter) {
         let now = meter.certain();
         let units = FINDING_UNITS_MIN.max((now - self.begun.get()).saturating_mul(8));
@@ -279,7 +280,7 @@ impl Guard {
         let ceiling = self.memory.ceiling();
         match self.pace.get() {
             None => u64::MAX,
-            // Tentative and batched runs get a fixed amount. A command that needs more is rerun normally.
+            // Tentative and batched runs get a fixed amount. A command that needs more is rerun by itself.
             Some(Pace::Trial | Pace::Brief) => scratch_min_of(0),
             Some(Pace::Inline(_) | Pace::Long) => ceiling
                 .saturating_sub(table.logical_bytes())
@@ -287,7 +288,8 @@ impl Guard {
         }
     }
 
-    /// Returns the memory limit that gives commands in an empty keyspace as much temporary memory as here.
+    /// Returns the memory limit for an empty scratch keyspace, so that commands there get as much temporary
+    /// memory as in this shard.
     pub(crate) fn blank_ceiling(&self, table: &Table) -> Option<u64> {
         let ceiling = self.memory.ceiling?;
         let room = ceiling.saturating_sub(table.logical_bytes());
@@ -299,7 +301,7 @@ impl Guard {
         (self.room(table) / 2).max(HEADROOM_BYTES_MIN)
     }
 
-    /// Returns the memory for the running step's reply, unless an operator has set a limit instead.
+    /// Returns the memory for the running request's reply; unlimited if a reply limit is configured instead.
     pub(crate) fn reply_headroom(&self, catalog: &Catalog, table: &Table) -> u64 {
         match catalog.limits().is_reply_set {
             true => u64::MAX,
@@ -314,7 +316,7 @@ impl Guard {
         })
     }
 
-    /// Aborts a request whose reply exceeds `limit`; on the event loop, has it rerun on another thread.
+    /// Aborts a request whose reply exceeds `limit`. On the event loop, it reruns on another thread instead.
     pub(crate) fn stop_reply(&self, limit: Limit) {
         match self.pace.get() {
             Some(Pace::Inline(_)) => self.stop(TakenBack::Long),
@@ -322,7 +324,7 @@ impl Guard {
         }
     }
 
-    /// Records the memory left for commands that another shard has sent. Returns the data's size limit.
+    /// Records how much another shard's commands may add to the data. Returns the resulting size limit.
     pub(crate) fn allow_trial(&mut self, table: &Table) -> u64 {
         let bytes_max = self.memory.ceiling().max(table.logical_bytes());
         self.room_for_trial = bytes_max - table.logical_bytes();

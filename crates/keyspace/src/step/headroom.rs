@@ -21,10 +21,10 @@ pub struct Headroom {
 }
 
 impl Headroom {
-    /// No limit, as in entries before [`crate::Rule::Headroom`].
+    /// No limit, as for log entries from before [`crate::Rule::Headroom`] was switched on.
     pub const UNLIMITED: Self = Self::of(u64::MAX);
 
-    /// Creates the limits for a request whose reply passes through no other process.
+    /// Uses `bytes` for both limits, as suits a request whose reply passes through no other process.
     #[must_use]
     pub const fn of(bytes: u64) -> Self {
         Self {
@@ -40,7 +40,7 @@ impl Default for Headroom {
     }
 }
 
-/// The memory that the running step holds, and its limit.
+/// The memory that the running request holds, and its limit.
 #[derive(Default, Debug)]
 pub(super) struct Footprint {
     pub(super) headroom: Cell<Headroom>,
@@ -68,8 +68,8 @@ impl Footprint {
     #[inline]
     pub(super) fn room(&self, logical_bytes: u64) -> Option<u64> {
         let data = self.data.get();
-        // The undo log keeps replaced and removed values, so written bytes count even if the data does not
-        // grow. A collection in the undo log shares its unchanged parts with the new version.
+        // Count written bytes even if the data does not grow, since the undo log keeps the old values. Count
+        // no more than those: a saved collection shares its unchanged parts with the new version.
         let unshared = (logical_bytes + self.saved.get()).saturating_sub(data);
         let new = (logical_bytes.saturating_sub(data)).max(unshared.min(self.written.get()));
         let held = new + self.kept.get() + self.script.get();

@@ -21,18 +21,18 @@ use crate::position::Name;
 use crate::storage::Entry;
 use crate::table::Table;
 
-/// The keys of the running request whose values stay at other shards, which run its commands on them.
+/// The running request's keys whose values are not fetched: its commands are sent to their shards instead.
 #[derive(Debug)]
 pub(crate) struct Remote {
     keys: BTreeMap<Name, RefCell<RemoteKey>>,
-    /// The newest timestamp in the log, while the request is rerun at its earlier, first timestamp.
+    /// Saves the log's newest timestamp while the clock is set back to that of the request's first run.
     logged_clock: UnixMillis,
-    /// The microseconds, modulo a thousand, that TIME returns to the next script.
+    /// The microsecond part of the reply to TIME in the next script. The log's clock has only milliseconds.
     script_us: Cell<u64>,
     misses_left: Cell<u64>,
-    /// True once a reply was guessed, so a run with real replies may not reach the commands that follow.
+    /// True once a reply was guessed. With real replies, the request might not issue its later commands.
     has_guessed: Cell<bool>,
-    /// True while a command runs against an absent key, to produce a guessed reply.
+    /// True while a command is run as if its key were absent, to guess the other shard's reply.
     is_guessing: Cell<bool>,
 }
 
@@ -44,9 +44,9 @@ struct RemoteKey {
     used: usize,
     /// How many of this key's commands its shard must commit: those up to the request's last write.
     written: usize,
-    /// The request's commands on this key, from the first one that the key's shard has sent no reply for.
+    /// The request's commands on this key, starting at the first whose reply is not yet known.
     missed: Vec<Vec<u8>>,
-    /// Unused replies of the key's shard, by command. They serve as guesses, and most are still right.
+    /// Replies left over when the request diverged from its last run, by command. They serve as guesses.
     guesses: BTreeMap<Vec<u8>, VecDeque<Vec<u8>>>,
 }
 
@@ -78,8 +78,8 @@ impl Remote {
         growths
     }
 
-    /// Tells another shard to commit those of its tentative writes that this request has used. A request
-    /// without writes confirms nothing, since replicas skip a read that no client waits for.
+    /// Tells another shard to commit those of its tentative writes that this request has used. A read-only
+    /// request must record nothing here, since replicas without a waiting client do not run it.
     pub(crate) fn confirm(&self, id: LoanId, table: &Table, borrows: &mut Borrows) {
         let keys = self.keys.values().map(RefCell::borrow);
         let mut counts = Vec::new();
@@ -102,9 +102,9 @@ impl Remote {
 }
 
 impl Step {
-    /// Gives the next request the replies that other shards sent with `loans`. Returns true if a key has
-    /// expired since then. That key's replies are dropped, or the request would still see it while other keys
-    /// with the same expiry time are gone.
+    /// Gives the next request the command replies that other shards sent with `loans`. Returns true if one of
+    /// their keys has since expired. Its replies are dropped, or the request would see that key as live while
+    /// other keys with the same expiry time are gone.
     pub(crate) fn begin_remote(
         &mut self,
         loans: &[LoanId],
@@ -159,7 +159,7 @@ impl Step {
         (self.remote.as_ref()).is_some_and(|remote| !remote.is_guessing.get())
     }
 
-    /// Returns true if commands on this key run at the shard that owns it; false once it was replaced here.
+    /// Returns true if commands on this key are sent to its shard; false once the request overwrote it here.
     pub fn is_remote(&self, name: &[u8]) -> bool {
         let key = (self.remote.as_ref()).and_then(|remote| remote.keys.get(name));
         key.is_some_and(|key| !key.borrow().missed.is_empty() || !self.visitors.contains_key(name))
@@ -188,7 +188,7 @@ impl Step {
             remote.misses_left.update(|left| left + MISSES_PER_MATCH);
             return reply;
         }
-        // An empty reply means that the key's shard hit a limit, so it must send the value instead.
+        // A reply that is present but empty means that the key's shard hit a limit. Fetch the value.
         let must_travel = reply.is_some() && !remote.has_guessed.get();
         remote.has_guessed.set(true);
         match remote.misses_left.get() {
@@ -216,7 +216,7 @@ impl Step {
         key.entry.as_ref()
     }
 
-    /// As [`Self::need`], for a key whose commands run at another shard. Returns false for any other key.
+    /// Implements [`Self::need`] for a key whose commands run at another shard. Returns false for other keys.
     pub(super) fn need_remote(
         &self,
         name: &[u8],
@@ -240,13 +240,14 @@ impl Step {
         true
     }
 
-    /// Returns the newest timestamp in the log, if the request is rerun at its earlier, first timestamp.
+    /// Returns the log's newest timestamp, if the clock is set back to that of the request's first run.
     pub(crate) fn logged_clock(&self) -> Option<UnixMillis> {
         self.remote.as_ref().map(|remote| remote.logged_clock)
     }
 
-    /// Returns the microseconds for the next script's TIME, if the request sends commands to other shards.
-    /// They count up, since the scripts of one pipelined batch share a millisecond.
+    /// Returns the microsecond part of TIME for the next script, if the request sends commands to other
+    /// shards. It increments with each call, since all scripts of one pipelined batch see the same
+    /// millisecond.
     pub fn next_script_us(&self) -> Option<u64> {
         let us = &self.remote.as_ref()?.script_us;
         Some(us.replace(us.get() + 1))

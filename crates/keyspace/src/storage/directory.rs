@@ -61,8 +61,8 @@ enum Child<T> {
     Node(Arc<Node<T>>),
 }
 
-/// A trie node. Invariants: `index` maps the next eight bits of a position to a child; the index entries of
-/// one child form an aligned run whose length is a power of two; children are in the order of their runs.
+/// A trie node. `index` maps the next eight bits of a position to a child. Invariants: each child's entries
+/// are adjacent, a power of two in number, and aligned to that number; `children` is in the same order.
 #[derive(Clone, Debug)]
 struct Node<T> {
     index: [u8; NODE_WIDTH],
@@ -99,8 +99,9 @@ impl<T: Clone> Directory<T> {
         self.copies.count
     }
 
-    /// Checks up to `buckets` buckets that are copy-on-write overlays, and merges those whose original no
-    /// snapshot needs. Returns their number. An overlay shared with one of `views` is merged there too.
+    /// Examines up to `buckets` copy-on-write overlays, and merges each with its original bucket if no
+    /// snapshot needs that. Returns the number merged. Snapshots in `views` that share an overlay get the
+    /// result too.
     pub(crate) fn flatten_some(&mut self, buckets: usize, views: &mut [&mut Self]) -> usize {
         let mut flattened = 0;
         for _ in 0..buckets.min(self.copies.layered.len()) {
@@ -120,7 +121,7 @@ impl<T: Clone> Directory<T> {
         flattened
     }
 
-    /// Continues defragmenting for one slice. `compact_value` returns whether it has finished a value.
+    /// Defragments for one time slice. `compact_value` defragments a value, and returns true when done.
     pub(crate) fn compact(
         &mut self,
         pass: &mut Compaction,
@@ -330,7 +331,6 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// Returns an iterator over a point-in-time view of the directory.
     pub(crate) fn walk(&self) -> Walk<T> {
         self.share().into_walk()
     }

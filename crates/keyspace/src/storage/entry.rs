@@ -34,10 +34,10 @@ const KEY_LENGTH: usize = FLAGS + 1;
 const HEADER_BYTES: usize = KEY_LENGTH + 1;
 const EXPIRY_BYTES: usize = 8;
 const HAS_EXPIRY: u8 = 1;
-/// The flag bits from this one up hold a collection's kind; zero for a string.
+/// In the flags byte, the bits from this one up hold a collection's kind; they are zero for a string.
 const KIND_SHIFT: u32 = 1;
 
-/// The largest version: six bytes. At a million changes a second to one slot, nine years away.
+/// The largest version that fits in six bytes. A million writes a second to one slot reach it in nine years.
 pub(crate) const VERSION_MAX: u64 = (1 << (8 * VERSION_BYTES)) - 1;
 
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ pub(crate) enum Entry {
     Large(Arc<Large>),
 }
 
-/// A key whose value, or the key itself, is long.
+/// An entry whose key or value is too long to be stored inline.
 #[derive(Clone, Debug)]
 pub(crate) struct Large {
     key: Box<[u8]>,
@@ -259,7 +259,7 @@ impl Entry {
         }
     }
 
-    /// Prefetches the first and the last byte.
+    /// Prefetches the first and the last byte of an inline entry. The result only forces the loads.
     #[inline]
     pub(crate) fn prefetch_ends(&self) -> u64 {
         match self {
@@ -268,7 +268,7 @@ impl Entry {
         }
     }
 
-    /// Returns a reference to an inline entry's first byte, without reading it.
+    /// Returns a reference to an inline entry's first byte, so that the caller can prefetch it.
     #[inline]
     pub(crate) fn first_byte(&self) -> Option<&u8> {
         match self {
@@ -350,7 +350,7 @@ impl Entry {
         }
     }
 
-    /// Returns everything that a snapshot must carry. The pattern names all fields, so none can be forgotten.
+    /// Returns all that a snapshot must carry. `Large` is destructured in full, so no field is forgotten.
     pub(crate) fn parts(&self) -> (&[u8], ValueRef<'_>, Option<UnixMillis>, u64) {
         match self {
             Self::Inline(_) => (self.key(), self.value(), self.expiry(), self.version()),
@@ -372,7 +372,7 @@ impl Entry {
         match (self, other) {
             (Self::Inline(one), Self::Inline(other)) if one == other => true,
             (Self::Large(one), Self::Large(other)) if Arc::ptr_eq(one, other) => true,
-            // Versions are rarely equal, and cheaper to compare than a million elements.
+            // Compare the versions first: they usually differ, which saves comparing a large collection.
             _ => self.version() == other.version() && self.parts() == other.parts(),
         }
     }
@@ -403,8 +403,8 @@ impl Entry {
         }
     }
 
-    /// Overwrites an inline string of the same length that has no TTL. No size and no index changes then,
-    /// only the hash; returns its delta.
+    /// The fast path for replacing an inline string without a TTL by one of equal length, which changes no
+    /// size or index. Returns the difference in the entry's hash, or `None` if the path does not apply.
     #[inline]
     pub(crate) fn maybe_overwrite(
         &mut self,
@@ -560,7 +560,7 @@ fn fits_inline(key: &[u8], text: &[u8]) -> bool {
     key.len() <= INLINE_KEY_BYTES_MAX && key.len() + text.len() <= INLINE_BYTES_MAX
 }
 
-/// Encodes an inline entry for a string or a collection, given in two parts.
+/// Encodes an inline entry for a string or a collection. Its value is `text` followed by `more`.
 fn inline(
     key: &[u8],
     [text, more]: [&[u8]; 2],

@@ -99,7 +99,7 @@ impl Page {
     }
 }
 
-/// All slots. Cloning increments one reference count.
+/// The counters of all slots. Cloning increments one reference count.
 #[derive(Clone, Debug)]
 pub(crate) struct Slots {
     pages: Arc<Vec<Option<Page>>>,
@@ -138,7 +138,7 @@ impl Slots {
         &mut own(&mut page.states)[index]
     }
 
-    /// Counts a change of a slot, and returns its version.
+    /// Increments a slot's version, and returns the new one.
     #[inline]
     pub(crate) fn next_version(&mut self, slot: Slot) -> u64 {
         let state = self.get_mut(slot);

@@ -56,7 +56,7 @@ impl Table {
         all.fold(ranges.table().hash(), u64::wrapping_add)
     }
 
-    /// Verifies the invariants and recomputes every sum. O(n).
+    /// Verifies the invariants, and recounts every cached total. O(n).
     pub(crate) fn check(&self) {
         self.keys.check();
         self.locks.check(|wants| self.can_lend(wants));

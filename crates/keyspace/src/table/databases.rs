@@ -102,13 +102,14 @@ impl Table {
         counted.filter(|(_, keys)| *keys > 0).collect()
     }
 
-    /// Returns as many leading `slots` as one log entry may flush, including at least one with keys.
+    /// Returns the leading part of `slots` that one log entry may flush. It has at least one slot with keys.
     #[must_use]
     pub fn removed_at_once(&self, database: Option<u8>, slots: &SlotSet) -> SlotSet {
         self.removed_within(database, slots, REMOVED_AT_ONCE)
     }
 
-    /// As [`Table::removed_at_once`], for a flush that examines no more than `keys_max` keys.
+    /// Returns as many leading `slots` as a flush can clear by examining at most `keys_max` keys, but at
+    /// least one slot that has keys.
     #[must_use]
     pub fn removed_within(&self, database: Option<u8>, slots: &SlotSet, keys_max: u64) -> SlotSet {
         let is_all = database.is_none_or(|database| self.is_only(database));
@@ -120,7 +121,7 @@ impl Table {
             if database.is_some_and(|database| self.counts.in_slot(database, slot, state) == 0) {
                 continue;
             }
-            // A slot is never flushed partly, and all its keys count, whatever their database.
+            // Stop at a slot boundary. The flush must examine all keys of a slot, whatever their database.
             if keys > 0 && keys + state.keys > keys_max {
                 for behind in slots.iter().filter(|other| *other >= slot) {
                     fitting.remove(behind);

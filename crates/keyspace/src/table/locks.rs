@@ -15,7 +15,7 @@ use crate::storage::directory::WARM_KEYS_MAX;
 use crate::storage::{Due, Entry};
 
 impl Table {
-    /// Returns true if a request needs a key of these served slots.
+    /// Returns true if a request needs a key in `slots`, which this shard must own.
     pub fn wants_any_of(&self, wants: &Wants, slots: &SlotSet) -> bool {
         let slot_of = |name: &Name| {
             let slot = self.ranges.slot_of(name);

@@ -27,7 +27,7 @@ pub(super) struct Prefetched {
     /// Each key's byte range in `names`; `None` if its position is not cached.
     keys: Vec<Option<Range<usize>>>,
     positions: Vec<Position>,
-    /// Each key's index in its bucket: only a guess after the first write.
+    /// Each key's index in its bucket. Any write may shift it, so it is only a hint.
     indexes: [usize; WARM_KEYS_MAX],
     /// The index of the key that is likely to be looked up next.
     next: usize,
@@ -111,7 +111,7 @@ impl Table {
         black_box(slots.fold(0, |seen, slot| seen ^ self.slots.prefetch(slot)));
     }
 
-    /// Returns a guess of the index in its bucket of the key that was located last.
+    /// Returns the index within its bucket that the key at `at` had when prefetched. It may be stale.
     #[inline]
     pub(super) fn prefetched_index(&self, at: Position) -> Option<usize> {
         let warmed = self.prefetched.borrow();

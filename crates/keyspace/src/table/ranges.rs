@@ -96,8 +96,8 @@ impl Table {
             .finish_step(slots, boundary, &self.served, &mut self.garbage);
     }
 
-    /// Encodes what the shard that switches a database to key ranges must know from this one: its number of
-    /// keys in that database, its free slots, and its highest version.
+    /// Encodes this shard's report to the shard that is switching a database to key ranges: the number of
+    /// keys in that database, the number of slots without a range, and the highest slot version.
     #[must_use]
     pub fn answer_for_order(&self, database: u8, clock: UnixMillis) -> Vec<u8> {
         let free = self.ranges.free_slots(self.locator.draw(&[]), &self.served);

@@ -114,8 +114,9 @@ impl Table {
         next.set(next.get().or(Some(Position(0))));
     }
 
-    /// Returns the end of a range of about `keys` keys from `from`, up to `last_slot`, and its estimated key
-    /// count. The end is at a cursor boundary. It depends only on per-slot counts, so all replicas agree.
+    /// Estimates where the next `keys` keys after `from` end, at most at the end of `last_slot`. Returns that
+    /// position, rounded up to a SCAN cursor, and the key count. It uses only per-slot counts, so replicas
+    /// agree.
     pub fn stretch_of(&self, keys: u64, from: Position, last_slot: Slot) -> (Position, u64) {
         let mut counted = 0;
         let slots = self.slots.touched_from(from.slot().get());
@@ -133,7 +134,6 @@ impl Table {
         (Position::range_of(last_slot).1, counted)
     }
 
-    /// Returns an iterator over a point-in-time view of the keys.
     pub fn walk(&self) -> KeyWalk {
         KeyWalk(self.keys.walk())
     }
@@ -158,8 +158,8 @@ impl Table {
         let (first, last) = Position::range_of(held[drawn].0);
         let from =
             Position(first.0 | chance.wrapping_mul(0x9e37_79b9_7f4a_7c15) & (first.0 ^ last.0));
-        // Searches to the end of the slot, then from its start, then the other slots that were asked for. The
-        // remaining slots are skipped: they may hold nearly all keys.
+        // Search from `from` to the end of its slot, then from that slot's start, then the other requested
+        // slots. Never search the slots in between, which may hold nearly all keys.
         let within = |from: Position, to: Position| {
             let items = self.keys.between(from, to);
             items.filter(move |item| database_of(item.value.key()) == database)
@@ -199,8 +199,8 @@ impl Table {
         }
     }
 
-    /// Returns the keys of these slots from `cursor` on, in cursor order and with their cursors, for a
-    /// database sharded by key range. The keys of other databases are among them.
+    /// For a database sharded by key range, returns the keys of these slots from the SCAN cursor `cursor` on,
+    /// sorted by cursor and each with its cursor. It also yields the slots' keys of other databases.
     pub fn keys_by_cursor(
         &self,
         database: u8,
@@ -252,7 +252,7 @@ impl Table {
             if passed < spacing {
                 continue;
             }
-            // Keys within a slot are in hash order, so adjacent keys are as random as separate draws.
+            // Take adjacent keys from a random start. They are in hash order, so that is a random sample.
             let (first, last) = Position::range_of(slot);
             let from = |at| self.keys.between(at, last);
             let around = from(Position(first.0 | prng.below(1 << HASH_BITS))).chain(from(first));

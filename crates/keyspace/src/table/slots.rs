@@ -22,10 +22,10 @@ use crate::sessions::{Once, SessionRow, Token};
 use crate::storage::{Entry, Slots};
 use crate::views::Views;
 
-/// The work to free, flatten or sort one bucket, in units of about a nanosecond.
+/// The work to free a bucket of keys, merge its overlay, or sort it, in units of about a nanosecond.
 const BUCKET_UNITS: u64 = BUCKET_COPY_UNITS / 2;
 
-/// The number of buckets that one slice of background work examines to find those without a name index.
+/// How many buckets of keys one slice of background work checks for a missing index by key name.
 const CHECKS_AT_ONCE: usize = 256;
 
 /// How many session records the deliberate bug [`bugs::SESSION_EVICTED`] does not evict.

@@ -68,7 +68,8 @@ impl Table {
 
     /// Inserts or replaces a key of a slot that is migrating here and is not served yet.
     pub(crate) fn stage_key(&mut self, at: Located<'_>, entry: Entry) {
-        // A migration first sends all keys in order; interpolation search is poor in a half-full bucket.
+        // Skip the lookup if the key sorts last in its bucket, as it does when a migration first sends all
+        // keys in order. Interpolation search would be slow in such a half-filled bucket.
         let is_last = self.keys.bucket_at(at.position).0.ends_before(at.position);
         if !is_last && let Some(old) = self.keys.get_mut(at) {
             let (before, after) = (old.weight(), entry.weight());
@@ -131,7 +132,7 @@ impl Table {
         fits
     }
 
-    /// Changes an entry, and updates sums and indexes. `None` if the key is absent.
+    /// Changes an entry without raising its version, and updates totals and indexes. `None` if it is absent.
     fn change_as_is<R>(
         &mut self,
         at: Located<'_>,

@@ -65,8 +65,8 @@ impl Table {
         self.index_expiry(at, old, Due { key, ..old });
     }
 
-    /// Edits a key's collection, or a new one of `kind`. The collection is taken out of its entry meanwhile,
-    /// so that only the nodes that a snapshot shares are copied.
+    /// Edits a key's collection, or a new one of `kind`. The collection is moved out of its entry, not
+    /// cloned, so that copy-on-write copies only the nodes that a snapshot shares.
     #[inline]
     pub(crate) fn edit_collection<R>(
         &mut self,
@@ -110,7 +110,8 @@ impl Table {
         let (after, new) = (entry.weight(), entry.due());
         self.index_expiry(at, old, new);
         self.weigh(at, before, after);
-        // With an undo log or a snapshot, each change has copied a tree path. Free as many old nodes.
+        // If the undo log or a snapshot shares the tree, each edit has copied a root-to-leaf path. Free as
+        // many garbage nodes, to keep pace.
         self.garbage
             .free_nodes((units / SPLICE_UNITS) as usize * PATH_NODES);
         self.garbage.add_nodes(garbage);
@@ -150,7 +151,7 @@ impl Table {
         was_there
     }
 
-    /// Records that the last change of a key's slot removed the key.
+    /// Records the slot's current version as the one at which the key was removed, for WATCH of absent keys.
     pub(super) fn note_removal(&mut self, at: Located<'_>) {
         let state = self.slots.get_mut(at.slot());
         let version = state.version;

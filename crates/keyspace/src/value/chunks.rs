@@ -13,7 +13,7 @@ static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 /// A chunked string. Invariant: all chunks have [`CHUNK_BYTES`], zero-padded past `len`; none is all padding.
 #[derive(Clone, Default, Debug)]
 pub struct Chunks {
-    /// `None` stands for zeros.
+    /// The string's chunks. `None` stands for a chunk of zeros.
     chunks: Vec<Option<Bytes>>,
     len: usize,
     /// The [`hash::value`] of the whole string.

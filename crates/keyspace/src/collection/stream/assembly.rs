@@ -129,7 +129,7 @@ impl Assembly {
             (self.of_groups).push((producer_key(producer, *newest), Vec::new()));
         }
         self.of_groups.sort_unstable();
-        // Duplicate group names, deliveries or requests all show up as duplicate keys.
+        // A repeated group name, pending entry or idempotent XADD shows up as a duplicate key.
         let is_sound = self.of_groups.is_sorted_by(|one, next| one.0 < next.0)
             && self.last_entry <= Some(head.last)
             && head.deleted <= head.last

@@ -60,7 +60,6 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         index.is_ok()
     }
 
-    /// Removes all keys with `prefix`.
     pub(super) fn take_all(&mut self, prefix: Vec<u8>) {
         let indexes = indexes_of(self.view().row, prefix);
         self.edit
@@ -89,7 +88,6 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.edit.splice_elements(index, removed, &fresh, bytes);
     }
 
-    /// Removes `count` entries from index `index` on.
     pub fn cut(&mut self, index: u64, count: u64) {
         self.edit.splice(index, count, &[]);
     }
@@ -219,7 +217,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         });
     }
 
-    /// Removes an entry from its consumer's list, or from XNACK's list. Returns true if it is pending.
+    /// Removes an entry from its consumer's list, or from the list of released ones. True if it is pending.
     fn unlist(&mut self, group: u64, id: Id) -> bool {
         let listing = self.view().listing_of(group, id);
         listing.is_some_and(|key| self.take(&key))

@@ -120,7 +120,7 @@ impl<'a> Request<'a> {
         [&prefix[..], self.name].concat()
     }
 
-    /// Returns the keys and values of the two elements that store the request.
+    /// Returns the keys and values of the two stream elements that record this idempotent XADD.
     pub(super) fn elements(self) -> [(Vec<u8>, Vec<u8>); 2] {
         let id = with_id(Vec::new(), self.id);
         let by_name = key_by_name(self.producer, self.name);
@@ -165,7 +165,8 @@ impl<'a> StreamRef<'a> {
         self.extension().unwrap_or_default().retention
     }
 
-    /// Returns true if the stream has XNACK or idempotent-XADD state that matters. May search once per group.
+    /// Returns true if the stream has a non-default retention, unexpired idempotent XADDs, or entries
+    /// released by XNACK. Costs up to one search per consumer group.
     pub fn needs_extension(self, now_ms: u64) -> bool {
         let has_released = |(_, group): (_, super::Group)| self.released_len(group.number) > 0;
         self.extension().is_some_and(|extension| {

@@ -20,10 +20,10 @@ use crate::collection::word::{Word, begin_text};
 const OTHER: u8 = 0;
 const OWN_NAMES: u8 = 1;
 
-/// The maximum overhead of an element beyond its name and value, including the header of its leaf.
+/// The most bytes that packing adds to a stream element's name and value, including its leaf's header.
 pub(crate) const AROUND_BYTES_MAX: usize = 5 + 1 + 3 * 9 + 1;
 
-/// The data that the entries of a leaf share.
+/// The base timestamp and field names that the stream entries of one B-tree leaf share.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Shared<'a> {
     ms: u64,

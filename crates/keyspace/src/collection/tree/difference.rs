@@ -20,7 +20,7 @@ pub struct Splice {
     pub added: u64,
 }
 
-/// The length limit for comparing an unshared range backwards, to find its common suffix.
+/// When diffing two trees, the longest differing range in which a common suffix is searched for.
 const COMPARED_BACKWARDS_MAX: u64 = 4096;
 
 /// A node, with the index of its first element and its number of elements.
@@ -31,7 +31,7 @@ struct Placed<'a> {
     len: u64,
 }
 
-/// A range of elements that both versions share: its old index, new index and length.
+/// A range of elements that the old and the new tree share: its index in each, and its length.
 #[derive(Clone, Copy)]
 struct Shared {
     old: u64,
@@ -119,7 +119,8 @@ fn shared(old: Row<'_>, new: Row<'_>) -> Vec<Shared> {
     found
 }
 
-/// Returns how many elements from `old_at` and `new_at` on are in shared nodes under one parent.
+/// Returns the length of the run of elements at `old_at` and `new_at` that both trees share by pointer. It
+/// looks only at sibling nodes.
 pub(crate) fn shared_len(old: Row<'_>, old_at: u64, new: Row<'_>, new_at: u64) -> u64 {
     let run = |olds: &[Child], news: &[Child]| {
         let pairs = olds.iter().zip(news);
@@ -192,8 +193,8 @@ impl<'a> Placed<'a> {
     }
 }
 
-/// Identifies a node while both versions are referenced. An empty row has no address of its own, but also
-/// nothing to share.
+/// Returns a node's address, by which two live versions of a tree recognize the nodes that they share. An
+/// empty tree's address is not unique, which is harmless: it has no elements.
 fn address(part: Part<'_>) -> usize {
     match part {
         Part::Leaf(leaf) => leaf.as_ptr().addr(),

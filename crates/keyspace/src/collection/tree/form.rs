@@ -26,11 +26,11 @@ pub(crate) enum Form {
     Scored,
     /// A stream's element: one packed string, which [`packing`] splits into id, field names and values.
     Stream,
-    /// The index of a sorted set: a hash, a name, and the score as its value. It is never encoded.
+    /// An item of a sorted set's member index: the name's hash, the name, and the score. Never serialized.
     Scores,
-    /// A name that is never stored as a number.
+    /// Only a name, which is always stored as bytes, never as an integer.
     Keys,
-    /// A name and a value, neither of which is ever stored as a number.
+    /// A name and a value that are both always stored as bytes, never as integers.
     Blocks,
 }
 
@@ -186,7 +186,7 @@ impl Form {
         }
     }
 
-    /// Calls `look` with the element's encoded record. `scratch` is the buffer for bytes that no leaf stores.
+    /// Calls `look` with the element in its external encoding. `scratch` holds the bytes that must be built.
     #[inline]
     pub(crate) fn with_record<R>(
         self,

@@ -184,8 +184,8 @@ impl<'a> Elements<'a> {
         passed
     }
 
-    /// Skips elements below the sort key eight at a time, and returns their number. Stream elements are cheap
-    /// to skip, and costly to compare.
+    /// Skips elements below the sort key in groups of eight, and returns their number. It compares only every
+    /// eighth, since comparing a stream element costs far more than skipping it.
     fn leap(&mut self, rank: Rank, name: &[u8]) -> u64 {
         let mut passed = 0;
         loop {

@@ -11,7 +11,7 @@ pub const PIECE_ELEMENTS_MAX: usize = 64;
 /// The most encoded bytes in one chunk of elements, unless the chunk is a single long element.
 const PIECE_BYTES_MAX: u64 = 2048;
 
-/// A borrowed sequence of elements: a tree, or a leaf stored elsewhere.
+/// A borrowed sequence of a collection's elements: a B-tree, or a single leaf stored outside one.
 #[derive(Clone, Copy, Debug)]
 pub struct Row<'a> {
     pub(super) form: Form,
@@ -43,7 +43,6 @@ impl<'a> Row<'a> {
         self.sums.count
     }
 
-    /// Returns the size of the encoded elements.
     #[inline]
     pub fn bytes(self) -> u64 {
         self.sums.bytes
@@ -91,7 +90,7 @@ impl<'a> Row<'a> {
         self.range(0, u64::MAX)
     }
 
-    /// Returns the index of a sort key, or its insertion point. The row must be sorted.
+    /// Returns the index of the element with this sort key, or its insertion point, in sorted elements.
     #[inline]
     pub fn search(self, rank: Rank, name: &[u8]) -> Result<u64, u64> {
         self.seek(rank, name).map(|(index, _)| index)
@@ -127,7 +126,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Returns the element with a sort key. The row must be sorted.
+    /// Returns the element that has this sort key. The elements must be sorted.
     pub(crate) fn find(self, rank: Rank, name: &[u8]) -> Option<Element<'a>> {
         let mut part = self.root;
         loop {

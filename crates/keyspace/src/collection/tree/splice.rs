@@ -175,8 +175,8 @@ impl Splicing<'_, '_> {
         Vec::new()
     }
 
-    /// Edits a leaf in place, without unpacking the other elements. Returns `false`, and changes nothing,
-    /// unless the result is a single leaf that begins as before.
+    /// Edits a leaf in place, without unpacking the other elements. Returns `false`, and changes nothing, if
+    /// the leaf would overflow, or must be rebuilt because its start is replaced.
     fn splice_within(
         &mut self,
         child: &mut Child,
@@ -226,7 +226,7 @@ impl Splicing<'_, '_> {
         true
     }
 
-    /// Replaces elements `from..to` of a leaf by building new leaves. Returns those that follow `child`.
+    /// Replaces elements `from..to` of the leaf `child`. Returns any new leaves to insert after it.
     fn rebuild(
         &mut self,
         child: &mut Child,
@@ -364,7 +364,7 @@ impl Splicing<'_, '_> {
         }
     }
 
-    /// Merges two siblings. Returns `None` for stream leaves whose differing field names do not fit in one.
+    /// Merges two sibling nodes. Returns `None` for stream leaves that would not fit into one leaf.
     fn joined(&mut self, one: &Child, next: &Child) -> Option<Child> {
         if let (Node::Inner(one), Node::Inner(next)) = (&one.node, &next.node) {
             return Some(Child::of_children([&one[..], &next[..]].concat()));

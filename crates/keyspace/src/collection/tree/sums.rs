@@ -16,7 +16,7 @@ const MODULUS: u64 = (1 << 61) - 1;
 /// The base of the polynomial hash: an arbitrary large number.
 const BASE: u64 = 0x0bd3_9e1f_4a27_c685;
 
-/// The powers of a number, for each value of each byte of an exponent below 2^48.
+/// A table for fast exponentiation: `[i][b]` is a fixed number to the power of `b << (8 * i)`.
 type Powers = [[u64; 256]; 6];
 
 static POWERS: Powers = powers_of(BASE);
@@ -32,7 +32,7 @@ pub(crate) struct Sums {
     pub(crate) hash: u64,
 }
 
-/// The elements on one side of a change.
+/// Selects the elements that precede an edit of a sequence, or those that follow it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Side {
     Before,
@@ -73,7 +73,7 @@ impl Sums {
     }
 
     /// Returns a sequence's count, size and hash after the part `new` has replaced `old` at index `before`.
-    /// If elements shift, `sums_of` rehashes those before or behind the change, whichever are fewer.
+    /// If the length changes, it calls `sums_of` to rehash the elements on the shorter side of the edit.
     #[inline]
     pub(super) fn replaced(
         self,

@@ -28,12 +28,12 @@ const STEPS_MAX: usize = 16;
 /// A shared bucket with fewer items is copied for a write, which costs no more than an overlay on it.
 const LAYERED_ITEMS_MIN: usize = 4;
 
-/// After this many copies, or up to three times as many, an overlay is merged with the bucket below it. A
-/// bucket that is written after every snapshot would otherwise keep its replaced items for ever. The number
-/// varies, or all buckets would be in memory twice at the same time.
+/// A copy-on-write overlay is merged with its original bucket after one to three times this many copies. A
+/// bucket that is written after every snapshot would otherwise keep its replaced items forever. The number
+/// varies, so that the buckets are not all duplicated in memory at the same time.
 const LAYER_COPIES_MIN: u8 = 16;
 
-/// At most [`BUCKET_ITEMS_MAX`] items (more only if they all share one position), sorted.
+/// A trie leaf: at most [`BUCKET_ITEMS_MAX`] sorted items, or more only if they all share one position.
 #[derive(Clone, Debug)]
 pub(crate) struct Bucket<T> {
     /// All items; if the bucket is a copy-on-write overlay, only those written since, in any order.
@@ -48,9 +48,10 @@ pub(crate) struct Bucket<T> {
 struct Layer<T> {
     base: Arc<Bucket<T>>,
     indexes: Vec<Source>,
-    /// Counts this overlay's copies. If `base` has no more references than that, no snapshot holds it.
+    /// Its reference count is the number of this overlay's copies. Any further owner of `base` is a snapshot.
     family: Arc<()>,
-    /// How many more times this overlay may be copied, once no snapshot holds `base`, before it absorbs it.
+    /// How many more times this overlay may be copied while no snapshot holds `base`. After that, the overlay
+    /// and `base` are merged into one plain bucket.
     copies_left: u8,
 }
 
@@ -68,7 +69,7 @@ const _: () = assert!(BUCKET_ITEMS_MAX <= 256, "a place is one byte");
 pub(super) struct Copies<T> {
     /// The number of times that a write has copied or overlaid a bucket of items that a snapshot shared.
     pub(super) count: u64,
-    /// A key position in each bucket that is a copy-on-write overlay, and in some that were.
+    /// One key position from each bucket that is a copy-on-write overlay. Some entries may be stale.
     pub(super) layered: BTreeSet<Position>,
     /// The position in `layered` at which the background merging of overlays stopped last.
     pub(super) examined: Position,
@@ -275,8 +276,9 @@ impl<T> Bucket<T> {
             .min(self.len() - 1)
     }
 
-    /// Returns the index of the first item at or after `at`. Positions are about uniform, so the interpolated
-    /// guess is off by half the square root of the length, and the corrected one by the square root of that.
+    /// Returns the index of the first item at or after `at`, by interpolation search. Positions are about
+    /// uniform, so among n items the first guess is off by about sqrt(n)/2, and the second by its square
+    /// root.
     pub(super) fn first_at_least(&self, depth: u8, at: Position) -> usize {
         self.step_to(at, self.corrected(depth, at, self.interpolated(depth, at)))
     }
@@ -428,7 +430,7 @@ impl<T: Clone> Bucket<T> {
             Source::Base(at) => usize::from(at) == index,
             Source::Own(_) => true,
         };
-        // Usually values were only replaced. Then the other items, kilobytes of cold memory, stay untouched.
+        // Fast path: no item was added or removed, so swap in the new values and leave the rest untouched.
         if layer.indexes.len() == layer.base.len()
             && layer.indexes.iter().enumerate().all(is_in_place)
         {

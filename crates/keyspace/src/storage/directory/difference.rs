@@ -27,13 +27,13 @@ use crate::position::Position;
 /// One past the largest 64-bit position of an item.
 const END: u128 = 1 << u64::BITS;
 
-/// A copy-on-write snapshot of the items between two positions, both included. It references few other items,
-/// so that writes outside the range need not copy anything.
+/// A copy-on-write snapshot of the items between two positions, both included. It shares little of the trie
+/// outside that range, so writes there rarely have to copy anything.
 #[derive(Clone, Debug)]
 pub(crate) struct Span<T> {
     /// The children that overlap the range, in order, from the deepest node that covers all of it.
     pub(super) children: Vec<Child<T>>,
-    /// The first position of the first child, and the number of position bits below the children's level.
+    /// The lowest position in the first child; `shift` is the position bits below the children's trie level.
     low: u64,
     shift: u32,
     first: Position,
@@ -43,9 +43,9 @@ pub(crate) struct Span<T> {
 /// Which of two compared snapshots holds the item that differs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Side {
-    /// The item that the old snapshot's iterator passed last is absent from the new snapshot.
+    /// The item was removed. It is the one that the old snapshot's iterator just stepped over.
     Old,
-    /// The item that the new snapshot's iterator passed last was added or changed.
+    /// The item was added or changed. It is the one that the new snapshot's iterator just stepped over.
     New,
 }
 
@@ -203,7 +203,7 @@ impl<T: Compared> Difference<T> {
         self.examined += run as u64;
     }
 
-    /// Returns the item that the last difference is about.
+    /// Returns the item at which the comparison last found a difference, from the snapshot on `side`.
     ///
     /// # Panics
     /// If no difference was found yet.
@@ -224,8 +224,8 @@ impl<T: Compared> Difference<T> {
         self.examined
     }
 
-    /// Once both iterators have finished their buckets, skips shared children or opens differing ones.
-    /// Returns `false` at the end.
+    /// Advances the diff once both sides have finished their buckets: it skips subtrees that they share, and
+    /// descends into those that differ. Returns `false` at the end.
     fn go_on(&mut self) -> bool {
         self.old.settle();
         self.new.settle();
@@ -292,7 +292,7 @@ impl<T: Clone> Passage<T> {
         self.bucket.as_ref()?.get(index)
     }
 
-    /// Returns the next child to visit, and the number of position bits below its trie node's level.
+    /// Returns the next child to visit, and its node's shift: the position bits below that trie level.
     fn first_child(&self) -> Option<(u32, &Child<T>)> {
         let (shift, children) = self.levels.last()?;
         Some((*shift, children.as_slice().first()?))
@@ -340,7 +340,7 @@ impl<T: Clone> Passage<T> {
                 self.levels.push((shift - NODE_BITS, children_of(node)));
             }
             Some(Child::Bucket(depth, bucket)) => {
-                // Most buckets lie wholly inside the span, and a search would touch their cold items.
+                // Search only in the buckets at the ends of the range: a search causes cache misses.
                 let begins_inside = self.low >= u128::from(self.first.0);
                 self.low += bucket_width(depth);
                 (self.next, self.until) = (0, bucket.len());

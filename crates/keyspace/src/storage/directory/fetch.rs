@@ -24,8 +24,8 @@ pub(crate) fn fetch<T>(all: &[Option<T>], read: impl Fn(&T) -> u64) {
 }
 
 impl<T: Clone> Directory<T> {
-    /// Finds the first item at each of at most [`WARM_KEYS_MAX`] positions. Writes their indexes to
-    /// `indexes`.
+    /// Looks up the first item at each of up to [`WARM_KEYS_MAX`] positions together, so that the cache
+    /// misses overlap. Writes each item's index within its bucket to `indexes`.
     pub(crate) fn find_all(
         &self,
         positions: &[Position],

@@ -21,7 +21,8 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Prepares for an insertion at `index` among `len` items. Returns `false` if the index must be dropped.
+    /// Updates this name index for an item inserted at `index` among the bucket's `len` items. Returns
+    /// `false` if too many names are now unsorted, so that the name index must be dropped.
     pub(super) fn insert(&mut self, len: usize, index: usize) -> bool {
         for other in &mut self.indexes[..len] {
             *other += u8::from(*other >= index as u8);
@@ -30,7 +31,7 @@ impl Index {
         len - self.sorted < INDEX_UNSORTED_MAX
     }
 
-    /// Prepares for the removal of the item at `index` among `len` items.
+    /// Updates this name index for the removal of the item at `index` among the bucket's `len` items.
     pub(super) fn remove(&mut self, len: usize, index: usize) {
         let rank = self
             .indexes
@@ -87,7 +88,7 @@ impl Bucket<Entry> {
         self.item(index).value.key()
     }
 
-    /// Yields the names at `indexes` with their indexes. Prefetches them first, so that cache misses overlap.
+    /// Yields the key name and index of each item at `indexes`. Prefetches first, so cache misses overlap.
     fn named(
         &self,
         indexes: impl Iterator<Item = usize> + Clone,

@@ -15,7 +15,7 @@ impl<T: Clone> Node<T> {
         usize::from(self.index[(at.0 >> shift) as usize % NODE_WIDTH])
     }
 
-    /// Inserts a new trie level above a bucket that has only one index entry left, so that it can be split.
+    /// Inserts a trie level above a bucket that only one entry of `index` points to, so that it can be split.
     pub(super) fn deepen(&mut self, child: usize) {
         let bucket = self.children[child].clone();
         assert!(matches!(bucket, Child::Bucket(..)), "a node is deepened");

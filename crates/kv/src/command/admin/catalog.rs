@@ -94,7 +94,7 @@ const CATALOG: &[Spec] = &[
         .summary("For front ends: changes users and settings at the shard manager."),
 ];
 
-/// Returns true if the command runs in the shard manager's Raft group, which has the original metadata.
+/// Returns true if the command runs in the Raft group that has the authoritative cluster metadata.
 #[must_use]
 #[inline]
 pub fn is_of_manager(spec: &Spec) -> bool {
@@ -113,7 +113,7 @@ pub fn is_repeatable(spec: &Spec) -> bool {
     spec.operation == INSTALL
 }
 
-/// Returns the request to the shard manager for a client's change of the cluster-wide metadata.
+/// Wraps a client's command that changes cluster-wide metadata in a request to the shard manager.
 #[must_use]
 pub fn change_of_catalog(args: Args<'_>, may_come_again: bool) -> ArgsBuf {
     args.behind(&[

@@ -61,7 +61,7 @@ pub(super) fn changes(
     if args.get(6).eq_ignore_ascii_case(b"since") {
         let (earlier, old_keys) = shown_with(keyspace, args.get(7), slots)?;
         page.old_clock = earlier.taken;
-        // A database was empty when it switched to key ranges, so the receiver must rewrite its keys.
+        // A database can switch to key ranges only while empty, so its keys must be resent, not diffed.
         let emptied = keys.ordered & !old_keys.ordered;
         keys.changes(Some(old_keys), from, last, |pair| {
             let key = pair.latest();
@@ -81,7 +81,8 @@ pub(super) fn changes(
         }
         let _ = digests.covered(keys, from, last).try_for_each(|key| {
             cursor.visit(key.position(), |begun| match digests.keys.get(key.name()) {
-                // A key that a range split or join has moved counts as deleted at its old cursor.
+                // Compare the SCAN cursor too: if a range split or join has moved the key, it is reported as
+                // deleted at its old cursor, and so must be sent again.
                 Some(old) if *old == (key.position().cursor(), key.digest()) => Ok(()),
                 Some(_) => page.put(Before::Unknown, key, begun),
                 None => page.put(Before::Absent, key, begun),

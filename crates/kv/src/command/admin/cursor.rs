@@ -14,11 +14,11 @@ struct Beginning {
     cursor: u64,
     /// How many keys with this SCAN cursor, which several keys can share, earlier pages have returned.
     passed: u64,
-    /// The position within the next key's value, if a part of it is already written.
+    /// The position at which to resume within the next key's value, if an earlier page had a part of it.
     position: Option<PartPosition>,
 }
 
-/// The progress of one page through the keys.
+/// The cursor for filling one page of a snapshot's keys.
 pub(super) struct Cursor {
     from: Beginning,
     /// The position of the next key to write to the page.

@@ -55,7 +55,7 @@ const FENCE: &[Spec] =
 #[derive(Clone, Copy, Debug)]
 pub struct Fence<'a> {
     pub name: &'a [u8],
-    /// The expiry time, which together with the name identifies the fence.
+    /// The token's expiry time. Tokens with the same name and different expiry times are distinct.
     pub end: UnixMillis,
     /// The writer's fencing token.
     pub number: u64,

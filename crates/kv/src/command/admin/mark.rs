@@ -87,7 +87,7 @@ pub enum Wish {
     NoLoans { ms: u64 },
     /// Stop proposing commands, for at most `ms` milliseconds.
     NoWrites { ms: u64 },
-    /// Resume writes, and the lending of keys between shards.
+    /// Resume writes, and the lending of keys to other shards for cross-shard requests.
     GoOn,
 }
 
@@ -96,7 +96,7 @@ pub fn is_of_marks(spec: &Spec) -> bool {
     (CALM..=FORCE).contains(&spec.operation)
 }
 
-/// Returns true for a subcommand of KVORUM.MARK that does not wait for keys lent to other shards.
+/// Returns true for a subcommand of KVORUM.MARK (backup snapshots) that ignores cross-shard key locks.
 pub(crate) fn passes_locks(spec: &Spec) -> bool {
     matches!(spec.operation, CHECK | END | FORCE)
 }

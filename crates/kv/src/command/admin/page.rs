@@ -49,10 +49,10 @@ const RETENTION: u8 = 27;
 const REQUEST: u8 = 28;
 const REQUEST_COUNTERS: u8 = 29;
 
-/// The fixed cost of visiting a slot, counted in keys, however few keys it has.
+/// Visiting a slot counts as much work as visiting this many keys, even if the slot has fewer.
 const SLOT_KEYS: u64 = 16;
 
-/// The first record of a key.
+/// The header of one key in a page of a snapshot's keys. The records with its value follow.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Head {
     /// The key's full name: database and key.

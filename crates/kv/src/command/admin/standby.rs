@@ -21,7 +21,7 @@ pub const OWN_PREFIX: &str = "kvorum-import:{standby";
 pub const CLOSED: &str = "LOADING this cluster is a standby, or was closed for a switch to its standby; \
      see 'kvorum ctl standby status'";
 
-/// Returns true if a shard that is closed to clients, as in a standby, refuses a command with this key.
+/// Returns true if a shard that is closed to clients, as in a standby cluster, must refuse this command.
 #[cold]
 pub fn is_refused(spec: &Spec, first_name: Option<&[u8]>) -> bool {
     let Some(name) = first_name else {

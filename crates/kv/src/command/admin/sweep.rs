@@ -48,13 +48,13 @@ const KEYS: u16 = 250;
 const RANDOM: u16 = 251;
 const DATABASES: u16 = 254;
 
-/// A command that works on all keys of the slots that it names, and where those are among its arguments. In
-/// the log they are the first argument.
+/// Describes a command that works on all keys of the slots that it names: where the slots are among a
+/// request's arguments. In the logged form they are always the first argument.
 pub(crate) struct Sweeping {
     pub(crate) operation: u16,
-    /// The argument index at which the slot ranges begin, or the database that precedes them.
+    /// The index of the argument where the slot ranges begin, or of a database number that precedes them.
     pub(crate) runs_at: usize,
-    /// The most slot ranges (runs); any further arguments are the command's own.
+    /// The most slot ranges that the command takes. Any further arguments are its other options.
     pub(crate) runs_max: usize,
 }
 
@@ -175,7 +175,7 @@ pub fn narrow_sweep(spec: &Spec, args: Args<'_>, owned: &SlotSet) -> Option<Args
     let mut narrowed: ArgsBuf = args.iter().take(head).collect();
     let mut push = |slot: u16| narrowed.push(slot.to_string().as_bytes());
     if spec.operation == SCAN {
-        // A scan proceeds slot by slot, so it must end at the first slot that is not owned.
+        // SCAN visits slots in order, so stop before the first slot that this shard does not own.
         push(first.get());
         push(covered.end_of_run(first).get());
         for argument in args.skip(SCAN_AT).iter() {
@@ -219,7 +219,7 @@ pub(crate) fn covers(slots: &SlotSet, replies: &mut Replies<'_>) {
     covers_ranges(slots, None, replies);
 }
 
-/// As [`covers`], plus any checksum by which the caller verifies that all key ranges were covered.
+/// Begins a reply as [`covers`] does, and adds `seam`: a checksum that reveals missed or repeated key ranges.
 pub(crate) fn covers_ranges(slots: &SlotSet, seam: Option<u64>, replies: &mut Replies<'_>) {
     replies.array(2 + usize::from(seam.is_some()));
     replies.array(slots.runs().count());
@@ -260,7 +260,7 @@ fn count_databases(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     }
 }
 
-/// Returns the subset of the slots that one request can flush; `None` for any other request.
+/// For a flush request, returns those of `slots` that it can clear in one go; otherwise `None`.
 #[must_use]
 pub fn flushed_at_once(
     spec: &Spec,
@@ -321,7 +321,7 @@ pub(crate) fn logged_slots(args: Args<'_>) -> SlotSet {
 
 fn apply_flush(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let database = args.iter().nth(1).map(|database| database[0]);
-    // Choose the slots again: keys may have been added since the primary accepted the request.
+    // Recompute how many slots fit in one flush: keys may have been added since it was proposed.
     let slots = keyspace
         .table()
         .removed_at_once(database, &logged_slots(args));

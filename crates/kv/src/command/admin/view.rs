@@ -51,7 +51,7 @@ const PIN: u16 = 480;
 const KEEP: u16 = 481;
 const DROP: u16 = 482;
 
-/// The argument index of READ's first slot, and the index at which its SCAN-like arguments begin.
+/// In KVORUM.VIEW READ: the argument index of the first slot, and (below) that of the SCAN cursor.
 const READ_SLOTS_AT: usize = 3;
 const READ_CURSOR_AT: usize = READ_SLOTS_AT + 2;
 
@@ -204,7 +204,7 @@ pub const NO_VIEW: &str =
 const NOT_SHOWN: &str =
     "NOVIEW this replica began after the view was taken, and cannot show it: ask another node";
 
-/// Returns a named snapshot and its keys; `Err` is the reply if this replica cannot serve it.
+/// Returns a named snapshot and its keys, or the error reply if this replica does not have them.
 pub(crate) fn shown<'a>(
     keyspace: &'a Keyspace,
     view: &[u8],

@@ -38,9 +38,9 @@ enum Plan<'a> {
     SetMove,
 }
 
-/// Returns how to send a command to its keys' shards, or `None` if their values must be fetched instead.
+/// Returns how to run a command at its keys' shards, or `None` if their values must be fetched instead.
 fn plan_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Plan<'a>> {
-    // These contain other commands, or use state such as key versions, which can change under a lock.
+    // Scripts and KVORUM commands contain others, or read key versions, which can change under a lock.
     if spec.group == Group::Kvorum || finds_keys(spec) {
         return None;
     }
@@ -92,7 +92,7 @@ pub(super) fn by_key<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = (&
     })
 }
 
-/// Answers a command on a value that stays at another shard with that shard's reply. True if it could.
+/// Answers a command with the reply from its key's shard, if the value was not fetched. True if it did so.
 #[inline(never)]
 pub(crate) fn maybe_run(
     mut access: Access<'_>,
@@ -123,7 +123,7 @@ pub(crate) fn maybe_run(
     true
 }
 
-/// Returns the encoded reply of a command on a key whose value stays at another shard.
+/// Runs a command without fetching its key's value from the owning shard, and returns the encoded reply.
 fn run_plan(
     access: &mut Access<'_>,
     plan: Plan<'_>,
@@ -186,7 +186,7 @@ fn part_of(args: &[&[u8]]) -> Vec<u8> {
     logged
 }
 
-/// Runs one of the one-key commands into which a command was split, without a new memory check.
+/// Runs one of the single-key commands into which a command was split. It is exempt from the memory limit.
 fn run_part(keyspace: &mut Keyspace, logged: &[u8]) -> Vec<u8> {
     let (part, mut reply) = (Command::decode(logged), Vec::new());
     keyspace.as_one(|keyspace| {
@@ -252,7 +252,7 @@ fn move_member(keyspace: &mut Keyspace, args: Args<'_>) -> Vec<u8> {
     removed
 }
 
-/// Returns a read that fails exactly if XREADGROUP fails for this stream and group.
+/// Returns an XPENDING that fails exactly if XREADGROUP would, to test for the group without side effects.
 fn group_check(stream: &[u8], group: &[u8]) -> Vec<u8> {
     part_of(&[b"xpending", stream, group, b"-", b"+", b"0"])
 }
@@ -283,7 +283,7 @@ fn read_streams(
         };
         bytes += reply.len();
         replies.push(reply);
-        // Once the reply is full, skip the remaining streams, as a single shard would.
+        // At the reply size limit, skip the remaining streams, as an XREAD within one shard does.
         if bytes >= VALUE_BYTES_MAX {
             break;
         }
@@ -309,9 +309,9 @@ fn read_streams(
 }
 
 impl Command<'_> {
-    /// Returns the commands to send at first to the shard of each key in `names`, as far as the arguments
-    /// reveal them. It omits keys whose values must be fetched, and commands that use the clock, since the
-    /// request gets its timestamp only when it first runs.
+    /// Predicts from the request's arguments which commands it will run on each key in `names`, so that they
+    /// can be sent to the key's shard in advance. Omits keys whose values must be fetched, and commands that
+    /// use the clock, since the request gets its timestamp only when it first runs.
     pub fn first_trial(&self, names: impl Iterator<Item = Name>) -> BTreeMap<Name, Vec<Vec<u8>>> {
         let mut trial: BTreeMap<Name, Vec<Vec<u8>>> =
             names.map(|name| (name, Vec::new())).collect();

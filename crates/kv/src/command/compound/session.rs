@@ -153,8 +153,8 @@ impl Session {
     }
 }
 
-/// Hashes a command, to tell a retry from another command with the same sequence number. It hashes the
-/// request, since versions may encode it differently, and omits the attached permissions, which may change.
+/// Hashes a command, to tell a retry from another command with the same sequence number. It hashes the raw
+/// arguments, since log encodings vary by release, and omits the attached ACL permissions, which may change.
 fn hash_of(command: Args<'_>) -> u64 {
     let name = hash::bytes(&command.get(0).to_ascii_lowercase());
     command.iter().skip(1).fold(name, |state, argument| {
@@ -166,7 +166,7 @@ fn wrong_token() -> Refusal {
     Refusal::new("ERR that is no session token")
 }
 
-/// Splits a logged ONCE into its header and the wrapped command.
+/// Splits a logged KVORUM.ONCE into its header and the wrapped command.
 pub(crate) fn wrapped(args: Args<'_>) -> (Head, &'static Spec) {
     let head = match Head::read(&mut Reader::new(args.get(0))) {
         Ok(head) => head,
@@ -178,7 +178,7 @@ pub(crate) fn wrapped(args: Args<'_>) -> (Head, &'static Spec) {
     (head, inner)
 }
 
-/// The first argument of a logged ONCE.
+/// The header (first argument) of a logged KVORUM.ONCE, which runs a command at most once per session.
 pub(crate) struct Head {
     token: Token,
     sequence: u64,
@@ -235,11 +235,11 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
             if !run_stored(inner, keyspace, inner_args, &mut stored) {
                 return void(replies);
             }
-            // The first attempt gets the whole reply, even if too long to store: popped elements are gone.
+            // Send the whole reply now, even if too long to store for retries: it may hold popped elements.
             replay(&stored, replies);
             keyspace.meter().add(stored.len() as u64);
             if stored.starts_with(b"-OOM ") && hash_if_full == Some(keyspace.state_hash()) {
-                // A script that was refused at its first write did nothing, so it may be retried too.
+                // A script ran out of memory before changing anything. Store no reply, so it can be retried.
                 return;
             }
             let room = match was_full {
@@ -260,7 +260,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     }
 }
 
-/// Runs a command and stores its whole reply. Returns false, and aborts the request, if that is too long.
+/// Runs a command, and writes its reply to `stored`. If it is too long, aborts the request and returns false.
 fn run_stored(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, stored: &mut Vec<u8>) -> bool {
     let room = keyspace.reply_room(2);
     let room = room.filter(|_| keyspace.follows(Rule::Headroom));

@@ -130,7 +130,7 @@ struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    /// Adds a range's keys until this shard's reply is full, then returns where the next request begins.
+    /// Adds a key range's `keys` to the reply. If that fills up, returns the key at which to continue.
     fn take(
         &mut self,
         keyspace: &'a Keyspace,
@@ -249,8 +249,8 @@ pub fn scan_of_ranges(args: Args<'_>) -> Option<(u8, ArgsBuf)> {
 /// The matching keys with their cursors, and the next cursor or 0.
 type Page<'a> = (Vec<(u64, &'a [u8])>, u64);
 
-/// Computes one SCAN page. If few keys have the pattern's prefix, they are found in key order and returned in
-/// one page. Otherwise their ranges are scanned, in long pages.
+/// Computes one SCAN page. If few keys have the pattern's literal prefix, a sorted lookup returns them all at
+/// once. Otherwise the key ranges that overlap the prefix are scanned, in long pages.
 fn page_of<'a>(
     keyspace: &'a Keyspace,
     request: &Request<'_>,
@@ -291,7 +291,7 @@ fn page_of<'a>(
     )
 }
 
-/// Matches `count` keys against a SCAN's filters, plus any further keys with the same cursor as the last.
+/// Filters the next `count` keys for SCAN, and any further keys that share the last one's cursor.
 fn examine<'a>(
     keyspace: &Keyspace,
     request: &Request<'_>,
@@ -341,7 +341,7 @@ pub(super) fn page(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         Err(refusal) => return refusal.reply(replies),
     };
     if seam.is_none() {
-        // The sender knows that the database has switched to key ranges, but this shard lags behind.
+        // The requester knows that the database is now sharded by key range, but this shard does not yet.
         return replies.error(NOT_IN_RANGES);
     }
     sweep::covers_ranges(&slots, seam, replies);

@@ -25,7 +25,7 @@ use crate::spec::{Keys, Spec};
 use crate::state::Keyspace;
 
 /// An instruction among the commands of a logged pipelined batch, mostly for assembling a reply. It is stored
-/// like a known reply: a byte that starts no reply, and a `u32`.
+/// in the place of a precomputed reply, as a byte with which no RESP reply starts, and a `u32`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Marker {
     /// Use the next reply from the other shard with this number, which ran its commands tentatively.
@@ -38,7 +38,7 @@ pub(super) enum Marker {
     Sum = 4,
     /// The next `count` commands share one reply, OK.
     Ok = 5,
-    /// The shard's tentative replies are valid only until the first of the next command's keys expires.
+    /// The shard's tentative replies become invalid as soon as any key of the next command expires.
     Expiries = 6,
 }
 
@@ -88,7 +88,6 @@ pub(crate) fn logged_members(args: Args<'_>) -> impl ExactSizeIterator<Item = &[
     args.iter().take(args.len() - 1)
 }
 
-/// Calls `each` for the commands of a logged batch of pipelined commands.
 pub(crate) fn each_logged(args: Args<'_>, mut each: impl FnMut(&Spec, Args<'_>)) {
     for member in logged_members(args) {
         if let Logged::Command(spec, decoded) = Logged::of(member) {
@@ -167,8 +166,8 @@ pub(super) fn commands_in(trial: &[u8]) -> impl Iterator<Item = Logged<'_>> {
 }
 
 /// Runs this shard's part of a pipelined batch that another shard coordinates. The first, tentative run
-/// returns the last time at which it is valid (8 bytes) and the replies, or nothing if the part is too large.
-/// The final run, at commit, has no limit: the coordinator has answered the client by then.
+/// returns the time until which its replies are valid (8 bytes) and the replies, or nothing if the part is
+/// too large. The final run, at commit, has no size limit, since the client already has its replies.
 pub(crate) fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
     if keyspace.is_undoable() {
         return foresee(trial, keyspace.guard().room_for_trial(), |_| true)
@@ -188,8 +187,8 @@ pub(super) fn run_for_good(keyspace: &mut Keyspace, trial: &[u8]) {
     }
 }
 
-/// Predicts the result of running commands tentatively, without running them. That is possible if their
-/// replies are known, they surely fit into `room`, and their keys are usable.
+/// Predicts the result of running commands tentatively, without running them. That is possible if all of them
+/// only overwrite keys and reply OK, surely fit into `room` bytes, and have keys that pass `is_usable`.
 pub(super) fn foresee(
     trial: &[u8],
     room: u64,
@@ -251,7 +250,7 @@ impl<'a, Rest: Iterator<Item = Logged<'a>>> AtHome<'a, Rest> {
     fn run_next(&mut self, keyspace: &mut Keyspace, replies: &mut Replies<'_>) -> Option<()> {
         match self.members.next(keyspace)? {
             _ if self.budget.is_spent(keyspace, replies.size()) => return None,
-            // Abandon the batch instead: an out-of-memory error could leave half of an MSET.
+            // If memory is full, abandon the whole batch: refusing one command could apply half an MSET.
             Logged::Command(spec, decoded)
                 if keyspace.is_full() && takes_memory(keyspace, spec, decoded.args()) =>
             {

@@ -32,11 +32,11 @@ use crate::refusal::Refusal;
 use crate::spec::{Flags, Group, Keys, Spec, Split};
 use crate::state::Keyspace;
 
-/// The argument index of the first per-shard part.
+/// The index of the first argument that holds one shard's commands.
 const FIRST_PART: usize = 3;
 
-/// The spec of a pipelined batch that one shard joins with those of all other nodes (an epoch). It is logged
-/// only as part of the joined batch, and is refused if that shard is out of memory.
+/// The spec of a pipelined batch that a coordinating shard merges with the batches of all other nodes. Only
+/// the merged batch (an epoch) is logged. The batch is refused if that shard is out of memory.
 pub static EPOCH: Spec = Spec::shard_write(
     0,
     "kvorum.epoch",
@@ -72,8 +72,8 @@ pub fn is_epoch(spec: &Spec) -> bool {
     std::ptr::eq(spec, &raw const EPOCH)
 }
 
-/// Returns true if a request may be batched with those of other nodes, if one shard has its keys or it splits
-/// by key. Not if it reads key versions, which can change between the tentative and the final run.
+/// Returns true if a request may be batched with those of other nodes, provided that its keys are in one
+/// shard or it can be split by key. It must not read key versions, which can change before the batch commits.
 #[must_use]
 pub fn may_join(spec: &Spec, args: Args<'_>, role: Role) -> bool {
     let is_plain = matches!(role, Role::Read | Role::Write) && spec.group != Group::Kvorum;
@@ -193,8 +193,9 @@ fn checked(member: &[u8]) -> Option<Member<'_>> {
     Some(Member { spec, decoded })
 }
 
-/// Encodes `fragments` for this shard to run tentatively, and lists their keys. Calls `count` for each client
-/// request. Returns `None` if one is invalid, or if refusing it would leave half of a command.
+/// Encodes this shard's commands of a batch for a tentative run, and lists their keys. Calls `count` for each
+/// client request. Returns `None` if a command is invalid, or if a part of a command that was split across
+/// shards is refused, since the other parts would still run.
 pub fn resolve(
     fragments: &[u8],
     keyspace: &Keyspace,
@@ -246,7 +247,8 @@ pub fn keys_of_trial(trial: &[u8]) -> Vec<&[u8]> {
     keys
 }
 
-/// Commits the coordinating shard's own commands, all or none. Encodes the result as other shards do.
+/// Commits the coordinating shard's share of a batch, all or nothing. The result has the format of the other
+/// shards' results.
 pub fn run_at_home(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
     let commands = trial_of_burst(trial)?;
     let is_trusting = keyspace.has_planted(bugs::EPOCH_TRUSTS_SPLIT);

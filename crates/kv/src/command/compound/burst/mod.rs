@@ -92,9 +92,8 @@ pub enum Role {
     Write,
     /// A transaction of reads and writes that name their keys.
     Transaction {
-        /// True to send the commands to their keys' shards. For a few strings it is better to fetch the
-        /// values: the shard that runs the transaction can then keep a much-written key for the next one, and
-        /// needs only one commit.
+        /// True to send the commands to their keys' shards. A short transaction on strings fetches the values
+        /// instead: its shard can then keep a hot key for the next transaction, and needs only one commit.
         splits: bool,
     },
     /// May use keys that it does not name, as a script does.
@@ -102,8 +101,9 @@ pub enum Role {
 }
 
 impl Role {
-    /// Returns how a request uses its keys; `None` if it cannot be batched. Requests with a session or a
-    /// fencing token must run at their key's shard, and a long read needs several event-loop iterations.
+    /// Returns how a request uses its keys, or `None` if it cannot be batched. That excludes requests with a
+    /// session or fencing token, which must run at their key's shard, and reads that span event-loop
+    /// iterations.
     #[must_use]
     pub fn of(spec: &Spec, args: Args<'_>) -> Option<Self> {
         match (spec.keys, spec.run) {
@@ -142,14 +142,15 @@ impl Role {
 pub struct Builder {
     args: ArgsBuf,
     scripts: Vec<u8>,
-    /// For each script added so far: the offset of its block, and the byte range of its text.
+    /// For each script in `scripts`: the offset of its length-prefixed entry, and the byte range of its text.
     known: Vec<(u64, Range<usize>)>,
     member: Vec<u8>,
     flags: u8,
 }
 
 impl Builder {
-    /// Starts a batch for the shard of the key `home`. `spec` is [`LOGGED`], [`READS`] or [`TRIED`].
+    /// Starts a batch for the shard that owns the key `home`. `spec` is its kind: [`LOGGED`] (through the
+    /// Raft log), [`READS`] (only reads) or [`TRIED`] (run optimistically, in case it only reads).
     #[must_use]
     pub fn new(spec: &Spec, home: &[u8]) -> Self {
         let kind: &[u8] = match spec.is_write() {
@@ -220,7 +221,7 @@ impl Builder {
 /// The parsed reply to a batch of pipelined commands.
 #[derive(Default, Debug)]
 pub struct Answers<'a> {
-    /// The replies of the commands that have run, which are the first ones.
+    /// The replies of the commands that have run. A batch may stop early, so these can be only a prefix.
     pub replies: Vec<&'a [u8]>,
     /// What the request asked for besides replies: the versions of the keys, or whether they have changed.
     pub versions: &'a [u8],
@@ -270,8 +271,8 @@ pub fn has_text(spec: &Spec) -> bool {
     spec.script == Some(Script::Text)
 }
 
-/// Returns true if a command only removes its keys, as DEL does. Nodes before 0.6.0 send it in batches of
-/// reads, where it only counts the keys that exist.
+/// Returns true if a command only removes its keys, as DEL does. Nodes before 0.6.0 put such a command into a
+/// read-only batch, where it removes nothing and only counts the keys that exist.
 fn only_removes(spec: &Spec) -> bool {
     spec.has(Traits::ONLY_REMOVES)
 }

@@ -83,7 +83,7 @@ impl Parts {
                     .iter()
                     .for_each(|command| self.add(command));
             }
-            // These stay at this shard: they read key versions, which can change even under a lock.
+            // Do not split KVORUM commands: they read key versions, which can change even under a lock.
             _ if spec.group == Group::Kvorum => self.all.push(member),
             Some(Split::Each(Merge::Ok)) => self.split(spec, args, Marker::Ok, 2),
             Some(Split::Each(Merge::Sum)) => self.split(spec, args, Marker::Sum, 1),
@@ -92,7 +92,7 @@ impl Parts {
         }
     }
 
-    /// Adds one command for each key; a key takes `args_each` arguments.
+    /// Splits a multi-key command into one command per key. Each key takes `args_each` arguments.
     fn split(&mut self, spec: &Spec, args: Args<'_>, marker: Marker, args_each: usize) {
         let head = usize::from(spec.is_read());
         self.push(|out| marker.put((args.len() - head) / args_each, out));
@@ -131,7 +131,7 @@ fn lenders(
     for part in parts {
         let mut owners = keys_of_member(part).map(lender_of);
         let first = owners.next().flatten();
-        // KVORUM commands stay here: they read key versions, which can change even under a lock.
+        // Run KVORUM commands at this shard: they read key versions, which can change even under a lock.
         let is_plain = matches!(part, Logged::Command(spec, _) if spec.group != Group::Kvorum);
         let has_one_owner = is_plain && owners.all(|owner| owner == first);
         if !has_one_owner {
@@ -142,8 +142,8 @@ fn lenders(
     if travelling.is_empty() {
         return lenders;
     }
-    // If one key of a command is fetched to this shard, its other keys must be fetched too. Following such
-    // chains would take quadratic time, so then all commands with several keys run here.
+    // A command that uses a key fetched to this shard runs here, so its other keys must be fetched too, which
+    // can affect further commands. To avoid quadratic time, all multi-key commands then run here.
     let several = parts.iter().zip(&lenders);
     let several =
         several.filter(|(part, lender)| lender.is_some() && keys_of_member(part).nth(1).is_some());

@@ -22,7 +22,8 @@ const WISHES_REPLIES: u8 = 1;
 const WISHES_VERSIONS: u8 = 2;
 const HAS_LONG_READS: u8 = 4;
 pub(super) const WISHES_TIMES: u8 = 8;
-/// Nodes before feature level 6 ignore `IS_SHARED` and `RETURNS_TIME`.
+/// This flag marks a batch that holds reads of several clients. Nodes below cluster feature level 6 ignore
+/// it, and also `RETURNS_TIME`.
 const IS_SHARED: u8 = 16;
 const RETURNS_TIME: u8 = 32;
 
@@ -38,7 +39,7 @@ pub enum Wish {
     },
     /// Only the versions of the reads' keys. No read runs.
     Versions,
-    /// Replies and versions, from the same state.
+    /// Each read's reply and its keys' versions, taken from the same state of the shard.
     Both,
 }
 
@@ -107,14 +108,14 @@ pub fn may_return_time(args: Args<'_>) -> bool {
     has(args, RETURNS_TIME)
 }
 
-/// Returns true for a batch of several clients' reads, which itself checks for moved and locked keys.
+/// Returns true for a batch of several clients' reads. Each read checks for moved or locked keys on its own.
 #[must_use]
 #[inline]
 pub fn is_shared(spec: &Spec, args: Args<'_>) -> bool {
     std::ptr::eq(spec, &raw const super::READS) && has(args, IS_SHARED)
 }
 
-/// Returns true if a batch's commands run, and so count as requests; false if it only asks for versions.
+/// Returns true if a batch runs its commands, which count as requests; false if it only fetches key versions.
 #[must_use]
 pub fn runs_members(spec: &Spec, args: Args<'_>) -> bool {
     spec.is_write() || has(args, WISHES_REPLIES)
@@ -185,7 +186,7 @@ fn is_available(keyspace: &Keyspace, name: &[u8]) -> bool {
     keyspace.serves(name) && (is_free() || keyspace.has_planted(bugs::SHARED_READ_PASSES_LOCK))
 }
 
-/// Runs one read of a batch. A DEL or the like, which old nodes send here, only counts its keys.
+/// Runs one read of a batch. Old nodes also send DEL here; it then only counts the keys that exist.
 fn read_member(keyspace: &Keyspace, member: &Member<'_>, replies: &mut Replies<'_>) {
     if member.spec.is_read() {
         return crate::command::read(member.spec, member.args(), keyspace, replies);

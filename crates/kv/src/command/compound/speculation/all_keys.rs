@@ -107,7 +107,7 @@ fn each_shard<'a>(
     while slot.get() < SLOT_COUNT && Position::first_of(slot).cursor() < end {
         let replica = reader.replica_at(slot)?;
         if replica.is_away {
-            // Another thread is using the replica's keys. Leave the event loop, to be able to wait for them.
+            // Another thread is using the replica's keys. Rerun off the event loop, where waiting is allowed.
             reader.stop(Stop::Long);
             return None;
         }
@@ -137,7 +137,7 @@ fn list<'a>(reader: &Reader<'a>, listing: Listing<'_>) -> Option<Page<'a>> {
             if keyspace.len_of(listing.database, keyspace.served()) == 0 {
                 return Some(page.next);
             }
-            // The listing cannot be interrupted, and matching costs up to key length times pattern length.
+            // Estimate the worst case first: the listing cannot be interrupted, and a match is quadratic.
             let steps = listing.pattern.len().saturating_sub(1) as u64;
             let units = (keyspace.logical_bytes().saturating_mul(steps))
                 .saturating_add(keyspace.table().stored_len() * 3 * ELEMENT_UNITS);

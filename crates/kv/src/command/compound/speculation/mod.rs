@@ -38,7 +38,7 @@ pub(crate) use read_set::Times;
 pub use read_set::{Fetch, Fetched, LocalReads, ReadSet};
 pub(crate) use reader::Reader;
 
-/// A linearizable no-op read. It proves a replica up to date, so an optimistic run can be validated there.
+/// A linearizable no-op read. It proves a replica up to date, so optimistic reads can be validated there.
 pub static CONFIRM: Spec =
     Spec::read(0, "kvorum.confirm", 1, |_, _, replies| replies.null()).flags(Flags::FAST);
 
@@ -50,11 +50,11 @@ pub struct Replica<'a> {
     pub keyspace: &'a Keyspace,
     /// The index of the last log entry that the replica has applied.
     pub applied: Index,
-    /// True for a primary. Only a primary reports the time, so that it never goes back between two requests.
+    /// True for a primary. Only a primary may report the time, or a client could see it go backwards.
     pub is_primary: bool,
     /// True while another thread is applying a long command to the replica's keys.
     pub is_away: bool,
-    /// The earliest expiry time, if the state is a snapshot, which has no expiry index.
+    /// The earliest expiry time of any key. Set if `keyspace` is a snapshot, which has no expiry index.
     pub expiry_of_view: Option<UnixMillis>,
 }
 
@@ -75,7 +75,7 @@ pub trait Replicas {
 /// One client's requests that run together optimistically, outside the log, as long as they only read.
 #[derive(Clone, Default, Debug)]
 pub struct Requests {
-    /// The requests. Each [may turn out to only read](is_candidate), or is a [plain read](is_plain_read).
+    /// The requests: plain reads ([`is_plain_read`]), and requests that might only read ([`is_candidate`]).
     pub all: Vec<(&'static Spec, ArgsBuf)>,
     pub version: Version,
     /// True if the requests come from a cluster client, and may use only the shard of the first key.
@@ -106,11 +106,11 @@ pub enum Stop {
 pub struct Run {
     /// The replies to as many leading requests as have run: at least one, unless `stop` is set.
     pub replies: Vec<Vec<u8>>,
-    /// Why the first request has no reply.
+    /// Why the first request could not be answered outside the log, if it could not.
     pub stop: Option<Stop>,
     /// The reads that the replies and `stop` depend on, for validation.
     pub reads: ReadSet,
-    /// The work that the run took.
+    /// The CPU time that the run took, in work units of about a nanosecond.
     pub units: u64,
 }
 
@@ -196,7 +196,7 @@ impl Requests {
             });
             stop = match (reader.take_stop(), result) {
                 (None, Ok(())) => (is_cut || out.len() > room).then_some(Stop::NeedsLog),
-                // Copying keys from other nodes may have caused the excess. The log needs no copies.
+                // Keys copied from other nodes may be the cause. Retry through the log, which copies none.
                 (None, Err(TakenBack::Limit(_))) if reader.has_copied() => Some(Stop::NeedsLog),
                 (None, Err(TakenBack::Limit(limit))) => {
                     out = OutBuf::new();
@@ -285,7 +285,7 @@ impl Reader<'_> {
             let mut elements = Elements::new(&reply);
             is_untouched &= elements.array().and_then(|_| elements.integer()) == Some(*version);
         }
-        // After a read that needs another node, the run goes on regardless, to find more such reads.
+        // A version that is not fetched yet proves no conflict, so go on to find the other remote reads.
         if !is_untouched && self.misses() == 0 {
             return replies.null_array();
         }

@@ -19,13 +19,14 @@ use crate::state::Keyspace;
 pub struct ReadSet {
     /// The reads at each replica in this process.
     pub local: Vec<LocalReads>,
-    /// The commands that no replica here could answer.
+    /// The reads that no replica in this process could answer, and that must go to other nodes.
     pub remote: BTreeSet<Fetch>,
-    /// How many `remote` commands lack a fetched reply. If any do, the run must be repeated with them.
+    /// How many commands in `remote` have no reply from their node yet. If there are any, the requests must
+    /// run again once those replies are fetched.
     pub misses: u64,
     /// The requests to other nodes whose replies were used.
     pub(super) fetches: BTreeSet<u32>,
-    /// The keys of the write that ended the run.
+    /// The keys of the write command at which this read-only attempt had to stop.
     pub(super) written: ArgsBuf,
     pub(super) times: Times,
     /// The time that TIME has returned, if it was called.
@@ -42,9 +43,9 @@ pub struct LocalReads {
     pub slot: Slot,
     names: ArgsBuf,
     versions: Vec<u64>,
-    /// The slots whose keys were listed or counted, and the sum of their versions. Versions only grow.
+    /// The slots whose keys were listed or counted, and the sum of their versions, which any write raises.
     slots: Option<(Box<SlotSet>, u64)>,
-    /// The feature level, and the version of the cluster-wide metadata, that the run used.
+    /// The cluster's feature level and metadata version at the time of these reads.
     rules: (u32, u64),
     /// The run's keyspace hits and misses. They are counted only if its replies are used.
     pub(super) lookups: (u64, u64),
@@ -71,7 +72,7 @@ pub struct Fetch {
 #[derive(Default, Debug)]
 pub struct Fetched {
     replies: BTreeMap<Fetch, FetchedReply>,
-    /// For each request to another node: the shard's clocks, and the first expiry time of the keys read.
+    /// For each request to another node: its shard's clocks, and the earliest expiry time of the keys read.
     times: Vec<Times>,
 }
 
@@ -89,7 +90,7 @@ impl ReadSet {
         self.local.len() + self.fetches.len()
     }
 
-    /// Returns true if the run can be valid at all: it met no lock, and its shards agree on what has expired.
+    /// Returns true if the reads met no locked key, and the shards' clocks agree on which keys have expired.
     #[must_use]
     pub fn is_coherent(&self) -> bool {
         !self.has_met_lock
@@ -225,7 +226,7 @@ impl LocalReads {
         })
     }
 
-    /// Adds the run's hits and misses to those of its replica.
+    /// Adds the key hits and misses of these reads to the replica's statistics for INFO.
     pub fn count_lookups(&self, keyspace: &Keyspace) {
         let (hits, misses) = keyspace.effects().lookups();
         (keyspace.effects()).reset_lookups((hits + self.lookups.0, misses + self.lookups.1));
@@ -257,8 +258,8 @@ impl Times {
         Self::until(keyspace, expiries.min())
     }
 
-    /// Returns a shard's clocks, with the time `expiry` at which the keys that were read begin to expire. A
-    /// standby cluster ignores `expiry`, since it expires nothing itself.
+    /// Returns a shard's clocks, together with `expiry`: the earliest expiry time of the keys that were read.
+    /// A standby cluster ignores `expiry`, since keys do not expire there on their own.
     fn until(keyspace: &Keyspace, expiry: Option<UnixMillis>) -> Self {
         let expiry = expiry.filter(|_| {
             !keyspace.is_standby() && !keyspace.has_planted(bugs::SPECULATION_IGNORES_DEADLINES)
@@ -343,8 +344,8 @@ impl PartialEq for Fetch {
 impl Eq for Fetch {}
 
 impl Fetched {
-    /// Adds a shard's reply to a batch of `fetches`. Returns `None` if it lacks a reply, a version or the
-    /// clocks, which nodes before feature level 5 do not send.
+    /// Adds a shard's response to a batch of `fetches`. Returns `None` if it lacks a command's reply, a key's
+    /// version or the shard's clocks. Nodes below cluster feature level 5 send no clocks.
     pub fn add(&mut self, fetches: Vec<Fetch>, reply: &[u8]) -> Option<()> {
         let Answers {
             replies,
