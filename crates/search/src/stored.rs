@@ -134,7 +134,8 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// Like [`Self::load`], for expressions: JSON numbers stay numbers; an array yields its first item.
+    /// Like [`Self::load`], but for expressions: JSON numbers stay numbers, and an array acts as its first
+    /// item.
     pub(crate) fn operand(&self, identifier: &Identifier, as_array: bool) -> Result<Value> {
         let items = self.select(identifier)?;
         Ok(match items.first() {
@@ -150,7 +151,7 @@ impl<'a> Content<'a> {
         })
     }
 
-    /// Like [`Self::load_everything`], but with the field that FT.SEARCH sorts by in front, as in Redis.
+    /// Like [`Self::load_everything`], but puts the SORTBY `field` first, as FT.SEARCH does in Redis.
     pub(crate) fn load_sorted_by(&self, field: &Field, as_array: bool) -> Result<Value> {
         let (everything, name) = (self.load_everything(as_array)?, Value::text(field.name()));
         let pairs = everything.elements().chunks(2);
@@ -171,7 +172,8 @@ impl<'a> Content<'a> {
         ))
     }
 
-    /// Returns all field names and values, alternating. JSON has the one name `$`.
+    /// Returns the document as a list of alternating field names and values. A JSON document is one field,
+    /// `$`.
     pub(crate) fn load_everything(&self, as_array: bool) -> Result<Value> {
         let bytes = self.stored.value.logical_bytes();
         check_limit(bytes, RESULT_BYTES_MAX as u64, "bytes in a document")?;
@@ -191,7 +193,7 @@ impl<'a> Content<'a> {
 }
 
 impl Item<'_> {
-    /// The items of an array, or else the item itself; without nulls.
+    /// Returns the elements if this is a JSON array, and otherwise this item alone. Nulls are skipped.
     pub(crate) fn flatten(self) -> impl Iterator<Item = Self> {
         let (array, single) = match self {
             Self::Json(value) if value.kind() == Type::Array => (Some(value), None),

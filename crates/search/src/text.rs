@@ -141,12 +141,13 @@ pub(crate) fn tokenize(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-/// Splits before each byte that does not continue a UTF-8 character.
+/// Splits `text` into UTF-8 characters, without validating them.
 pub(crate) fn characters(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.chunk_by(|_, next| next & 0xc0 == 0x80)
 }
 
-/// Backtracks only to the last `*`, so the time is at most the product of the lengths.
+/// Returns whether `word` matches `pattern`. Backtracks only to the last `*`, so the time is at most the
+/// product of their lengths.
 fn matches_wildcard(mut pattern: &[u8], mut word: &[u8]) -> bool {
     let first_len = |text: &[u8]| characters(text).next().map_or(0, <[u8]>::len);
     let mut last_star = None;

@@ -48,7 +48,7 @@ pub(crate) struct Number(u64);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Row {
-    /// The document's key, or nothing for a group.
+    /// The document's key; empty if the row is the result of a GROUPBY.
     pub(crate) key: Vec<u8>,
     /// The row's position after the latest sort or grouping, which breaks later ties; 0 before the first.
     pub(crate) rank: usize,
@@ -109,7 +109,7 @@ impl Value {
         }
     }
 
-    /// Like [`Self::operand`], but a long integer keeps its digits.
+    /// Like [`Self::operand`], but a JSON integer too long for a double also keeps its exact digits.
     pub(crate) fn into_operand(self) -> Self {
         match (self.long_integer(), self) {
             (Some(id), json) => Self::json(json.operand().clone(), id.to_string().as_bytes()),
@@ -159,7 +159,6 @@ impl Value {
         }
     }
 
-    /// The elements of a list, or else the value itself.
     pub(crate) fn elements(&self) -> &[Self] {
         match self {
             Self::List(list) => list,
@@ -267,7 +266,7 @@ impl Row {
         }
     }
 
-    /// Orders rows that a sort finds equal.
+    /// Orders two rows whose sort keys are equal: by their previous position, and then by document key.
     pub(crate) fn break_tie(&self, other: &Self) -> Ordering {
         (self.rank.cmp(&other.rank)).then_with(|| compare_keys(&self.key, &other.key))
     }
@@ -276,7 +275,8 @@ impl Row {
         size_of::<Self>() + self.key.len() + memory_bytes(&self.values)
     }
 
-    /// Encodes the key and the values. `rank` is set only after the shards' rows are merged.
+    /// Encodes the row's key and values. `rank` is left out: it is set only after all shards' rows are
+    /// merged.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         put_block(out, &self.key);
         self.values.iter().for_each(|value| value.encode(out));

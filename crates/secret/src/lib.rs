@@ -31,13 +31,12 @@ impl Secret {
         Self(bytes)
     }
 
-    /// Generates a new secret from the system's random generator.
     #[must_use]
     pub fn draw() -> Self {
         Self(random())
     }
 
-    /// Returns the raw bytes, to be stored in the process's own directory and nowhere else.
+    /// Returns the secret's raw bytes. Store them only in this process's data directory.
     #[must_use]
     pub const fn bytes(&self) -> &[u8; 32] {
         &self.0

@@ -52,14 +52,13 @@ impl Moved {
             .map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
-    /// Returns the addresses in the shard manager's format.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = (NodeId, Addresses)> {
         self.0
             .iter()
             .filter_map(|(node, new)| Some((NodeId(*node), new.to_cluster().ok()?)))
     }
 
-    /// Returns the addresses that the shard manager's `state` has not recorded yet.
+    /// Returns those of these node addresses that the shard manager's `state` has not recorded yet.
     pub(crate) fn left_by(&self, state: &State) -> Self {
         let left = self
             .addresses()

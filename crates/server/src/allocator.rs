@@ -50,7 +50,7 @@ const OVERHEAD_SECONDS: u32 = 5;
 /// Added to the measured memory overhead, to cover the binary's code, the kernel's buffers, and freed memory
 /// that has not been returned to the system yet.
 const RESERVE_BYTES: u64 = 64 << 20;
-/// A process with less memory disables huge pages, which would cost it about 60 MiB.
+/// A process with less memory than this disables huge pages, which would cost it about 60 MiB.
 const HUGE_PAGES_BYTES_MIN: u64 = 1 << 30;
 /// A busy process may keep 1.5 times its data, plus recent log entries, plus this for snapshots and buffers.
 const SLACK_BYTES: u64 = 192 << 20;
@@ -69,7 +69,7 @@ const TIGHT_PERCENT: u64 = 75;
 const EXHAUSTED_PERCENT: u64 = 88;
 /// An upper bound on the rate at which a process's memory grows.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
-/// How much the process can grow while the thread that watches its memory waits for a busy core (250 ms).
+/// How much the process can grow unnoticed if its memory-watching thread gets no CPU for 250 ms.
 const OUTRUN_BYTES: u64 = 250 * GROWTH_BYTES_PER_MS;
 
 /// The event loop's latest report of its activity and its data size.
@@ -90,14 +90,14 @@ struct Demand {
 struct Policy {
     commands_before: u64,
     seconds_until_rest: u32,
-    /// The seconds since the last busy second, or since the size of the data last changed by a mebibyte.
+    /// For how many seconds the node has had few commands, and its data size has stayed within one mebibyte.
     quiet_seconds: u64,
     state_mib_before: u64,
     /// The limit on the cached log entries of all replicas together.
     log_bytes_max: Option<u64>,
 }
 
-/// The minimum of the resident bytes that are not data, in the previous period and in the current one.
+/// The lowest memory overhead (resident bytes that are not data) in the previous and current sampling period.
 #[derive(Default, Debug)]
 struct Overhead {
     before: Option<u64>,
@@ -175,8 +175,9 @@ impl Allocator {
             compactions,
             is_release_due: false,
         };
-        // An allocator page whose blocks other threads have freed stays with this thread until it calls
-        // `collect`. Call it now, before the memory thread measures how much the compaction has freed.
+        // If a compaction has run, release this thread's empty pages before the memory thread measures the
+        // result. mimalloc keeps a page whose blocks other threads have freed until its owner calls
+        // `collect`.
         if lock(&self.0).compactions != compactions {
             collect(false);
         }
@@ -195,9 +196,9 @@ pub(crate) fn choose_page_size(nodes_here: u32) {
     }
 }
 
-/// Returns freed memory to the system before a long command runs on another thread, where it may use all free
-/// memory. Its large allocations cannot reuse the freed blocks, and in a small process they grow faster than
-/// the memory thread polls.
+/// Returns freed memory to the system, if memory is tight, before a long command runs on another thread. The
+/// command may use all free memory, but its large allocations cannot reuse the freed blocks, and could
+/// exhaust a small process before the thread that watches memory notices.
 pub(crate) fn prepare_for_long_step(available: u64) {
     if available.saturating_sub(usage::now().memory_bytes) < OUTRUN_BYTES {
         collect(true);
@@ -270,8 +271,8 @@ impl Overhead {
 }
 
 impl Demand {
-    /// Returns the memory allowed for copy-on-write snapshots and buffers: at most a quarter of the data
-    /// limit, since a small machine has only twice that limit for the whole process (`memory.rs`).
+    /// Returns the extra memory allowed for copy-on-write snapshots and buffers. It is capped at a quarter of
+    /// the data limit, because on a small machine the whole process gets only twice that limit (`memory.rs`).
     fn slack_bytes(&self) -> u64 {
         SLACK_BYTES.min(self.state_bytes_max.unwrap_or(u64::MAX) / 4)
     }
@@ -282,7 +283,7 @@ impl Policy {
         REST_SECONDS - self.seconds_until_rest < PAUSE_SECONDS
     }
 
-    /// Returns true if the last second was the first with hardly any commands.
+    /// Returns true if the node has just gone quiet: the last second was the first with hardly any commands.
     fn begins_pause(&self) -> bool {
         self.quiet_seconds == 1
     }

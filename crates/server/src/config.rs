@@ -51,7 +51,7 @@ pub struct Settings {
     pub redis_listen: RedisListen,
     /// The port for clients in Sentinel mode, if it is enabled.
     pub sentinel: Option<SentinelPort>,
-    /// The listen address for the other nodes.
+    /// The address on which this node listens for other nodes.
     pub peer_listen: SocketAddr,
     /// The listen address for HTTP.
     pub http: SocketAddr,
@@ -59,7 +59,7 @@ pub struct Settings {
     pub advertised: Advertised,
     /// True if the addresses of replicas are not announced to clients.
     pub hide_replicas: bool,
-    /// Whether search indexes stay empty.
+    /// True if the node builds no search indexes, so that searches scan all keys.
     pub no_indexes: bool,
     /// True if the cluster keeps its level (its feature version) until the operator finishes the upgrade.
     pub hold_upgrade: bool,
@@ -69,11 +69,11 @@ pub struct Settings {
     pub secret: Option<Secret>,
     /// True if routers must authenticate with the cluster's secret, and the password is not enough.
     pub links_need_secret: bool,
-    /// The file from which the secret was read.
+    /// The file from which the cluster's secret was read.
     pub secret_file: Option<PathBuf>,
-    /// The file of ACL LOAD and ACL SAVE.
+    /// The file that ACL LOAD reads and ACL SAVE writes.
     pub aclfile: Option<PathBuf>,
-    /// Whether reading over HTTP needs a user.
+    /// Whether HTTP requests that only read, such as the dashboard's, need a login.
     pub http_login: bool,
     /// How connections are encrypted.
     pub tls: Tls,
@@ -95,7 +95,7 @@ pub struct Settings {
     pub election_ms: u64,
     /// The addresses at which a new node asks to join. If empty, it waits for `kvorum ctl init`.
     pub join: Vec<String>,
-    /// Milliseconds of silence that make a node dead.
+    /// After how many milliseconds without contact a node is declared dead.
     pub node_dead_ms: u64,
     /// Which thread syncs the log.
     pub sync: SyncMode,
@@ -233,7 +233,7 @@ pub struct Advertised {
     pub http: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// The name of its host, if the operator gave one.
+    /// The name of the node's host, if the operator gave one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
 }
@@ -259,8 +259,8 @@ impl Advertised {
                 ));
             }
         }
-        // In many servers, --host is the listen address. With 0.0.0.0 here, all nodes would silently count as
-        // one host.
+        // Catch `--host 0.0.0.0`, since in many servers that flag sets the listen address. Here it names the
+        // machine, so all nodes would silently count as one host.
         match self.host.as_deref().map(str::parse::<IpAddr>) {
             Some(Ok(ip)) if ip.is_unspecified() => Err(format!(
                 "--host {ip} is no name of a machine: give the address to listen on with --listen"
@@ -292,7 +292,6 @@ impl Advertised {
         .on_host(self.host.as_deref()))
     }
 
-    /// Converts addresses from the shard manager's format.
     #[must_use]
     pub fn from_cluster(addresses: &kvorum_cluster::Addresses) -> Self {
         Self {

@@ -31,7 +31,8 @@ impl Cpu {
         }
     }
 
-    /// Returns the CPU time used since the last result, once a second. Rereads the limits, which may change.
+    /// Returns the CPU time used since the last result, at most once a second. Rereads the CPU quota each
+    /// time.
     pub(crate) fn maybe_measure(&mut self) -> Option<CpuTime> {
         let elapsed = self.before.0.elapsed();
         if elapsed < INTERVAL {

@@ -95,12 +95,12 @@ pub(crate) struct Core {
     pub(crate) peers: Peers,
     pub(crate) mesh: Mesh,
     pub(crate) metrics: Arc<Metrics>,
-    /// Links to peers that failed while effects were carried out.
+    /// The peer connections that failed while the node's I/O actions were being performed.
     pub(crate) broken_links: Vec<(NodeId, Link, u64, String)>,
     disk: Disk,
     steps: StepThreads,
     cpu: Cpu,
-    /// Old snapshot files, to be removed once the log has finished its startup writes.
+    /// Obsolete snapshot files, to be deleted after the log's first writes at startup have finished.
     stale_snapshots: Vec<(GroupId, u64)>,
     mail: Receiver<Mail>,
     /// The control thread's queries of the node's state. They wait until no other thread is using a keyspace.
@@ -269,7 +269,8 @@ impl Core {
         self.sockets.wakeup.notify();
     }
 
-    /// Passes the node every peer frame that the first `len` bytes of the scratch buffer complete.
+    /// Decodes the `len` bytes just read from a peer into the scratch buffer, and passes each frame to the
+    /// node.
     pub(crate) fn peer_bytes(
         &mut self,
         from: NodeId,
@@ -416,7 +417,8 @@ impl Core {
     /// Performs the I/O that the node has requested, in order. Returns true if that caused new events, after
     /// which the node needs another `EndOfTurn` event.
     fn carry_out_all(&mut self, event_loop: &Rc<EventLoop>) -> bool {
-        // Writes are answered only after a log sync, so replies in an iteration without one are for reads.
+        // A write is answered only after an fsync, so in a loop iteration without one, all replies are to
+        // reads.
         let answers = self
             .sockets
             .effects
@@ -536,8 +538,8 @@ impl Core {
         self.status_wanted.get_or_insert_with(Instant::now);
     }
 
-    /// Publishes the status if it was requested. If a log entry is half applied, waits up to a tick (10 ms)
-    /// for its end, since the status has no state hashes until then.
+    /// Publishes the status if that was requested. While a log entry is only partly applied, the status lacks
+    /// state hashes, so this waits up to a tick (10 ms) for the entry to finish.
     fn maybe_publish(&mut self) {
         let node = &self.sockets.host;
         let is_due = |since: &mut Instant| !node.is_within_entry() || since.elapsed() >= TICK;

@@ -69,8 +69,9 @@ pub struct Plan {
     /// True if the cluster was created with `--shards auto`. The shard manager has the current setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub grows: bool,
-    /// True if the limits on concurrent slot moves and new replicas initially count per node, as in clusters
-    /// created by 0.4.0 or later. A shard manager replica needs the initial settings to replay its log.
+    /// True if the limits on concurrent slot moves and new replicas count per node from the cluster's
+    /// creation, as in clusters created by 0.4.0 or later. Kept because replaying the shard manager's log
+    /// needs the settings that it began with.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub limits_per_node: bool,
     /// True if load balancing is on from the cluster's creation, as in clusters created by 0.5.0 or later.
@@ -78,7 +79,7 @@ pub struct Plan {
     pub balances: bool,
 }
 
-/// One node of a plan.
+/// One node in the plan for a new cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PlannedNode {
     pub node: u64,
@@ -117,7 +118,7 @@ impl Shape {
     /// The most shards of a new cluster.
     pub const SHARDS_MAX: u16 = 1024;
 
-    /// Checks that this shape fits a cluster of `nodes` nodes.
+    /// Checks that these numbers of shards and replicas are possible in a cluster of `nodes` nodes.
     ///
     /// # Errors
     /// If not, with the reason.
@@ -334,7 +335,7 @@ impl Plan {
         format!("{:016x}", self.outward_id().get())
     }
 
-    /// Returns the id by which nodes tell their own cluster from others.
+    /// Returns the cluster id that peers and operators see. A copy of a cluster has a new one.
     #[must_use]
     pub fn outward_id(&self) -> ClusterId {
         ClusterId(self.copy.unwrap_or(self.cluster))
@@ -376,7 +377,7 @@ pub enum State {
     Started,
 }
 
-/// What a node's directory says about the node.
+/// The record in a data directory of the node's identity, and of the cluster that it belongs to.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Manifest {
     pub state: State,
@@ -437,7 +438,7 @@ impl KeptManifest {
         self.change(|manifest| manifest.level = level)
     }
 
-    /// Stores a change. It takes effect only once it is durable, so a failed call can be retried.
+    /// Changes the manifest on disk first, and only then in memory, so that a failed call can be retried.
     fn change(&mut self, change: impl FnOnce(&mut Manifest)) -> io::Result<()> {
         let mut changed = self.manifest.clone();
         change(&mut changed);
@@ -490,7 +491,7 @@ impl Manifest {
         Secret::from_hex(&self.secret).expect("a manifest's secret has 64 hexadecimal digits")
     }
 
-    /// Returns the cluster's id in the shard manager's state.
+    /// Returns the cluster's id as the shard manager records it. A copy of a cluster keeps the original's.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         ClusterId(self.plan.cluster)

@@ -10,17 +10,17 @@ use tokio::sync::Notify;
 
 use crate::sockets::internal::Pipeline;
 
-/// The mailbox's capacity. Disk threads only answer requests, so only control requests could fill it, and
-/// those are then refused.
+/// The mailbox's capacity. Disk threads send only answers to the event loop's own requests, so only the
+/// control thread could fill it; its requests are refused then.
 const MAILBOX_LEN: usize = 4096;
 
 #[derive(Debug)]
 pub enum Mail {
     Disk(DiskReport),
-    /// A batch of commands that another thread has applied, with that thread's index if it can be reused.
+    /// A batch of commands that a worker thread has applied, with the thread's index if it takes more work.
     LongStep(Box<kvorum_node::LongStep>, Option<usize>),
     Control(Control),
-    /// Publish the status now instead of at the next second.
+    /// Asks the event loop to publish the node's status now, instead of at its next once-a-second update.
     Publish,
     /// True if the process has used nearly all the memory that the system allows it.
     MemoryExhausted(bool),
@@ -73,11 +73,11 @@ pub enum DiskReport {
     LogRead(Box<kvorum_node::log::LogRead>),
     /// The cache files of a search index have been read from the disk.
     GraphsLoaded(Box<kvorum_node::graph_files::LoadedGraphs>),
-    /// The load of a shard's state has finished or failed.
+    /// A thread has finished loading a shard's state from the disk, or has failed to.
     StateLoaded {
         group: GroupId,
         result: Box<Result<Loaded, String>>,
-        /// Old snapshot files, to be removed once the log has finished its startup writes.
+        /// Obsolete snapshot files, to be deleted after the log's first writes at startup have finished.
         stale_snapshots: Vec<(GroupId, u64)>,
     },
     /// A write or a sync of the log failed. The process must end.
@@ -91,7 +91,6 @@ pub struct Mailbox {
 }
 
 impl Mailbox {
-    /// Creates a mailbox that wakes the event loop through `wake`, and its receiving side.
     #[must_use]
     pub fn new(wake: Arc<Notify>) -> (Self, Receiver<Mail>) {
         let (queue, receiver) = sync_channel(MAILBOX_LEN);

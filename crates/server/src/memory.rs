@@ -9,11 +9,12 @@ use kvorum_node::limits::BUFFER_DIVISOR;
 
 use crate::{cgroups, usage};
 
-/// The default memory limit is rounded to a multiple of this. A machine's memory differs by a few kilobytes
-/// from boot to boot, and a node reports each change of its limit to the shard manager.
+/// The default memory limit is rounded to a multiple of this, so that it is the same after a reboot. A
+/// machine's memory varies by a few kilobytes, and each change would be reported to the shard manager.
 const STEP_BYTES: u64 = 64 << 20;
 
-/// The memory that a small node needs besides its data: the binary, buffers, and one log segment at a start.
+/// The memory that a small node needs besides its data: the binary, buffers, and a log segment read at
+/// startup.
 const BASE_BYTES: u64 = 128 << 20;
 
 /// Returns the memory that the system gives this process; `None` if nothing is known of it.
@@ -22,12 +23,12 @@ fn available() -> Option<u64> {
     machine.into_iter().chain(cgroups::memory_bytes()).min()
 }
 
-/// Returns the default data limit for each of `nodes_here` nodes on this machine.
+/// Returns the default memory limit for data, for each of the `nodes_here` nodes on this machine.
 pub(crate) fn share(nodes_here: u32) -> Option<u64> {
     Some(part(available()?, nodes_here))
 }
 
-/// Returns one process's equal share of the machine's memory among `nodes_here` nodes, with a lower bound.
+/// Returns the machine's memory divided by `nodes_here`, but at least `2 * BASE_BYTES` if there is that much.
 pub(crate) fn of_process(nodes_here: u32) -> u64 {
     available().map_or(u64::MAX, |bytes| {
         (bytes / u64::from(nodes_here)).max(bytes.min(2 * BASE_BYTES))

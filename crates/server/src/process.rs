@@ -52,8 +52,8 @@ use crate::sockets::access::Access;
 /// The file descriptors reserved for other uses than clients: log files, links, listeners, HTTP.
 pub(crate) const DESCRIPTORS_BESIDE_CLIENTS: u64 = 256;
 
-/// Runs a node until it exits, and logs `warnings` first. `jobs` creates the reader of MapReduce jobs for the
-/// node's HTTP pages.
+/// Runs a node until it exits. `warnings` are written to the log at startup. `jobs` creates the callback that
+/// reads MapReduce jobs for the node's HTTP pages.
 #[must_use]
 pub fn run_node(
     options: NodeOptions,
@@ -78,7 +78,7 @@ pub fn run_node(
     })
 }
 
-/// Starts the log of a node or a router, runs the process, and reports how it ended.
+/// Sets up logging for a node or a router, runs `process`, and reports how it ended.
 pub(crate) fn run_logged(
     level: LogLevel,
     format: LogFormat,
@@ -106,7 +106,7 @@ fn die_of_panics() {
             report(panic);
             std::process::abort();
         }
-        // Keep only the location: the message may quote data, and the status needs no login.
+        // Only the location goes into the status, which needs no login: the message may quote user data.
         let location = panic
             .location()
             .map(ToString::to_string)
@@ -375,7 +375,7 @@ fn run_event_loop(
     run(parts).map_err(|error| format!("cannot start the node's event loop: {error}"))
 }
 
-/// Publishes the node's status, after adding the parts from the replicated settings and from other threads.
+/// Publishes the node's status, with the parts on backups, standby and missing files filled in.
 fn publish(node: &Node, status: NodeStatus, presence: &Presence, shared: &Shared) {
     standby::observe(node.catalog(), shared);
     let status = NodeStatus {

@@ -31,8 +31,8 @@ impl Signals {
         })
     }
 
-    /// Waits for the next shutdown request, and returns true if it is a signal. A second signal means "exit
-    /// now"; the end of standard input does not, since it accompanies a signal when the parent ends.
+    /// Waits for the next shutdown request. Returns true for a signal, and false for the end of standard
+    /// input. Only a second signal means "exit now": a parent that ends may both signal and close the input.
     pub(crate) async fn next(&mut self) -> bool {
         tokio::select! {
             _ = self.terminate.recv() => true,

@@ -60,11 +60,11 @@ impl StepThreads {
         self.maybe_hand_out();
     }
 
-    /// Replaces the idle threads by new ones, to free their memory. Each thread has its own mimalloc pages,
-    /// and releases those whose blocks other threads have freed only when it allocates or exits.
+    /// Replaces the idle threads by new ones, to free their memory. With mimalloc, memory that one thread has
+    /// allocated and another has freed is released only when the first allocates again or exits.
     pub(crate) fn replace_idle(&mut self) {
         for &number in &self.idle {
-            // If no thread can be started, the old one stays.
+            // If no new thread can be started, keep the old one.
             if let Ok(sender) = self.spawn_shared(number) {
                 self.threads[number] = sender;
             }

@@ -34,7 +34,6 @@ impl Drop for TempDir {
     }
 }
 
-/// Returns the addresses of a node with this port for clients.
 pub(crate) fn addresses(port: u16) -> Advertised {
     Advertised {
         client: format!("127.0.0.1:{port}"),
@@ -46,7 +45,6 @@ pub(crate) fn addresses(port: u16) -> Advertised {
     }
 }
 
-/// Returns the manifest of the second of two nodes.
 pub(crate) fn manifest() -> Manifest {
     let shape = Shape {
         shards: 3,

@@ -3,8 +3,7 @@
 /// The most threads that an operator can ask for.
 const THREADS_MAX: u16 = 256;
 
-/// Returns an equal share, for one of `processes`, of the cores that this process may use. Both its CPU
-/// affinity and the quota of its control group count.
+/// Returns the usable cores divided among `processes`. Both CPU affinity and the cgroup's quota limit them.
 fn share(processes: u32) -> u16 {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     (cores / processes.max(1) as usize).clamp(1, THREADS_MAX.into()) as u16

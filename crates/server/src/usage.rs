@@ -10,7 +10,6 @@ use rustix::process::{Resource, getrlimit};
 const TICKS_PER_SECOND: u64 = 100;
 const MICROSECONDS_PER_TICK: u64 = 1_000_000 / TICKS_PER_SECOND;
 
-/// Memory and CPU time of this process.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Usage {
     pub(crate) memory_bytes: u64,
@@ -93,7 +92,6 @@ fn basic(status: &str, stat: &str) -> Usage {
     }
 }
 
-/// Returns the rest of the line that begins with `name`.
 fn line_of<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name))
 }

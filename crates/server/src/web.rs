@@ -47,8 +47,8 @@ struct Limits {
     connections: usize,
     /// The maximum number of requests in progress, including event streams; fewer than `connections`.
     requests: usize,
-    /// The timeout for an idle connection, and for the arrival of a request's head and of its body. It must
-    /// not be a common polling interval, or pollers would find their connection just closed.
+    /// The timeout for an idle connection, and for receiving a request's headers and its body. It avoids
+    /// common polling intervals, or a poller would often find that its connection has just been closed.
     timeout: Duration,
     /// How long a response may stay unread.
     unread: Duration,
@@ -68,7 +68,6 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 /// The paths that are served even when the request limit is reached.
 pub(crate) const HEALTH_CHECKS: [&str; 2] = ["/healthz", "/readyz"];
 
-/// Puts the routes behind a login if `needs_login` is set.
 pub(crate) fn guarded(pages: Router, needs_login: bool) -> Router {
     match needs_login {
         true => pages.layer(axum::middleware::from_fn(crate::credentials::require_login)),

@@ -5,7 +5,8 @@ pub use kvorum_kv::bugs::*;
 kvorum_base::bugs! {
     /// The deliberate bugs that tests can plant in this crate, to check that the simulator finds them.
     OF_SHARD:
-    /// The target of a move recomputes a slot's version from its remaining keys, instead of copying it.
+    /// A moved slot's version counter is recomputed from its keys at the target shard, instead of being
+    /// copied.
     VERSIONS_NOT_MOVED = "versions-not-moved",
     /// A write is applied although an earlier entry has sealed (stopped serving) its slot for a move.
     WRITE_AFTER_SEALED = "write-after-sealed",

@@ -5,11 +5,11 @@ use kvorum_resp::limits::REPLY_BYTES_MAX;
 
 use crate::limits::RECEIPT_REPLY_BYTES_MAX;
 
-/// The lowest size limit of a buffered reply. Half is for this shard's replies to a batch of pipelined
-/// commands, and half for the replies that other shards have computed for the same batch.
+/// The lowest size limit that a reply buffer may have. For a cross-shard pipeline, half is for this shard's
+/// replies, and half for those that other shards have computed.
 const DRAFT_BYTES_MIN: usize = 32 << 20;
 
-/// A reply that is buffered, since its command may be rolled back or it is stored for a failover.
+/// A reply held in a buffer, since its command may be rolled back, or replicas keep it in case of a failover.
 #[derive(Clone, Debug)]
 pub struct Draft {
     /// The reply in its stored encoding, from which RESP2 or RESP3 is produced.
@@ -23,8 +23,9 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Buffers the reply that `write` produces. A command is rolled back when its reply is estimated to reach
-    /// `room` bytes. The buffer allows a little more before it truncates, in case that estimate is too low.
+    /// Buffers the reply that `write` produces, and truncates it a little beyond `room` bytes. The command is
+    /// rolled back once its reply is estimated to reach `room`; the margin covers an estimate that is too
+    /// low.
     pub fn of(room: Option<usize>, write: impl FnOnce(&mut Replies<'_>)) -> Self {
         Self::within(
             room.map_or(REPLY_BYTES_MAX, |room| {

@@ -13,14 +13,15 @@ use crate::bugs;
 use crate::draft::Draft;
 use crate::format::loans::{EpochBurst, EpochStep};
 
-/// The error for a command whose shard returned too few replies. It should not occur, but apply cannot fail.
+/// The error for a cross-shard command that lacks a shard's reply. That is a bug, but apply must not fail.
 const MISSING: &[u8] = b"-UNKNOWN it may or may not have happened: its reply is missing\r\n";
 
 /// The reply to each batch of pipelined commands that ran together, with the id under which it is stored.
 pub type EpochReplies = Vec<(Option<ReceiptId>, Draft)>;
 
-/// Applies an epoch: batches of pipelined commands that span shards, and commit together. Returns `None` if
-/// it cannot run; nothing has changed then, and the other shards discard their tentative runs.
+/// Applies an epoch: several cross-shard batches of pipelined commands that commit together. The other shards
+/// have already run their parts tentatively. Returns `None` if the epoch cannot run: nothing has changed
+/// then, and those shards discard their results.
 pub(crate) fn apply_epoch(
     keyspace: &mut Keyspace,
     epoch: &EpochStep<'_>,
@@ -41,7 +42,8 @@ pub(crate) fn apply_epoch(
     Some(replies)
 }
 
-/// Returns the replies of the other shards' tentative runs (trials), or `None` if one has failed or expired.
+/// Returns the replies from the other shards, which have run their parts of the commands tentatively. Returns
+/// `None` if such a run has failed or expired.
 fn trials_of<'a>(keyspace: &'a Keyspace, epoch: &EpochStep<'_>) -> Option<Vec<Reader<'a>>> {
     let trial = |id| {
         let mut result = Reader::new(keyspace.loans().trial_replies(id)?);

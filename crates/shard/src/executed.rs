@@ -20,17 +20,18 @@ pub enum Executed {
     Long,
     /// The command has not run, because this shard does not own its slot, or is handing it over.
     NotServed(NotServed),
-    /// The command has not run: its sender allowed only one Raft term, and the entry is from another.
+    /// The command has not run: its sender tied it to one Raft term, and it was logged in another.
     TooLate,
     /// The command was refused, because the cluster is a standby or is becoming one.
     Closed,
-    /// The command is a front end's query for the stored reply (receipt) of an earlier write.
+    /// The command is a node's or router's query for the stored reply (receipt) of a write that it sent
+    /// earlier.
     ReceiptQuery(Box<Question>),
-    /// The number of evicted keys.
+    /// The command was an eviction, and removed this many keys.
     Evicted(u64),
-    /// This shard has applied another shard's request to lock keys. They are locked, unless unavailable.
+    /// This shard has applied another shard's request to borrow keys, and locked them if they were available.
     Lent(LoanId),
-    /// The replies to cross-shard batches of pipelined commands that commit together; `None` if none has run.
+    /// The replies of an epoch (cross-shard pipelines that commit together); `None` if it could not run.
     Epoch(Option<EpochReplies>),
     /// A no-op that stands for one waiting client. It gets the next reply of the preceding `Epoch` command.
     EpochReply,
@@ -46,10 +47,10 @@ pub struct NotServed {
     pub whose: Option<Whereabouts>,
 }
 
-/// The result of running a command in the mode that allows a rollback.
+/// The result of a command whose changes were recorded as it ran, so that they could be rolled back.
 #[derive(Debug)]
 pub enum Ran {
-    /// No reply was kept, since no local client awaits it.
+    /// The command has run, and its reply was discarded, since no client of this node awaits it.
     Unseen,
     /// The reply, to be sent to a client or stored for a query after a failover.
     Replied(Draft),

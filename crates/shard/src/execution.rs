@@ -29,7 +29,7 @@ const WARMED_BYTES_MAX: usize = 64 << 10;
 pub struct Logged<'a> {
     /// The id under which replicas keep the reply, so that the sender can fetch it after a failover.
     pub id: Option<ReceiptId>,
-    /// The encoded command, without `id`.
+    /// The encoded command, without the prefix that holds `id`.
     pub bytes: &'a [u8],
     /// The client's command in `bytes`; `None` for an internal command.
     pub command: Option<Command<'a>>,
@@ -114,8 +114,8 @@ impl Runner<'_> {
         }
     }
 
-    /// Like [`Self::execute`], but never leaves the command to the caller. Buffers the reply if a client
-    /// awaits it, or if it must be stored for a failover.
+    /// Like [`Self::execute`], but also runs a command that needs no rollback. Buffers the reply if a client
+    /// awaits it, or if replicas must keep it for a query after a failover.
     #[inline]
     pub(crate) fn execute_to_draft(
         &self,
@@ -165,8 +165,8 @@ fn decode_group<'a>(commands: &mut Commands<'a>, group: &mut Vec<Logged<'a>>) {
     group.truncate(len);
 }
 
-/// Prefetches keys into the CPU cache. Skips batches of pipelined commands, which prefetch their own, and
-/// large commands, whose keys are slow to list.
+/// Prefetches the commands' keys into the CPU cache. Skips a command that wraps a batch of pipelined
+/// commands, which does its own prefetching, and large commands, whose keys are slow to list.
 #[inline]
 fn warm_keys(keyspace: &mut Keyspace, group: &[Logged<'_>]) {
     let small = group
@@ -192,8 +192,8 @@ fn refusal_of(
     }
     let gone = match reach {
         Reach::Shard => command.slot_not_served(keyspace),
-        // A cross-shard command may use other shards' keys. But if it belongs to a client session, the
-        // session's state is in the first key's slot, which this shard must own.
+        // A cross-shard command may use other shards' keys. But an exactly-once session keeps its state in
+        // the slot of the command's first key, so this shard must own that slot.
         Reach::Cluster if !matches!(command.spec().keys, Keys::Wrapped { .. }) => None,
         Reach::Cluster => command
             .keys()
@@ -202,7 +202,8 @@ fn refusal_of(
             .filter(|slot| !keyspace.served().contains(*slot)),
     };
     if let Some(slot) = gone {
-        // Report no new owner for a key of an ordered database: key ranges, not slots, decide its shard.
+        // In a range-partitioned database the key's range, not its slot, decides the shard: name no new
+        // owner.
         let is_ordered = command
             .keys()
             .any(|name| keyspace.ranges().is_ordered(database_of(name)));

@@ -13,29 +13,30 @@ pub const ENTRY_UNITS_PER_BYTE: u64 = 4;
 /// The number of reply bytes that can be written in one work unit (about a nanosecond).
 pub const REPLY_BYTES_PER_UNIT: u64 = 4;
 
-/// The most work units (estimated in ns) assumed for each byte of an entry that lends or returns keys.
+/// The assumed worst-case cost, in ns, per byte of an entry that passes keys between shards.
 pub const LOAN_UNITS_PER_BYTE: u64 = 40;
 
 /// The size of the largest reply that replicas keep for the write's sender to fetch after a failover.
 pub const RECEIPT_REPLY_BYTES_MAX: usize = RECEIPTS_BYTES_MAX / 2;
 
-/// The number of expired keys that every entry removes at its end, and likewise of hash fields and sessions.
-/// This and the next two constants affect the replicated state, so changing one needs a new feature level.
+/// The number of expired keys that each log entry removes after its commands; the same limit applies to hash
+/// fields and to sessions. This and the next two constants affect the replicated state, so changing one needs
+/// a new feature level.
 pub const EXPIRED_PER_ENTRY: usize = 64;
 
 /// The number of expired keys that an entry removes before its commands: about a millisecond of work. A
 /// million keys that expire together must not stall the event loop.
 pub const EXPIRED_FIRST: usize = 1024;
 
-/// Beyond [`EXPIRED_FIRST`], an entry removes one more expired key per this number of its bytes.
+/// Besides the [`EXPIRED_FIRST`] expired keys, a log entry removes one more for each this many of its bytes.
 pub const ENTRY_BYTES_PER_EXPIRED: usize = 64;
 
 /// The cost of removing one expired key, in work units of about a nanosecond.
 pub const EXPIRED_UNITS: u64 = 500;
 
-/// The total size of the replies that a replica stores for queries after a failover. Beyond it, the sender
-/// with the most loses its oldest replies, and gets "unknown" if it queries them.
+/// The limit on the replies that a replica keeps, so that the writes' senders can fetch them after a
+/// failover. Beyond it, the node or router with the most loses its oldest, and is told "unknown" if it asks.
 pub const RECEIPTS_BYTES_MAX: usize = 16 << 20;
 
-/// The estimated nanoseconds of the system call that records each command, made only after a crash.
+/// The cost, in nanoseconds, of writing a command to a file before it runs, to trace a repeated crash to it.
 pub(crate) const RECORDING_UNITS: u64 = 2_000;

@@ -21,7 +21,8 @@ impl Moves {
         self.moving_slots().any(|others| others.meets(slots))
     }
 
-    /// Applies one logged step of a slot move. Returns `false` if it does not fit the move's phase.
+    /// Applies one logged step of a slot move. Returns `false` if the step is invalid in the move's current
+    /// phase.
     pub(crate) fn apply(
         &mut self,
         keyspace: &mut Keyspace,
@@ -207,7 +208,7 @@ impl Moves {
                 self.outgoing.remove(&id);
             }
             None if self.is_over(id) => return false,
-            // The move has not begun here. Record the cancellation, so that it never will.
+            // This shard has not begun the move. Record the cancellation anyway, so that it never will.
             None => {}
         }
         self.ended.insert(id, Ended::Cancelled);
@@ -239,7 +240,7 @@ impl Moves {
     }
 }
 
-/// Returns whether the stream's first change is still incomplete. A large one spans thousands of chunks.
+/// Returns whether the first encoded change in `stream` lacks its end. A large one spans thousands of chunks.
 fn lacks_rest(stream: &Rope) -> bool {
     let head = Vec::from_iter(stream.bytes().take(VARINT_BYTES_MAX));
     let mut reader = Reader::new(&head);
@@ -247,7 +248,7 @@ fn lacks_rest(stream: &Rope) -> bool {
         .is_ok_and(|len| len > (stream.len() - reader.position()) as u64)
 }
 
-/// Reads the stream's next block if it is complete, and otherwise consumes nothing.
+/// Reads the next length-prefixed block if all of it has arrived, and otherwise consumes nothing.
 fn whole_block<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     let mut ahead = reader.clone();
     let block = ahead.block("change").ok()?;

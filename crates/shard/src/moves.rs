@@ -44,7 +44,7 @@ pub struct Outgoing {
     pub sealed: Option<Sealed>,
 }
 
-/// The hash and clock of a move's slots at the moment when the source stopped serving (sealed) them.
+/// The hash of the moving slots' data and the source shard's clock, from when it stopped serving them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sealed {
     /// A hash of the slots' data: the sum of the hashes of their keys and session records.
@@ -58,11 +58,11 @@ pub struct Sealed {
 pub struct Incoming {
     pub slots: SlotSet,
     pub from: GroupId,
-    /// The number of the source's attempt whose data is being received.
+    /// Which of the source shard's attempts to send the slots' data is being received.
     pub attempt: u32,
     /// The number of the next expected chunk.
     pub next: u64,
-    /// The first bytes of an encoded change to the slots, whose rest comes in the next chunk.
+    /// The start of an encoded change to the moving slots' data, which the next chunk completes.
     pub partial: Rope,
     /// True if the received stream is complete but does not match the source's data, and must be sent again.
     pub broken: bool,
@@ -71,15 +71,15 @@ pub struct Incoming {
 /// How a move ended in this group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
-    /// The target has the slots.
+    /// The target shard has taken over the slots.
     Received,
-    /// The target will never accept the move.
+    /// The target shard will never accept the move.
     Refused,
     /// The source cancelled the move while it still served the slots.
     Cancelled,
-    /// The source has freed its copy of the slots.
+    /// The source shard has freed its copy of the moved slots.
     Dropped,
-    /// The source serves the slots again.
+    /// The target has refused the move, and the source serves the slots again.
     Returned,
 }
 
@@ -111,7 +111,8 @@ pub enum Whereabouts {
 }
 
 impl Moves {
-    /// Returns whether slots are hidden for a handover to another shard. `FLUSHALL` would miss their keys.
+    /// Returns whether this shard has stopped serving slots whose move is unfinished. `FLUSHALL` would miss
+    /// them.
     #[must_use]
     pub fn is_sealing(&self) -> bool {
         self.outgoing.values().any(|out| out.sealed.is_some())

@@ -35,18 +35,18 @@ pub struct LogPosition {
 
 /// Records which command a group is applying, so that after a crash the next process can find the culprit.
 pub trait Recorder: Debug + Send + Sync {
-    /// Records that work at this log position begins. `logged` is the command; empty for the entry's own
-    /// work.
+    /// Records that the command `logged` begins at this log position. `logged` is empty for work that the
+    /// entry does besides its commands, such as expiry.
     fn begin(&self, position: LogPosition, logged: &[u8]);
 
     /// Records that the group has finished applying without a crash.
     fn end(&self, group: GroupId);
 }
 
-/// The commands that apply must record, pause before or skip, because the node has crashed. Usually none.
+/// After a crash: the commands to write to a file before they run, to pause before, or to skip. Usually none.
 #[derive(Clone, Default, Debug)]
 pub struct Precautions {
-    /// For each group, the entries whose commands are recorded before they run.
+    /// For each group, the entries whose commands are written to a file before they run, to trace a crash.
     pub watched: BTreeMap<GroupId, RangeInclusive<Index>>,
     pub recorder: Option<Arc<dyn Recorder>>,
     /// The log positions of commands that may have caused a crash. After startup, replicas pause before them.
@@ -67,8 +67,8 @@ pub struct Description {
     /// The command's name, and the names of any commands inside it.
     pub name: String,
     pub keys: Vec<Vec<u8>>,
-    /// True if the command can be skipped safely: to its sender that is like a refusal. False for a command
-    /// that completes another shard's decision.
+    /// True if the command can be skipped safely: its sender then sees it as refused. False for a command
+    /// that carries out what another shard has already decided.
     pub is_skippable: bool,
 }
 
@@ -82,8 +82,8 @@ impl Precautions {
             .collect()
     }
 
-    /// Returns whether a skipped command may come after this entry. One of an older term cannot: a forced
-    /// recovery, which raises the term, has cut it from the log.
+    /// Returns whether a command that an operator has skipped may follow this entry in the log. A command of
+    /// an older term cannot: a forced recovery, which raises the term, has removed it from the log.
     #[must_use]
     pub fn skips_after(&self, group: GroupId, index: Index, term: Term) -> bool {
         self.skipped.iter().any(|position| {
@@ -201,8 +201,8 @@ pub fn may_borrow(entry: &Entry) -> bool {
     }
 }
 
-/// Returns whether applying an entry, from the position `from` on, gives keys or results to another shard. A
-/// cross-shard command does so only if this shard holds another shard's keys, as `has_borrowed` says.
+/// Returns whether applying `entry`, from the position `from` on, gives keys or results to another shard. A
+/// cross-shard command does so only if `has_borrowed` is set: if this shard holds another shard's keys.
 #[must_use]
 pub fn concerns_other_shards(entry: &Entry, from: LogPosition, has_borrowed: bool) -> bool {
     match entry::content(&outline(entry)) {

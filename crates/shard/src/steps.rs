@@ -52,7 +52,8 @@ pub(crate) fn apply_step(
             keyspace.lend(id, since, wants.into_owned(), run_trial);
             return Executed::Lent(id);
         }
-        // Ignore keys borrowed in an earlier term: a later primary has told their owner to unlock them.
+        // Ignore a chunk of keys that were requested in an earlier term: a later primary of this shard has
+        // told the keys' owner to unlock them.
         LoanStep::Borrow(id, ..) if id.term != entry.0 => {}
         LoanStep::Borrow(id, (lender, since), chunk) => keyspace.borrow(id, lender, since, &chunk),
         LoanStep::Close(id) => keyspace.close_loan(id),
@@ -87,7 +88,7 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
     meets_lock && !(keyspace.has_planted(bugs::MARK_PASSES_LOCKS) && is_of_marks(command.spec()))
 }
 
-/// Runs a logged command so that it can be rolled back. If it has a `ReceiptId`, all replicas keep its reply.
+/// Runs a logged command in a way that allows a rollback. With `has_id`, every replica keeps the reply.
 pub(crate) fn run_as_step(
     keyspace: &mut Keyspace,
     logged: &[u8],
@@ -109,8 +110,8 @@ pub(crate) fn run_as_step(
     let tried = trials
         .iter()
         .map(|id| keyspace.loans().trial_replies(*id).map(<[u8]>::to_vec));
-    // A command on all keys gets here only while keys are locked. Do not start it: it may pin a snapshot,
-    // which could not be rolled back.
+    // A command on the whole keyspace gets here only while some keys are locked. Do not even start it: it may
+    // pin a snapshot, and that could not be rolled back.
     let Some(tried) = tried
         .collect::<Option<Vec<_>>>()
         .filter(|_| !meets_all_locks(command.spec()))
@@ -142,7 +143,8 @@ pub(crate) fn run_for_draft(
     if is_awaited && let Some(work) = command.begin(keyspace) {
         return Ran::Begun(work);
     }
-    // Unread replies to other clients may have used up the free memory that was logged in the entry.
+    // Cap the reply by the memory that is free here now: other clients' unread replies may have used up the
+    // amount that the primary wrote into the entry.
     let free = keyspace.own_headroom().reply_bytes;
     let room = (keyspace.reply_room(1)).map(|room| (room as u64).min(free) as usize);
     let mut apply = |replies: &mut Replies<'_>| match command.is_burst() && !tried.is_empty() {
@@ -160,7 +162,8 @@ pub(crate) fn run_for_draft(
     }
 }
 
-/// Runs a read, which stops at a locked key or a limit. A reply of more than `bytes_max` is truncated.
+/// Runs a read command, which is aborted if it meets a locked key or exceeds a limit. A reply longer than
+/// `bytes_max` is truncated.
 pub fn run_read(
     keyspace: &Keyspace,
     spec: &Spec,
@@ -177,7 +180,8 @@ pub fn run_read(
             Some(bytes_max) => Draft::within(bytes_max, write),
             None => Draft::of(keyspace.reply_room(1), write),
         };
-        // Count the cost of a discarded reply too, or the event loop could build many without yielding.
+        // Charge for the reply even if it is then discarded, or the event loop could build many without
+        // yielding.
         keyspace.meter().on_own_copy(draft.stored.len());
         ran = Ran::Replied(draft);
     };

@@ -19,7 +19,8 @@ use crate::moves::Moves;
 #[derive(Debug)]
 pub struct Summary {
     pub(crate) header: SnapshotHeader,
-    /// In a `Shard`, the real keyspace. In a standalone summary, a copy from `Keyspace::for_summary`.
+    /// The shard's real keyspace if this summary is inside a `Shard`; otherwise a `Keyspace::for_summary`
+    /// copy.
     pub(crate) keyspace: Keyspace,
     pub(crate) shows_keys: bool,
 }
@@ -81,7 +82,8 @@ impl Summary {
         fn has_views() -> bool = has_views;
     }
 
-    /// Returns the keyspace for key lookups, or `None` while another thread has the shard and hides its keys.
+    /// Returns the keyspace for key lookups; `None` if the keys are unavailable while another thread has the
+    /// shard.
     #[inline]
     pub fn keys(&self) -> Option<&Keyspace> {
         self.shows_keys.then_some(&self.keyspace)
@@ -115,7 +117,7 @@ impl Summary {
         self.keyspace.loans().locks().keys()
     }
 
-    /// Returns the loans under which this shard holds other shards' keys, each with the owner and its phase.
+    /// Returns each set of keys that this shard has borrowed from another: its id, the owner, and its phase.
     pub fn borrowed(&self) -> impl Iterator<Item = (LoanId, GroupId, Phase)> {
         let loans = self.keyspace.loans().borrowed().iter();
         loans.map(|(id, loan)| (*id, loan.lender, loan.phase))
@@ -132,13 +134,14 @@ impl Summary {
         self.keyspace.loans().lock_on(name).is_some()
     }
 
-    /// Returns the earliest expiry time. While another thread is applying entries, the keys are not visible
-    /// here, so only the expiry times of pinned snapshots count.
+    /// Returns the earliest expiry time of a key or a pinned snapshot. Keys do not count while another thread
+    /// is applying entries, since they are not visible here then.
     pub fn next_known_expiry(&self) -> Option<UnixMillis> {
         self.keyspace.next_expiry()
     }
 
-    /// Samples about one key in `spacing`. Returns none if this summary was made without the keys.
+    /// Returns a random sample of about one in `spacing` keys; empty if this summary was made without the
+    /// keys.
     pub fn sample_visible(&self, spacing: u64, prng: &mut Prng) -> Vec<Resident<'_>> {
         self.keyspace.table().sample_residents(spacing, prng)
     }
@@ -156,7 +159,7 @@ impl Summary {
         kvorum_kv::read_view(&self.keyspace, args, replies);
     }
 
-    /// Takes out the data of the pinned snapshots, for the caller to free. Other copies are not affected.
+    /// Takes the pinned snapshots' data out of this copy of the keyspace only, for the caller to free.
     pub fn take_view_contents(&mut self) -> impl Send + use<> {
         self.keyspace.views_mut().take_contents()
     }

@@ -61,8 +61,8 @@ impl Loader {
         &self.statistics
     }
 
-    /// Fills a row with a document's key and the columns that the pipeline reads. Stored values that only the
-    /// reply needs are loaded later.
+    /// Fills a row with a document's key and the columns that the query's later stages read. Values that are
+    /// only returned in the reply are loaded later.
     pub(super) fn fill(
         &self,
         row: &mut Row,

@@ -24,7 +24,7 @@ const FAVOURITES: usize = 32;
 const LIST_UNITS: u64 = 20;
 /// The cost (estimated in ns) of finding a posting list's score bound, which may decode a block.
 const BOUND_UNITS: u64 = 60;
-/// The cost (estimated in ns) of setting or testing a document's bit, and below, of adding to its score.
+/// The cost in ns of setting or testing a document's bit; `HIT_UNITS` is that of adding to its score.
 const MATCH_UNITS: u64 = 2;
 const HIT_UNITS: u64 = 4;
 /// The cost (estimated in ns) of comparing one word of a document with a query term.
@@ -38,8 +38,8 @@ pub(super) struct Ranking {
     /// The query term and posting list whose score bound is computed next; `None` once all bounds are known
     /// for the current range of document ids.
     unbounded: Option<(usize, usize)>,
-    /// The terms that are still to be read for the current range of ids, each with the sum of the score
-    /// bounds of the terms before it. The last is read first.
+    /// The query terms still to be read for the current range of document ids, last one first. Each has the
+    /// most that the terms before it in this list can add to a score.
     unread: Vec<(usize, f64)>,
     /// The number of posting lists that have been read for the last term in `unread`.
     read_lists: usize,
@@ -52,7 +52,7 @@ pub(super) struct Ranking {
     reached: Mask,
     /// The stack of documents that scored high enough and are yet to be returned, as offsets in the id range.
     survivors: Vec<u32>,
-    /// Each remaining document's score from the query terms read so far. `sum_max` is the greatest.
+    /// The score of each document in `alive`, from the query terms read so far. `sum_max` is the highest.
     sums: Vec<f64>,
     sum_max: f64,
     /// One term's frequency in each document, summed over the posting lists read so far. It is 0 for the
@@ -67,7 +67,7 @@ pub(super) struct Ranking {
 
 struct Term {
     lists: Vec<List>,
-    /// True if all field weights are small integers, so that multiplying by one equals repeated addition.
+    /// True if all field weights are small integers, so that `count * weight` equals adding it `count` times.
     has_whole_weights: bool,
     /// The upper bound of the term's frequency in the current range of ids: the sum over its posting lists.
     bound: Bound,
@@ -185,7 +185,8 @@ impl Ranking {
                     self.maybe_list_survivors(budget);
                 }
             } else if let Some(offset) = self.survivors.pop() {
-                // Check the score again: each match returned since may have raised the score that is needed.
+                // Check the score again: the matches returned in the meantime may have raised the minimum,
+                // `least`.
                 let id = self.windows.current().start + offset;
                 budget.spend(MATCH_UNITS);
                 if self.sums[offset as usize] < least || !self.windows.contains(id) {
@@ -214,7 +215,8 @@ impl Ranking {
         }
     }
 
-    /// Computes each posting list's score bound. Returns where to resume if the budget is spent first.
+    /// Computes each posting list's highest possible score in the current range of document ids. If the
+    /// budget runs out first, returns the (term, list) at which to resume.
     fn find_bounds(
         &mut self,
         (first_term, mut first_list): (usize, usize),
@@ -234,8 +236,8 @@ impl Ranking {
         None
     }
 
-    /// Starts to score the next range of document ids, and sorts the query terms by their score bounds. Skips
-    /// the range if the terms together cannot add `least` to a score.
+    /// Starts to score the next range of document ids, and sorts the query terms by the most that each can
+    /// add to a score. Skips the range if all terms together cannot reach `least`.
     fn open_window(&mut self, least: f64, budget: &mut Budget) {
         let window = self.windows.current();
         for (at, term) in self.terms.iter_mut().enumerate() {
@@ -260,7 +262,8 @@ impl Ranking {
             return self.unread.clear();
         }
         (self.sum_max, self.reached) = (0.0, Mask::EMPTY);
-        // Consider every id in the range: those without a query term score 0, and are dropped below `least`.
+        // Start from every id in the range. That is safe: an id with no query term scores 0, which is below
+        // `least`.
         if self.is_dense && least > 0.0 {
             self.alive = Mask::FULL;
             self.sums.fill(0.0);
@@ -274,8 +277,8 @@ impl Ranking {
         budget.spend(candidates * MATCH_UNITS);
     }
 
-    /// Reads a term's posting lists for the current range of ids, skipping blocks in which no document's
-    /// score from the terms so far can reach `least`. Returns whether all lists are read.
+    /// Reads a term's posting lists for the current range of document ids. Skips blocks in which no document
+    /// can reach the score `least` with this term and the earlier ones. Returns whether all lists are read.
     ///
     /// Documents in a skipped block get too low a frequency, but would be dropped with the true one too.
     fn read_lists(&mut self, at: usize, least: f64, budget: &mut Budget) -> bool {
@@ -395,7 +398,8 @@ impl Bound {
         }
     }
 
-    /// Subtracts one frequency bound from a sum of bounds, with a small margin for rounding errors.
+    /// Subtracts `part` from this sum of upper bounds. Rounds up slightly, so that the result is still a
+    /// bound.
     fn minus(self, part: Self) -> Self {
         Self {
             frequency: self.frequency * (1.0 + 1e-10) - part.frequency,

@@ -26,12 +26,12 @@ use crate::plan::Branch;
 use crate::query::{Ceiling, Matcher, Query, Scorer, Vectors};
 use crate::value::Row;
 
-/// The cost of visiting one key in the index, in work units of about a nanosecond.
+/// The cost of visiting one key in the search index, in work units of about a nanosecond.
 const KEY_UNITS: u64 = 40;
 /// The number of candidates up to which checking each one is as fast as expanding a pattern into its words.
 const FEW_CANDIDATES: u64 = 100;
 
-/// The inputs that a search's queries share: the index snapshot, the row loader and access to stored keys.
+/// What a search's queries share: the index snapshot, the builder of result rows, and access to stored keys.
 pub(super) struct Sources<'a, 'v> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) loader: &'a Loader,
@@ -40,7 +40,7 @@ pub(super) struct Sources<'a, 'v> {
 
 pub(super) struct Selection {
     query: Query,
-    /// The vector index for each vector of the query.
+    /// For each vector that the query searches by, a snapshot of the vector index to search.
     stores: Vec<kvorum_vectors::Snapshot>,
     expansion: Expansion,
     collector: Collector,
@@ -48,7 +48,7 @@ pub(super) struct Selection {
     /// The number of all matches, if some of them are only counted and never become rows.
     total: Option<u64>,
     encoded: Vec<u8>,
-    /// The memory of the result rows or groups at the moment when their encoding began.
+    /// The memory that the result rows or groups used just before they were encoded.
     output_bytes: usize,
     key_count: u64,
     /// The number of matches after which the search stops.
@@ -93,7 +93,7 @@ impl Selection {
         let lookup = Planner(index.snapshot()).node(&query.root, &query, &expansion);
         let needs_words =
             scorer.is_some() || !lookup.is_exact() && lookup.estimate() > FEW_CANDIDATES;
-        // An HNSW search cannot be postponed until the query's patterns are expanded into words.
+        // Skip expanding the query's patterns into words if it begins with an HNSW search, which cannot wait.
         let uses_graph = query
             .leading_probe()
             .is_some_and(|probe| probe.uses_graph());
@@ -132,8 +132,8 @@ impl Selection {
             .is_some_and(|probe| probe.uses_graph())
     }
 
-    /// Takes the candidates from the HNSW graph, unless computing the distance of every match is better. An
-    /// index snapshot has no graph, so this must happen when the search begins.
+    /// Finds the candidates by an HNSW search, unless computing every match's distance is better. Must be
+    /// called when the search begins: the HNSW graph is only in the live `index`, and not in its snapshots.
     pub(super) fn search_graph(
         &mut self,
         index: &Index,
@@ -145,7 +145,8 @@ impl Selection {
             return;
         };
         let snapshot = index.snapshot();
-        // Allow more time to precompute a text filter: checking it per vector would read long texts.
+        // Spend more on precomputing a filter with text terms: checking it for each vector would read long
+        // texts.
         let filter_units_max = match self.query.terms.is_empty() {
             true => GRAPH_FILTER_UNITS_MAX,
             false => GRAPH_UNITS_MAX / 2,
@@ -164,7 +165,8 @@ impl Selection {
             document.is_some_and(|document| {
                 let matcher =
                     Matcher::new(&self.query, document, Vectors::Indexed(&self.stores, id));
-                // Ignoring an error is safe: its cost exceeds the limit, so the HNSW result is discarded.
+                // An error can count as "no match": its cost exceeds the work limit, so the whole HNSW result
+                // is discarded.
                 let is_match = matcher.is_match() == Ok(true);
                 check_units.update(|units| units + CANDIDATE_UNITS + matcher.spent_units());
                 is_match
@@ -349,7 +351,8 @@ impl Selection {
             *Arc::make_mut(&mut ids) -= excluded;
         }
         let Collector { scorer, stage, .. } = &self.collector;
-        // Skipped candidates still count as matches, so skip only if all candidates are known to match.
+        // A top-N shortcut counts candidates as matches unchecked, so it needs all of them to be sure
+        // matches.
         let order = (stage.leading_key())
             .filter(|(_, wanted)| are_exact && (1..ids.len()).contains(&(*wanted as u64)));
         let total = Some(stage.count() + ids.len());

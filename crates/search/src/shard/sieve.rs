@@ -15,7 +15,7 @@ pub(super) struct Sieve {
     field: FieldId,
     is_descending: bool,
     wanted: usize,
-    /// The best sort values seen so far, from which `cutoff` is computed. Ties with `cutoff` may be missing.
+    /// The best sort values seen so far, from which `cutoff` is computed. Values equal to it may be left out.
     best: Vec<u64>,
     /// The highest sort value (as an integer that sorts ascending) with which a row can still make the LIMIT.
     cutoff: u64,
@@ -24,7 +24,8 @@ pub(super) struct Sieve {
 }
 
 impl Sieve {
-    /// Returns `None` unless the index has a packed column of values that sorts like the sort key's `source`.
+    /// Creates a filter that passes only the matches that may be among the first `wanted` in sort order.
+    /// Returns `None` unless the index has a compact column of the values that the query sorts by.
     pub(super) fn new(
         matches: &Ids,
         source: &Source,
@@ -73,8 +74,9 @@ impl Sieve {
         }
     }
 
-    /// Drops the matches in one id range that sort after `cutoff`, and tightens `cutoff` before any is
-    /// returned. So few rows are built even if each match beats all earlier ones, as with newest first.
+    /// Filters the matches in one range of ids by `cutoff`, and lowers `cutoff` before any of them is
+    /// returned. So few result rows are built even if each match sorts before all earlier ones, as with
+    /// newest first.
     fn sift(&mut self, column: Column<'_>, budget: &mut Budget) {
         let (is_descending, cutoff) = (self.is_descending, self.cutoff);
         let matches = self

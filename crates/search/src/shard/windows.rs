@@ -7,7 +7,7 @@ use crate::index::Ids;
 pub(super) struct Windows {
     ids: Ids,
     width: u32,
-    /// The current range of document ids, which starts at a candidate. Empty before [`Self::advance`].
+    /// The current range of document ids. It starts at a candidate, and is empty before [`Self::advance`].
     current: Range<u32>,
 }
 

@@ -15,8 +15,8 @@ use kvorum_node::Compactions;
 const BASE_BYTES: u64 = 64 << 20;
 /// A change in the process's size counts as noise if it is below this, or below a 16th of the data.
 const CHANGE_BYTES_MIN: u64 = 16 << 20;
-/// How long the process must use too much memory before its data is compacted. Each retry waits a second
-/// longer, so even after a snapshot has blocked compaction for 20 minutes, the next try is within a minute.
+/// How long the process must use too much memory before its data is compacted. Each retry adds only one
+/// second, so even if a snapshot has foiled compaction for 20 minutes, the next try is within a minute.
 const WAIT_SECONDS: u32 = 3;
 
 /// The process's memory at one moment.
@@ -33,14 +33,14 @@ pub(super) struct Sample {
 pub(super) struct Fragmentation {
     /// The memory figures at the start of the running compaction.
     began: Option<Sample>,
-    /// The excess resident memory that the last compaction failed to free. It does not trigger another one.
+    /// The excess memory that the last compaction failed to free. Only excess beyond it triggers another one.
     futile_bytes: u64,
     /// For how many seconds in a row the process has been too large.
     excess_seconds: u32,
-    /// How many compactions in a row have freed nothing after skipping data that snapshots shared.
+    /// The number of consecutive compactions that freed nothing, but had to skip data shared with a snapshot.
     retries: u32,
-    /// The resident size before compaction, to which huge pages could inflate the process again; 0 once the
-    /// data has grown enough to justify that size.
+    /// The resident size before compaction. While it is set, huge pages stay off, since they could inflate
+    /// the process to that size again. It is reset to 0 once the data has grown enough to justify that size.
     spread_bytes: u64,
 }
 
@@ -97,7 +97,8 @@ impl Fragmentation {
 
     fn end_pass(&mut self, began: Sample, now: Sample) {
         self.began = None;
-        // Record the size only after a full compaction. A partial one skipped data that a snapshot shares.
+        // Turn huge pages off only after a full compaction. A partial one skipped data shared with a
+        // snapshot.
         if !now.compactions.was_partial {
             self.spread_bytes = self.spread_bytes.max(began.resident_bytes);
         }
@@ -106,7 +107,8 @@ impl Fragmentation {
         } else if now.compactions.was_partial {
             self.retries += 1;
         } else {
-            // Record the excess from before the compaction: deletions during it may have added fragmentation.
+            // Remember the excess memory that compaction cannot free. Use the figure from before this
+            // compaction, since deletions during it may have added fragmentation that can be freed.
             self.futile_bytes = began.excess_bytes();
         }
     }

@@ -72,11 +72,11 @@ impl TryFrom<String> for Listen {
     }
 }
 
-/// The listen address of the one-Redis port, written `HOST:PORT` or `off`.
+/// The listen address of the port that serves the whole cluster as a single Redis: `HOST:PORT` or `off`.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Deserialize)]
 #[serde(try_from = "String")]
 pub enum RedisListen {
-    /// At the default offset from the port for cluster clients, if that port is free.
+    /// At the client port plus a fixed offset, if that port is free.
     #[default]
     Beside,
     /// At this address. If it cannot be bound, the node does not start.
@@ -86,7 +86,6 @@ pub enum RedisListen {
 }
 
 impl RedisListen {
-    /// Returns the address that the operator chose.
     #[must_use]
     pub fn chosen(&self) -> Option<SocketAddr> {
         match self {
@@ -211,9 +210,9 @@ words!(
     SyncMode {
         /// The node chooses for each log batch between the event loop and the helper thread.
         Auto = "auto",
-        /// Always on the helper thread.
+        /// The log is always synced on a helper thread.
         Helper = "helper",
-        /// Always on the event loop's own thread.
+        /// The log is always synced on the event loop's own thread.
         Inline = "inline",
     }
 );

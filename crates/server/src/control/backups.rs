@@ -43,8 +43,8 @@ const CLOCK_SLACK_MS: u64 = 10_000;
 const HELD_INTERVAL_MAX: Duration = Duration::from_secs(30 * 60);
 /// How long a scheduled backup waits for a shard that has no primary.
 const WAIT: Duration = Duration::from_secs(60);
-/// The time that the journal (the change log for point-in-time recovery) gets to read a removed shard's last
-/// snapshot.
+/// How long the journal (the change log for point-in-time recovery) is given to read the last snapshot of a
+/// shard that was removed.
 const VIEW_READ_TIME: Duration = Duration::from_secs(15);
 
 /// Where and how often the cluster makes backups.
@@ -101,8 +101,8 @@ impl Schedule {
         self.every.as_millis() as u64
     }
 
-    /// Returns how long a removed shard stays, so that the journal (the backup change log) can read its last
-    /// snapshot.
+    /// Returns how long a removed shard is kept, so that the journal (the backup change log) can read its
+    /// last snapshot.
     pub(crate) fn view_wait_ms(&self) -> u64 {
         (self.journal_every).map_or(0, |every| {
             (every + VIEW_READ_TIME).min(WAIT).as_millis() as u64
@@ -138,7 +138,7 @@ fn is_in_future(ms: u64, now_ms: u64) -> bool {
     ms > now_ms + CLOCK_SLACK_MS
 }
 
-/// Follows the node's schedule, if it has one, on a thread of its own.
+/// Starts the thread that makes scheduled backups, if the node has a backup schedule.
 pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     let (shared, Some(schedule)) = (Arc::clone(shared), shared.settings.backups.clone()) else {
         return Ok(());
@@ -148,7 +148,7 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
 }
 
 fn follow(shared: &Shared, schedule: &Schedule) {
-    // Time the pauses between backups locally too, in case the cluster fails to record a backup's outcome.
+    // Keep the time of the last backup locally too, in case the cluster fails to record a backup's outcome.
     let (mut scheduled_pause, mut repair_pause) = (Duration::ZERO, Duration::ZERO);
     let (mut ended, mut audit_due) = (Instant::now(), Instant::now() + AUDIT_PAUSE_MIN);
     let mut has_loss = false;

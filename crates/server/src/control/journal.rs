@@ -18,7 +18,7 @@ use crate::config::Settings;
 use crate::control::discovery::survey::connector;
 use crate::control::http::auth::unix_ms;
 
-/// How often a node checks whether it leads the shard manager.
+/// How often a node checks whether it leads the shard manager, whose primary writes the backup change log.
 const POLL: Duration = Duration::from_millis(250);
 
 /// The part of a node's status about the journal, the change log for point-in-time recovery.

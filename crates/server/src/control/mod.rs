@@ -73,7 +73,7 @@ pub struct Shared {
     phase: Mutex<Phase>,
     published: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
     cluster: Mutex<Option<Arc<kvorum_cluster::State>>>,
-    /// Persists cluster state across restarts; set once this node is a member.
+    /// Saves the shard manager's state, users and settings to disk. Set once this node is a cluster member.
     memory: OnceLock<Memory>,
     moved: Mutex<Moved>,
     /// The message for the operator, once this node has learned that it was removed.
@@ -92,7 +92,7 @@ pub struct Shared {
     vitals: Mutex<vitals::Vitals>,
     timeline: Mutex<timeline::Notes>,
     last_timeline: timeline::LastTimeline,
-    /// Permits for event streams.
+    /// Permits that limit the number of HTTP event streams open at once.
     watchers: Arc<Semaphore>,
     /// Permits for reading benchmark results or key sizes.
     readers: Permits,
@@ -215,7 +215,6 @@ impl Shared {
         Ok(())
     }
 
-    /// Returns the event loop's last published status, with its time.
     #[must_use]
     pub fn published(&self) -> Option<(Instant, Arc<NodeStatus>)> {
         lock(&self.published).clone()
@@ -279,7 +278,6 @@ impl Shared {
             .is_some_and(|mailbox| mailbox.try_send(mail))
     }
 
-    /// Requests a graceful shutdown.
     fn request_stop(&self) -> Asked {
         let mut stop = lock(&self.stop);
         if std::mem::replace(&mut stop.requested, true) {
@@ -297,7 +295,7 @@ impl Shared {
 enum Asked {
     /// The event loop will transfer its primaries and exit.
     Passed,
-    /// No event loop runs, so the node leads no shard, and has no leadership to hand over before it exits.
+    /// No event loop is running, so the process can exit without first transferring any leadership.
     NothingRuns,
     Again,
 }

@@ -20,10 +20,10 @@ use sha2::{Digest, Sha256};
 use super::journal::{age_of, spawn};
 use super::{Shared, lock};
 
-/// How long a standby pauses its replication after `kvorum ctl` has taken control of it.
+/// How long a standby's node stops replicating after `kvorum ctl` has taken over the replication.
 const YIELD: Duration = Duration::from_secs(3);
-/// The longest pause between a standby's test writes to its backup location. The pause doubles up to this, or
-/// up to a sixth of this while the writes fail.
+/// The longest pause between a standby's test writes to its backup location. The pause doubles after each
+/// write, up to this limit; while the writes fail, the limit is a sixth of this.
 const TEST_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The key under which `CONFIG SET maxmemory` is stored in the cluster's replicated settings.
 const MAX_MEMORY_ROW: &[u8] = b"smaxmemory";
@@ -37,7 +37,7 @@ pub struct Standby {
     pub follower: standby::Status,
     /// The age of the data that the standby would serve if it were promoted now.
     pub lag_ms: Option<u64>,
-    /// This node's memory limit after a promotion; 0 for no limit. Version 0.4.0 does not report it.
+    /// This node's memory limit once the standby is promoted; 0 for no limit. `None` from version 0.4.0.
     pub memory_max_bytes: Option<u64>,
     /// Why this node's last test write to its backup location (`backup-to`) failed.
     pub backup_failure: Option<String>,
@@ -57,7 +57,7 @@ pub(crate) enum Role {
 #[derive(Default, Debug)]
 pub(crate) struct Observed {
     pub(crate) role: Role,
-    /// The lowest valid client session number when the role began. A rise shows that a standby was promoted.
+    /// The lowest valid client session number when this role began. Promoting a standby raises that number.
     first_session: u64,
     is_paused: bool,
     backup_failure: Option<String>,
@@ -96,9 +96,9 @@ impl Role {
         }
     }
 
-    /// Returns why `/readyz` with this query string fails although the process is healthy. A rolling update
-    /// passes with `allow=closed`, or with `allow=spare` as in the Kubernetes manifests of 0.4.0.
-    /// `require=open` overrides both.
+    /// Returns why `/readyz` fails in this role although the process is healthy, if it does. The `query`
+    /// option `allow=closed` makes it pass, for rolling updates; so does `allow=spare`, which the Kubernetes
+    /// manifests of 0.4.0 use. `require=open` overrides both.
     pub(crate) fn refusal(self, query: Option<&str>) -> Option<&'static str> {
         let has = |wanted| query.is_some_and(|query| query.split('&').any(|pair| pair == wanted));
         match self {
@@ -150,13 +150,13 @@ pub fn observe(catalog: &Catalog, shared: &Shared) {
     };
 }
 
-/// Returns the replicated setting that closes the cluster to its clients, if it is set.
+/// Returns the value of the replicated setting that makes the cluster refuse its clients, if it is set.
 #[must_use]
 pub fn closed_row(catalog: &Catalog) -> Option<String> {
     (catalog.rows().get(CLOSED_ROW)).map(|row| String::from_utf8_lossy(row).into_owned())
 }
 
-/// The SHA-256 of this node's `--password` in hexadecimal digits, as ACL rules have it; empty without one.
+/// Returns the hex SHA-256 of this node's `--password`, the form used in ACL rules; empty if there is none.
 #[must_use]
 pub fn password_hash(shared: &Shared) -> String {
     let password = shared.settings.password.as_ref();

@@ -36,11 +36,12 @@ use serde::{Deserialize, Serialize};
 use crate::disk::replace_file;
 use notes::{LastNote, Notes};
 
-/// The file of a data directory with its [`Record`]s, as a JSON array. Most directories have none.
+/// The file in a data directory that holds its crash [`Record`]s, as a JSON array. It is usually absent.
 const FILE: &str = "crashes.json";
 
-/// After a start, each command is noted in a file before it runs, to find one that crashes the node. This
-/// goes on for this many entries past the recovered log's end: an entry can crash a node before it is logged.
+/// After a start, each command is written to a file before it runs, to identify one that crashes the node.
+/// That continues for this many entries past the end of the recovered log, since an entry can crash the node
+/// before it reaches the disk.
 const ENTRIES_BEYOND: u64 = 64;
 
 /// A Redis command during which a node has crashed.
@@ -54,7 +55,7 @@ pub struct Crash {
     pub offset: u32,
     /// The command's name and first keys, as printable text.
     pub command: String,
-    /// True if this kind of command may be skipped.
+    /// True if the command can be skipped safely, which to its sender is like a refusal.
     pub skippable: bool,
     pub panicked: bool,
 }
@@ -65,9 +66,9 @@ pub struct Crash {
 pub enum Stage {
     /// The command has crashed the node once. The replica runs it again, and pauses if it crashes again.
     Suspect,
-    /// The replica waits for the operator, or for a snapshot from a primary.
+    /// The replica stops before the command, until an operator decides or a primary's snapshot gets it past.
     Paused,
-    /// The replica has promised never to run the command.
+    /// The replica has promised never to run the command, but does not skip it yet.
     Promised,
     /// The replica skips the command. This record is kept for ever.
     Skipped,
@@ -156,7 +157,8 @@ impl Records {
         });
     }
 
-    /// Updates a group's crash records from its recovered log, and from the previous process's last note.
+    /// Updates a group's crash records from its recovered log, and from `note`: what it ran when the process
+    /// ended.
     fn follow(&mut self, group: GroupId, found: &RecoveredGroup, note: &LastNote) {
         let earlier = match note {
             LastNote::Within(crash) => self.stage_of(crash.position()),
@@ -173,8 +175,8 @@ impl Records {
                 _ if crash.shard != group.get() => true,
                 _ if *replica != found.replica.get() => false,
                 Stage::Suspect => *note == LastNote::Replaying || found.commit.get() < crash.entry,
-                // Keep a promise to skip the command even if a snapshot covers its entry: the log's reference
-                // to that snapshot may not be durable yet.
+                // Keep the promise not to run the command even if a snapshot is past its entry: the log
+                // record that refers to that snapshot may not be durable yet.
                 Stage::Promised => true,
                 Stage::Paused => found.snapshot.index.get() < crash.entry,
             },
@@ -186,7 +188,7 @@ impl Records {
     }
 }
 
-/// Works out in which command the previous process crashed, and starts noting this process's commands.
+/// Finds out in which command the previous process crashed, and starts recording commands for the next crash.
 pub(crate) fn begin(
     dir: &Path,
     recovered: Option<&Recovered>,
@@ -196,8 +198,9 @@ pub(crate) fn begin(
     for (group, found) in recovered.iter().flat_map(|recovered| &recovered.groups) {
         let note = notes::read(dir, *group);
         records.follow(*group, found, &note);
-        // To find a command that crashes, each is noted in a file before it runs. That is slow, so leave
-        // committed entries out, unless the last crash was during their replay.
+        // Each command is written to a file before it runs, so that a crash can be traced to it. That is
+        // slow, so skip it for entries known to be committed, unless the last crash came while replaying
+        // them.
         let first = if note == LastNote::Replaying {
             Index::ZERO
         } else {

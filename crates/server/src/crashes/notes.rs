@@ -34,13 +34,13 @@ thread_local! {
     static APPLYING: Cell<Option<GroupId>> = const { Cell::new(None) };
 }
 
-/// What the previous process was doing in a group when it ended.
+/// What the node's previous process was doing in a Raft group when it ended.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum LastNote {
     Stopped,
     /// The process crashed while it replayed committed entries, whose commands it does not record.
     Replaying,
-    /// The process crashed in this command.
+    /// The process crashed while it was running this command.
     Within(Crash),
     /// The process crashed elsewhere, or was not recording commands.
     Unknown,
@@ -50,7 +50,7 @@ pub(super) enum LastNote {
 #[derive(Debug)]
 pub(super) struct Notes {
     files: BTreeMap<GroupId, File>,
-    /// The log positions of commands suspected of a crash. Their notes also have the command's name and keys.
+    /// The log positions of commands suspected of a crash. For these, the name and keys are written too.
     suspects: Vec<LogPosition>,
 }
 
@@ -72,7 +72,7 @@ pub(super) fn read(dir: &Path, group: GroupId) -> LastNote {
     }
 }
 
-/// Records which group has panicked. Call it on the thread whose panic ends the process.
+/// Writes to a file which Raft group this thread was applying. Call it when a panic ends the process.
 pub(crate) fn note_panic() {
     if let Some(Ok(mut file)) = PANIC_PATH.get().map(|path| private_file().open(path))
         && let Some(group) = APPLYING.get()
@@ -81,7 +81,7 @@ pub(crate) fn note_panic() {
     }
 }
 
-/// Removes the files that note the running commands. Call it when the node ends without a crash.
+/// Deletes the files that record which command is running. Call it when the node exits without a crash.
 pub(crate) fn remove(dir: &Path) {
     let _ = fs::remove_dir_all(dir.join(FOLDER));
 }
@@ -130,7 +130,7 @@ impl Recorder for Notes {
             command: "an unknown command".to_owned(),
             ..Crash::default()
         };
-        // Note the command's log position before decoding its name and keys, which may itself crash.
+        // Write the command's log position to the file first: decoding its name and keys may itself crash.
         self.write(position.group, Some(&crash));
         if self.suspects.contains(&position) {
             let description = Description::of(logged);

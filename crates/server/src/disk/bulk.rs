@@ -50,7 +50,7 @@ struct Job {
     group: GroupId,
     number: u64,
     writer: Box<SnapshotWriter>,
-    /// The job is cancelled when this `Arc` is dropped, so that an unwanted snapshot does not pin memory.
+    /// Dropping the matching `Arc` cancels the job, so that an unwanted snapshot does not hold on to memory.
     wanted: Weak<()>,
 }
 
@@ -62,10 +62,11 @@ type Chunk = (Bytes, bool);
 pub struct Bulk {
     jobs: Sender<Job>,
     removals: Sender<(GroupId, u64)>,
-    /// The channels of the incoming files. A thread whose channel closes before the last chunk removes its
-    /// file.
+    /// A channel to the writing thread of each snapshot that is being received. If it closes before the last
+    /// chunk, the thread deletes its file.
     arriving: BTreeMap<(GroupId, u64), Sender<Chunk>>,
-    /// For each group, the number of its newest local snapshot, and an `Arc` whose drop cancels the write.
+    /// For each group, the number of the last snapshot queued for writing. Dropping the `Arc` cancels the
+    /// write.
     wanted: BTreeMap<GroupId, (u64, Arc<()>)>,
     worker: Worker,
 }
@@ -276,7 +277,7 @@ struct Worker {
     faults: Faults,
     metrics: Arc<Metrics>,
     mailbox: Mailbox,
-    /// How many files are being written.
+    /// The number of snapshot files that are being written.
     writing: Arc<AtomicUsize>,
     /// True if this worker uses only the bandwidth that clients leave unused.
     yields: bool,
@@ -331,8 +332,8 @@ impl Worker {
         }));
     }
 
-    /// Returns a function that yields the snapshot's chunks. It yields empty ones while it reads the full
-    /// snapshot on which an incremental one builds.
+    /// Returns a function that yields the snapshot's chunks. For an incremental snapshot, it yields an empty
+    /// chunk each time that it has instead read some of the base snapshot.
     fn chunks_of<'a>(
         &'a self,
         group: GroupId,
@@ -391,8 +392,8 @@ impl Worker {
         loop {
             let asked = Instant::now();
             let Some(chunk) = chunks()? else { break };
-            // The pauses depend on the time spent working. Encoding a chunk of a local snapshot counts as
-            // work; waiting for a chunk from the primary does not.
+            // The rate limiter pauses in proportion to the time spent working. Encoding a chunk of a local
+            // snapshot counts as work; waiting for a chunk from the primary does not.
             let begin = if self.yields { asked } else { Instant::now() };
             if chunk.is_empty() {
                 pace.give_way(READ_BYTES as u64 / READ_PER_WRITTEN, begin.elapsed());

@@ -82,7 +82,7 @@ impl Reading {
     fn read(&mut self, pages: &mut [u8]) -> io::Result<usize> {
         let mut read = |file| retry_on_intr(|| pread(file, &mut *pages, self.offset));
         let len = match self.direct.as_ref().map(&mut read) {
-            // Fall back to a normal read. Direct I/O also gives EINVAL if the offset is not page-aligned.
+            // Use a normal read if direct I/O is unavailable, or refuses an offset that is not page-aligned.
             None | Some(Err(Errno::INVAL)) => read(&self.file)?,
             Some(len) => len?,
         };

@@ -15,7 +15,7 @@ use super::replace_file;
 
 const EVIDENCE_FILE: &str = "EVIDENCE";
 
-/// How long an exiting process waits for the last write of the file `EVIDENCE`, in case the disk hangs.
+/// How long an exiting process waits to save how far each node has synced its log, in case the disk hangs.
 const LAST_WRITE: Duration = Duration::from_secs(2);
 
 pub(super) fn load(dir: &Path) -> Evidence {

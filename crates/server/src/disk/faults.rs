@@ -21,12 +21,12 @@ const IS_ENABLED: bool = cfg!(any(test, debug_assertions));
 #[derive(Clone, Default, Debug)]
 pub struct Faults {
     file: Option<Arc<PathBuf>>,
-    /// The simulated free disk space. It can go negative if a test grants extra space by `more-disk-bytes`.
+    /// The simulated free disk space, without a test's extra `more-disk-bytes`. Using those makes it
+    /// negative.
     room: Option<Arc<AtomicI64>>,
 }
 
 impl Faults {
-    /// Reads the faults to inject from the environment.
     #[must_use]
     pub fn from_env() -> Self {
         if !IS_ENABLED {
@@ -82,7 +82,8 @@ impl Faults {
         self.injected_error("sync-fail", "sync-full")
     }
 
-    /// Returns an I/O error if the fault file contains `fail`, or a full-disk error if it contains `full`.
+    /// Fails with EIO if the test's fault file has the word `fail`, or with a full disk if it has the word
+    /// `full`.
     fn injected_error(&self, fail: &str, full: &str) -> io::Result<()> {
         if self.says(fail) {
             Err(io::Error::from_raw_os_error(EIO))
@@ -121,7 +122,6 @@ impl Faults {
             .map_or(0, signed)
     }
 
-    /// Adds `bytes` to the simulated free space.
     pub fn give_room(&self, bytes: u64) {
         if let Some(room) = &self.room {
             room.fetch_add(signed(bytes), Ordering::AcqRel);
@@ -138,7 +138,6 @@ impl Faults {
     }
 }
 
-/// Parses the number on the line that begins with `word`.
 fn number_in(text: &str, word: &str) -> Option<u64> {
     let number = text.lines().find_map(|line| line.strip_prefix(word))?;
     number.trim().parse().ok()

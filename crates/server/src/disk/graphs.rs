@@ -60,7 +60,8 @@ fn run(dir: &Path, GraphFiles { group, job, hosted }: GraphFiles) -> Option<Load
                         "cannot save the graph of an index in {}: {error}",
                         dir.display()
                     );
-                    // Delete all cache files of search indexes: the log may need the disk space.
+                    // The disk may be full, so delete all cache files of search indexes to make room for the
+                    // log.
                     remove(dir, |_| true);
                 }
             }

@@ -16,8 +16,8 @@ use super::startup::{is_unneeded, load_snapshots};
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::threads::spawn;
 
-/// The nice value of the thread that loads shards in the background: a quarter of a CPU if it competes with a
-/// busy thread. With less, the log entries that arrive during the load would fill the memory.
+/// The nice value of the thread that loads shards in the background. It gets a quarter of a CPU against a
+/// busy thread; with less, the log entries that arrive during the load would fill the memory.
 const NICENESS: i32 = 5;
 
 /// The shard states to load in the background.
@@ -28,7 +28,7 @@ pub struct LateLoad {
     /// The log's segments at the time when the load was requested.
     segments: Vec<(SegmentId, PathBuf)>,
     snapshot_dir: PathBuf,
-    /// The shards' older snapshot files. Only loading shows if one is the base of an incremental snapshot.
+    /// The shards' older snapshot files. Until the load, any may be needed as an incremental snapshot's base.
     stale_snapshots: Vec<(GroupId, u64)>,
 }
 
@@ -49,7 +49,8 @@ impl LateLoad {
         }
     }
 
-    /// Takes the shards that can be loaded after the node has started, if any, with their old snapshots.
+    /// Moves the shards whose loading can wait until after startup out of `recovered`, and their old snapshot
+    /// files out of `stale_snapshots`. Returns `None` if there are no such shards.
     pub(super) fn take(
         config: &Config,
         recovered: &mut Recovered,
@@ -66,7 +67,7 @@ impl LateLoad {
         (!late.recovered.groups.is_empty()).then_some(late)
     }
 
-    /// Loads on a thread of its own, and reports each state.
+    /// Loads the shards' states on a new thread, and reports each to the event loop through `mailbox`.
     pub fn start(self, mailbox: Mailbox) -> io::Result<()> {
         spawn("kvorum-load", move || {
             // On other systems, `nice` would lower the priority of the whole process.

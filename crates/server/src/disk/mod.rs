@@ -69,7 +69,7 @@ pub struct Append {
     pub frame: Bytes,
 }
 
-/// A request to the segments thread.
+/// A request to the thread that creates and frees the log's segment files.
 #[derive(Debug)]
 enum SegmentJob {
     Make(SegmentId),
@@ -97,7 +97,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Returns the manifest, which the log's writer changes too.
+    /// Returns the node's manifest, which is shared with the log's writer.
     pub(crate) fn manifest(&self) -> Arc<std::sync::Mutex<KeptManifest>> {
         Arc::clone(&self.writer.manifest)
     }
@@ -208,8 +208,8 @@ impl Disk {
     }
 
     /// Has the log writer store this feature level in the manifest before the next log batch, so that older
-    /// binaries refuse the directory. A snapshot may use the level earlier: it is not read until the log
-    /// names it.
+    /// binaries refuse the directory. A snapshot at the new level may safely be written before that, since no
+    /// process reads it until the log refers to it.
     pub fn raise_level(&self, level: u32) {
         self.writer.raise_level(level);
     }
@@ -268,7 +268,7 @@ impl Disk {
 
 #[derive(Clone, Debug)]
 pub struct DiskOptions {
-    /// How many nodes share the free space; `None` if it is not to be watched.
+    /// How many nodes share the disk's free space; `None` disables the monitoring of free space.
     pub nodes_here: Option<u32>,
     pub sync: SyncMode,
     /// Bytes a second for snapshots.
@@ -332,7 +332,6 @@ pub fn private_file() -> OpenOptions {
     options
 }
 
-/// Returns the parent directory of `path`, or `.` for a bare name.
 fn above(path: &Path) -> &Path {
     path.parent()
         .filter(|dir| !dir.as_os_str().is_empty())

@@ -20,7 +20,7 @@ use crate::sockets::TICK;
 /// The writer syncs the file and pauses once it has written this many bytes since the last sync.
 const STEP_BYTES_MAX: u64 = 1 << 20;
 
-/// The limits that all files share, in bytes a second.
+/// The write rate limits that all snapshot files share, in bytes a second.
 #[derive(Debug)]
 pub(super) struct Limits {
     bandwidth: AtomicU64,
@@ -28,7 +28,7 @@ pub(super) struct Limits {
     bandwidth_given: u64,
     /// The disk bandwidth that clients leave for snapshots, in bytes a second; `u64::MAX` for no limit.
     granted: AtomicU64,
-    /// The time until which earlier writes have used up the bandwidth.
+    /// The earliest time for the next write, given the bandwidth limit and the snapshot bytes written so far.
     used_until: Mutex<Instant>,
 }
 
@@ -66,7 +66,8 @@ impl Limits {
 /// The rate limiter of one snapshot file.
 pub(super) struct Pace<'a> {
     limits: &'a Limits,
-    /// The counter of bytes written to the log, if the log's growth limits this file's rate.
+    /// The counter of bytes written to the log, if this snapshot's write rate depends on how fast the log
+    /// grows.
     log_bytes: Option<&'a Counter>,
     log_bytes_before: u64,
     logged_in_step: u64,
@@ -82,8 +83,8 @@ impl<'a> Pace<'a> {
         }
     }
 
-    /// Returns the bytes to write before the next sync and pause. Fewer bytes delay clients less, but on a
-    /// slow disk the snapshot then falls behind a fast-growing log.
+    /// Returns how many bytes of the snapshot to write before the next fsync and pause. Fewer bytes delay
+    /// clients less, but on a slow disk the snapshot then cannot keep up with a fast-growing log.
     pub(super) fn step_bytes(&self) -> u64 {
         match self.log_bytes.is_none() || self.limits.granted.load(Ordering::Relaxed) == u64::MAX {
             true => STEP_BYTES_MAX,

@@ -26,7 +26,8 @@ const WRITE_BYTES: usize = 2 << 20;
 /// The maximum bytes of one write through the page cache. The kernel caches each write as one block of pages,
 /// and a later small write into that block costs more the larger the block is: 50% more with 1 MiB.
 const CACHED_WRITE_BYTES: usize = 32 << 10;
-/// The bytes of zeros written after a small log batch, so that later fsyncs there need no metadata update.
+/// The bytes of zeros written past the end of a small log batch, so that later fsyncs need no metadata
+/// update.
 const AHEAD_BYTES: u64 = 256 << 10;
 /// The largest log batch after which the following blocks of the file are zeroed in advance. For larger
 /// batches, writing blocks twice costs more than the file system's metadata updates that it avoids.
@@ -36,7 +37,7 @@ const SMALL_BYTES_MAX: usize = 16 << 10;
 pub(super) struct Pages {
     file: Arc<File>,
     file_bytes: u64,
-    /// The offset from which the file is preallocated but never written. A wrong value only slows writes.
+    /// Where the file's preallocated, never-written region begins. A wrong value only makes writes slower.
     reserved_from: u64,
     direct: Direct,
     buffer: Aligned,

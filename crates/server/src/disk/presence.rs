@@ -20,11 +20,11 @@ use crate::identity::MANIFEST_FILE;
 
 const POLL: Duration = Duration::from_secs(1);
 
-/// A file counts as missing after this many checks in a row, since a file may be removed on purpose shortly
-/// before the list of needed files is updated.
+/// A file counts as missing only after this many checks in a row have not found it: it may have been deleted
+/// on purpose, just before the list of needed files is updated.
 const MISSES_MIN: u32 = 3;
 
-/// The state that the event loop shares with the thread that checks the files.
+/// The state shared between the event loop and the thread that checks that the data files still exist.
 #[derive(Default, Debug)]
 pub(crate) struct Presence {
     snapshots: Mutex<Vec<(GroupId, u64)>>,
@@ -51,7 +51,8 @@ impl Presence {
         Ok(presence)
     }
 
-    /// Updates the list of snapshots that the log refers to. Returns a missing file that a restart needs.
+    /// Sets the snapshot files that a restart would need. Returns a needed file that was found missing, if
+    /// any.
     pub(crate) fn exchange(
         &self,
         snapshots: impl Iterator<Item = (GroupId, u64)>,

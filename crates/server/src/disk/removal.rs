@@ -21,15 +21,15 @@ use crate::threads::spawn;
 
 /// The bytes by which a removed file is truncated at a time.
 const STEP_BYTES: u64 = 4 << 20;
-/// The pause after each truncation is its duration times this factor, and at least [`PAUSE_MIN`].
+/// After shrinking a deleted file by one step, pause this many times as long, and at least [`PAUSE_MIN`].
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// The maximum number of files queued for shrinking. More are freed immediately, since each takes disk space.
+/// The most deleted files that wait to be shrunk. Any more are freed at once, since each takes disk space.
 const WAITING_MAX: usize = 16;
-/// With less free disk space, files are freed immediately: space then matters more than the log's latency.
+/// With less free disk space than this, a deleted file is freed at once, although that may delay the log.
 const ROOM_BYTES_MIN: u64 = 1 << 30;
 
-/// The handle on the thread that frees the blocks.
+/// The handle on the thread that frees the disk space of deleted files gradually.
 #[derive(Clone, Debug)]
 pub(super) struct Remover {
     files: SyncSender<Removed>,
@@ -68,7 +68,8 @@ impl Remover {
     pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(path);
         std::fs::remove_file(path)?;
-        // Sync the unlink first: a truncated segment that reappeared after a crash would count as damage.
+        // Make the unlink durable before shrinking the file: a short segment that came back would count as
+        // damage.
         if let Some(file) = file.ok().and_then(|file| self.count(file))
             && sync_dir(above(path)).is_ok()
         {

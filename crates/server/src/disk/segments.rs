@@ -49,7 +49,7 @@ pub struct SegmentFiles {
 
 #[derive(Debug)]
 struct State {
-    /// Open files of segments in use. Every segment here has a durable name.
+    /// The open files of the log segments in use. The directory entry of each has been fsynced.
     open: BTreeMap<SegmentId, Arc<File>>,
     /// The obsolete log segments whose files are kept, to be reused for new segments.
     free: Vec<SegmentId>,
@@ -148,7 +148,7 @@ impl SegmentFiles {
             if file.metadata()?.len() == self.segment_bytes {
                 return Ok(());
             }
-            // The file has another size from an earlier configuration, and no data yet. Replace it.
+            // The existing file is unused, and was made with a different segment size setting. Replace it.
             self.lock().open.remove(&segment);
             std::fs::remove_file(self.path("wal", segment))?;
             self.faults.give_room(self.segment_bytes);
@@ -208,8 +208,8 @@ impl SegmentFiles {
     }
 
     fn keep_or_remove(&self, segment: SegmentId) -> io::Result<()> {
-        // The log thread may hold the file a moment longer, but never writes to it again. That thread needs
-        // the lock for each batch, so no system call is made under the lock.
+        // Hold the lock only for each lookup, never during a system call: the log thread needs it for each
+        // batch. That thread may keep this file open a moment longer, but never writes to it again.
         self.lock().open.remove(&segment);
         let path = self.path("wal", segment);
         let is_wanted = self.lock().free.len() < FREE_FILES_MAX;

@@ -19,14 +19,14 @@ use crate::mail::{DiskReport, Mail, Mailbox};
 const BALLAST_FILE: &str = "BALLAST";
 const BALLAST_BYTES: u64 = 2 << 20;
 
-/// Old segments are kept for reuse only while the disk has room for this many more, plus twice the snapshots.
+/// Old log segments are reused only while this many more, plus twice the snapshots' size, would fit the disk.
 const SPARE_SEGMENTS: u64 = 16;
 
 /// The interval between checks of the free space. `QUICK_POLL` applies when space is low.
 const POLL: Duration = Duration::from_millis(500);
 const QUICK_POLL: Duration = Duration::from_millis(25);
 
-/// The time allowed for a finished snapshot to replace the older one, which takes a sync of the log.
+/// How long an old snapshot may remain after the new one is finished: the log must first be synced.
 const REPLACEMENT: Duration = Duration::from_millis(200);
 
 /// Tracks the extra disk space in use while a new snapshot and the old one that it replaces both exist.
@@ -92,8 +92,8 @@ impl Watch {
     }
 
     /// Returns the free disk bytes, and the delay until the next check. While a snapshot replaces another,
-    /// the extra file counts as free space, since the node keeps a reserve for it. That is the new file until
-    /// the old one is removed, and then the old one until its blocks are freed.
+    /// one of the two files counts as free space, since the node keeps a reserve for it: first the new file,
+    /// and then the deleted old one until its blocks are freed.
     fn check(&mut self) -> io::Result<(u64, Duration)> {
         let (mut stored, mut unfinished) = (0, 0);
         for entry in std::fs::read_dir(&self.snapshots)?.flatten() {
@@ -107,7 +107,7 @@ impl Watch {
                 false => stored += bytes,
             }
         }
-        // Read the free space after the file sizes, so that a file removed meanwhile is not missed.
+        // Read the free space after the file sizes, so that a file deleted in between counts as free space.
         let free = self.files.remover().unfreed_bytes() + free_bytes(&self.snapshots)?;
         let free = self
             .faults

@@ -38,7 +38,7 @@ use crate::secrets::Secrets;
 use crate::sockets::{TICK, link_keys};
 use kvorum_secret::{from_hex, random_id};
 
-/// How long a request may wait for its outcome, in milliseconds.
+/// How long a client's request may wait for its result before it times out, in milliseconds.
 const DEADLINE_MS: u64 = 5_000;
 /// How often the replicas compare their states, in milliseconds.
 const CHECKPOINT_MS: u64 = 10_000;
@@ -53,14 +53,14 @@ const HEARTBEAT_MS: u64 = 100;
 pub struct Started {
     pub node: Node,
     pub effects: Vec<Effect>,
-    /// Old snapshot files, which may be removed only once the log has finished its startup writes.
+    /// Obsolete snapshot files. They may be deleted only after the log's first writes at startup have
+    /// finished.
     pub stale_snapshots: Vec<(GroupId, u64)>,
     /// The shards that are loaded in the background while the node runs.
     pub late: Option<LateLoad>,
     pub(crate) crashes: Records,
 }
 
-/// Returns how this directory's log is laid out.
 #[must_use]
 pub fn log_options(manifest: &Manifest) -> LogOptions {
     let small = std::env::var("KVORUM_TEST_SEGMENT_BYTES")
@@ -98,7 +98,7 @@ pub fn start(
     config.incarnation = incarnation;
     let mut stale_snapshots = stale_snapshots(&snapshots_of(recovered.as_ref()), snapshot_dir)?;
     let (crashes, precautions) = crashes::begin(&settings.dir, recovered.as_ref())?;
-    // If a crashing command has paused a group, keep its old snapshots: one may be an incremental one's base.
+    // Keep the old snapshots of a group that a crashing command has paused: its newest may be built on one.
     stale_snapshots.retain(|(group, _)| precautions.paused_in(*group).is_empty());
     config.precautions = Arc::new(precautions);
     let late = recovered.as_mut().and_then(|found| {
@@ -139,8 +139,8 @@ pub fn start(
     })
 }
 
-/// Returns true if the `older` snapshot can be removed. Not if the newest is unreadable: that may be an
-/// incremental snapshot on top of the older one, and an operator may still repair it.
+/// Returns true if the `older` snapshot can be removed: the newest one has loaded, and is not built on it. An
+/// unreadable newest one may be built on it, and an operator may still repair that file.
 pub(super) fn is_unneeded(newest: &Result<Loaded, String>, older: u64) -> bool {
     newest
         .as_ref()
@@ -193,7 +193,7 @@ fn recover(
     Ok(recovered.map_err(|damage| damage.to_string()))
 }
 
-/// Reads the log a second time, and applies the entries that the first pass did not keep in memory.
+/// Rereads the log to apply the entries that the recovery scan at startup did not keep in memory.
 fn replay(
     mut replay: Replay,
     files: &SegmentFiles,
@@ -227,8 +227,8 @@ fn snapshots_of(recovered: Option<&Recovered>) -> BTreeMap<GroupId, u64> {
         .collect()
 }
 
-/// Returns the snapshots that the log does not refer to. Deletes any that is newer than the one named in the
-/// log: the process that wrote it died before logging it.
+/// Returns the snapshot files that the log does not refer to. A file newer than its group's snapshot in the
+/// log is deleted instead: the process that wrote it died before logging it.
 fn stale_snapshots(
     wanted: &BTreeMap<GroupId, u64>,
     dir: &Path,

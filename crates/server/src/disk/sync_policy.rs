@@ -8,7 +8,7 @@
 
 use crate::config::SyncMode;
 
-/// The event loop may sync the log itself only after this many iterations without reads.
+/// The event loop may fsync the log on its own thread only after this many iterations without client reads.
 const QUIET_TURNS: u32 = 8;
 /// The largest batch that the event loop may sync itself, instead of on the log thread.
 const INLINE_BYTES_MAX: usize = 64 << 10;

@@ -40,8 +40,8 @@ pub(super) struct LogWriter {
     pub(super) manifest: Arc<Mutex<KeptManifest>>,
     /// The log segment to which the last batch was written, and the writer of its file.
     pages: Mutex<Option<(SegmentId, Pages)>>,
-    /// The feature level that the manifest must record before the next batch is written. It is outside the
-    /// manifest's mutex, so that the event loop never waits for a sync that hangs.
+    /// The feature level that the manifest must record before the next log batch is written. An atomic, since
+    /// the event loop must not wait for the manifest's mutex while an fsync hangs.
     level: AtomicU32,
     faults: Faults,
     pub(super) metrics: Arc<Metrics>,

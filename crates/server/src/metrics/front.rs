@@ -17,7 +17,6 @@ pub struct SocketMetrics {
 }
 
 impl SocketMetrics {
-    /// Writes the metrics under names that begin with `prefix`.
     pub(crate) fn write_metrics(&self, prefix: &str, page: &mut Page) {
         let mut total = |name: &str, counter: &Counter, help| {
             page.single(

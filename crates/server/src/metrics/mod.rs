@@ -26,7 +26,7 @@ macro_rules! figures {
         #[derive(Default, Debug)]
         pub struct Metrics {
             $(#[doc = $help] pub $name: Counter,)*
-            /// The counters of the front end's sockets.
+            /// The counters of the sockets for clients and for forwarded requests.
             pub sockets: Arc<front::SocketMetrics>,
             pub sync_seconds: Histogram,
         }
@@ -128,20 +128,18 @@ impl Histogram {
 }
 
 impl Metrics {
-    /// Notes that a batch of the log became durable.
     pub fn synced(&self, bytes: u64, nanos: u64) {
         self.log_bytes.add(bytes);
         self.sync_seconds.observe(nanos);
     }
 
-    /// Notes that a snapshot file became durable.
     pub fn snapshot_stored(&self, bytes: u64) {
         self.snapshots_stored.one();
         self.snapshot_bytes.add(bytes);
         self.snapshot_from(SystemTime::now());
     }
 
-    /// Records the time of a valid snapshot, unless a later one is known.
+    /// Sets the metric for the time of the last valid snapshot to `when`, unless it is already later.
     pub fn snapshot_from(&self, when: SystemTime) {
         let since = when.duration_since(UNIX_EPOCH).unwrap_or_default();
         let known = self.snapshot_seconds.get();

@@ -402,7 +402,6 @@ impl NodeStatus {
         page.figures_of(Kind::Gauge, OF_MOVES, &moves);
     }
 
-    /// Returns the status's counter with this name, or 0.
     fn counted(&self, name: &str) -> f64 {
         self.counters.get(name).copied().unwrap_or_default() as f64
     }

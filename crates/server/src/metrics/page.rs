@@ -47,7 +47,7 @@ impl Page {
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    /// Writes one sample of the current family.
+    /// Writes one sample of the metric family that was begun last.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
         self.text.push_str(name);
         for (index, (label, text)) in labels.iter().enumerate() {
@@ -62,13 +62,13 @@ impl Page {
         let _ = writeln!(self.text, "{close} {value}");
     }
 
-    /// Writes a family with a single sample.
+    /// Writes a metric family that has a single sample.
     pub fn single(&mut self, name: &str, help: &str, kind: Kind, value: impl Display) {
         self.family(name, help, kind);
         self.sample(name, &[], value);
     }
 
-    /// Writes one family for each of `figures`, with its single value read from `of`.
+    /// Writes a Prometheus metric family for each of `figures`, with one sample, computed from `of`.
     pub fn figures<T>(&mut self, kind: Kind, figures: &[Figure<T>], of: &T) {
         self.figures_of(kind, figures, &[(Vec::new(), of)]);
     }
@@ -100,8 +100,8 @@ impl Page {
         self.buckets(name, &[], bounds.zip(buckets), sum, count);
     }
 
-    /// Writes a power-of-two histogram into the current family, with the bounds of the buckets `first` to
-    /// `last`. Values are divided by `to_the_unit`.
+    /// Writes a histogram with power-of-two buckets into the metric family begun last. Only the buckets in
+    /// `indexes` are listed. Values are divided by `to_the_unit` to convert them to the metric's unit.
     ///
     /// # Panics
     /// If `last` is the final bucket, which has no upper bound.
@@ -142,7 +142,7 @@ impl Page {
             let labels = [labels, &[("le", &*bound)]].concat();
             self.sample(&bucket_name, &labels, below);
         }
-        // Other threads keep counting during this read, so the total may lag behind the buckets.
+        // Other threads keep counting during this read, so `count` may be less than the sum of the buckets.
         let count = count.max(below);
         let labels_of_all = [labels, &[("le", "+Inf")]].concat();
         self.sample(&bucket_name, &labels_of_all, count);

@@ -24,8 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// long for its peers.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// The maximum backoff in a process's first half minute, until it has connected. It is short because nodes
-/// that start together finish loading at different times.
+/// The maximum redial backoff in a process's first half minute, until it has connected. It is short so that
+/// nodes that start together, but finish loading at different times, find each other quickly.
 const EARLY_PAUSE_MAX: Duration = Duration::from_millis(80);
 const EARLY: Duration = Duration::from_secs(30);
 /// A connection that ends sooner than this counts as a failed attempt. Otherwise two processes with the same
@@ -43,7 +43,7 @@ const UNDELIVERED_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerAddress {
     pub node: NodeId,
-    /// The address of its peer port, `host:port`.
+    /// The address of the node's peer port, `host:port`.
     pub address: String,
 }
 

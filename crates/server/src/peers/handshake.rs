@@ -54,7 +54,7 @@ pub struct Identity {
 pub enum Dialer {
     /// The dialer belongs to the cluster, and is the one of the two nodes that should dial.
     Member,
-    /// The dialer was removed from the cluster.
+    /// The dialling node was removed from the cluster.
     Removed,
     /// The dialer is not a node that should dial this one, and is not known to be removed.
     Unknown,

@@ -8,22 +8,23 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::NodeId;
 
-/// A fault that has not recurred for this long is over.
+/// A connection error that has not recurred for this long is forgotten, so that it is logged again.
 const QUIET: Duration = Duration::from_secs(60);
-/// The maximum number of remembered connection faults. More are not logged: a stranger can claim any ids.
+/// The most connection errors that are remembered. Further ones are not logged, since a stranger can cause
+/// any number of distinct errors by claiming other ids.
 const FAULTS_MAX: usize = 256;
 /// The window in which the failures of connections to one peer are counted.
 const WINDOW: Duration = Duration::from_secs(10);
-/// This many link failures in a window are a fault. A restart of the peer ends only two links.
+/// This many closed connections to a peer within `WINDOW` are a fault. A restart of the peer closes two.
 const ENDS_MAX: u32 = 10;
-/// If a peer replaces its live connection this often within `WINDOW`, two processes run with its node id. A
-/// rebooted machine does so only twice, once for each of its links.
+/// If a peer replaces a live connection this often within `WINDOW`, two processes must have its node id. A
+/// rebooted machine replaces only two connections, the urgent and the bulk one.
 const REPLACEMENTS_MAX: u32 = 5;
 
-/// Why a link ends when its node connects again.
+/// The reason given for closing a connection when the same peer opens a new one.
 pub(super) const REPLACED: &str = "replaced by a new connection";
 
-/// The faults that were logged lately.
+/// The recent failures of connections to peers, remembered so that repeats do not flood the log.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     /// When each handshake error last occurred, keyed by the dialled node (if any) and the error's text.
@@ -31,10 +32,10 @@ pub(super) struct Journal {
     ends: BTreeMap<NodeId, Ends>,
 }
 
-/// The links to one node that ended lately.
+/// Counts of the connections to one peer that have closed recently.
 #[derive(Debug)]
 struct Ends {
-    /// The end of the counting window.
+    /// The end of the time window in which the closed connections are counted.
     until: Instant,
     all: u32,
     replaced: u32,
@@ -55,7 +56,8 @@ impl Journal {
         has_room && self.faults.insert(key, now).is_none()
     }
 
-    /// Records a new link. Returns true if it should be logged.
+    /// Records a new connection to `node`. Returns true if it should be logged: not if connections keep
+    /// dropping.
     pub(super) fn link_up(&mut self, node: NodeId, now: Instant) -> bool {
         let is_steady = self.is_steady(node, now);
         if is_steady {
@@ -64,7 +66,7 @@ impl Journal {
         is_steady
     }
 
-    /// Notes the end of a link; returns the warning, once, if links to this node keep ending.
+    /// Records a closed connection to `node`. Returns a warning, once, if its connections keep closing.
     pub(super) fn link_down(&mut self, node: NodeId, reason: &str, now: Instant) -> Option<String> {
         self.ends.retain(|_, ends| now < ends.until);
         let ends = self.ends.entry(node).or_insert(Ends {

@@ -56,7 +56,7 @@ pub(crate) struct LinkOut {
 }
 
 impl LinkOut {
-    /// Bytes that the socket has not taken yet.
+    /// Returns the queued bytes that are not yet written to the socket.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.queue_bytes
     }
@@ -105,7 +105,8 @@ impl LinkOut {
 }
 
 impl Core {
-    /// Tells the request-forwarding code an authenticated peer's IP address; `None` once it has disconnected.
+    /// Gives the code that forwards requests an authenticated peer's IP address; `None` once it has
+    /// disconnected.
     pub(crate) fn note_ip(&mut self, node: NodeId, ip: Option<String>) {
         if let Some(host) = self
             .mesh
@@ -129,7 +130,7 @@ impl Core {
     ) -> oneshot::Receiver<()> {
         let key = (node, link_number(link));
         let (end, ended) = oneshot::channel();
-        // The secret may have been retired during the handshake.
+        // Drop the connection if a rotation has retired its cluster secret during the handshake.
         if !self
             .mesh
             .identity
@@ -200,7 +201,7 @@ impl Core {
         }
     }
 
-    /// Adopts the process's current cluster secrets for peer links. Closes the links that use a retired one.
+    /// Starts using the current cluster secrets for peers, and closes the connections that use a retired one.
     pub(crate) fn follow_secrets(&mut self) {
         let known = &self.mesh.identity;
         let Some(secrets) = self
@@ -305,7 +306,7 @@ impl Core {
     }
 }
 
-/// Continues to write a blocked link's queue whenever its socket is writable.
+/// Writes more of a peer connection's send queue each time its full socket becomes writable again.
 fn poll_write(
     core: &mut Core,
     node: NodeId,
@@ -338,7 +339,6 @@ fn poll_write(
     }
 }
 
-/// Reads frames until the link ends.
 async fn read_link(
     event_loop: Rc<EventLoop>,
     node: NodeId,

@@ -11,18 +11,18 @@ use super::dial::{PeerAddress, dial_for_ever};
 use super::handshake::Identity;
 use crate::event_loop::EventLoop;
 
-/// A peer that this node dials, with the tasks of its two links.
+/// A peer that this node dials, with the tasks that keep its two connections (urgent and bulk) open.
 #[derive(Debug)]
 struct Dialled {
     address: String,
     tasks: [AbortHandle; 2],
 }
 
-/// The other nodes, as this node's state machine last listed them.
+/// The other nodes of the cluster, and the tasks that dial them.
 #[derive(Debug)]
 pub(crate) struct Mesh {
     pub(crate) identity: Rc<Identity>,
-    /// The peer port of each other node.
+    /// The address of each other node's peer port.
     known: BTreeMap<NodeId, String>,
     dialled: BTreeMap<NodeId, Dialled>,
 }

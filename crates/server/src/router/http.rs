@@ -104,7 +104,7 @@ pub struct RouterReport {
     #[serde(default)]
     pub port: u16,
     pub clients: u64,
-    /// When its TLS certificate expires, in Unix seconds.
+    /// When the router's TLS certificate expires, in Unix seconds.
     #[serde(default)]
     pub certificate_expiry_s: Option<u64>,
     /// The state of request forwarding to the nodes.

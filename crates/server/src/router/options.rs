@@ -97,8 +97,8 @@ pub struct RouterOptions {
     stop_with_stdin: bool,
 }
 
-/// The flags that a router shares with a node are defined in [`NodeOptions`]. A flattened common struct would
-/// change the order of the help, and serde would no longer name the line of an error in a node's file.
+/// Lets a router's flag reuse its definition in [`NodeOptions`]. A common struct, flattened into both, would
+/// reorder the help, and keep serde from naming the line of an error in a node's config file.
 trait SharedFlag {
     /// Copies the definition of the node's flag with the same name, but keeps this flag's own help, if any.
     fn like_node(self) -> Self;
@@ -138,11 +138,11 @@ pub struct RouterSettings {
     pub password: Option<String>,
     /// The secret of the cluster, if the operator gave it.
     pub secret: Option<Secret>,
-    /// The file from which the secret was read.
+    /// The file from which the cluster's secret was read.
     pub secret_file: Option<PathBuf>,
-    /// The file of ACL LOAD and ACL SAVE.
+    /// The file that ACL LOAD reads and ACL SAVE writes.
     pub aclfile: Option<PathBuf>,
-    /// Whether reading over HTTP needs a user.
+    /// Whether HTTP requests that only read, such as the metrics, need a login.
     pub http_login: bool,
     /// How connections are encrypted.
     pub tls: Tls,

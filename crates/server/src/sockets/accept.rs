@@ -74,7 +74,8 @@ fn cannot_listen(address: SocketAddr, name: &str, error: &std::io::Error) -> Str
 }
 
 impl Bound {
-    /// Starts listening, to keep other processes from the address. Connections queue until [`Self::listen`].
+    /// Calls `listen(2)` early, so that no other process takes the address. Clients queue until
+    /// [`Self::listen`].
     pub(crate) fn claim(&self) -> std::io::Result<()> {
         self.socket.listen(BACKLOG).map_err(|error| {
             std::io::Error::new(error.kind(), cannot_listen(self.address, self.name, &error))
@@ -137,7 +138,6 @@ fn arrive(
     Ok(())
 }
 
-/// Registers a new client's connection, and starts serving it.
 pub(super) fn admit(
     keeper: &Rc<impl Keeper>,
     stream: Stream,

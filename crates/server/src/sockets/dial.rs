@@ -58,7 +58,7 @@ fn connected(keeper: &Rc<impl Keeper>, link: LinkId, address: String, stream: St
 }
 
 async fn read_link(keeper: Rc<impl Keeper>, link: LinkId, address: String, mut socket: Reader) {
-    // No Redis reply begins like "HTTP/1.1 400".
+    // A first byte `H` means that an HTTP port was dialled ("HTTP/1.1 400"): no Redis reply begins so.
     if matches!(socket.peek().await, Ok(Some(b'H'))) {
         return learn_client_address(&*keeper, link, address).await;
     }

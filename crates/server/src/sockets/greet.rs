@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use super::Keeper;
 use super::accept::{Caller, TOO_MANY, admit};
 
-/// Connections beyond `--max-clients` that get a handshake, so that they can read why they are refused.
+/// This many clients beyond `--max-clients` still get a TLS handshake, so that they can read the refusal.
 const SPARE: u64 = 16;
 /// At most one refused client is logged in this time.
 const QUIET: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, caller: Caller)
     });
 }
 
-/// Accepts a connection with or without TLS. Only a plain client may idle before it sends its first byte.
+/// Accepts a connection with or without TLS. If TLS is required, the client must begin it within a timeout.
 async fn arrival(socket: TcpStream) -> io::Result<Arrival<Stream>> {
     let tls = kvorum_tls::of_process();
     if tls.is_required() {

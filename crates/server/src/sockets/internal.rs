@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::table::SocketId;
 use super::{Host, Sockets};
 
-/// An in-process client (one without a socket) with more bytes of replies is closed, and gets none of them.
+/// If an in-process client's replies exceed this size, the client is closed and gets none of them.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
 /// The requests of one in-process client, which has no socket.

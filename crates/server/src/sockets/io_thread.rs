@@ -31,10 +31,9 @@ use super::wire::{CLOSE_TIMEOUT, SCRATCH_BYTES, write_all};
 
 /// The input window: the bytes that may be read from a client before the event loop has consumed them.
 pub(super) const INPUT_WINDOW_BYTES: usize = SCRATCH_BYTES;
-/// The output window: the bytes for one client that may be buffered in this thread.
+/// The most output bytes for one client that an I/O thread buffers (its flow-control window).
 pub(super) const OUTPUT_WINDOW_BYTES: usize = 1 << 20;
-/// The input and output windows are reopened in steps of at least this size, to save messages between
-/// threads.
+/// The flow-control windows between threads are refilled in steps of at least this size, to save messages.
 pub(super) const WINDOW_STEP_BYTES: usize = 64 << 10;
 
 /// An I/O thread sends its socket events to the event loop without waiting for more once it has this many.
@@ -58,7 +57,7 @@ pub(super) enum Order {
 /// An event at one connection, for the event loop.
 #[derive(Debug)]
 pub(super) enum Report {
-    /// The next this many bytes of the batch's buffer were read from the connection.
+    /// This many bytes were read from the connection. They are the next ones in `Reports::bytes`.
     Read(usize),
     Ended,
     /// This many more bytes were written to the socket.
@@ -89,11 +88,10 @@ struct Connection {
     conn: ConnId,
     reader: Reader,
     writer: Writer,
-    /// The abort handles of the reading task, and of the task that writes while the socket is full.
+    /// Aborts the reading task. `writing` aborts the task that finishes a write while the socket is full.
     reading: AbortHandle,
     writing: Option<AbortHandle>,
-    /// The bytes that may still be read before the event loop must catch up, and the task that waits for
-    /// that.
+    /// How many more bytes may be read before the event loop consumes some. At 0, `waiting_reader` waits.
     readable_bytes: usize,
     waiting_reader: Option<Waker>,
     out: OutBuf,

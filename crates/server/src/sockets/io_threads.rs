@@ -18,7 +18,7 @@ use super::read::read;
 use super::table::{Handed, Socket, SocketId, SocketOwner};
 use super::{Host, Keeper, Sockets};
 
-/// This many I/O threads saturate one event loop. More would only make batches smaller.
+/// The most I/O threads. This many saturate the event loop; more would only send it smaller batches.
 const IO_THREADS_MAX: usize = 8;
 
 /// At most this many sockets change their thread in a second: each costs the event loop two system calls.
@@ -27,7 +27,7 @@ const MOVED_AT_ONCE: usize = 2000;
 /// All I/O threads of a process: none if it uses one core. Their channels need no bound, since each
 /// connection has flow control.
 pub(crate) struct IoThreads {
-    /// Each thread, with the instructions collected for it in this iteration of the event loop.
+    /// Each I/O thread, with the instructions for it that this iteration of the event loop has queued.
     threads: Vec<(IoThread, Orders)>,
     /// The receiver of the threads' reports, until [`relay_input`] takes it.
     reports: Option<UnboundedReceiver<Reports>>,
@@ -206,7 +206,8 @@ impl<H: Host> Sockets<H> {
         if std::mem::take(&mut socket.blocked) {
             self.output(keeper, id);
         }
-        // Pass on the input that was buffered. An end of input needs no such care: the next read sees it.
+        // Deliver the bytes that were read but not handled yet. An EOF needs no replay: the next read sees
+        // it.
         if !unread.is_empty() {
             self.report_clocks();
             self.deliver(Event::Bytes {

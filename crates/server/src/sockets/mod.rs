@@ -57,7 +57,7 @@ use wire::SCRATCH_BYTES;
 #[derive(Debug)]
 pub struct Options {
     pub max_clients: u32,
-    /// How many cores the process keeps busy.
+    /// The number of cores that the process may use.
     pub threads: u16,
     /// True if I/O threads work only under load.
     pub threads_on_demand: bool,
@@ -76,7 +76,7 @@ pub(crate) trait Host: 'static {
     fn front(&mut self) -> &mut Front;
 }
 
-/// The state that the event loop's tasks share, through which they reach the sockets.
+/// Gives the event loop's tasks access to the [`Sockets`] that they share.
 pub(crate) trait Keeper: 'static {
     type Host: Host;
 
@@ -105,17 +105,18 @@ pub(crate) struct Sockets<H: Host> {
     aclfile: Option<PathBuf>,
     greeted: greet::Greeted,
     internal: BTreeMap<ConnId, internal::Collected>,
-    /// For each dialled address that turned out to be an HTTP port, the node's client address.
+    /// Maps each address that was dialled but turned out to be a node's HTTP port to that node's Redis port.
     client_addresses: BTreeMap<String, String>,
-    /// Clients paused by backpressure whose output is now all written. The state machine has yet to learn
-    /// that.
+    /// The clients paused by backpressure whose output is now all written. The node or router is yet to be
+    /// told.
     drained: Vec<ConnId>,
     /// Sockets that ended while effects were carried out, and why.
     dead: Vec<(SocketId, String)>,
 }
 
 impl<H: Host> Sockets<H> {
-    /// Wraps a state machine, with the I/O that its start has requested, and starts the I/O threads.
+    /// Creates the sockets of `host`, and starts the I/O threads. `effects` is I/O that it has already
+    /// requested.
     pub(crate) fn new(
         host: H,
         effects: Vec<H::Effect>,
@@ -151,7 +152,7 @@ impl<H: Host> Sockets<H> {
         Ok(sockets)
     }
 
-    /// Passes an event to the state machine. Only the loop's main task calls this, so it needs no wake-up.
+    /// Passes an event to the node or router. Does not wake the loop's main task, which is the only caller.
     #[inline]
     pub(crate) fn deliver(&mut self, event: Event<'_>) {
         self.host.receive(event, &mut self.effects);
@@ -187,8 +188,9 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Reuses the emptied effect queue, and notifies the state machine of sockets that drained or closed
-    /// meanwhile. Returns true if new effects may have to be carried out in this loop iteration.
+    /// Tells the node or router which sockets drained or closed while its I/O actions were performed, and
+    /// reuses the actions' vector, `emptied`. Returns true if there may be more actions in this loop
+    /// iteration.
     pub(crate) fn after_effects(&mut self, emptied: Vec<H::Effect>) -> bool {
         self.hand_in_resumed();
         let again = !(self.effects.is_empty() && self.drained.is_empty() && self.dead.is_empty());
@@ -225,12 +227,11 @@ impl<H: Host> Sockets<H> {
         }));
     }
 
-    /// Returns true if the connection limit is reached.
     fn is_full(&self) -> bool {
         self.table.clients() >= u64::from(self.max_clients)
     }
 
-    /// Removes a socket and notifies the state machine, at most once. `reason` is unused for clients.
+    /// Closes a socket and tells the node or router, at most once. Only dialled sockets report `reason`.
     fn close(&mut self, id: SocketId, reason: &str) {
         match self.table.remove(id).map(|socket| socket.owner) {
             Some(SocketOwner::Thread(handed)) => self.io.order(&handed, Order::Close),

@@ -10,7 +10,7 @@ use std::io;
 
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 
-/// How many tasks tokio runs before it polls for I/O unasked: more than run in one event-loop iteration.
+/// How many tasks tokio runs before it forces a poll for I/O: more than one event-loop iteration runs.
 const EVENT_INTERVAL: u32 = 1024;
 
 /// Builds the single-threaded runtime that a socket loop needs.
@@ -18,7 +18,8 @@ pub(crate) fn runtime() -> io::Result<LocalRuntime> {
     Builder::new_current_thread()
         .enable_all()
         .event_interval(EVENT_INTERVAL)
-        // Run tasks that other threads woke before the loop's main task, or it would need an extra iteration.
+        // Tasks woken by other threads must run before the loop's main task, or it would need an extra
+        // iteration.
         .global_queue_interval(1)
         .build_local(LocalOptions::default())
 }

@@ -54,9 +54,10 @@ pub(crate) struct Handed {
     pub(super) thread: usize,
     /// The bytes of output that the I/O thread can still accept.
     pub(super) writable_bytes: usize,
-    /// The input bytes consumed since the I/O thread was last allowed to read more.
+    /// The input bytes that the event loop has consumed, but not yet added back to the I/O thread's read
+    /// window.
     pub(super) taken_bytes: usize,
-    /// The input that arrived during a pause, and whether it included the end of input.
+    /// The input that arrived while backpressure paused this client; `has_ended` says if EOF followed it.
     pub(super) unread: Vec<u8>,
     pub(super) has_ended: bool,
     /// True if the I/O thread was asked to return the socket. No output is passed to it until it answers.
@@ -94,8 +95,8 @@ impl Drop for Task {
     }
 }
 
-/// All sockets. A closed client's row is reused with a new generation number. Connections to nodes come with
-/// their own ids.
+/// All sockets. A client's id is its index in `rows`, plus a generation number that changes when the index is
+/// reused. Connections to nodes are keyed by ids that the caller provides.
 #[derive(Default, Debug)]
 pub(crate) struct Table {
     rows: Vec<Row>,

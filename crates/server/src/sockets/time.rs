@@ -62,7 +62,6 @@ impl<H: Host> Sockets<H> {
         self.deliver(Event::Clocks(now_us, UnixMillis(unix_ms())));
     }
 
-    /// Begins an iteration of the event loop.
     pub(crate) fn begin_turn(&mut self) {
         self.metrics.turns.one();
         self.report_clocks();

@@ -82,7 +82,8 @@ impl<H: Host> Sockets<H> {
     /// Closes a client's connection once its output is written.
     pub(super) fn close_after_output(&mut self, keeper: &Rc<impl Keeper>, conn: ConnId) {
         let id = SocketId::Client(conn);
-        // Ignore repeated requests to close, which come with each new message, so only one timer starts.
+        // The request to close may repeat with each new message. Ignore repeats, so that only one timer
+        // starts.
         let Some(socket) = self.table.get(id).filter(|socket| !socket.closing) else {
             return;
         };

@@ -83,7 +83,7 @@ pub struct SnapshotHeader {
 /// Encodes a snapshot item by item, from a copy-on-write view of the keyspace that it releases as it goes.
 #[derive(Debug)]
 pub(super) struct ItemWriter {
-    /// `None` once the header is encoded.
+    /// The snapshot's header, until it has been encoded.
     header: Option<SnapshotHeader>,
     view: View,
     pub(super) item: Vec<u8>,
@@ -94,7 +94,8 @@ pub(super) struct ItemWriter {
     pub(super) is_ended: bool,
 }
 
-/// The class of a snapshot item. The writer of an incremental snapshot uses it to find the item in the base.
+/// What a snapshot item describes. An incremental snapshot uses this to find the same item in its base
+/// snapshot.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Subject {
     Key {
@@ -340,7 +341,7 @@ pub struct ChunkReader {
     bytes: u64,
 }
 
-/// The part of a shard's state that has been rebuilt from the snapshot items read so far.
+/// A shard's state under construction, from the snapshot items read so far.
 #[derive(Debug)]
 struct Building {
     group: GroupId,
@@ -352,7 +353,7 @@ struct Building {
 }
 
 impl ChunkReader {
-    /// Creates a reader for a snapshot of `group`. `secret` is the cluster's hash key.
+    /// Creates a reader for a snapshot of `group`. `secret` is the cluster's seed for hashing keys.
     #[must_use]
     pub fn new(group: GroupId, secret: [u8; 16]) -> Self {
         let state = Building {

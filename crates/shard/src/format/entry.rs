@@ -105,8 +105,8 @@ const HAS_HEADROOM: u8 = 4;
 pub struct EntryBuilder {
     bytes: Vec<u8>,
     count: usize,
-    /// The size of the last command's length prefix. Commands of one batch are alike, so the next command is
-    /// written after a gap of that size, and seldom has to be moved.
+    /// The size of the previous command's length prefix. That much room is left for the next command's
+    /// prefix: commands of one batch have similar lengths, so the bytes after it seldom have to be shifted.
     length_bytes: usize,
     /// The free memory that each command may use. It is written into the entry, or into each of its parts.
     pub headroom: Option<Headroom>,
@@ -176,14 +176,15 @@ impl EntryBuilder {
         self.count
     }
 
-    /// Fills in the header and the memory limit `ceiling`, rounded down to pages, and returns the entry.
+    /// Finishes the entry: writes its header and the shard's data size limit `ceiling`, rounded down to
+    /// pages.
     #[must_use]
     pub fn seal(self, term: Term, index: Index, clock: UnixMillis, ceiling: Option<u64>) -> Bytes {
         let (bytes, kind) = self.finish(ceiling);
         seal(bytes, term, index, clock, kind)
     }
 
-    /// Returns the entry's bytes, with the header still blank, and its kind.
+    /// Returns the encoded entry, whose header is still blank, and the kind byte that belongs in that header.
     pub(super) fn finish(mut self, ceiling: Option<u64>) -> (Vec<u8>, u8) {
         self.bytes[HEADER_BYTES..COMMANDS_AT].copy_from_slice(&pages_of(ceiling).to_le_bytes());
         let kind = end_commands(&mut self.bytes, self.headroom);
@@ -291,7 +292,7 @@ pub(crate) fn join(parts: &Rope, last: &Entry, part: &Part<'_>) -> Entry {
     }
 }
 
-/// Appends the headroom (free memory for each command), if any, and returns the entry's kind.
+/// Appends `headroom`, the free memory that each command may use, if given. Returns the entry's kind byte.
 fn end_commands(bytes: &mut Vec<u8>, headroom: Option<Headroom>) -> u8 {
     let Some(headroom) = headroom else {
         return COMMANDS;
@@ -389,7 +390,6 @@ pub(crate) fn read_taken(reader: &mut Reader<'_>) -> Result<Taken, Malformed> {
     Ok(Taken { order, refused })
 }
 
-/// Encodes an entry with a request to the shard manager.
 #[must_use]
 pub fn encode_request(term: Term, index: Index, clock: UnixMillis, request: &Request) -> Bytes {
     let mut bytes = vec![0; HEADER_BYTES];
@@ -433,8 +433,8 @@ pub(super) fn seal(
     bytes[KIND_AT] = kind;
     let checksum = checksum(&bytes).to_le_bytes();
     bytes[CHECKSUM_AT..TERM_AT].copy_from_slice(&checksum);
-    // Copy to drop spare capacity, which may double the size: the log cache counts only lengths, and the
-    // allocator would not shrink the vector in place.
+    // Spare capacity can double an entry's memory, and the log cache counts only lengths. So drop it by a
+    // copy: the allocator would not shrink the vector in place.
     match bytes.capacity() - bytes.len() > bytes.len() / 4 {
         true => Bytes::copy_from_slice(&bytes),
         false => Bytes::from(bytes),
@@ -530,7 +530,7 @@ pub fn decode(data: Bytes) -> Result<Entry, Malformed> {
 /// The decoded payload of an entry, for apply.
 #[derive(Clone, Debug)]
 pub enum Content<'a> {
-    /// An empty entry that opens a term.
+    /// The no-op entry that a new leader appends at the start of its term.
     Empty,
     /// Commands, in order; maybe none.
     Commands(Commands<'a>),
@@ -552,7 +552,7 @@ pub enum Content<'a> {
     Request(Box<Request>),
 }
 
-/// Decodes an entry's payload. The entry was checked when it was decoded, or made here.
+/// Decodes an entry's payload, which must be valid: checked by [`decode`], or encoded by this module.
 ///
 /// # Panics
 /// If its data is not an encoded entry.
@@ -668,13 +668,14 @@ impl<'a> Commands<'a> {
         Ok(())
     }
 
-    /// Returns the free memory that each of these commands may use, as logged by the primary.
+    /// Returns how much free memory each of these commands may use. The primary wrote that into the entry.
     #[must_use]
     pub fn headroom(&self) -> Headroom {
         self.headroom.unwrap_or_default()
     }
 
-    /// Returns the limit on the shard's data size (before packing) for these commands; `None` for no limit.
+    /// Returns how large the shard's data may grow by these commands, as measured before the data is packed
+    /// to save memory; `None` for no limit.
     #[must_use]
     pub fn ceiling(&self) -> Option<u64> {
         self.ceiling
@@ -719,8 +720,8 @@ impl<'a> Iterator for Commands<'a> {
     }
 }
 
-/// Copies a slice of a received buffer if it would keep more than four times its size alive. The log cache
-/// counts the lengths of entries, not the buffers that they pin.
+/// Copies `slice` if it is less than a quarter of the `backing` bytes that it keeps allocated. The log cache
+/// counts only the lengths of entries, so it would not notice that memory.
 #[must_use]
 pub fn unpinned(slice: Bytes, backing: usize) -> Bytes {
     if slice.len() < backing / 4 {

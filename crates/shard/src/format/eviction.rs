@@ -31,7 +31,7 @@ pub struct Victims<'a> {
     /// The version of the settings (the catalog) whose eviction policies chose the keys. A shard with newer
     /// settings evicts none of the keys, since a policy may have changed.
     pub catalog_version: u64,
-    /// The name and version of each key.
+    /// The name and version of each key to evict.
     pub keys: Vec<(&'a [u8], u64)>,
 }
 
@@ -86,8 +86,8 @@ pub enum Hint {
     Holdings(Vec<Holding>),
     /// A request for the LRU and LFU data of this group's keys, which the sender lacks.
     UsageWanted(GroupId),
-    /// One part of the reply to `UsageWanted`: LRU and LFU data of a group's keys. While no eviction policy
-    /// is on, the primary instead sends it to report the keys that were just read.
+    /// LRU and LFU data for some of a group's keys, as one part of the reply to `UsageWanted`. While no
+    /// eviction policy is on, a primary also uses this message to report the keys that were just read.
     Usage(GroupId, Vec<UsageCell>),
     /// The sender's replica of this group has expired keys left, and needs more log entries to remove them.
     ExpiryBacklog(GroupId),

@@ -27,8 +27,8 @@ use kvorum_kv::limits::{KEPT_REPLY_BYTES_MAX, SESSION_WINDOW};
 use kvorum_kv::{LEVEL_FIRST, LoadError};
 
 const MAGIC: &[u8; 4] = b"KVSN";
-/// Returns the chunk format version for a keyspace of this level (feature version). A binary that knows only
-/// the first level must refuse a later state: it could load it, but would misinterpret the following entries.
+/// Returns the chunk format version for a keyspace of this feature level. Later levels get version 2 only so
+/// that a first-level binary refuses them: it could load the state, but would misread later entries.
 fn version_at(level: u32) -> u8 {
     if level == LEVEL_FIRST { 1 } else { 2 }
 }
@@ -197,7 +197,7 @@ impl ChunkChecker {
         self.finished
     }
 
-    /// Checks the next chunk, and returns its part of the stream.
+    /// Checks the next chunk, and returns its payload.
     ///
     /// # Errors
     /// If the bytes are not exactly one chunk, or not the next one.

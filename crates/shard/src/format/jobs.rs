@@ -37,7 +37,7 @@ pub(super) fn read_pinned(reader: &mut Reader<'_>) -> Result<Vec<PinnedItem>, Ma
     let mut pinned: Vec<PinnedItem> = Vec::new();
     for _ in 0..reader.varint("pinned views")? {
         let name = Bytes::copy_from_slice(reader.block("name of a view")?);
-        // The names of pinned snapshots must be unique and sorted, so that there is only one encoding.
+        // Refuse unsorted or repeated snapshot names, so that each list has exactly one valid encoding.
         if pinned.last().is_some_and(|last| last.name >= name) {
             return Err(reader.malformed("order of views"));
         }

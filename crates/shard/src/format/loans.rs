@@ -49,8 +49,8 @@ const MARK: [u8; 2] = [255, 255];
 /// cross-shard request (the home), which later returns them with its changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoanStep<'a> {
-    /// Runs a command that may use any key of the cluster. The listed loans name the other shards that have
-    /// tentatively run a part of it, and whose results it needs.
+    /// Runs a command that may use any key of the cluster. The ids identify the parts of it that other shards
+    /// have already run tentatively, and whose results it needs.
     Run(Option<Fixed>, Vec<LoanId>, &'a [u8]),
     /// The shard that owns the wanted keys locks them for the shard that runs the request.
     Lend(LoanId, Cow<'a, Wants>),
@@ -74,16 +74,18 @@ pub enum LoanStep<'a> {
 pub struct EpochStep<'a> {
     /// The ids under which other shards have locked keys and tentatively run their share of the commands.
     pub trials: Vec<LoanId>,
-    /// The coordinating shard's own share of the commands, encoded like the other shards' shares.
+    /// The commands that the coordinating shard runs itself, in the same encoding as those sent to other
+    /// shards.
     pub own: &'a [u8],
     pub bursts: Vec<EpochBurst>,
 }
 
-/// Locates the replies to one batch of pipelined commands in the results of the shards that ran it.
+/// Says where to find the replies to one batch of pipelined commands, which ran on several shards.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EpochBurst {
     pub id: Option<ReceiptId>,
-    /// For each part of the batch: its shard (0 is the coordinator, 1 the first in `trials`) and reply count.
+    /// The parts of the batch, each as (who ran it, number of replies): 0 is the coordinating shard, and 1
+    /// the first shard in `trials`.
     pub parts: Vec<(u64, u64)>,
 }
 
@@ -107,23 +109,24 @@ pub enum LoanNote {
     /// Asks the owner to lock keys and send them, for a request with this priority. The flag is true if the
     /// sender already knows which of the values are large.
     Request(Age, bool, Arc<Wants>),
-    /// The owner reports the keys with large values and their sizes, so the borrower can avoid copying them.
+    /// The keys' owner lists the requested keys with large values, and their sizes, so the requester can
+    /// avoid copies.
     Large(Vec<(Name, u64)>),
     /// The shard that was asked to lend keys does not serve all of them.
     NotHere,
     /// The wanted keys or values are too large to be sent to another shard.
     TooLarge,
-    /// The owner has locked the requested keys, and sends a chunk of them. It also resends this message to
-    /// find out whether the borrowing shard is done with them.
+    /// The keys' owner has locked the requested keys, and sends a chunk of their data. It also resends this
+    /// message to find out whether the borrowing shard is done with them.
     Offer(LockedAt, ParcelChunk),
     /// The owner wants its lent keys back, because a request with this priority is waiting for them.
     Recall(Age),
     /// The borrowing shard returns the keys to their owner, with a chunk of its changes.
     Return(LockedAt, ParcelChunk),
-    /// The owner of the keys confirms that it has applied the borrower's changes.
+    /// The shard that lent its keys confirms that it has applied the borrowing shard's changes to them.
     Returned(LockedAt),
-    /// Requests the next chunk of lent or returned keys. Holds the term that identifies the stream of chunks,
-    /// and the number of the stream's bytes that the requester has applied.
+    /// Asks for the next chunk of the keys being lent or returned. Holds the Raft term that identifies this
+    /// transfer, and how many of its bytes the requester has applied.
     More(Term, u64),
 }
 

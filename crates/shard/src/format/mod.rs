@@ -36,7 +36,6 @@ use kvorum_base::{Index, Malformed, Reader, SlotSet, Term, UnixMillis};
 /// log comes near it.
 pub const NUMBER_MAX: u64 = 1 << 62;
 
-/// Refuses a number above [`NUMBER_MAX`].
 pub fn bounded(number: u64, reader: &Reader<'_>, what: &'static str) -> Result<u64, Malformed> {
     if number > NUMBER_MAX {
         return Err(reader.malformed(what));
@@ -50,7 +49,6 @@ pub fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
     }
 }
 
-/// Reads a term of eight bytes, and refuses one above [`NUMBER_MAX`].
 pub fn read_term(reader: &mut Reader<'_>) -> Result<Term, Malformed> {
     let number = reader.u64("term")?;
     bounded(number, reader, "term").map(Term)
@@ -68,7 +66,6 @@ pub fn read_count(reader: &mut Reader<'_>, what: &'static str) -> Result<u64, Ma
     bounded(number, reader, what)
 }
 
-/// Reads a boolean byte, which must be 0 or 1.
 pub fn read_flag(reader: &mut Reader<'_>, what: &'static str) -> Result<bool, Malformed> {
     match reader.u8(what)? {
         0 => Ok(false),
@@ -89,7 +86,7 @@ pub(crate) fn put_slots(out: &mut Vec<u8>, slots: &SlotSet) {
 /// Reads a set of slots. Runs must be sorted and not adjacent, so that a set has one encoding.
 pub(crate) fn read_slots(reader: &mut Reader<'_>) -> Result<SlotSet, Malformed> {
     let mut runs = Vec::new();
-    // The lowest slot at which the next run may start, leaving a gap.
+    // The lowest slot at which the next range may start: adjacent ranges must have been encoded as one.
     let mut from = 0;
     for _ in 0..reader.varint("runs of slots")? {
         let (first, last) = (reader.u16("first slot")?, reader.u16("last slot")?);
@@ -102,7 +99,7 @@ pub(crate) fn read_slots(reader: &mut Reader<'_>) -> Result<SlotSet, Malformed> 
     Ok(SlotSet::of_runs(runs))
 }
 
-/// Appends `kind`, plus one if the key has an expiry time, then the key's version and any expiry time.
+/// Appends the byte `kind` (`kind + 1` if the key expires), the key's version, and its expiry time if any.
 pub(super) fn put_version(out: &mut Vec<u8>, kind: u8, version: u64, expiry: Option<UnixMillis>) {
     out.push(kind + u8::from(expiry.is_some()));
     put_varint(out, version);

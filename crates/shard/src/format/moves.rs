@@ -64,12 +64,12 @@ pub struct Chunk<'a> {
     /// The number of the chunk in the stream, from 0.
     pub number: u64,
     pub from: GroupId,
-    /// The slots of the move; only in the first chunk.
+    /// The slots that are being moved. Only the stream's first chunk has them.
     pub slots: Option<SlotSet>,
     pub bytes: &'a [u8],
 }
 
-/// Describes a complete stream, so that the target can verify the staged data.
+/// A summary of all data sent for a slot move, with which the target shard verifies what it has received.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamSummary {
     pub id: MoveId,
@@ -141,8 +141,8 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
     }
 }
 
-/// Appends a chunk's kind byte and the feature version (`level`) of its source. The first version writes only
-/// the kind `first`; any other writes `later` and the version.
+/// Appends a chunk's kind byte and its source shard's feature version, `level`. For the first version that is
+/// only the kind `first`; for any other it is the kind `later`, followed by the version.
 fn put_kind_and_level(out: &mut Vec<u8>, first: u8, later: u8, level: u32) {
     match level {
         LEVEL_FIRST => out.push(first),
@@ -191,7 +191,7 @@ pub fn put_chunk(out: &mut Vec<u8>, chunk: &Chunk<'_>) {
     out.extend_from_slice(bytes);
 }
 
-/// Reads a chunk up to the reader's end. `level` is its source's feature version, which the caller has read.
+/// Decodes a chunk of a slot move from all remaining bytes. `level` is the sending shard's feature version.
 pub fn read_chunk<'a>(reader: &mut Reader<'a>, level: u32) -> Result<Chunk<'a>, Malformed> {
     let id = read_move(reader)?;
     let attempt = read_attempt(reader)?;
@@ -213,7 +213,7 @@ pub fn read_chunk<'a>(reader: &mut Reader<'a>, level: u32) -> Result<Chunk<'a>, 
     })
 }
 
-/// Reads a level (feature version) field. The first level is invalid here, since it is never encoded.
+/// Reads a feature version. `LEVEL_FIRST` is refused, since it is encoded by leaving this field out.
 fn read_level(reader: &mut Reader<'_>) -> Result<u32, Malformed> {
     match u32::try_from(reader.varint("level")?) {
         Ok(level) if level > LEVEL_FIRST => Ok(level),

@@ -56,8 +56,8 @@ pub struct PatchWriter {
 }
 
 impl PatchWriter {
-    /// Creates a writer of the changes between a base snapshot and this view of the keyspace. The base is
-    /// given by its file number and the versions of its slots.
+    /// Creates a writer of an incremental snapshot: the changes from an earlier (base) snapshot to `view`.
+    /// `base_number` is the base's file number, and `versions` are the slots' versions when it was written.
     #[must_use]
     pub fn new(
         header: SnapshotHeader,
@@ -115,8 +115,8 @@ impl PatchWriter {
 
     /// Returns whether the base snapshot has the item being written; `None` if it needs more of its bytes.
     fn seek(&mut self) -> Result<Option<bool>, Malformed> {
-        // Keys come in the same order as in the base snapshot, so scan forward for them. A chunk of a
-        // collection's elements can match only the base snapshot's next item.
+        // Both snapshots list keys in the same order, so a key is found by scanning the base forward. An item
+        // with more elements of a collection can match only the base's very next item.
         let slot = match self.items.subject {
             Subject::Key { slot, version } if version <= self.versions.of(slot) => Some(slot),
             Subject::Elements if self.run.kept > 0 => None,
@@ -163,17 +163,19 @@ fn feed(base: &mut ItemReader, bytes: &[u8]) -> Result<(), ChunkError> {
     }
 }
 
-/// The reader's position in the base snapshot, if the file being read is an incremental snapshot (a patch).
+/// The state for reading an incremental snapshot, which reuses items of an earlier (base) snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Patching {
     number: Option<u64>,
     base: ItemReader,
-    /// The numbers of base snapshot items that the patch's last `KEPT` item has yet to skip and to reuse.
+    /// How many items of the base snapshot are still to be skipped, and then reused, for the last `KEPT`
+    /// item.
     run: Run,
 }
 
 impl Patching {
-    /// Consumes an item that only patches have. Returns `false` for any other item.
+    /// Consumes a `BASE` or `KEPT` item, which only incremental snapshots have. Returns `false` for any
+    /// other.
     pub(super) fn take(&mut self, item: &[u8]) -> Result<bool, Malformed> {
         let mut reader = Reader::new(item);
         match (reader.u8("item kind")?, self.number) {
@@ -190,7 +192,8 @@ impl Patching {
         Ok(true)
     }
 
-    /// Returns the next item that the patch reuses from the base snapshot, if its bytes have been fed.
+    /// Returns the next item that the incremental snapshot reuses from its base; `None` if none is available
+    /// yet.
     pub(super) fn next_kept(&mut self) -> Result<Option<&[u8]>, Malformed> {
         if self.run.kept == 0 {
             return Ok(None);

@@ -22,8 +22,9 @@ use super::entry::{
 };
 use super::loans::command_in;
 
-/// Like [`EntryBuilder::seal`], but omits the script texts that earlier entries of the term have logged. If
-/// the entry is not appended, `sent` must be dropped. New texts make the entry up to a quarter longer.
+/// Like [`EntryBuilder::seal`], but leaves out scripts whose text an earlier entry of this term has logged.
+/// `sent` tracks those, and must be dropped if the entry is not appended. A text that is logged for the first
+/// time makes the entry up to a quarter longer.
 #[must_use]
 pub fn seal_short(
     builder: EntryBuilder,
@@ -62,7 +63,8 @@ pub(crate) fn expand(entry: &Entry, short: ShortForm<'_>, kept: &mut KeptTexts) 
     })
 }
 
-/// Makes an entry's commands readable without the shard's table of scripts: omitted texts become zeros.
+/// Returns the entry with zeros in place of the scripts that it refers to by number, so it can be parsed
+/// alone.
 #[must_use]
 pub fn outline(entry: &Entry) -> Cow<'_, Entry> {
     match content(entry) {

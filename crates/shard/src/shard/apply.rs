@@ -52,7 +52,8 @@ pub trait Host {
         budget: &mut u64,
     );
 
-    /// Called after `keys` expired keys were removed, to collect the notifications that this has recorded.
+    /// Called after expiry has removed `keys` keys, so that the host can collect their keyspace
+    /// notifications.
     fn expired(&mut self, keyspace: &mut Keyspace, keys: u64);
 
     /// Reports an applied step of a slot move. If `fits` is false, the step was stale and had no effect.
@@ -268,8 +269,9 @@ impl Shard {
         }
     }
 
-    /// Applies a membership. If it is a forced recovery of the shard manager's own group, the manager records
-    /// that in the same entry, so that it issues no id or order in between.
+    /// Applies a membership change. If it is a forced recovery of the shard manager's own group, the same
+    /// entry also records the recovery in the manager's state, so that the manager cannot issue an id or a
+    /// task before it knows of the recovery.
     fn apply_members(&mut self, membership: &Arc<Membership>) -> Decision {
         let header = &mut self.header;
         let old = std::mem::replace(&mut header.membership, Arc::clone(membership));

@@ -24,11 +24,11 @@ use crate::summary::Summary;
 #[derive(Debug)]
 pub struct Shard {
     state: Summary,
-    /// The offset of the first unapplied command, if an entry is applied in part; otherwise zero.
+    /// The offset of the next command to apply, if an entry is only partly applied; otherwise zero.
     begun: usize,
-    /// The shard's data size (before in-memory packing) just before the current entry's commands ran.
+    /// The shard's data size just before the current entry's commands ran, ignoring savings from packing.
     bytes_before: u64,
-    /// The full form of the entry that is being applied, if it omits script texts or ends a multi-part batch.
+    /// The entry being applied, rebuilt in full if it refers to scripts by number or is a batch's last part.
     joined: Option<Entry>,
     planted: Planted,
 }
@@ -67,7 +67,7 @@ impl Shard {
     }
 
     /// Returns a copy of the metadata, for the event loop to read while another thread has the shard. With
-    /// `shows_keys` it also shares the keys copy-on-write, so each write costs a copy.
+    /// `shows_keys` the keys are readable too; they are shared copy-on-write, which slows the shard's writes.
     pub fn summarize(&self, shows_keys: bool) -> Box<Summary> {
         Box::new(Summary {
             header: self.header.clone(),

@@ -21,10 +21,11 @@ pub struct ApplyJob {
     pub entry: Entry,
     /// For each remaining command, whether a local client awaits its reply.
     pub awaited: Vec<bool>,
-    /// Two limits in work units: the total after which no further command begins, and the most for one
-    /// command.
+    /// Two limits in work units (about nanoseconds): the job's total, after which no further command begins,
+    /// and the maximum for a single command.
     pub bounds: (u64, u64),
-    /// The commands to record or skip because they may have crashed the node, fixed when the entry began.
+    /// The commands to record or skip as suspects of a crash. The set was fixed when this entry's apply
+    /// began.
     pub precautions: Arc<Precautions>,
 }
 
@@ -48,7 +49,8 @@ pub struct CommandResult {
 }
 
 impl ApplyJob {
-    /// Runs the commands. The next call of `apply` must only deliver their results, not run them again.
+    /// Runs the job's commands on `shard`. The event loop must then call `apply` only to deliver their
+    /// results, and must not run them again.
     pub fn run(&self, shard: &mut Shard) -> Applied {
         let keyspace = &mut shard.state.keyspace;
         let entry = shard.joined.as_ref().unwrap_or(&self.entry);

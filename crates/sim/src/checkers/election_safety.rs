@@ -30,7 +30,6 @@ impl ElectionSafety {
         }
     }
 
-    /// Returns the newest term that had a leader.
     #[must_use]
     pub fn newest(&self) -> Term {
         self.leaders.keys().next_back().copied().unwrap_or_default()

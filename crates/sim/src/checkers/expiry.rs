@@ -29,9 +29,10 @@ pub struct LoggedClock {
 /// The bounds on one shard's clock, as pairs of simulated time and Unix milliseconds.
 #[derive(Clone, Default, Debug)]
 struct Bounds {
-    /// The lower bounds: a request sent after the given time sees at least the given clock.
+    /// Lower bounds on the shard's clock, as (time, clock that any request sent after that time sees at
+    /// least).
     committed: Vec<(Time, u64)>,
-    /// The upper bounds: the highest clock that any replica had applied by the given time.
+    /// Upper bounds on the shard's clock, as (time, highest clock that any replica had applied by then).
     applied: Vec<(Time, u64)>,
 }
 

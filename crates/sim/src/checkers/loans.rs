@@ -29,13 +29,15 @@ struct Lent {
 #[derive(Default, Debug)]
 struct Group {
     applied: Index,
-    /// The highest applied index at which a replica was observed partway through the next entry.
+    /// The highest applied index at which the checker has seen a replica that had applied part of the next
+    /// entry.
     unfinished_after: Index,
-    /// The loans (keys borrowed from other shards) that were in use at `unfinished_after`.
+    /// The ids of the loans (sets of keys borrowed from other shards) still open at index `unfinished_after`.
     open_while_unfinished: BTreeSet<LoanId>,
     clock: UnixMillis,
-    /// The loans (keys borrowed from another shard) that this shard has finished with, each with this shard's
-    /// clock just before it finished. The checker may observe the lending shard's lock only later.
+    /// The sets of keys that this shard has borrowed and finished with, each with this shard's clock just
+    /// before it finished. Kept because the checker may see the matching lock in the lending shard only
+    /// later.
     closed: BTreeMap<(LoanId, LockedAt), UnixMillis>,
     locks: BTreeMap<(LoanId, LockedAt), Lent>,
 }
@@ -55,7 +57,7 @@ impl Group {
 pub struct Loans {
     groups: BTreeMap<GroupId, Group>,
     returned: BTreeSet<LoanId>,
-    /// The coverage events of released locks, until the caller collects them.
+    /// The coverage events seen for locks that have since been released. The caller drains them.
     pub marks: Vec<Mark>,
 }
 
@@ -137,7 +139,8 @@ impl Loans {
             }
             let lender = self.groups.entry(loan.lender).or_default();
             let Some(lent) = lender.locks.get_mut(&(*id, loan.since)) else {
-                // A lagging replica still shows borrowed keys that its shard has already returned.
+                // A lagging replica may still hold keys borrowed from another shard after its group gave them
+                // back.
                 let is_past =
                     applied < group.unfinished_after && !group.open_while_unfinished.contains(id);
                 if !is_past && loan.phase == Phase::Open && lender.applied >= loan.since.1 {

@@ -22,11 +22,10 @@ struct Print {
 #[derive(Default, Debug)]
 pub struct LogMatching {
     entries: HashMap<(Index, Term), Print>,
-    /// The term at each index of each replica's log, as last observed.
+    /// For each replica, the term of every entry in its log, as last observed.
     views: BTreeMap<ReplicaId, BTreeMap<Index, Term>>,
 }
 
-/// Returns a checksum of an entry's data.
 #[must_use]
 pub fn print_of(entry: &Entry) -> u32 {
     crc32c(&entry.data)

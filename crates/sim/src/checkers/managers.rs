@@ -161,7 +161,7 @@ impl Managers {
         let node = machine + 1;
         match applied.cmp(&before) {
             Ordering::Equal => Ok(()),
-            // `state` comes from the node's own shard manager replica, which `examined` has checked.
+            // `state` is that of the node's own shard manager replica, so `examined` has checked it.
             Ordering::Greater if own.is_some_and(|own| Arc::ptr_eq(own, state)) => Ok(()),
             Ordering::Less => Err(format!("node {node} knew {before}, and now only {applied}")),
             Ordering::Greater => self
@@ -212,7 +212,7 @@ impl Managers {
     }
 }
 
-/// Returns whether a reply gives the request's outcome, rather than saying that its session forgot it.
+/// Returns whether a reply gives the request's outcome, rather than saying that it is no longer remembered.
 fn is_answer(reply: &Reply) -> bool {
     !matches!(
         reply,

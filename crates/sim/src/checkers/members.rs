@@ -36,17 +36,14 @@ impl Members {
         self.needed.insert(replica, commit);
     }
 
-    /// Records that the group has refused to promote a learner to voter.
     pub fn not_promoted(&mut self, replica: ReplicaId) {
         self.refused.insert(replica);
     }
 
-    /// Records that the group has removed a replica, and that its deletion was requested.
     pub fn let_go(&mut self, replica: ReplicaId) {
         self.let_go.insert(replica);
     }
 
-    /// Records that a replica's deletion was confirmed.
     pub fn deleted(&mut self, replica: ReplicaId) {
         self.deleted.insert(replica);
     }

@@ -14,7 +14,8 @@ use kvorum_raft::{AppendOutcome, Body, Message, Raft};
 struct Said {
     term: Term,
     vote: Option<(Term, ReplicaId)>,
-    /// The index up to which the replica has acknowledged entries that no leader has replaced since.
+    /// The highest log index that the replica has acknowledged, lowered if a leader has since replaced
+    /// entries.
     matched: Index,
     /// True if the replica has restarted and was not checked since.
     is_restarted: bool,

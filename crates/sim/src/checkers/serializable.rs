@@ -166,7 +166,8 @@ fn add_real_time(happened: &[&Transaction], later: &mut Vec<Vec<usize>>) {
         later.push(vec![*own, count + place + 1]);
         let transaction = happened[*own];
         if transaction.outcome == Outcome::Done(()) {
-            // Messages take time, so a transaction sent at the instant of this one's reply runs after it.
+            // A transaction sent at the very instant of this one's reply comes after it too, since messages
+            // take time.
             let next =
                 calls.partition_point(|other| happened[*other].called < transaction.returned);
             later[*own].push(count + next);

@@ -22,14 +22,15 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Notes the reply to an increment.
+    /// Records that the node or router `front` has answered an increment of `counter` with `value`.
     pub fn acknowledge(&mut self, counter: usize, front: usize, value: i64, now: Time) {
         let values = self.acknowledged.entry(counter).or_default();
         values.extend((values.last().is_none_or(|last| last.1 < value)).then_some((now, value)));
         self.tell((counter, front), value);
     }
 
-    /// Records a value that a client has read, or has received in a pub/sub message.
+    /// Records a counter value that a client has seen, by a read or by pub/sub. `at` is (counter, node or
+    /// router).
     pub fn tell(&mut self, at: (usize, usize), value: i64) {
         let highest = self.told.entry(at).or_default();
         *highest = value.max(*highest);

@@ -73,8 +73,9 @@ impl StateMachine {
         }
         let dropped = self.open.remove(&raft.id()).unwrap_or_default();
         let base = commit.min(raft.base_index());
-        // `dropped` holds the checker's copies of entries that the replica may have compacted since. Skip
-        // those at indexes already known as committed, since a leader may have overwritten them.
+        // `dropped` has the checker's copies of entries that the replica may have compacted since. Skip a
+        // copy whose index is already known as committed: a leader may have replaced that entry after it was
+        // copied.
         let is_news = |entry: &&Entry| !self.committed.contains_key(&entry.index);
         let dropped = dropped.into_iter().filter(|entry| entry.index <= base);
         let dropped: Vec<Entry> = dropped.filter(|entry| is_news(&entry)).collect();
@@ -121,7 +122,6 @@ impl StateMachine {
         &self.committed
     }
 
-    /// Returns the highest index that was observed as committed.
     #[must_use]
     pub fn last(&self) -> Index {
         self.committed
@@ -159,7 +159,8 @@ impl StateMachine {
     }
 }
 
-/// Returns the first 24 bytes of a `KVORUM.ONCE`'s first argument: session, its expiry, and sequence number.
+/// Returns what identifies a `KVORUM.ONCE` command: the first 24 bytes of its first argument, which hold the
+/// session, the session's expiry time, and the sequence number.
 fn name_of_once(command: &[u8]) -> Result<Vec<u8>, Malformed> {
     let mut reader = Reader::new(command);
     reader.u16("operation")?;

@@ -27,7 +27,7 @@ pub struct Cache {
     copies: BTreeMap<String, Cached>,
     /// The keys whose cached value is stale, each with the ticks since that was noticed.
     stale: BTreeMap<String, u64>,
-    /// The keys whose write the last reply has acknowledged.
+    /// The keys that this client's last request wrote. They must be invalidated before its next reply.
     written: Vec<String>,
 }
 

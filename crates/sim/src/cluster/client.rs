@@ -223,7 +223,7 @@ impl Connection {
         self.send(&bytes);
         let connection = Rc::downgrade(self);
         self.world.after(timeout, move || {
-            // This timeout must not cancel a later call of `exchange`.
+            // Time out only this call of `exchange`, and not a later one on the same connection.
             if let Some(connection) = connection.upgrade()
                 && connection.exchanges.get() == number
             {
@@ -345,12 +345,10 @@ impl Client {
         }
     }
 
-    /// Returns a random number in `0..bound`.
     pub fn below(&self, bound: u64) -> u64 {
         self.prng.borrow_mut().below(bound)
     }
 
-    /// Returns true with a probability of `per_mille` in 1000.
     pub fn chance(&self, per_mille: u64) -> bool {
         self.below(1000) < per_mille
     }
@@ -360,8 +358,9 @@ impl Client {
         let timeout = ms(500 + self.below(self.cluster.options.deadline_ms + 2_000));
         let before = self.place();
         let answers = self.query_within(requests, timeout).await;
-        // A failure or a redirect closes the connection. During faults the client then picks a random node,
-        // so that all nodes get requests. After the faults it must succeed, so it follows a redirect.
+        // A failure or a redirect closes the connection. While faults are injected, the client then picks a
+        // random node, so that all nodes get requests. Afterwards its requests must succeed, so it obeys
+        // redirects.
         let is_sent = self.cluster.is_calm.get() && self.place() != before;
         if self.connection.borrow().is_none() && !is_sent {
             self.try_elsewhere();
@@ -409,7 +408,7 @@ impl Client {
         select.into_iter().chain(order).collect()
     }
 
-    /// Returns whether this port of `target` now guarantees that a pipeline runs in order across all keys.
+    /// Returns whether a pipeline sent to this node or router now runs in order, even across different keys.
     pub(super) fn is_ordered_at(&self, target: usize, mode: PortMode) -> bool {
         let cluster = &self.cluster;
         !cluster.options.orders_by_key
@@ -453,7 +452,6 @@ impl Client {
         connection
     }
 
-    /// Returns whether the client has a connection that is not broken.
     pub fn is_connected(&self) -> bool {
         let connection = self.connection.borrow();
         (connection.as_ref()).is_some_and(|connection| !connection.is_broken.get())

@@ -14,7 +14,8 @@ use super::reply::Reply;
 use super::workload::{Call, Worker, call, request};
 use crate::world::ms;
 
-/// The fixed length of each list or stream element, so that a count converts to a string length.
+/// The fixed size of a list or stream element. The checker models both as strings of concatenated elements,
+/// so an element count must convert to a string length.
 const ELEMENT_BYTES: usize = 14;
 
 /// The separator between a hash's key and a field, in the name under which the field's history is kept.
@@ -63,7 +64,8 @@ pub(super) fn translated(request: &Request, reply: &Reply) -> Reply {
             Reply::Bulk((*is_there == 1).then(|| MEMBER.as_bytes().into()))
         }
         (b"RPUSH" | b"LLEN" | b"XLEN", Reply::Int(len)) => Reply::Int(len * ELEMENT_BYTES as i64),
-        // An atomic XADD and XLEN, since the id that XADD returns does not give the stream's length.
+        // The reply to an atomic XADD plus XLEN. XLEN is needed, since XADD's own reply does not give the
+        // length.
         (b"KVORUM.EXEC", Reply::Array(replies)) => match &replies[..] {
             [Reply::Bulk(Some(_)), Reply::Int(len)] => Reply::Int(len * ELEMENT_BYTES as i64),
             _ => reply.clone(),
@@ -204,7 +206,7 @@ impl Worker {
         let is_sorted = self.client.chance(500);
         let set = self.key(if is_sorted { SORTED_SET } else { SET }, 2);
         let member = format!("m{}", self.client.below(3));
-        // Turn the unique value into a number, which is still unique.
+        // A score must be numeric, so replace the other characters of the unique value. It stays unique.
         let score = self.unique().replace('c', "1").replace('-', "000000");
         let (args, input) = match (self.client.below(8), is_sorted) {
             (0..3, true) => (vec!["ZSCORE", &set, &member], Input::Get),

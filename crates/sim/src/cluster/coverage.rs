@@ -118,7 +118,8 @@ marks! {
     Shutdowns = "shutdowns",
     /// A log segment's file was freed for reuse.
     Recycled = "segments recycled",
-    /// An idle group's entries were copied to the head of the node's shared log, to free old segments.
+    /// An idle group's entries were rewritten at the end of the log that all groups share, to free old
+    /// segments.
     Carries = "carries",
     /// A pipeline mixed reads and writes of one key.
     MixedPipelines = "mixed pipelines",
@@ -175,7 +176,7 @@ marks! {
     WaitedInVain = "deadlines passed waiting for keys",
     /// A command was rolled back: its key was locked for a cross-shard request, or lay in another shard.
     TakenBack = "steps taken back",
-    /// A shard combined the pipelined writes of several nodes or routers into one ordered batch (an epoch).
+    /// A shard applied pipelined writes from several nodes or routers together, as one batch (an epoch).
     Epochs = "epochs",
     /// A shard refused to add a node's pipelined writes to an ordered batch of several nodes' writes.
     EpochRefusals = "bursts refused for epochs",
@@ -286,7 +287,7 @@ impl Mark {
     pub const OF_HEALING: [Self; 3] = [Self::Unloads, Self::Reloads, Self::Throttled];
 }
 
-/// The count of each coverage event, and the totals of one or more runs.
+/// How often each coverage event has occurred, and other totals, over one or more simulation runs.
 #[derive(Clone, Default, Debug)]
 pub struct Coverage {
     counts: BTreeMap<Mark, u64>,
@@ -311,7 +312,6 @@ impl Coverage {
         self.counts.get(&mark).copied().unwrap_or(0)
     }
 
-    /// Adds another run's counts.
     pub fn merge(&mut self, other: &Self) {
         for (mark, count) in &other.counts {
             self.add(*mark, *count);
@@ -321,7 +321,6 @@ impl Coverage {
         self.simulated_us += other.simulated_us;
     }
 
-    /// Returns the coverage events that never happened.
     #[must_use]
     pub fn missing(&self) -> Vec<Mark> {
         let is_missing = |mark: &Mark| self.count(*mark) == 0;

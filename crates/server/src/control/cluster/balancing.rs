@@ -11,7 +11,7 @@ pub const NOT_BEGUN: &str = "refused: the cluster can balance by load only once 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
-    /// The upgrade from a release without balancing is unfinished.
+    /// Balancing is unavailable, since the upgrade from a release without it is unfinished.
     #[default]
     Unavailable,
     /// The cluster was upgraded. Balancing is off until an operator decides.
@@ -68,7 +68,6 @@ impl From<&State> for BalancingInfo {
 }
 
 impl BalancingInfo {
-    /// Returns the number of actions that the load balancer has ever taken.
     #[must_use]
     pub fn steps_taken(&self) -> u64 {
         self.steps.last().map_or(0, |step| step.number)

@@ -30,7 +30,7 @@ use balancing::BalancingInfo;
 use shares::{Shares, length, shards_of};
 use together::TogetherInfo;
 
-/// The timeout of an admin request. The state machine's own timeout is shorter, and normally fires first.
+/// The timeout of an admin request. The event loop has a shorter one, which normally fires first.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an admin request waits for slot co-location or load balancing to become available, which they do
 /// shortly after a new cluster is ready.
@@ -263,7 +263,6 @@ fn new_shards(
     Ok(shards.collect())
 }
 
-/// Parses a shard's name or number.
 fn shard_ref(text: &str) -> ShardRef {
     match text.parse() {
         Ok(number) => ShardRef::Group(GroupId(number)),
@@ -330,8 +329,8 @@ impl Shared {
         }
     }
 
-    /// Waits until `has_begun` shows that all nodes' versions support a feature. Fails with `refusal` after a
-    /// timeout.
+    /// Waits until `has_begun` says that a feature is enabled, which requires that all nodes' versions
+    /// support it. Fails with the text `refusal` after a timeout.
     async fn wait_until(
         &self,
         has_begun: fn(&State) -> bool,
@@ -346,9 +345,8 @@ impl Shared {
         waited.map_err(|_| Failure::Refused(refusal.to_owned()))
     }
 
-    /// Declares a node dead if it is drained and silent. The shard manager waits for a live node to delete
-    /// its old replicas, so otherwise the operator could not remove the node before `--node-dead-ms` has
-    /// passed.
+    /// Declares a node dead if it is drained and does not answer. The shard manager waits for a live node to
+    /// delete its old replicas, so the node could otherwise not be removed before `--node-dead-ms`.
     async fn maybe_declare_dead(
         self: &Arc<Self>,
         state: &State,
@@ -381,7 +379,7 @@ impl Shared {
         }
     }
 
-    /// Has the shard manager apply a request.
+    /// Sends a request to the shard manager, and returns its reply.
     pub(super) async fn manage(&self, request: impl Into<Request>) -> Result<Reply, Failure> {
         let request = Box::new(request.into());
         self.answer_to(|token| Control::Manage { token, request })
@@ -477,9 +475,9 @@ pub struct ClusterLayout {
 /// A group that was recovered from one replica.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RecoveryInfo {
-    /// The shard; 0 for the shard manager.
+    /// The recovered shard; 0 for the shard manager.
     pub shard: u64,
-    /// The node of the replica.
+    /// The node of the replica from which the group was recovered.
     pub node: u64,
     /// The log index at which the recovered replica became its group's only voter.
     pub at: u64,
@@ -488,13 +486,13 @@ pub struct RecoveryInfo {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeInfo {
     pub node: u64,
-    /// `in`, `draining`, `dead` or `damaged`.
+    /// The node's state: `in`, `draining`, `dead` or `damaged`.
     pub state: String,
     /// The address for clients.
     pub client: String,
     /// The address for HTTP.
     pub http: String,
-    /// The number of its replicas, not counting one of the shard manager.
+    /// The number of shard replicas on the node. A replica of the shard manager does not count.
     pub replicas: usize,
     pub zone: Option<String>,
     /// The node's `--host`, or else the host in its peer address. Nodes before 0.5.0 do not report it.
@@ -511,9 +509,9 @@ pub struct ShardInfo {
     pub slots: u32,
     /// The shard's slots, as inclusive ranges.
     pub runs: Vec<(u16, u16)>,
-    /// The target number of slots.
+    /// The number of slots that the shard should have.
     pub slots_wanted: u32,
-    /// How many replicas it should have.
+    /// The number of replicas that the shard should have.
     pub replicas_wanted: u8,
     /// The nodes that have a replica of the shard.
     pub nodes: Vec<u64>,
@@ -523,7 +521,7 @@ pub struct ShardInfo {
 
 #[derive(Clone, Copy, Default, Debug, Deserialize)]
 pub struct ConfigQuery {
-    /// The config's number; `None` for the newest.
+    /// The number of the wanted config (an assignment of slots to shards); `None` for the newest.
     pub number: Option<u64>,
 }
 

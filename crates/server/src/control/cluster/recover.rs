@@ -19,7 +19,7 @@ pub const PATH: &str = "/api/v1/admin/recover-manager";
 pub struct RecoverManager {
     /// The node of the surviving replica.
     pub node: u64,
-    /// The highest term that was seen at any replica.
+    /// The highest Raft term that any replica of the shard manager was seen to have.
     pub term: u64,
 }
 

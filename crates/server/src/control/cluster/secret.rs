@@ -13,11 +13,11 @@ use crate::secrets::{Secrets, Step, fingerprint};
 
 pub const PATH: &str = "/api/v1/admin/secret";
 
-/// The interval and number of polls while waiting for the event loop.
+/// The interval and number of polls while waiting for the event loop to start using changed secrets.
 const POLL: Duration = Duration::from_millis(20);
 const POLLS: u32 = 250;
 
-/// The cluster secrets that the event loop uses, and the processes still connected with another secret.
+/// The event loop's cluster secrets, and the processes whose connections do not use the current one yet.
 static AT_EVENT_LOOP: Mutex<Option<(Secrets, Vec<String>)>> = Mutex::new(None);
 
 /// An idempotent request for one step of a secret rotation.
@@ -28,7 +28,7 @@ pub struct Order {
     pub fingerprint: String,
     /// Whether to abandon an ongoing rotation to another secret.
     pub overrides: bool,
-    /// The new secret in hexadecimal, if it can be sent safely. Otherwise the node reads it from a file.
+    /// The new secret in hexadecimal; `None` if sending it is unsafe, and the node must read it from a file.
     pub secret: Option<String>,
 }
 

@@ -38,7 +38,6 @@ impl Shares {
     }
 }
 
-/// Returns the number of slots in an inclusive range.
 pub(crate) fn length(first: u16, last: u16) -> u32 {
     u32::from(last - first) + 1
 }

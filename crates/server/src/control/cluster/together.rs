@@ -15,7 +15,7 @@ pub(super) const NOT_BEGUN: &str = "refused: the cluster brings slots together o
 pub struct TogetherInfo {
     /// Whether slots that are used together are moved to one shard; `None` until all nodes are upgraded.
     pub on: Option<bool>,
-    /// The sets of slots that are each kept on one shard, ordered by the time at which each last grew.
+    /// The sets of slots that are each kept on one shard, ordered by when each set last gained a slot.
     pub bundles: Vec<BundleInfo>,
     /// The maximum total number of slots that are kept together.
     pub slots_max: u32,

@@ -28,7 +28,7 @@ pub const PATH: &str = "/api/v1/balance";
 /// The maximum number of slots that are listed individually. The others are summed in buckets.
 const HOT_SLOTS_MAX: usize = 128;
 
-/// The cluster's load. Work is CPU time in microseconds per second, for a slot summed over its replicas.
+/// The cluster's load. "Work" is CPU microseconds per second; a slot's work is summed over its replicas.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Balance {
@@ -40,7 +40,7 @@ pub struct Balance {
     pub hot_keys: Vec<HotKey>,
     /// The slots with the most work, the hottest first.
     pub hot_slots: Vec<HotSlot>,
-    /// The CPU time of the slots that are not in `hot_slots`, summed over equal slot ranges from slot 0 on.
+    /// The CPU time of all slots that are not in `hot_slots`, summed in buckets of `BUCKET_SLOTS` slots.
     pub buckets_us: Vec<u64>,
 }
 
@@ -101,7 +101,8 @@ impl Balance {
         let members = answers.filter(|process| process.cluster == sources.own.cluster);
         let statuses = members.flat_map(|process| &process.status);
         let statuses = BTreeMap::from_iter(statuses.map(|status| (status.node, status)));
-        // A deposed primary may not know it yet: the highest term wins.
+        // Use the verdict of the shard manager's primary with the highest term: a deposed one may still
+        // report.
         let verdicts = statuses
             .values()
             .filter_map(|status| Some((status.manager.as_ref()?.term, status.verdict.as_ref()?)));
@@ -115,7 +116,7 @@ impl Balance {
         for node in state.nodes().keys().map(|node| node.get()) {
             balance.add_node(node, statuses.get(&node).copied(), &mut hot_slots);
         }
-        // A key may keep several replicas busy. List it once, with the node where its share is highest.
+        // Several nodes may report the same hot key. Keep the report in which it takes the most CPU.
         (balance.hot_keys).sort_by_key(|hot| (hot.slot, Reverse(hot.percent)));
         balance.hot_keys.dedup_by_key(|hot| hot.slot);
         let mut hot_slots = Vec::from_iter(hot_slots);
@@ -218,7 +219,8 @@ pub(super) async fn of_cluster(
     let Some(mut balance) = shared.poll().await.balance.clone() else {
         return unavailable("this node has no state from the shard manager yet\n").into_response();
     };
-    // The cached poll may predate a change that the caller has just made, so read the settings afresh.
+    // The caller may have just changed the balancer's settings, so take those from fresh state, not the
+    // cache.
     shared.status_from_now().await;
     if let Some(state) = shared.cluster() {
         balance.balancing = BalancingInfo::from(&*state);

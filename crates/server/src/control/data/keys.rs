@@ -221,7 +221,6 @@ fn text(reply: &mut Elements<'_>) -> Option<String> {
     reply.text().map(shown)
 }
 
-/// Decodes a hexadecimal parameter.
 pub(super) fn bytes_of(hex: &str) -> Result<Vec<u8>, Refusal> {
     let bytes = (0..hex.len())
         .step_by(2)

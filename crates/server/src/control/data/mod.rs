@@ -28,7 +28,6 @@ use crate::control::status::ranges::text_of;
 /// The maximum bytes that are shown of a key, or of an element of a collection.
 const SHOWN_BYTES_MAX: usize = 1024;
 
-/// An HTTP status code and an error message.
 type Refusal = (StatusCode, String);
 
 pub(super) fn routes() -> Router<Arc<Shared>> {

@@ -137,14 +137,14 @@ fn walk(keyspaces: &[&Keyspace], filter: Filter) -> impl FnOnce() -> Top + use<>
 struct Tally {
     filter: Filter,
     rng: Prng,
-    /// The number of keys that each examined key stands for.
+    /// The factor that scales the examined keys up to all keys, if there are too many to examine each.
     scale: f64,
     /// A key of at least this size is always counted, not sampled at random.
     certain_bytes: u64,
     sampled: u64,
     /// The largest keys so far, each as size, name and type.
     largest: BTreeSet<(u64, Vec<u8>, &'static str)>,
-    /// Keys and bytes, by database and prefix.
+    /// The estimated number of keys and bytes under each (database, key prefix).
     prefixes: BTreeMap<(u8, Vec<u8>), (f64, f64)>,
 }
 
@@ -229,7 +229,8 @@ impl Tally {
     }
 }
 
-/// Returns `key` up to the first `:` or `/` after its first `known` bytes, or else the first of `-_.|`.
+/// Returns `key` through the first `:` or `/` after its first `known` bytes. If there is none, one of `-_.|`
+/// serves as the separator.
 fn prefix_of(key: &[u8], known: usize) -> &[u8] {
     let end = |separators: &[u8]| {
         (known + 1..key.len())

@@ -45,7 +45,6 @@ pub struct Top {
     pub gaps: Vec<String>,
 }
 
-/// A key with an estimate of its requests.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct HotKey {
     pub database: u8,
@@ -54,7 +53,6 @@ pub struct HotKey {
     pub requests: u64,
 }
 
-/// One of the largest keys, with its size.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LargeKey {
     pub database: u8,
@@ -65,7 +63,6 @@ pub struct LargeKey {
     pub bytes: u64,
 }
 
-/// A prefix with estimates of its keys and their bytes.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Prefix {
     pub database: u8,
@@ -81,7 +78,7 @@ pub(super) struct Wanted {
     prefix: String,
 }
 
-/// Returns the HTTP path for `count` rows about the keys that begin with `prefix`.
+/// Returns the HTTP path that lists the top `count` hot keys, large keys and prefixes under `prefix`.
 #[must_use]
 pub fn path(count: usize, prefix: &str) -> String {
     format!("{PATH}?count={count}&prefix={}", percent_encoded(prefix))
@@ -190,7 +187,7 @@ async fn sizes_at(http: String, shards: &[u64], filter: &Filter) -> Result<Top, 
         sizes::PATH,
         percent_encoded(&filter.prefix)
     );
-    // Scanning the keys takes longer than the timeout of `query_all`.
+    // Do not use `query_all`: its timeout is too short for the other node to scan its keys.
     let asked =
         tokio::task::spawn_blocking(move || client::get(&http, &path).map_err(String::from));
     asked.await.map_err(|error| error.to_string())?

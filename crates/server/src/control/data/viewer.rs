@@ -58,7 +58,7 @@ impl FromRequestParts<Arc<Shared>> for Viewer {
         let users = credentials::users().ok_or_else(|| unavailable(NOT_RUNNING).into_response())?;
         let (user, password) = credentials::login_of(&parts.headers);
         let user = (!credentials::proves_secret(&parts.headers, parts.uri.path())).then_some(user);
-        // Skip the password only for direct local requests: by DNS rebinding, any web page looks local.
+        // A user without a password is admitted only for direct local requests: DNS rebinding fakes locality.
         let is_local =
             from.ip().to_canonical().is_loopback() && is_direct(&parts.uri, &parts.headers);
         match &user {
@@ -158,7 +158,7 @@ pub(super) fn value(reply: &[u8]) -> Result<Elements<'_>, Refusal> {
     Err((status, escaped(error.trim_ascii_end()) + "\n"))
 }
 
-/// Reads an array with one call for each element.
+/// Reads a RESP array, calling `read` for each of its elements.
 pub(super) fn each<'a, T>(
     elements: &mut Elements<'a>,
     read: impl Fn(&mut Elements<'a>) -> Option<T>,

@@ -84,7 +84,7 @@ fn find_process(address: &str) -> Result<(String, Process), Error> {
         .ok_or(error)
 }
 
-/// Returns the process at a default HTTP port, if it confirms that the given port is its port for clients.
+/// Looks for a process's HTTP port at `client`'s port plus `offset`. It must confirm that client port.
 fn at_default_port(client: &str, offset: u16) -> Option<(String, Process)> {
     let (_, port) = split_address(client).ok()?;
     let http = with_port(client, port.checked_add(offset)?);

@@ -24,7 +24,7 @@ use crate::control::status::{GroupStatus, NodeStatus, ProcessStatus, last_contac
 /// The group of the shard manager.
 pub const MANAGER: u64 = 0;
 
-/// The nodes of `kvorum up`, which are asked if the operator names none.
+/// The HTTP addresses of the nodes that `kvorum up` starts. They are queried if the operator names none.
 const DEFAULT_NODES: [&str; 3] = ["127.0.0.1:7201", "127.0.0.1:7202", "127.0.0.1:7203"];
 /// The maximum number of nodes that are queried concurrently, each on a thread.
 const QUERIES_MAX: usize = 64;
@@ -44,9 +44,9 @@ pub struct Answer {
 /// The statuses of all nodes of a cluster.
 #[derive(Default)]
 pub struct Survey {
-    /// The cluster of the first named node that has one.
+    /// The cluster's id, from the first of the operator's addresses whose node belongs to a cluster.
     pub cluster: Option<String>,
-    /// The newest state of its shard manager that any node knows.
+    /// The newest state of the cluster's shard manager that any node knows.
     pub layout: Option<ClusterLayout>,
     /// The answers of the cluster's members, by node id.
     pub members: BTreeMap<u64, Answer>,
@@ -91,7 +91,6 @@ impl Answer {
         }
     }
 
-    /// Returns the id of the cluster that the answering process belongs to.
     pub fn cluster(&self) -> Option<&String> {
         self.status.as_ref()?.cluster.as_ref()
     }
@@ -112,8 +111,8 @@ impl Answer {
 pub fn entrances(named: &[String]) -> Result<Vec<String>, String> {
     let answers = query_named(named);
     let cluster = answers.iter().find_map(Answer::cluster);
-    // If any named node is ready, it surely is a member, so use the ready ones. Do not query the rest of the
-    // cluster then: some nodes may hang.
+    // A ready node is certainly a member, so use the ready ones among the `named` nodes. Query the rest of
+    // the cluster only if there is none, since some nodes may hang.
     let serving = answers.iter().filter(|answer| {
         answer.cluster() == cluster && answer.status.as_ref().is_some_and(|status| status.ready)
     });
@@ -125,7 +124,7 @@ pub fn entrances(named: &[String]) -> Result<Vec<String>, String> {
 }
 
 impl Survey {
-    /// Queries the named nodes, or the default ones, and all nodes that they know of.
+    /// Queries the nodes at the `named` addresses (default ones if empty), and all nodes that they know of.
     pub fn take(named: &[String]) -> Self {
         Self::from_named(query_named(named))
     }
@@ -286,7 +285,7 @@ impl Survey {
         ))
     }
 
-    /// Returns the answers of the members, followed by those from other named addresses.
+    /// Returns the answers of the cluster's members, then those from other addresses that the operator named.
     pub fn all(&self) -> impl Iterator<Item = &Answer> {
         self.members.values().chain(&self.outsiders)
     }
@@ -305,7 +304,6 @@ impl Survey {
         self.members.get(&node)
     }
 
-    /// Returns true if the member with this id has answered.
     pub fn answers(&self, node: u64) -> bool {
         self.member(node)
             .is_some_and(|member| member.status.is_some())
@@ -316,7 +314,7 @@ impl Survey {
         self.layout.as_ref()?.node(node)
     }
 
-    /// Returns a member's addresses, zone and host. Prefers its own report, since a restart may have changed
+    /// Returns a member's addresses, zone and host, preferably from the member itself: a restart may change
     /// them.
     pub fn place_of(&self, node: u64) -> Option<Addresses> {
         let own = self.member(node)?.status.as_ref().map(|own| &own.addresses);
@@ -390,7 +388,7 @@ impl Survey {
         groups
     }
 
-    /// Returns the key ranges of ordered databases, preferably as a ready node reports them.
+    /// Returns the key ranges of the range-partitioned databases, preferably from a node that is ready.
     pub fn ranges(&self) -> &[RangeInfo] {
         let statuses = self
             .running()
@@ -470,7 +468,7 @@ fn query_until_found(addresses: &[&str]) -> Vec<Answer> {
             break;
         }
     }
-    // The operator has not named these addresses, so one without a process is not worth reporting.
+    // These are only default addresses, so leave out those where nothing answers, unless that is all of them.
     if answers.iter().any(|answer| answer.status.is_some()) {
         answers.retain(|answer| answer.status.is_some());
     }
@@ -489,7 +487,8 @@ pub fn at_once<T: Sync, A: Send>(all: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec
                     .map_err(|_| one)
             };
             let threads: Vec<_> = some.iter().map(start).collect();
-            // Survive a failure to spawn a thread: this code also runs inside nodes, when they make backups.
+            // If no thread could be spawned, ask on this one. A panic would kill a node, which runs this for
+            // backups.
             answers.extend(threads.into_iter().map(|thread| match thread {
                 Ok(thread) => thread.join().expect("asking does not panic"),
                 Err(one) => ask(one),

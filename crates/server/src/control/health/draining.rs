@@ -71,8 +71,8 @@ impl Facts<'_> {
         })
     }
 
-    /// Returns the percentage of its memory limit up to which new replicas may fill a node: the usual one, or
-    /// that of the fullest node if it is higher.
+    /// Returns how full new replicas may make a node, in percent of its memory limit. This is
+    /// `NEW_REPLICA_PERCENT_MAX`, or the fullest node's percentage if that is higher.
     fn fill_percent_max(&self) -> u64 {
         let limited = self.statuses().filter(|status| status.memory_max_bytes > 0);
         let percents =

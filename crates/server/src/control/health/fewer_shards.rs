@@ -20,9 +20,9 @@ use crate::control::cluster::ShardInfo;
 use crate::control::status::NodeStatus;
 use crate::control::status::recent::{RecentLoad, WINDOW_MS};
 
-/// The percentage that counts as "nearly all", as in "nearly all work is done by one shard".
+/// The percentage from which a share counts as "nearly all" when deciding to advise fewer shards.
 const NEARLY_ALL_PERCENT: u64 = 80;
-/// Below this request rate, a busy node is busy with something else, such as a backup or an index.
+/// Below this request rate, a node's load has another cause than requests, such as a backup or indexing.
 const REQUESTS_PER_SECOND_MIN: u64 = 100;
 
 impl Facts<'_> {
@@ -70,7 +70,7 @@ fn is_nearly_all(part: u64, whole: u64) -> bool {
     part.saturating_mul(100) >= whole.saturating_mul(NEARLY_ALL_PERCENT)
 }
 
-/// Returns true if the node's data fits into one shard, and twice into its memory, as a move requires.
+/// Returns true if the node's data fits into one shard, and into half its memory: a slot move copies it.
 fn has_room_for_one_shard(node: &NodeStatus) -> bool {
     let bytes = node.data_bytes();
     bytes <= SHARD_BYTES_TARGET

@@ -20,19 +20,20 @@ use crate::control::status::{GroupStatus, NodeStatus};
 pub const LAG_MAX: Duration = Duration::from_secs(5);
 /// A voter also counts as behind once its primary reports that it has been catching up for this long.
 const CATCH_UP_MS_MAX: u64 = 10_000;
-/// A new replica starts out behind. That is a fault only if it is not catching up after this time.
+/// A new replica starts out behind. It is a fault only if, after this time, it is not closing the gap.
 const JOINING_MS_MAX: u64 = 120_000;
 
-/// By node and Raft group, an index that the primary has applied and the voter on that node has not.
+/// Catch-up targets for lagging voters: by node and Raft group, a log index that the primary has applied and
+/// that node's voter has not.
 #[derive(Clone, Default, Debug)]
 pub struct Milestones(BTreeMap<(u64, u64), u64>);
 
-/// The indexes that voters had yet to apply at each poll, the oldest poll first.
+/// For each poll of the cluster, oldest first: the log indexes that lagging voters had yet to apply.
 #[derive(Default, Debug)]
 pub(crate) struct MilestoneHistory(VecDeque<(Instant, Milestones)>);
 
 impl Milestones {
-    /// Drops the milestones (log indexes to be reached) that the node's replicas have applied by now.
+    /// Drops the catch-up targets (log indexes) that this node's replicas have applied by now.
     pub fn remove_reached(&mut self, status: &NodeStatus) {
         for replica in status.replicas() {
             let key = (status.node, replica.group);
@@ -46,7 +47,8 @@ impl Milestones {
         }
     }
 
-    /// Returns the nodes with a replica that has not yet applied up to its milestone (a recorded log index).
+    /// Returns the nodes with a replica that has not yet applied the log index recorded as its catch-up
+    /// target.
     #[must_use]
     pub fn nodes(&self) -> BTreeSet<u64> {
         self.0.keys().map(|(node, _)| *node).collect()
@@ -71,8 +73,8 @@ impl MilestoneHistory {
 }
 
 impl Facts<'_> {
-    /// Returns the primary's applied index for each voter that trails it. A later poll checks if it got
-    /// there.
+    /// Returns a catch-up target for each lagging voter: the index that its primary has applied by now. A
+    /// later poll checks whether the voter has reached it.
     #[must_use]
     pub fn milestones(&self) -> Milestones {
         let open = self.followers().filter(|(node, replica, primary)| {
@@ -96,8 +98,8 @@ impl Facts<'_> {
                     format!("has waited {} s for its disk", sync.as_secs())
                 }
                 None => {
-                    // Cap the index that the replica must have reached: after a forced recovery, which can
-                    // lose entries, the primary itself may be below it.
+                    // Expect no more than the primary has applied now: a forced recovery may have lost
+                    // entries since the target index was recorded.
                     let due = primary
                         .applied
                         .min(*self.due.0.get(&(node, primary.group))?);
@@ -122,8 +124,8 @@ impl Facts<'_> {
         Fault::of(Kind::ReplicaBehind, &summary, details).map(|fault| Fault { nodes, ..fault })
     }
 
-    /// Returns each replica with its node and its primary. Skips loading or damaged ones, which are other
-    /// faults.
+    /// Returns each follower as (its node, its status, its primary's status). Skips followers that are
+    /// loading or damaged, since those are reported as separate faults.
     fn followers(&self) -> impl Iterator<Item = (u64, &GroupStatus, &GroupStatus)> {
         let groups = self.needed_groups();
         let working = self.statuses().filter(|status| status.lost.is_none());

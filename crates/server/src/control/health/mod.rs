@@ -52,20 +52,20 @@ pub struct Facts<'a> {
     pub members: BTreeMap<u64, Result<&'a ProcessStatus, &'a str>>,
     /// The nodes for which a second process with the same id answers.
     pub running_twice: Vec<u64>,
-    /// The routers that have or lately had links to nodes.
+    /// The routers that are connected to any node, or were recently.
     pub routers: &'a [RouterView],
     /// The applied indexes that primaries had at least [`LAG_MAX`] ago, and that followers must have reached.
     pub due: Milestones,
 }
 
-/// All cases of one kind of fault.
+/// One kind of fault in the cluster, with all of its occurrences.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Fault {
     pub kind: Kind,
     pub severity: Severity,
     /// A few words, such as "nodes 2, 3 are DOWN".
     pub summary: String,
-    /// A sentence for each case.
+    /// One sentence for each occurrence of the fault, such as each affected node.
     pub details: Vec<String>,
     /// The nodes that the summary is about.
     pub nodes: Vec<u64>,

@@ -65,8 +65,8 @@ impl Facts<'_> {
         ]
     }
 
-    /// Returns the fault for groups without a primary or a majority. A primary that has just lost its
-    /// majority still claims to lead.
+    /// Returns the fault for groups that have no primary, or no majority. The majority is checked separately,
+    /// since a primary that has just lost it still claims to lead.
     fn outage(&self) -> Option<Fault> {
         if let Some(groups) = self.groups_where(|_, replicas| !self.has_primary(replicas)) {
             let detail = format!("There is no primary for {groups}.");
@@ -85,8 +85,8 @@ impl Facts<'_> {
         )
     }
 
-    /// Returns true if the group has a primary. One that reports no status counts if its peers still get its
-    /// messages.
+    /// Returns true if the group has a primary. A primary that does not answer status requests still counts
+    /// if other nodes receive its messages.
     fn has_primary(&self, replicas: &[&GroupStatus]) -> bool {
         let is_only_heard = |node| {
             let heard = last_contact(node, self.members.values().flatten().copied());

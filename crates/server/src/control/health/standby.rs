@@ -44,8 +44,9 @@ impl Facts<'_> {
     #[must_use]
     pub fn unfit_standby(&self) -> [Option<Fault>; 2] {
         let backup_failure = |node| self.status(node)?.standby.as_ref()?.backup_failure.clone();
-        // Report a shortage only well above the limit: a cache is meant to be full, and the source cluster
-        // may itself exceed the same limit by twice `margin` before eviction catches up.
+        // Report a lack of memory only well above the limit. A cache is meant to be full, and the cluster
+        // that this standby copies may exceed the same limit by twice `margin` before its eviction catches
+        // up.
         let shortage =
             |node| self.shortage_at(node, |limit, margin| limit.saturating_add(3 * margin));
         [
@@ -58,8 +59,8 @@ impl Facts<'_> {
         ]
     }
 
-    /// Returns why a standby's node lacks memory, if it does. `bytes_max` computes the threshold from the
-    /// node's memory limit and eviction margin.
+    /// Returns why a node of a standby cluster lacks memory, if it does. `bytes_max` computes the allowed
+    /// data size from the node's memory limit, and from how far below that limit eviction begins.
     fn shortage_at(&self, node: u64, bytes_max: impl Fn(u64, u64) -> u64) -> Option<String> {
         let status = self.status(node)?;
         let limit = status.standby.as_ref()?.memory_max_bytes;
@@ -67,7 +68,7 @@ impl Facts<'_> {
             return Some("its process has nearly all the memory that it may take".to_owned());
         }
         let limit = limit.filter(|limit| *limit > 0)?;
-        // A replica that lags or loads will grow to the size of the others.
+        // Use the size of the group's largest replica: one that lags or is still loading will grow to that.
         let size = |own: &GroupStatus| {
             let all = self.statuses().flat_map(|other| other.replicas());
             let alike = all.filter(|other| other.group == own.group);

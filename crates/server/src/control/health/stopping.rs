@@ -25,8 +25,8 @@ impl Facts<'_> {
             .filter_map(|(id, replicas)| {
                 let name = group_name(id);
                 let Some(primary) = leader(&replicas) else {
-                    // Allow the stop if a crashing command has paused all replicas: a restart may be the
-                    // cure.
+                    // A group without a primary forbids the stop, unless a crashing command has paused all
+                    // its replicas: a restart may be the cure.
                     let is_paused =
                         !replicas.is_empty() && replicas.iter().all(|one| one.paused_at.is_some());
                     return (!is_paused).then(|| format!("No primary of {name} answers."));
@@ -88,7 +88,7 @@ impl Facts<'_> {
         if let Some(catch_up) = follower.and_then(|follower| follower.catch_up) {
             return Err(describe(catch_up));
         }
-        // A primary can commit on its followers' syncs alone, so its indexes do not show that its disk hangs.
+        // Check the disk directly: a primary whose disk hangs still commits, through its followers' syncs.
         if status.sync_outstanding_ms >= SILENT_MS {
             return Err("waits for its disk".to_owned());
         }

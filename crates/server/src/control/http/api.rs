@@ -29,7 +29,7 @@ use crate::credentials::Caller;
 pub(crate) const WATCHERS_MAX: usize = 64;
 /// Maximum concurrent reads of benchmark results or key sizes.
 pub(crate) const READERS_MAX: usize = 4;
-/// The interval between events.
+/// The interval between two updates that an HTTP event stream sends.
 const PACE: Duration = Duration::from_millis(500);
 
 type App = State<Arc<Shared>>;

@@ -24,7 +24,7 @@ use crate::secrets::Secrets;
 
 pub use kvorum_client::credentials::PROOF_HEADER;
 
-/// How far the timestamp in a request's proof of the secret may be from this node's clock.
+/// The maximum difference between this node's clock and the timestamp in a request signed with the secret.
 const PROOF_AGE_MS: u64 = 300_000;
 
 /// Checks that a request may use the admin API: it proves the secret, or is local and direct. `is_direct`

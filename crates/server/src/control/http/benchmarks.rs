@@ -10,20 +10,20 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 pub const DIRECTORY: &str = "bench";
-/// The tag that identifies a result file.
+/// The tag that identifies a file with a benchmark result.
 const KIND: &str = "kvorum-scale";
-/// The maximum number of results that are shown, counted from the newest.
+/// The maximum number of benchmark results that are shown; the newest are kept.
 const RESULTS_MAX: usize = 50;
-/// The size limit of a result file.
+/// The size limit of a file with a benchmark result.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Returns the directory of the results, for a node with this data directory.
+/// Returns the directory of benchmark results, which lies beside the data directory `node`.
 pub(crate) fn directory(node: &Path) -> PathBuf {
     let node = std::path::absolute(node).unwrap_or_else(|_| node.to_owned());
     node.parent().unwrap_or(&node).join(DIRECTORY)
 }
 
-/// Returns the results in a directory, the newest first. Other files are skipped.
+/// Returns the benchmark results in a directory, the newest first. Other files are skipped.
 pub(crate) fn results(dir: &Path) -> Vec<Value> {
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut results: Vec<Value> = files.filter_map(|file| result(&file.path())).collect();

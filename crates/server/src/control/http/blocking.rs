@@ -10,7 +10,6 @@ use tokio::sync::Semaphore;
 /// The response when no permit is free.
 pub(crate) const BUSY: &str = "this node is serving too many of these requests: try again\n";
 
-/// Permits for blocking work.
 #[derive(Clone, Debug)]
 pub(crate) struct Permits(Arc<Semaphore>);
 

@@ -55,7 +55,8 @@ pub(crate) fn routes() -> Router<Arc<Shared>> {
 }
 
 impl Embedded {
-    /// Serves the file unless it is cached. Browsers always revalidate, since the node's version may change.
+    /// Serves the file, or 304 if the browser has it. Browsers must always ask, since an upgrade may change
+    /// it.
     fn answer(&self, headers: &HeaderMap) -> Response {
         let tag = format!("\"{:08x}\"", crc32c(self.bytes));
         let known = headers.get(header::IF_NONE_MATCH);

@@ -21,7 +21,7 @@ pub type ReadJobs = dyn Fn(Option<&str>) -> Result<Option<String>, String> + Sen
 /// second if the cluster is down.
 const QUESTIONS_MAX: usize = 8;
 
-/// The reader of jobs, and its concurrency limit.
+/// The callback that answers HTTP requests about MapReduce jobs, and the limit on pending requests.
 #[derive(Clone)]
 struct JobReader {
     read: Arc<ReadJobs>,

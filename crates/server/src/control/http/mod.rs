@@ -106,8 +106,8 @@ async fn healthz(State(shared): App) -> Response {
     }
 }
 
-/// Returns true if this node is healthy and has no replica of a shard. False if it has taken over the
-/// addresses of another node: that node is gone, and its shards may lack a replica.
+/// Returns true if this node is a healthy spare, with no replica of a shard. A node that has taken over
+/// another node's addresses is not a spare: the other node is gone, so its shards may lack a replica.
 fn is_spare(shared: &Shared) -> bool {
     let (Some((_, status)), Some(cluster)) = (shared.published(), shared.cluster()) else {
         return false;
@@ -238,7 +238,8 @@ pub(super) async fn process_status(shared: &Shared) -> ProcessStatus {
     }
 }
 
-/// The members in the shard manager's state or, until that is known, the members when this node joined.
+/// Returns the cluster's nodes from the shard manager's `state`, or until that is known from the initial
+/// `plan`.
 pub(crate) fn members(
     state: Option<&Arc<kvorum_cluster::State>>,
     plan: Option<Plan>,
@@ -278,7 +279,7 @@ async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Respon
     }
 }
 
-/// Returns the shard manager's state. A removed node has only an outdated one.
+/// Returns the shard manager's state. Fails on a node that was removed, since its copy is outdated.
 async fn current_state(shared: &Shared) -> Result<Arc<kvorum_cluster::State>, String> {
     shared.check_member()?;
     shared.status_from_now().await;
@@ -352,11 +353,9 @@ async fn secret(
     answer(shared.drawn_secret(&what))
 }
 
-/// The empty response to a successful admin request.
 #[derive(Serialize)]
 struct Done {}
 
-/// The body of an admin request without parameters.
 #[derive(Deserialize)]
 struct Nothing {}
 
@@ -443,9 +442,9 @@ fn admit<T: DeserializeOwned>(
     })
 }
 
-/// Returns true if a request was sent to an address, not to a name, by no web page and through no proxy. A
-/// page whose owner points its name at this machine (DNS rebinding) could otherwise send any request, and a
-/// local proxy makes every caller look local.
+/// Returns true if a request names an IP address or `localhost` as its host, and comes from neither a web
+/// page nor a proxy. Only then is a local caller trusted: a page whose owner points its name at this machine
+/// (DNS rebinding), or a local proxy, makes any caller look local.
 pub(super) fn is_direct(uri: &Uri, headers: &HeaderMap) -> bool {
     let named = headers.get(header::HOST).map(|host| host.to_str());
     let host = match (named, uri.host()) {

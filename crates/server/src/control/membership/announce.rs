@@ -102,7 +102,8 @@ impl Shared {
             match self.standing(state.as_deref(), manifest) {
                 Standing::Member => {}
                 Standing::Removed => return,
-                // Do not announce: the two processes would overwrite each other's addresses for ever.
+                // Another process runs as this node. Announce nothing, or both would overwrite the addresses
+                // for ever.
                 Standing::Duplicate(text) => {
                     if text != complaint {
                         tracing::error!("{text}");

@@ -35,9 +35,9 @@ pub(super) fn already_runs(manifest: &Manifest, other: &ProcessStatus) -> String
 }
 
 impl Shared {
-    /// Checks that this process does not run from a copy of a live node's directory. `nodes` are the
-    /// cluster's nodes as the directory records them. If this node's address has changed, returns the others'
-    /// statuses.
+    /// Checks that this process is not running from a copy of a live node's data directory. `nodes` are the
+    /// cluster's nodes according to that directory. If this node's address has changed, returns the statuses
+    /// that the other nodes gave when asked.
     pub(crate) fn check_place(
         &self,
         manifest: &Manifest,
@@ -54,7 +54,7 @@ impl Shared {
             ));
         }
         let refuse_twin = || match process_at(&known.http, manifest) {
-            // The node's old address may lead to this very process, still starting. That is no duplicate.
+            // If the process at the node's old address is this one, still starting, it is not a duplicate.
             Some(other)
                 if other.node() == Some(manifest.node)
                     && (other.addresses != *own || other.status.is_some()) =>
@@ -89,7 +89,8 @@ impl Shared {
             std::thread::sleep(POLL);
         }
         if begin.elapsed() > POLL {
-            // If this directory is a copy, the original node may be starting too. Give it time to answer.
+            // This data directory may be a copy of one whose node is starting too. Give that node time to
+            // answer.
             std::thread::sleep(2 * POLL);
         }
         refuse_twin().map(|()| ask().collect())

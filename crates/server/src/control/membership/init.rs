@@ -27,8 +27,8 @@ pub struct InitState {
     pub has_secret: bool,
     /// The node's id in the plan for a new cluster, if it has agreed to one.
     pub node: Option<u64>,
-    /// The plan for a new cluster that the node has agreed to. Once committed, it omits the hash key and the
-    /// random ids of the data directories, which are not public.
+    /// The plan for a new cluster that the node has agreed to. Once the plan is committed, its secret parts
+    /// are left out: the seed for hashing keys, and the random ids of the data directories.
     pub plan: Option<Plan>,
 }
 
@@ -144,7 +144,7 @@ impl Shared {
         }
     }
 
-    /// Commits the prepared plan durably, which lets the node start.
+    /// Durably commits the plan for a new cluster that this node has agreed to, which lets the node start.
     ///
     /// # Errors
     /// With the reason for the refusal; nothing has changed then.

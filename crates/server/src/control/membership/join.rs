@@ -57,7 +57,6 @@ pub struct Join {
     pub level_max: u32,
 }
 
-/// The reply to a successful [`Join`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Joined {
     pub node: u64,
@@ -160,8 +159,8 @@ impl Shared {
         self.finish_joining(cluster)
     }
 
-    /// Sends a join request to one node. Returns `None` if this node has meanwhile become a founder of a
-    /// cluster.
+    /// Sends a join request to one node. Returns `None` if `kvorum ctl init` has meanwhile made this node a
+    /// founder (an initial node) of a cluster.
     ///
     /// A founder that joined as well would be in its cluster twice. The order prevents that:
     /// 1. The other node says that it has started.
@@ -202,7 +201,6 @@ impl Shared {
         Ok(())
     }
 
-    /// Returns true if this process has joined a running cluster.
     #[must_use]
     pub fn has_joined(&self) -> bool {
         self.has_joined.load(Ordering::Relaxed)
@@ -214,8 +212,8 @@ impl Shared {
     }
 }
 
-/// Refuses a directory if the nodes of `--join` that answer are all of other clusters: the node would serve
-/// its old data and join nothing.
+/// Refuses to start if all `--join` nodes that answer belong to another cluster than this data directory
+/// does. Otherwise the node would serve its old data instead of joining them.
 pub(crate) fn check_cluster(settings: &Settings, manifest: &Manifest) -> Result<(), String> {
     let (answer, answers) = channel();
     for node in settings.join.iter().cloned() {
@@ -254,8 +252,8 @@ fn cluster_of(node: &str) -> Result<String, client::Error> {
     }
 }
 
-/// Returns `nodes`, plus each IP address of any name that has several. The name alone leads to the first
-/// address that accepts a connection, which may be this node's own every time.
+/// Returns `nodes`, plus every IP address of each host name that has several. Dialling the name reaches only
+/// the first address that accepts, which may be this node's own every time.
 fn each_address(nodes: &[String]) -> Vec<String> {
     let mut all = nodes.to_vec();
     for found in nodes.iter().filter_map(|node| node.to_socket_addrs().ok()) {

@@ -28,7 +28,7 @@ pub const CLUSTER_FILE: &str = "CLUSTER";
 
 const CATALOG_FILE: &str = "CATALOG";
 
-/// Loads the persisted catalog (users, settings and functions). The file ends with its CRC32C.
+/// Loads the saved catalog (users, settings, functions); `None` if its file is missing or fails its CRC32C.
 #[must_use]
 pub fn recall_catalog(dir: &Path) -> Option<Arc<Catalog>> {
     let path = dir.join(CATALOG_FILE);
@@ -80,7 +80,7 @@ pub fn recall(dir: &Path, cluster: ClusterId) -> Option<Arc<State>> {
 /// Persists the shard manager's state and the catalog (users, settings) on a background thread.
 #[derive(Debug)]
 pub(crate) struct Memory {
-    /// The topology version of the last state that was passed to the writer thread.
+    /// The topology version of the last shard manager state that was passed to the writer thread.
     epoch: AtomicU64,
     /// The version of the last catalog (users, settings) that was passed to the writer thread.
     version: AtomicU64,

@@ -19,7 +19,7 @@ use crate::identity::Manifest;
 pub(crate) enum Standing {
     /// As far as this process knows, its node is a member of the cluster, and no other process runs as it.
     Member,
-    /// The node was removed.
+    /// The node was removed from the cluster.
     Removed,
     /// Another process runs as the same node; the text is for the operator.
     Duplicate(String),
@@ -52,9 +52,9 @@ impl Shared {
         duplicate.map_or(Standing::Member, Standing::Duplicate)
     }
 
-    /// Determines whether this node is a member, if it has seen no shard manager state that lists it. A state
-    /// without it may be from before it joined or from after its removal, so the node believes only a shard
-    /// manager primary that has applied its whole log.
+    /// Determines whether this node is a member, when no shard manager state that it has seen lists it. Such
+    /// a state may predate its joining or follow its removal. So the node counts as removed only if a shard
+    /// manager primary that has applied its whole log does not list it.
     fn standing_of_newcomer(&self, manifest: &Manifest) -> Standing {
         if self.metrics.peer_links.get() > 0 {
             return Standing::Member;
@@ -71,8 +71,8 @@ impl Shared {
         }
     }
 
-    /// Fetches a newer cluster state from another node over HTTP, if this node has links to fewer than half
-    /// of them.
+    /// Fetches a newer cluster state from another node over HTTP, if fewer than half of the other nodes are
+    /// connected to this one.
     fn maybe_query_others(&self, state: &State, manifest: &Manifest) -> Option<ClusterLayout> {
         let nodes = state.nodes().iter();
         let mut others = nodes.filter(|(node, _)| node.get() != manifest.node);

@@ -82,7 +82,7 @@ pub struct RouterView {
     pub requests_waiting: u64,
     /// The number of error replies since the router's start, by error code.
     pub errors: BTreeMap<String, u64>,
-    /// When its TLS certificate expires, in Unix seconds.
+    /// When the router's TLS certificate expires, in Unix seconds.
     pub certificate_expiry_s: Option<u64>,
 }
 
@@ -106,7 +106,7 @@ pub struct NodeView {
     /// The node's `--host`, or else the host in its peer address.
     pub host: String,
     pub pid: u32,
-    /// Milliseconds since its start.
+    /// The milliseconds since the node started.
     pub uptime_ms: u64,
     /// The number of connected clients, not counting connections from routers and other nodes.
     pub clients: u64,
@@ -187,7 +187,7 @@ pub struct ShardView {
     /// `founding`, `serving`, `leaving` or `retired`.
     pub state: String,
     pub slots: u32,
-    /// The target number of slots.
+    /// The number of slots that the shard should have.
     pub slots_wanted: u32,
     pub keys: u64,
     /// Bytes of keys and values.
@@ -253,8 +253,8 @@ pub struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    /// Builds the overview. `due` has the indexes that replicas must have applied by now, or else they lag.
-    /// Also returns the indexes to check in a later overview.
+    /// Builds the overview. A replica counts as lagging if it has not applied its log index in `due`. Also
+    /// returns the new indexes that a later overview should check in that way.
     #[must_use]
     pub fn overview(&self, due: Milestones) -> (Overview, Milestones) {
         let own = self.own;
@@ -380,16 +380,16 @@ pub fn address_taken(by: &ProcessStatus, cluster: Option<&str>) -> String {
     }
 }
 
-/// The nodes' reports, indexed by node, group and move: there may be a thousand shards.
+/// The nodes' status reports, indexed by node, group and slot move for speed: there may be a thousand shards.
 #[derive(Debug, Default)]
 struct Said<'a> {
-    /// The statuses by the node id that each process reports, since an address may pass to another node.
+    /// The statuses, by the node id that each reports. An address is no key: it may pass to another node.
     nodes: BTreeMap<u64, &'a ProcessStatus>,
-    /// The nodes for which two processes answer.
+    /// The ids of the nodes that are running twice: two processes with different addresses claim each id.
     twice: Vec<u64>,
-    /// The statuses of each group's replicas, with their nodes.
+    /// For each Raft group, its replicas as (node id, status).
     replicas: BTreeMap<u64, Vec<(u64, &'a GroupStatus)>>,
-    /// The status of each slot move, from its newest sender. A deposed primary may still report an older one.
+    /// The status of each slot move's latest attempt. A deposed primary may still report an older attempt.
     moves: BTreeMap<u64, &'a MoveStatus>,
 }
 
@@ -432,20 +432,21 @@ impl<'a> Said<'a> {
         }
     }
 
-    /// Returns a group's view, and the status of its most up-to-date replica.
+    /// Returns what the overview shows of a Raft group, and the status of its most up-to-date replica.
     fn group(&self, state: &State, id: GroupId) -> (GroupView, Option<&'a GroupStatus>) {
         let reports = self.replicas.get(&id.get()).map_or(&[][..], Vec::as_slice);
         // A deposed primary may not know it yet: the highest term wins.
         let leading = reports.iter().filter(|(_, group)| group.role == "leader");
         let leader = leading.max_by_key(|(_, group)| group.term).copied();
-        // A primary that does not answer this node may still serve clients: its followers know.
+        // A primary that this node cannot reach may still serve clients, so ask whom the followers follow.
         let followed = || {
             let last = reports
                 .iter()
                 .max_by_key(|(_, group)| (group.term, group.primary));
             last.and_then(|(_, group)| group.primary)
         };
-        // Do not show a loading replica as primary: if elected, it serves no clients and only hands over.
+        // Do not show a loading replica as primary: if elected, it serves no clients and gives up the
+        // leadership.
         let serves = |node: &u64| {
             !reports
                 .iter()

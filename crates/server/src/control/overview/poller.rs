@@ -38,7 +38,7 @@ const OF_NODES: Question<'static> = Question {
     bytes_max: 16 << 20,
     takes_any_name: false,
 };
-/// The poll of a router. Its status is smaller than a node's: a few hundred bytes for each command name.
+/// The request for a router's status, which is smaller than a node's: a few hundred bytes per command name.
 const OF_ROUTERS: Question<'static> = Question {
     path: STATUS_PATH,
     bytes_max: 512 << 10,
@@ -49,7 +49,7 @@ const OF_ROUTERS: Question<'static> = Question {
 /// The overview from one poll, with its JSON, which is serialised once for all callers.
 #[derive(Debug)]
 pub(crate) struct CachedOverview {
-    /// The overview, with the bounds of key ranges redacted.
+    /// The overview for any caller: the bounds of key ranges, which are key names, are blanked.
     pub(crate) overview: Overview,
     pub(crate) balance: Option<Balance>,
     json: String,
@@ -117,13 +117,15 @@ impl Shared {
         let (overview, milestones) = sources.overview(due);
         seen.milestones.push(Instant::now(), milestones);
         let poll = Arc::new(CachedOverview::new(overview, Balance::of(&sources)));
-        // Stamp the cached result with the end of the poll. If a process hangs, a poll takes longer than the
-        // cache's lifetime `AGE`, and every waiting caller would otherwise poll again in turn.
+        // Date the cached result from the poll's end, not its start. A hanging process makes a poll outlast
+        // the cache's lifetime `AGE`, and each waiting caller would then find the result stale and poll
+        // again.
         seen.last = Some((Instant::now(), poll.clone()));
         poll
     }
 
-    /// The HTTP interfaces of all other nodes, each once: a new node may have the address of a dead one.
+    /// Returns the other nodes' HTTP addresses, without duplicates: a new node may reuse a dead one's
+    /// address.
     pub(super) fn http_of_others(&self, own: &ProcessStatus) -> Vec<String> {
         let Some(state) = self.cluster() else {
             return Vec::new();
@@ -142,7 +144,7 @@ impl Shared {
 }
 
 impl Seen {
-    /// Returns the cached poll, if it is fresh.
+    /// Returns the cached result of the last poll of the cluster, if it is younger than `AGE`.
     fn begin(&mut self, now: Instant) -> Option<Arc<CachedOverview>> {
         let (when, poll) = self.last.as_ref()?;
         let age = now.saturating_duration_since(*when);
@@ -174,7 +176,7 @@ impl Seen {
             silent_ms: 0,
         });
         self.routers.meet(&nodes, now);
-        // Newly discovered routers are left to the next poll; only the first poll waits for them.
+        // Routers found in this poll are queried in the next one. Only the very first poll queries them now.
         let routers = match is_first {
             true => query_all(self.routers.addresses(), OF_ROUTERS).await,
             false => routers,
@@ -190,7 +192,7 @@ impl Seen {
 }
 
 impl Silent {
-    /// Updates the silence time of each address, and attaches it to the answer.
+    /// Turns each answer into a poll result, which says for how long its address has not been answering.
     fn receive<T>(
         &mut self,
         answers: Vec<Answer<T>>,

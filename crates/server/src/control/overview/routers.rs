@@ -12,7 +12,7 @@ use crate::control::overview::PollResult;
 use crate::control::status::ProcessStatus;
 use crate::identity::split_address;
 
-/// How long a router without links is still shown, as not answering.
+/// How long the overview still lists a router, as not answering, after no node has a connection from it.
 const FAREWELL: Duration = Duration::from_secs(60);
 /// Maximum number of polled routers.
 const ROUTERS_MAX: usize = 32;
@@ -22,7 +22,7 @@ const OF_HOST_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub(crate) struct Routers(BTreeMap<String, Met>);
 
-/// When a node first and last reported a link from a router.
+/// When a connection from this router was first and last reported by any node.
 #[derive(Clone, Copy, Debug)]
 struct Met {
     first: Instant,
@@ -84,8 +84,8 @@ fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-/// Replaces a router's loopback address by the host of the node that reported it. At this node, loopback may
-/// mean another machine.
+/// If the router's address is a loopback one, replaces its host by that of the node that reported it: the
+/// router runs on that node's machine, which need not be this one.
 fn as_seen_from_here(router: &str, node_http: &str) -> Option<String> {
     let (host, port) = split_address(router).ok()?;
     let is_local = host.parse::<IpAddr>().ok()?.to_canonical().is_loopback();

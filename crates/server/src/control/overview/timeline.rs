@@ -21,11 +21,11 @@ use crate::control::{Shared, http, lock};
 
 /// The HTTP path of the events that one node has recorded.
 pub(crate) const NOTES_PATH: &str = "/api/v1/timeline/notes";
-/// The maximum number of events that a node keeps, and that a response contains.
+/// The maximum number of timeline events that a node keeps, and that an HTTP response contains.
 const EVENTS_MAX: usize = 200;
 /// Moves between two shards are merged into one event if they are closer than this.
 const MOVES_APART_MS: u64 = 300_000;
-/// How long the merged timeline is cached.
+/// How long the timeline, merged from all nodes' events, is cached.
 const AGE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ pub(crate) struct Event {
     at_ms: u64,
     kind: Kind,
     text: String,
-    /// For a move: the source and target shard, and the number of slots.
+    /// For a slot move: the source and target shard, and the number of slots moved.
     #[serde(skip)]
     moved: Option<((u64, u64), u32)>,
 }
@@ -74,8 +74,8 @@ impl Notes {
         self.events.truncate(EVENTS_MAX);
     }
 
-    /// Records moved slots, merged with a recent event for the same two shards. A new shard gets its slots in
-    /// hundreds of moves, which would push all other events out.
+    /// Adds a timeline event for moved slots, or extends a recent one for the same two shards. A new shard
+    /// gets its slots in hundreds of moves, which would otherwise push all other events out.
     fn note_slots(&mut self, now_ms: u64, from: u64, to: u64, count: u32) {
         let continued = self.events.iter().position(|event| {
             event.moved.is_some_and(|(shards, _)| shards == (from, to))
@@ -111,7 +111,8 @@ impl Notes {
                     .or(known)
                     .map(|term| (group.group, term)),
             );
-            // If no earlier term is known, report only this node's own election: another's may be long past.
+            // On first seeing a group's primary, report an election only if this node won it: another node
+            // may have been elected long ago.
             let is_new =
                 |primary: &u64| known.map_or(*primary == status.node, |known| known < term);
             if let Some(primary) = group.primary.filter(is_new) {
@@ -194,7 +195,6 @@ impl Notes {
     }
 }
 
-/// Returns the shard of each slot.
 fn owners(layout: &ClusterLayout) -> Vec<Option<u64>> {
     let mut owners = vec![None; kvorum_base::slot::SLOT_COUNT.into()];
     for shard in &layout.shards {

@@ -20,15 +20,15 @@ use crate::control::{Shared, http, lock};
 pub(crate) const SAMPLES_PATH: &str = "/api/v1/traffic/samples";
 /// The interval between a node's samples, and between the points of the traffic chart.
 const STEP: Duration = Duration::from_secs(2);
-/// The minimum time between two traffic samples. A node publishes its status every second, so half are used.
+/// The minimum time between traffic samples: every other one of the once-a-second statuses is sampled.
 const STEP_LEAST: Duration = Duration::from_millis(1500);
 /// How many samples are kept: ten minutes.
 const SAMPLES_MAX: usize = 300;
-/// The longest history reported, even if other nodes send older samples.
+/// The time span of the traffic chart. Older samples from other nodes are left out.
 const PAST_MS: u64 = SAMPLES_MAX as u64 * STEP.as_millis() as u64;
-/// The size limit of a response: enough for all samples of one node.
+/// The size limit of a node's response with its traffic samples. All of its samples fit.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
-/// How long the cluster's summed traffic is cached. Nodes are polled at most twice in this time.
+/// How long the cluster's summed traffic is cached. A request for older data can cause a second poll.
 const AGE: Duration = Duration::from_secs(1);
 /// A node whose newest traffic sample is older than this counts as stuck: the chart advances without it.
 const LATE_MAX_MS: u64 = 6000;
@@ -46,11 +46,11 @@ const ERRORS: usize = WRITE_LATENCY + LATENCY_BUCKETS;
 /// Bucket *i* counts latencies below 2^i microseconds and not below half of that.
 const LATENCY_BUCKETS: usize = 25;
 
-/// A node's counters at one moment.
+/// A node's traffic counters at one moment.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Sample {
     pub age_ms: u64,
-    /// The counters, in an order that only nodes of one version need to agree on.
+    /// The counters' values. Their order is internal, so only nodes of the same version need to agree on it.
     pub totals: Totals,
 }
 
@@ -99,27 +99,27 @@ pub struct Percentiles {
     pub p99_us: u64,
 }
 
-/// A node's samples of the last ten minutes. A reader's lock blocks the event loop, so readers only copy
-/// pointers while they hold it.
+/// A node's traffic samples of the last ten minutes. Each is in an `Arc` so that readers hold the lock only
+/// briefly: the event loop needs it too.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     samples: VecDeque<(Instant, Arc<Totals>)>,
 }
 
-/// The traffic of the cluster, as it was last added up.
+/// A cache of the cluster's traffic figures, summed over all nodes.
 #[derive(Debug, Default)]
 pub(crate) struct LastTraffic(tokio::sync::Mutex<Option<AddedUp>>);
 
 #[derive(Debug)]
 struct AddedUp {
     when: Instant,
-    /// The Unix time in milliseconds from which on `traffic` is complete.
+    /// `traffic` has all chart points after this time, in Unix milliseconds.
     after_ms: u64,
     traffic: Traffic,
 }
 
 impl History {
-    /// Keeps a sample, if it is time for one.
+    /// Records the node's traffic counters, unless the last sample is younger than `STEP_LEAST`.
     pub(crate) fn keep(&mut self, now: Instant, status: &NodeStatus) {
         let due = |(when, _): &(Instant, Arc<Totals>)| now.duration_since(*when) >= STEP_LEAST;
         if self.samples.back().is_none_or(due) {
@@ -130,7 +130,7 @@ impl History {
         }
     }
 
-    /// Returns the selected samples: age in milliseconds, and counters.
+    /// Returns the traffic samples that `wanted` selects, each as (age in milliseconds, counters).
     fn samples(&self, now: Instant, wanted: Ages) -> Vec<(u64, Arc<Totals>)> {
         let age_of = |when: Instant| now.saturating_duration_since(when).as_millis() as u64;
         let is_old = |(when, _): &(Instant, Arc<Totals>)| Some(age_of(*when)) > wanted.age_ms;
@@ -229,12 +229,13 @@ impl Shared {
 }
 
 impl AddedUp {
-    /// Returns the cached points after `after_ms`, or else an error with the time from which to recompute.
+    /// Returns the cached chart points after `after_ms`. On a cache miss, `Err` has the time to recompute
+    /// from.
     fn behind(&self, after_ms: u64, now: Instant) -> Result<Traffic, u64> {
         if now.saturating_duration_since(self.when) >= AGE {
             Err(after_ms)
         } else if after_ms < self.after_ms {
-            // The caller wants older points than are cached. Recompute all, for later callers too.
+            // The cache lacks such old points. Recompute the whole history, which later callers can use too.
             Err(0)
         } else {
             Ok(self.traffic.behind(after_ms))
@@ -288,12 +289,13 @@ fn add_at(sum: &mut [f64], samples: &[Sample], age_ms: u64) {
     let next = samples.partition_point(|sample| sample.age_ms > age_ms);
     let (before, after) = match (next.checked_sub(1), samples.get(next)) {
         (Some(before), Some(after)) => (&samples[before], after),
-        // Before the first sample the node did not run, and after the last nothing is known.
+        // Outside the sampled time span, use the nearest sample: the node was not running, or nothing is
+        // known.
         (Some(last), None) => (&samples[last], &samples[last]),
         (None, Some(first)) => (first, first),
         (None, None) => return,
     };
-    // Another node's samples are untrusted: their ages may be out of order.
+    // Saturate, since the samples come from another node, and their ages may be out of order.
     let span = before.age_ms.saturating_sub(after.age_ms).max(1) as f64;
     let part = before.age_ms.saturating_sub(age_ms) as f64 / span;
     let values = before.totals.iter().zip(&after.totals);

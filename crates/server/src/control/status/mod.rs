@@ -46,7 +46,7 @@ pub struct NodeStatus {
     pub disk_full: bool,
     /// This node's share of the free space on the file system of the data directory.
     pub disk_free_bytes: u64,
-    /// The size of that file system; 0 if it is not known.
+    /// The size of the data directory's file system; 0 if it is not known.
     pub disk_total_bytes: u64,
     /// The free space below which the node refuses writes that add data. Reads and deletions keep working.
     pub disk_reserve_bytes: u64,
@@ -58,7 +58,7 @@ pub struct NodeStatus {
     /// How busy the node is, once it has measured that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<LoadStatus>,
-    /// Its load over the last minutes.
+    /// The node's load over the last minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recent: Option<RecentLoad>,
     /// For how long this node has seen no progress in slot moves, although some slots should move.
@@ -67,11 +67,11 @@ pub struct NodeStatus {
     pub memory_exhausted: bool,
     /// The approximate bytes of data that the eviction policies may evict.
     pub evictable_bytes: u64,
-    /// Whether it has answered a request with OOM in the last seconds.
+    /// Whether the node has answered a request with an OOM error in the last few seconds.
     pub refuses_for_memory: bool,
-    /// When its TLS certificate expires, in Unix seconds.
+    /// When the node's TLS certificate expires, in Unix seconds.
     pub certificate_expiry_s: Option<u64>,
-    /// For how long the oldest sync has been outstanding, in milliseconds.
+    /// For how long the oldest unfinished sync of the log has been outstanding, in milliseconds.
     pub sync_outstanding_ms: u64,
     /// The duration of the node's last fsync of its log, if several in a row were slow.
     pub slow_sync_ms: Option<u64>,
@@ -85,9 +85,9 @@ pub struct NodeStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_file: Option<String>,
     pub connections: u64,
-    /// Routers with links here: the address of each one's HTTP interface, and how many links.
+    /// The routers that are connected to this node: each one's HTTP address, and its number of connections.
     pub routers: Vec<(String, u64)>,
-    /// Connections that are links of other nodes.
+    /// The number of client connections that other nodes have opened to forward requests.
     pub node_links: u64,
     pub commands_per_second: u64,
     #[serde(flatten)]
@@ -184,9 +184,9 @@ pub struct ProcessUsage {
     pub memory_bytes: u64,
     pub cpu_user_us: u64,
     pub cpu_system_us: u64,
-    /// The load of the last seconds; 100 is one core.
+    /// The process's CPU usage over the last few seconds; 100 is one full core.
     pub cpu_percent: u64,
-    /// The cores that it may use; 0 if that is not known.
+    /// The number of cores that the process may use; 0 if that is not known.
     pub cores: u64,
 }
 
@@ -339,8 +339,8 @@ impl NodeStatus {
         }
     }
 
-    /// Like [`Self::ready`], but tolerates shards that lack a primary because other nodes are down. The node
-    /// must know a primary in some group, or be in contact with most nodes: an isolated node serves no shard.
+    /// Like [`Self::ready`], but tolerates shards that lack a primary because other nodes are down. To rule
+    /// out that this node is the isolated one, it must know some group's primary, or hear from most nodes.
     pub fn partly_ready(&self) -> Result<(), String> {
         let heard = self
             .peers
@@ -373,7 +373,8 @@ impl NodeStatus {
                 .is_none_or(|primary| group.loading && primary == self.node)
         };
         match self.unpaused().find(is_unled) {
-            // A starting node must rewrite its recovered state before it votes, which a full disk prevents.
+            // Blame a full disk for the missing primary: a starting node cannot vote until it has rewritten
+            // its recovered state.
             Some(_) if self.disk_full => Err("the disk is full".to_owned()),
             Some(group) => Err(format!("shard {} has no primary", group.group)),
             None => Ok(()),
@@ -392,10 +393,10 @@ pub struct ProcessStatus {
     /// All nodes of the cluster.
     pub members: Vec<Member>,
     pub addresses: Advertised,
-    /// The address of its port that serves the whole cluster as a single Redis, if it has one.
+    /// The address of the node's port that serves the whole cluster as a single Redis, if it has one.
     #[serde(default)]
     pub redis: Option<String>,
-    /// Whether clients get answers here, and all its replicas are loaded.
+    /// Whether the node serves clients, and has loaded all its replicas.
     pub ready: bool,
     pub reason: Option<String>,
     /// Whether it has learned that it was removed from the cluster.
@@ -416,7 +417,8 @@ impl ProcessStatus {
         }
     }
 
-    /// Returns this process's node id. While it is starting, that is the highest id with the same addresses.
+    /// Returns this process's node id. While it is starting, the id is inferred: the highest among the
+    /// members that have this process's addresses.
     #[must_use]
     pub fn node(&self) -> Option<u64> {
         let members = self.members.iter();

@@ -19,7 +19,7 @@ pub struct RangeInfo {
     pub from: String,
     /// The exclusive upper bound, escaped; empty if unbounded.
     pub to: String,
-    /// The first key in hexadecimal digits, which compare as keys do.
+    /// The range's lower bound in hexadecimal, which sorts in the same order as the keys.
     pub from_hex: String,
     /// The slot that holds the keys of this range.
     pub slot: u16,
@@ -40,7 +40,7 @@ pub struct RangeInfo {
 }
 
 impl RangeInfo {
-    /// Withholds the bounds, which are prefixes of keys.
+    /// Blanks the range's bounds, since they reveal prefixes of keys.
     pub(crate) fn redact(&mut self) {
         // This sorts after all hexadecimal digits, so a tool that looks up a key's range by `from_hex` finds
         // no range instead of a wrong one.
@@ -90,8 +90,8 @@ pub fn text_of(key: &[u8]) -> String {
         .collect()
 }
 
-/// Returns a range's short label. Single-letter bounds of one case give the first and last letter, as in
-/// `i-p`; the ends of the alphabet also stand for the keys beyond them.
+/// Returns a key range's short label. A range between single letters is labelled with the first and last
+/// initial that it contains, as in `i-p`. An unbounded start counts as `A`, and an unbounded end as `z`.
 fn label_of(bounds: &Bounds) -> String {
     let letters = match (&bounds.from[..], &bounds.to[..]) {
         ([], []) => return "all keys".to_owned(),

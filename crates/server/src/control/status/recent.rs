@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeStatus;
 
-/// The period over which a node's load is summed. A shorter burst of load is no reason to advise merging all
-/// shards into one.
+/// The period over which a node's load is summed, for the advice to merge all shards into one. It is long so
+/// that a short burst of load does not trigger that advice.
 pub const WINDOW_MS: u64 = 300_000;
 
 /// Totals of the last [`WINDOW_MS`], or of the node's whole uptime if that is shorter.
@@ -18,16 +18,16 @@ pub struct RecentLoad {
     pub elapsed_ms: u64,
     /// The part of `elapsed_ms` in which the node's CPU usage was at least the balancer's `BUSY_PERCENT`.
     pub busy_ms: u64,
-    /// Reads and writes that replicas here have admitted.
+    /// The number of reads and writes that this node's replicas have accepted.
     pub requests: u64,
-    /// Requests at the port that acts as a single Redis: all writes, and the reads that local replicas
-    /// served.
+    /// The requests at the port that serves the cluster as a single Redis. Reads count only if served
+    /// locally.
     pub one_redis_requests: u64,
     /// The number of command batches that were applied on other threads than the event loop's.
     pub parallel_steps: u64,
 }
 
-/// Totals since the node's start, the oldest first. Only the first is older than the window.
+/// Samples of the node's cumulative counters, oldest first. Only the first is older than [`WINDOW_MS`].
 #[derive(Default, Debug)]
 pub(super) struct Window(VecDeque<RecentLoad>);
 

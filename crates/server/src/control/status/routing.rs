@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, Debug)]
 #[serde(default)]
 pub struct Routing {
-    /// Slots whose owner is known.
+    /// The number of slots whose owning shard is known.
     pub slots_known: usize,
     /// Requests without an answer yet.
     pub requests_waiting: usize,
-    /// The bytes of the waiting requests.
+    /// The total size of the requests that have no answer yet.
     pub requests_waiting_bytes: usize,
-    /// Clients that wait for keys.
+    /// The number of clients blocked in commands such as BLPOP.
     pub clients_blocked: usize,
     /// The nodes to which requests can be forwarded.
     pub nodes: Vec<NodeReport>,

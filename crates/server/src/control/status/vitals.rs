@@ -15,7 +15,7 @@ use crate::control::{Shared, lock};
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum window over which the CPU load is averaged.
 const LOAD_MS: u64 = 1500;
-/// How long after an OOM reply a node reports that it refuses writes.
+/// For how long after an OOM reply the node's status still says that it refuses writes.
 const REFUSAL_MS: u64 = 10_000;
 
 /// The latest measurements. Its timestamps are in milliseconds of the node's uptime.

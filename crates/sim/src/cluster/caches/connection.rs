@@ -176,7 +176,6 @@ impl State {
     }
 }
 
-/// The elements of an array, or else the reply itself.
 fn elements(reply: &Reply) -> &[Reply] {
     match reply {
         Reply::Array(all) => all,
