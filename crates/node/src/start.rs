@@ -72,7 +72,7 @@ impl Node {
     /// Starts a node that has lost acknowledged data. It only ever reports that fact, and serves nothing.
     #[must_use]
     pub fn start_lost(config: Config, reason: &str) -> Self {
-        // Nothing is written: a new log here would hide from the next start that this one was lost.
+        // Write nothing: a new log would hide from the next start that the old log was lost.
         let log = Log::closed(config.log.clone());
         let mut env = Env::new(config);
         let shared = Shared::new(log, &mut env);

@@ -33,7 +33,7 @@ pub struct Status {
     pub is_memory_exhausted: bool,
     /// An estimate of the bytes that the eviction policies may evict.
     pub evictable_bytes: u64,
-    /// At the shard manager's primary: the lack of space that keeps slots from moving, if any.
+    /// At the shard manager's primary: a description of the space shortage that blocks slot moves, if any.
     pub waits_for_room: Option<String>,
     /// At the shard manager's primary: the reason why the load balancer is not moving any load.
     pub verdict: Option<kvorum_cluster::Verdict>,
@@ -47,7 +47,7 @@ pub struct Status {
     pub snapshot_failed: bool,
     /// The total size of the log segments that hold data.
     pub log_bytes: u64,
-    /// Bytes of records that wait for the next batch of the log.
+    /// The bytes of log records that wait for the next write and fsync.
     pub unsynced_bytes: u64,
     pub batches: Batches,
     pub counters: Counters,
@@ -58,7 +58,7 @@ pub struct Status {
     /// The node's CPU load, by shard and slot; `None` where the system reports no CPU time.
     pub load: Option<kvorum_cluster::NodeLoad>,
     pub peers: Vec<PeerStatus>,
-    /// Moves from groups that this node leads.
+    /// The slot moves out of groups that this node leads.
     pub moves: Vec<MoveStatus>,
     /// The replica of the shard manager, if one is here.
     pub manager: Option<GroupStatus>,
@@ -74,7 +74,7 @@ pub struct Status {
 pub struct Symptoms {
     /// The distance of the node's wall clock from those of the others, if it is too large.
     pub clock_skew_ms: Option<u64>,
-    /// The nodes that receive this node's frames, but cannot connect to its client port.
+    /// The nodes that receive this node's peer messages, but cannot connect to its client port.
     pub unreachable_from: Vec<NodeId>,
     /// The duration of the last fsync, if several in a row were slow.
     pub slow_sync_ms: Option<u64>,
@@ -86,7 +86,7 @@ pub struct PeerStatus {
     pub node: u64,
     /// Milliseconds since the peer's last message or, without one, since this node learned of the peer.
     pub silent_ms: u64,
-    /// The highest feature level that the peer can apply; `None` if it has sent no frame.
+    /// The highest feature level (format version) that the peer supports; `None` if it has sent nothing.
     pub level_max: Option<u32>,
     /// The highest start count that the peer has reported.
     #[serde(default)]
@@ -112,7 +112,7 @@ pub struct Counters {
     /// Bytes read from clients.
     pub input_bytes: u64,
     pub expired_keys: u64,
-    /// Expired keys removed by primaries on this node, which counts each key once in the cluster.
+    /// Expired keys removed by primaries on this node. Summed over all nodes, each key counts once.
     pub expired_as_primary: u64,
     pub evicted_keys: u64,
     /// Keys evicted in groups that this node led.
@@ -141,16 +141,16 @@ pub struct Counters {
     pub snapshots_unreadable: u64,
     /// Entries read from the disk for followers.
     pub entries_read: u64,
-    /// States dropped from memory to make room for a snapshot from the primary.
+    /// The number of times a shard was dropped from memory to make room for a snapshot from the primary.
     pub states_unloaded: u64,
     /// Uncommitted entries dropped because a newer leader had others.
     pub truncations: u64,
     /// The number of state-hash comparisons at which a replica disagreed with the others.
     pub divergences: u64,
     pub move_bytes: u64,
-    /// Streams of slot moves that arrived but did not match the source's data.
+    /// The number of slot move transfers whose data, once received, did not match the source's.
     pub moves_broken: u64,
-    /// Streams of slot moves that were restarted under a higher attempt number.
+    /// The number of slot move transfers that were restarted from the beginning.
     pub streams_anew: u64,
     /// The number of applied log entries that belong to slot moves.
     pub move_steps: u64,
@@ -162,7 +162,7 @@ pub struct Counters {
     pub loan_bytes: u64,
     /// Commands rolled back at primaries here, because they met a lock or lacked another shard's key.
     pub taken_back: u64,
-    /// The cross-shard batches, merged from many clients' pipelined writes, that this node has proposed.
+    /// The number of cross-shard batches of many clients' pipelined writes that this node has proposed.
     pub epochs: u64,
     /// The batches of pipelined writes that this node has refused to merge into a cross-shard batch.
     pub epoch_refusals: u64,
@@ -174,13 +174,13 @@ pub struct Counters {
     pub carries: u64,
     pub replicas_made: u64,
     pub replicas_deleted: u64,
-    /// The number of the shard manager's orders that a group here has refused in its log.
+    /// The number of the shard manager's membership changes that groups on this node have refused.
     pub orders_refused: u64,
     /// Messages that clients of this node have published.
     pub published: u64,
     /// Subscribers that were disconnected because they did not read.
     pub deaf: u64,
-    /// Requests of the clients that this node proxies: all writes, and the reads that replicas here served.
+    /// The requests of clients that use this node as a proxy: all writes, and the reads served locally.
     pub one_redis_requests: u64,
 }
 
@@ -200,7 +200,7 @@ pub struct MoveStatus {
     /// The group that gets the slots.
     pub to: u64,
     pub slots: u32,
-    /// The number of the current stream of the slots' data; each new primary begins one.
+    /// The number of the current attempt to send the slots' data. Each new source primary starts over.
     pub attempt: u32,
     /// `sending` while the source still serves the slots, or `sealed` once it has stopped for the handover.
     pub phase: String,
@@ -326,7 +326,7 @@ pub struct CatchUpStatus {
     pub needs_snapshot: bool,
     /// For how long the follower has been behind, in milliseconds.
     pub behind_ms: u64,
-    /// Bytes of snapshot and log that the follower has received in that time.
+    /// The bytes of snapshot and log that the follower has received since it fell behind.
     pub done_bytes: u64,
     /// An estimate of the bytes that the follower still lacks.
     pub left_bytes: u64,

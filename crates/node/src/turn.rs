@@ -17,7 +17,7 @@ pub(crate) struct Now {
     pub(crate) wall: UnixMillis,
 }
 
-/// The work that all groups may still do in this turn, in units of about a nanosecond.
+/// The work that all groups may still do in this event-loop iteration, in units of about a nanosecond.
 #[derive(Default, Debug)]
 pub(crate) struct Budget {
     pub(crate) apply_units: u64,
@@ -29,38 +29,39 @@ impl Budget {
         (self.apply_units, self.read_units) = (units, units);
     }
 
-    /// Returns whether this turn has work budget left both for applying entries and for reads.
+    /// Returns whether this event-loop iteration has budget left both for applying entries and for reads.
     pub(crate) fn has_time(&self) -> bool {
         self.apply_units > 0 && self.read_units > 0
     }
 }
 
-/// The output of replicas, other than replies, messages and log records. It is passed to the front end before
-/// that runs again, so most replica code needs no access to the front end.
+/// The output of replicas, other than replies, messages and log records. It is buffered here until just
+/// before the front end (the code that serves clients) runs, so most replica code needs no access to the
+/// front end.
 #[derive(Default, Debug)]
 pub(crate) struct Outbox {
     notes: Vec<Note>,
     later: Vec<Effect>,
     refused: Vec<(ReplyTo, Outcome<'static>)>,
     given_back: Vec<(ReplyTo, &'static Spec, ArgsBuf, u64)>,
-    /// True if a primary or the owner of a slot has changed.
+    /// True if a group's primary or a slot's owner has changed.
     pub(crate) groups_changed: bool,
     pub(crate) members_changed: bool,
-    /// True if this turn leaves work for the next one.
+    /// True if this event-loop iteration leaves work for the next one.
     pub(crate) more_to_do: bool,
-    /// The replies of the shard manager's replica, each with its entry.
+    /// The results of the shard manager's applied commands, each with its entry's index and term.
     pub(crate) manager_replies: Vec<(Index, Term, Reply)>,
     pub(crate) counters: Counters,
     pub(crate) batches: status::Batches,
 }
 
 impl Outbox {
-    /// Queues a log message for the operator, which is emitted at the end of the turn.
+    /// Queues a log message for the operator, to be emitted at the end of this event-loop iteration.
     pub(crate) fn note(&mut self, level: Level, group: Option<GroupId>, text: String) {
         self.notes.push(Note { level, group, text });
     }
 
-    /// Queues an effect, which is emitted at the end of the turn.
+    /// Queues an effect, to be emitted at the end of this event-loop iteration.
     pub(crate) fn later(&mut self, effect: Effect) {
         self.later.push(effect);
     }
@@ -84,7 +85,7 @@ impl Outbox {
         self.refused.push((to, outcome.into()));
     }
 
-    /// Hands a request back to the front end for a retry; see [`Front::give_back`].
+    /// Hands a request back to the client-serving code, which routes it again; see [`Front::give_back`].
     pub(crate) fn give_back(
         &mut self,
         to: ReplyTo,

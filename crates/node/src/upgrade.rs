@@ -2,20 +2,20 @@
 
 use kvorum_kv::Catalog;
 
-/// The lowest feature level whose binary can block an upgrade, to keep a downgrade possible.
+/// The first feature level whose binaries can postpone enabling new features, to allow a downgrade.
 pub const LEVEL_HOLDS: u32 = 5;
 
-/// The key of the upgrade order among the cluster-wide settings. Releases from 0.2.0 on store it even if they
-/// do not understand it, and backups omit it.
+/// The key, among the cluster-wide settings, of the last `kvorum ctl upgrade` command. Releases from 0.2.0 on
+/// store this setting even if they do not understand it, and backups omit it.
 pub const ROW: &[u8] = b"bupgrade";
 
-/// The last order of `kvorum ctl upgrade`.
+/// The operator's last decision through `kvorum ctl upgrade`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Order {
     /// No group may raise its feature level, so a downgrade stays possible.
     Hold,
-    /// Groups may rise to this feature level even on nodes started with the option to block upgrades. That
-    /// option still blocks later upgrades.
+    /// Allows groups to upgrade to this feature level, even on nodes that were started with the option that
+    /// blocks upgrades. That option still blocks higher levels.
     Finish(u32),
 }
 

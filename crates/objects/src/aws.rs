@@ -137,8 +137,8 @@ fn trusting(path: &str) -> Result<ClientOptions> {
         .fold(ClientOptions::new(), ClientOptions::with_root_certificate))
 }
 
-/// Reads the AWS profile that a URL names. It must have credentials: the environment's are for another
-/// bucket.
+/// Reads the AWS profile that a URL names. It must have credentials of its own, since those in the
+/// environment are meant for another bucket.
 fn read_own_profile(name: &str) -> Result<Profile> {
     let mut profile = read_profile(name, "the URL's option")?;
     profile.retain(|_, value| !value.is_empty());
@@ -181,7 +181,7 @@ fn read_profile(name: &str, named_by: &str) -> Result<Profile> {
     })
 }
 
-/// Adds the settings below `[NAME]` or `[profile NAME]`.
+/// Adds to `profile` the settings of the section `[NAME]` or `[profile NAME]` of an AWS config file.
 fn add_section(text: &str, name: &str, profile: &mut Option<Profile>) {
     let mut section = None;
     for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {

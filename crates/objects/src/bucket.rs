@@ -23,7 +23,7 @@ use crate::{Error, Result};
 
 /// Objects are written in parts of this size, or larger ones if there would be too many.
 const PART_BYTES: u64 = 8 << 20;
-/// No store takes more than 10,000 parts.
+/// The most parts of one upload. It stays below 10,000, the most that object stores accept.
 const PARTS_MAX: u64 = 9_000;
 /// The most parts of an upload that are in flight concurrently.
 const PARTS_AT_ONCE: usize = 3;
@@ -57,7 +57,7 @@ pub struct Listing {
 /// The metadata that distinguishes one version of an object from another.
 pub struct Version {
     pub size: u64,
-    /// The last write in nanoseconds since 1970; 0 if there is a tag.
+    /// The time of the last write, in nanoseconds since 1970; 0 if the object has an ETag.
     pub modified_ns: i64,
     /// The ETag; empty for none.
     pub tag: String,
@@ -267,7 +267,7 @@ impl Bucket {
             objects: listed
                 .objects
                 .iter()
-                // Consoles mark a folder by an empty object, `NAME/`, which is listed in the folder itself.
+                // Skip the folder itself, which web consoles create as an empty object named `NAME/`.
                 .filter(|one| one.location.as_ref() != folder)
                 .filter_map(|one| name(&one.location))
                 .collect(),
@@ -334,7 +334,7 @@ fn version_of(meta: &ObjectMeta) -> Version {
     }
 }
 
-/// Reads one part of a file. This blocks the thread of all requests, but there is one upload at a time.
+/// Reads one part of a file to upload. This blocks the client's only thread, but uploads run one at a time.
 fn part(file: &File, from: u64, len: u64) -> object_store::Result<Vec<u8>> {
     let mut bytes = vec![0; len as usize];
     let read = file.read_exact_at(&mut bytes, from);

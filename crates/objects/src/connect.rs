@@ -34,7 +34,7 @@ fn build(
     options: &Options,
     time_limit: Duration,
 ) -> Result<Arc<dyn ObjectStore>, Box<dyn std::error::Error>> {
-    // All TLS in kvorum uses the ciphers of `ring`. A repeated call fails harmlessly.
+    // Make `ring` the TLS crypto provider, as everywhere in kvorum. A repeated call fails harmlessly.
     #[expect(
         deprecated,
         reason = "it knows no post-quantum exchange; what does takes a C compiler and minutes"

@@ -11,7 +11,7 @@ const BLOCK_BYTES: u64 = 8 << 20;
 /// The number of cached blocks, for a reader that seeks back or reads at two offsets.
 const BLOCKS_MAX: usize = 3;
 
-/// An object that does not change while it is read.
+/// An object in an object store, open for reading. It must not change while it is read.
 pub struct Object {
     bucket: Bucket,
     key: String,

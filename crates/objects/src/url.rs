@@ -54,8 +54,8 @@ pub fn split_options(url: &str) -> (&str, &str) {
         .unwrap_or((url, ""))
 }
 
-/// Checks the URL of a folder to write to, without a request. A mistyped option or a signature must not
-/// become a part of the folder's name.
+/// Checks the syntax of the URL of a folder to write to. A query string, such as a mistyped option or the
+/// signature of a presigned URL, must not end up in the folder's name.
 ///
 /// # Errors
 /// If the URL holds a key, or has an unknown or malformed option.
@@ -75,7 +75,7 @@ impl<'a> Parts<'a> {
         let (url, query) = split_options(url);
         let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
         let (host, key) = rest.split_once('/').unwrap_or((rest, ""));
-        // Azure's URLs may name the account after an `@`.
+        // Refuse credentials in the URL. Azure's URLs may have an `@`, which precedes the account's name.
         if matches!(scheme, "s3" | "gs" | "az") && host.contains(':')
             || matches!(scheme, "s3" | "gs") && host.contains('@')
         {

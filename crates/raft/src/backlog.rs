@@ -27,7 +27,7 @@ pub(crate) struct Backlog {
     entries: VecDeque<Entry>,
     /// The index after which entries were requested from the caller, while that request is pending.
     requested_after: Option<Index>,
-    /// The follower's term where it last refused an AppendEntries. The next disk read skips newer terms.
+    /// The term of the follower's entry at its last log conflict. The next disk read skips newer terms.
     follower_term: Option<Term>,
 }
 
@@ -48,7 +48,6 @@ impl Backlog {
         self.entries.range(skipped.min(self.entries.len())..)
     }
 
-    /// Drops the entries that the follower has acknowledged.
     pub(crate) fn acknowledged(&mut self, matched: Index) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= matched) {
             self.base = Some((entry.index, entry.term));

@@ -303,7 +303,7 @@ impl Raft {
             Body::Vote { .. } => Body::VoteReply { granted: false },
             Body::Append { prev_index, .. } => Body::AppendReply {
                 prev_index: *prev_index,
-                // Harmless if the sender has since won this term: its `nextIndex` drops by one at most.
+                // A rejection is harmless even if the sender now leads: its `nextIndex` drops by one at most.
                 outcome: AppendOutcome::Conflict {
                     index: *prev_index,
                     term: self.hard_state.term,

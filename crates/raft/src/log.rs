@@ -44,7 +44,6 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Creates the log from the entries found on disk.
     pub(crate) fn new(
         base_index: Index,
         base_term: Term,
@@ -102,7 +101,6 @@ impl Log {
         self.unapplied_bytes
     }
 
-    /// Returns the total size of the entries after `after`, up to and including `upto`.
     fn bytes_between(&self, after: Index, upto: Index) -> usize {
         let entries = self.entries(after.next()..=upto);
         entries.map(|entry| entry.data.len()).sum()
@@ -235,7 +233,6 @@ impl Log {
         }
     }
 
-    /// Notes that all writes up to `seq` are durable.
     pub(crate) fn persisted_to(&mut self, seq: PersistSeq) {
         while let Some(pending) = self.pending.pop_front_if(|pending| pending.seq <= seq) {
             self.persisted = self.persisted.max(pending.last);
@@ -289,7 +286,6 @@ impl Log {
         self.unapplied_bytes = self.bytes_between(index, self.commit);
     }
 
-    /// Drops the entries up to `upto` from memory.
     pub(crate) fn compact(&mut self, upto: Index) {
         assert!(
             upto <= self.applied,

@@ -231,7 +231,7 @@ impl History {
         self.changes.push((index, membership));
     }
 
-    /// Drops the memberships of the entries from `first` on.
+    /// Drops the memberships that log entries at index `first` or later introduced.
     pub(crate) fn truncate(&mut self, first: Index) {
         let keep = self.changes.partition_point(|(from, _)| *from < first);
         self.changes.truncate(keep.max(1));

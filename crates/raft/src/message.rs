@@ -13,8 +13,8 @@ use crate::types::{Entry, Membership, Payload};
 /// increments from overflowing.
 const LIMIT: u64 = 1 << 62;
 
-/// The `next` of a [`Body::ChunkReply`] that tells the leader to stop sending a snapshot. The follower's log
-/// is then durable up to the snapshot's index, and if it had lost its state machine, that is restored or
+/// The `next` of a [`Body::ChunkReply`] that tells the leader to stop sending a snapshot. It implies that the
+/// follower's log is durable up to the snapshot's index, and that a lost state machine is now restored or
 /// needs a later snapshot. [`AppendOutcome::Matched`] cannot signal this, since a follower with an intact log
 /// may acknowledge that index at any time. No message carries a larger number.
 pub const NO_CHUNK: u64 = LIMIT;

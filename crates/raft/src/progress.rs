@@ -87,7 +87,6 @@ impl Window {
         });
     }
 
-    /// Drops the appends that the follower has acknowledged in full.
     fn arrived(&mut self, matched: Index) {
         while let Some(append) = self.in_flight.pop_front_if(|append| append.last <= matched) {
             self.bytes -= append.bytes;
@@ -195,7 +194,6 @@ impl Progress {
         })
     }
 
-    /// Returns the id of the snapshot whose chunks are being sent to the follower, if any.
     pub(crate) fn running(&self) -> Option<SnapshotId> {
         match &self.sending {
             Some(Sending::Running(running)) => Some(running.id),

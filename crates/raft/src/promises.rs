@@ -16,7 +16,6 @@ use kvorum_base::ReplicaId;
 use crate::effect::{Effect, Persist, PersistSeq};
 use crate::message::Message;
 
-/// A message that waits for a disk write to become durable.
 #[derive(Debug)]
 struct WaitingMessage {
     /// The sequence number of the disk write that must be durable before the message is sent.

@@ -117,7 +117,6 @@ impl Raft {
         self.log.append(seq, entries);
     }
 
-    /// Updates the leader's list of followers to match the membership in force.
     fn refresh_peers(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;

@@ -44,7 +44,6 @@ pub(crate) struct Candidacy {
 /// The state that only a leader has.
 #[derive(Debug)]
 pub(crate) struct Leader {
-    /// The replication progress of every other replica.
     pub(crate) peers: BTreeMap<ReplicaId, Progress>,
     /// The index of the first entry of this leader's term. Once it is committed, so are all earlier entries.
     pub(crate) first_index: Index,
@@ -217,7 +216,6 @@ impl Raft {
         self.finish();
     }
 
-    /// Passes a message of the current term to its handler.
     fn dispatch(&mut self, from: ReplicaId, body: Body) {
         match body {
             Body::PreVote { .. } | Body::PreVoteReply { .. } => {}
@@ -399,7 +397,6 @@ impl Raft {
         self.log.commit()
     }
 
-    /// Returns the index of the last entry that the caller has applied.
     #[must_use]
     pub fn applied(&self) -> Index {
         self.log.applied()
@@ -410,7 +407,6 @@ impl Raft {
         self.log.last_index()
     }
 
-    /// Returns the index that the next proposal will get.
     #[must_use]
     pub fn next_index(&self) -> Index {
         self.log.last_index().next()
@@ -474,7 +470,6 @@ impl Raft {
         self.log.unapplied_bytes()
     }
 
-    /// Returns the number of ticks since this replica started.
     #[must_use]
     pub fn ticks(&self) -> u64 {
         self.now

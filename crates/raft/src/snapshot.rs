@@ -80,7 +80,6 @@ impl Running {
         Some(self.sent)
     }
 
-    /// Rewinds the transfer to resend from the first unacknowledged chunk.
     fn repeat(&mut self, now: u64) {
         self.sent = self.acked;
         self.requested = false;
@@ -140,7 +139,7 @@ impl Raft {
             return;
         }
         self.out.emit(Effect::SnapshotDone { to, snapshot });
-        // If the snapshot is still wanted, this one predates the compacted log, so request a newer one.
+        // If a snapshot is still wanted, this one was older than the log's start, so request a newer one.
         if let Some(Sending::Wanted) = self.sending_mut(to) {
             self.out.emit(Effect::SnapshotWanted { to });
         }
@@ -354,7 +353,7 @@ impl Raft {
             return;
         }
         if self.wants_state_at(id.index) && id.index < self.log.base_index() {
-            // This replica has compacted the entries just after the snapshot, so it needs a later snapshot.
+            // The log entries that follow this snapshot are already compacted here, so a later one is needed.
             self.decline_chunks(from, id);
             return;
         }

@@ -20,7 +20,6 @@ use crate::raft::{Raft, Role};
 /// multiples of `election_ticks_max`.
 const PASSED_OVER_ELECTIONS: u64 = 10;
 
-/// A leadership transfer in progress.
 #[derive(Debug)]
 pub(crate) struct Transfer {
     pub(crate) to: ReplicaId,

@@ -60,8 +60,8 @@ pub struct HardState {
 /// has exactly the replicas of the three sets.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Membership {
-    /// The index of the entry that introduced this membership; 0 for the first one. A change names the id
-    /// that it expects, so that two concurrent plans cannot mix.
+    /// The index of the entry that introduced this membership; 0 for the first one. A membership change names
+    /// the id that it starts from, so that of two concurrent changes only one succeeds.
     pub id: Index,
     /// The voters; in a joint phase the new ones.
     pub voters: BTreeSet<ReplicaId>,
@@ -100,7 +100,6 @@ impl Membership {
         self.voters.contains(&replica) || self.outgoing.contains(&replica)
     }
 
-    /// Returns all voters and learners, in order of their ids.
     pub fn replicas(&self) -> impl Iterator<Item = ReplicaId> + '_ {
         self.nodes.keys().copied()
     }

@@ -13,9 +13,9 @@ const COPY_MIN: usize = 3;
 const COPY_MAX: usize = 264;
 const DISTANCE_MAX: usize = 8192;
 const HASH_BITS: u32 = 14;
-/// The shortest string that is compressed, as in Redis.
+/// The length in bytes of the shortest string that is compressed, as in Redis.
 const TEXT_BYTES_MIN: usize = 21;
-/// The most that the header of a compressed string adds.
+/// The most bytes that the header of a compressed string takes.
 const HEADER_BYTES_MAX: usize = 6;
 
 /// An LZF compressor, whose hash table is reused from one string to the next.

@@ -115,7 +115,6 @@ impl<W: Write + Seek> Output<W> {
         Ok(())
     }
 
-    /// Flushes the buffer, and returns the underlying writer.
     pub(crate) fn finish(mut self) -> io::Result<W> {
         self.flush().map(|()| self.to)
     }

@@ -183,11 +183,11 @@ impl<'a> Packed<'a> {
     }
 }
 
-/// How a listpack encodes an element's trailing length field if its 7-bit groups are all ones. Servers differ
-/// in this within one RDB version, and each reads only its own form. This crate reads both.
+/// How a listpack encodes an element's trailing length when that is exactly 2^14-1, 2^21-1 or 2^28-1. Servers
+/// differ in this within one RDB version, and each reads only its own form. This crate reads both.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// With a leading zero byte.
+    /// The trailing length field of such an element starts with an extra zero byte.
     #[default]
     Padded,
     /// Without a leading zero byte: since Redis 8.8 and Valkey 9.1.

@@ -28,7 +28,7 @@ fn unsealed(payload: &[u8]) -> Result<(u16, &[u8]), Error> {
     Ok((known(u16::from_le_bytes([*low, *high]))?, content))
 }
 
-/// Ends a payload with its version and its checksum.
+/// Appends the RDB version and the checksum that end a DUMP payload.
 #[must_use]
 pub fn seal_payload(mut content: Vec<u8>, version: Version) -> Vec<u8> {
     let number = match version {

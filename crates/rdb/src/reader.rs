@@ -148,7 +148,8 @@ impl<R: BufRead> Reader<R> {
                 }
                 code => {
                     let unknown = Error::UnknownType(input.offset, code);
-                    // kvorum's own temporary files have Valkey's RDB version, but Redis 8.8's stream type.
+                    // Accept Redis 8.8's stream type in any version: kvorum's temporary files mix it with
+                    // Valkey's.
                     let version = match code {
                         code::STREAM_RELEASED => code::VERSION_REDIS_MAX,
                         _ => self.version,

@@ -19,7 +19,7 @@ const NODE_BYTES: usize = 4096;
 /// A writer for one value, which takes its parts in the order that its [`Kind`] lists.
 pub struct ValueWriter<'a, W> {
     out: &'a mut Output<W>,
-    /// The offset of the placeholder for the count of elements, nodes or groups; a string has none.
+    /// The offset of the placeholder for the count of elements, stream nodes or consumer groups, if any.
     room: Option<u64>,
     count: u64,
     /// The version, which decides how the expiry times of hash fields are encoded.
@@ -47,9 +47,9 @@ struct Node {
 
 #[derive(Default)]
 struct Group {
-    /// When each entry was delivered, and how often.
+    /// For each pending entry of the consumer group, when it was last delivered and how often.
     pending: BTreeMap<Id, (i64, u64)>,
-    /// When each consumer was seen, and its entries.
+    /// For each consumer, when it was last seen and the ids of its pending entries.
     consumers: BTreeMap<Vec<u8>, (i64, Vec<Id>)>,
     released: Vec<Id>,
 }
@@ -182,12 +182,12 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         self.out.maybe_flush()
     }
 
-    /// Returns whether only servers of the chosen [`Dialect`] can read the value.
+    /// Returns whether the value loads only on servers that use the chosen listpack [`Dialect`].
     pub fn needs_dialect(&self) -> bool {
         self.needs_dialect
     }
 
-    /// Returns whether a stream has lost data that only the format of Redis 8.8 can hold.
+    /// Returns whether some of a stream's data was left out, because only Redis 8.8's format can hold it.
     pub fn is_simplified(&self) -> bool {
         self.is_simplified
     }
@@ -207,7 +207,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         self.close_count()
     }
 
-    /// Ends the groups of a Redis 8.8 stream and begins its XADD IDMP state, unless that is already done.
+    /// Ends a Redis 8.8 stream's consumer groups and begins its idempotency (XADD IDMP) state, if not begun.
     fn begin_producers(&mut self, seconds: u64, requests: u64) -> io::Result<()> {
         let Some(producers) = self.producers.as_mut().filter(|all| !all.has_begun) else {
             return Ok(());

@@ -18,7 +18,8 @@ pub struct NoReply;
 /// When more bytes arrive, only an unfinished line is scanned again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Scanner {
-    /// The offset up to which the reply is scanned. It may be the end of an incomplete bulk string.
+    /// The offset up to which the reply is scanned. It may lie beyond the bytes received, after a bulk
+    /// string.
     at: usize,
     /// The number of elements still expected.
     missing: u64,

@@ -65,7 +65,6 @@ impl<'a, L: ArgList<'a>> ArgCursor<'a, L> {
         Some(self.0.split_first()?.0)
     }
 
-    /// Returns whether at least `count` arguments are left.
     pub fn has(&self, count: usize) -> bool {
         self.0.split(count).is_some()
     }
@@ -81,7 +80,6 @@ impl<'a, L: ArgList<'a>> ArgCursor<'a, L> {
         self.peek().is_some_and(is_keyword) && self.next().is_some()
     }
 
-    /// Consumes the next argument as the value of an option.
     pub fn value(&mut self) -> Result<&'a [u8], BadOption> {
         self.next().ok_or(BadOption::Syntax)
     }
@@ -154,7 +152,6 @@ pub enum BadOption {
 }
 
 impl BadOption {
-    /// Returns the error reply, with the same text as in Redis.
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {

@@ -137,7 +137,6 @@ impl ArgsBuf {
         Self::default()
     }
 
-    /// Creates an empty list with capacity for `arguments` arguments of `bytes` bytes in total.
     #[must_use]
     #[inline]
     pub fn with_capacity(arguments: usize, bytes: usize) -> Self {
@@ -164,7 +163,6 @@ impl ArgsBuf {
         Args::new(&self.bytes, &self.ranges)
     }
 
-    /// Removes all arguments, and keeps the allocation.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.ranges.clear();

@@ -53,7 +53,7 @@ enum Slot {
 pub struct Connection {
     input: Input,
     authenticated: bool,
-    /// True if replies are sent in any order, each with its request's number. `next_reply` is then a count.
+    /// True if replies go out of order, each with its request's number. `next_reply` then only counts them.
     is_numbered: bool,
     /// The number of the next request.
     next_request: u32,
@@ -64,9 +64,8 @@ pub struct Connection {
     /// The reorder queue, from request `next_reply` up to the last reply that waits for earlier ones. The
     /// front is never `Parked`, and the back never `Awaited`.
     parked: VecDeque<Slot>,
-    /// The bytes in `parked`.
     parked_bytes: usize,
-    /// Requests from this number on are not read or not answered, and the connection ends.
+    /// Set when the connection is closing: the number of the first request that will get no reply.
     end: Option<u32>,
     transaction: Option<Box<Transaction>>,
 }
@@ -141,7 +140,6 @@ impl Connection {
         self.reply(seq, |replies| replies.error(&limits.refusal()));
     }
 
-    /// Returns the memory that an unfinished request holds, in bytes.
     #[must_use]
     pub fn input_bytes(&self) -> usize {
         self.input.held_bytes()
@@ -154,7 +152,7 @@ impl Connection {
         self.next_request.wrapping_sub(self.next_reply)
     }
 
-    /// Returns whether request `seq` and all before it are answered. Not valid with numbered replies.
+    /// Returns whether request `seq` and all before it are answered. Not valid if replies go out of order.
     #[must_use]
     #[inline]
     pub fn is_answered(&self, seq: u32) -> bool {
@@ -288,8 +286,8 @@ impl Connection {
         self.push_in(None, write);
     }
 
-    /// Like [`Connection::push`], but encodes in `version` if given, whatever the client speaks. That lets a
-    /// router's RESP2 link distinguish a RESP3 push from a reply.
+    /// Like [`Connection::push`], but encodes in `version` if given, whatever the client speaks. A proxy that
+    /// is connected by RESP2 can then tell a push, in RESP3, from a reply.
     ///
     /// # Panics
     /// As [`Connection::push`].
@@ -392,7 +390,7 @@ impl Connection {
         self.end.is_some()
     }
 
-    /// Returns whether the last reply is in the output, so the socket can be closed once that is written.
+    /// Returns whether a closing connection's last reply is in the output, so the socket may close after it.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.end == Some(self.next_reply)
@@ -404,7 +402,6 @@ impl Connection {
         &mut self.out
     }
 
-    /// Returns the number of bytes that are ready to be written.
     #[must_use]
     pub fn ready_bytes(&self) -> usize {
         self.out.len()
@@ -423,7 +420,6 @@ impl Connection {
         self.out.held_bytes() + self.parked_bytes
     }
 
-    /// Returns the transaction being queued, if the client has sent MULTI.
     #[must_use]
     pub fn transaction(&mut self) -> Option<&mut Transaction> {
         self.transaction.as_deref_mut()
@@ -439,7 +435,6 @@ impl Connection {
         true
     }
 
-    /// Ends the queueing and returns the transaction, for EXEC, DISCARD and RESET.
     pub fn take_transaction(&mut self) -> Option<Transaction> {
         self.transaction.take().map(|transaction| *transaction)
     }

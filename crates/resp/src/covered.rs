@@ -20,13 +20,13 @@ pub fn read_run(elements: &mut Elements<'_>) -> Option<(u16, u16)> {
     Some((slot()?, slot()?)).filter(|(first, last)| first <= last)
 }
 
-/// A shard's reply to a command that names slots to read, with those of the slots that the shard has read.
+/// A shard's reply to a command that reads a set of slots. It says which of them the shard has read.
 #[derive(Debug)]
 pub struct Covered<'a> {
     /// The slots that the shard has read. A caller that loops until all are read must fail if there are none.
     pub slots: SlotSet,
     /// For a database sharded by key range, a checksum that detects keys moving between slots; otherwise 0. A
-    /// scan of all slots is consistent only if the checksums in all its replies add up to 0.
+    /// scan of all slots is consistent only if this field adds up to 0 over all the replies of the scan.
     pub seam: i64,
     /// The command's own result, which follows the list of slots in the reply.
     pub result: Elements<'a>,

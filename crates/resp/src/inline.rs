@@ -30,7 +30,7 @@ pub(crate) fn split(
     }
 }
 
-/// Appends one unquoted argument to `bytes`, and returns the rest of the line.
+/// Appends one argument to `bytes` with its quotes removed, and returns the rest of the line.
 fn arg<'a>(mut rest: &'a [u8], bytes: &mut Vec<u8>) -> Result<&'a [u8], ProtocolError> {
     loop {
         match rest {

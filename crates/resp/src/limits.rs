@@ -39,12 +39,11 @@ pub struct InputLimits {
     pub bulk_bytes_max: u32,
     /// The size limit of the whole request, headers included, in bytes.
     pub request_bytes_max: u32,
-    /// A suffix for the error reply, which explains why the limits are lower than their setting, if they are.
+    /// A suffix for the "request is too large" error, which says why the limits are below those configured.
     pub advice: &'static str,
 }
 
 impl InputLimits {
-    /// Returns the error reply to a request that exceeds the limits.
     pub(crate) fn refusal(&self) -> String {
         let size = |bytes: u32| match bytes.is_multiple_of(1 << 20) {
             true => format!("{} MiB", bytes >> 20),

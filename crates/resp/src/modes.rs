@@ -31,7 +31,7 @@ pub(crate) struct Mode {
 pub(crate) struct Modes {
     /// The mode of the request last answered.
     last: Mode,
-    /// The mode changes, each with its first request, in ascending order. Nearly always empty.
+    /// The changes of protocol or reply mode, each with the first request it affects, in order. Mostly empty.
     changes: VecDeque<(u32, Mode)>,
 }
 

@@ -3,7 +3,6 @@
 //! A double is written with the fewest digits that read back as the same double. Those digits are
 //! unique, so every replica writes the same text.
 
-/// Appends the decimal text of an integer.
 #[inline]
 pub fn put_integer(out: &mut Vec<u8>, value: i64) {
     if value < 0 {
@@ -12,7 +11,6 @@ pub fn put_integer(out: &mut Vec<u8>, value: i64) {
     put_unsigned(out, value.unsigned_abs());
 }
 
-/// Appends the decimal text of a length or count.
 #[inline]
 pub fn put_unsigned(out: &mut Vec<u8>, mut value: u64) {
     if value < 10 {

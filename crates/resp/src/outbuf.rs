@@ -19,19 +19,18 @@ pub const SHARED_BYTES_MIN: usize = 16 * 1024;
 /// The fewest sent bytes for which it pays to move the unsent rest to the buffer's front.
 const COMPACT_BYTES_MIN: usize = 4 * 1024;
 
-/// The first allocation, in bytes: a few small replies.
+/// The size in bytes of the buffer's first allocation, which holds a few small replies.
 const FIRST_BYTES: usize = 128;
 
-/// The length in bytes at which a chunk of the buffer stops growing. Each doubling leaves the old copy with
-/// the allocator, where no limit counts it, and the buffers of many subscribers double at the same moment.
+/// The size in bytes at which the buffer starts a new chunk instead of doubling. Doubling leaves the old copy
+/// in the allocator, outside all memory limits, and many subscribers' buffers double at the same moment.
 const PART_BYTES: usize = 128 << 10;
 
 /// A chain of bytes to be written out.
 #[derive(Clone, Default, Debug)]
 pub struct OutBuf {
-    /// Finished parts, none of them empty. The front one is cut as it is sent.
+    /// The finished chunks of output, none of them empty. The first one shrinks as it is sent.
     chain: VecDeque<Part>,
-    /// The sum of the lengths in `chain`.
     chain_len: usize,
     /// The memory that `chain` holds.
     chain_held: usize,
@@ -54,7 +53,7 @@ pub(crate) struct End {
     parts: usize,
     chain_len: usize,
     tail_len: usize,
-    /// The bytes of the tail that were not sent yet.
+    /// The number of bytes of the buffer's `tail` that were unsent when this position was saved.
     unsent: usize,
 }
 
@@ -64,7 +63,6 @@ impl OutBuf {
         Self::default()
     }
 
-    /// Returns the number of unsent bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.chain_len + self.tail.len() - self.tail_sent
@@ -82,7 +80,6 @@ impl OutBuf {
         self.len() == 0
     }
 
-    /// Appends a copy of these bytes.
     pub fn put(&mut self, bytes: &[u8]) {
         self.grow(bytes.len()).extend_from_slice(bytes);
     }
@@ -220,7 +217,6 @@ impl OutBuf {
         (self.chain_len, self.tail, self.tail_sent) = (end.chain_len, tail, 0);
     }
 
-    /// Returns a contiguous copy of all unsent bytes.
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
         self.parts()

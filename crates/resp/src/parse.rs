@@ -169,7 +169,6 @@ impl Progress {
         }
     }
 
-    /// Returns the length of the bulk string whose body is expected next, if any.
     pub(crate) fn awaited_bulk(&self) -> Option<usize> {
         match self.stage {
             Stage::Bulk(len) => Some(len),

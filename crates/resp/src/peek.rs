@@ -2,7 +2,7 @@
 
 use crate::number::parse_integer;
 
-/// The most bytes of a line with a length.
+/// The most bytes of a RESP header line, such as `*3` or `$5`.
 const HEADER_BYTES_MAX: usize = 12;
 
 /// Yields the second argument of each complete request at the start of `data`, which is the key of most

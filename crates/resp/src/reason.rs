@@ -51,7 +51,7 @@ reasons! {
     WrongPass = "WRONGPASS",
     /// The client requested a protocol version that does not exist.
     NoProto = "NOPROTO",
-    /// A write at the port for replicas.
+    /// A write was sent to the read-only port for replicas.
     Readonly = "READONLY",
     /// A transaction with a wrong command in it.
     ExecAbort = "EXECABORT",

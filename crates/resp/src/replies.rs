@@ -118,7 +118,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Creates a writer of the stored form, up to `bytes_max`, for a reply that may yet be discarded.
+    /// Creates a writer that buffers up to `bytes_max` of a reply whose command may yet be rolled back.
     #[must_use]
     pub fn draft(out: &'a mut Vec<u8>, bytes_max: usize) -> Self {
         Self {
@@ -209,17 +209,18 @@ impl<'a> Replies<'a> {
         self.missing
     }
 
-    /// Returns the reply's approximate size, wherever it is written. All replicas cut a batch of pipelined
-    /// commands short by this size, so a change in how it is counted needs a new feature level.
+    /// Returns the reply's approximate size, wherever it is written. This size decides where a batch of
+    /// pipelined commands stops, and all replicas must agree, so changing the formula needs a new feature
+    /// level.
     #[must_use]
     pub fn size(&self) -> usize {
         self.size
     }
 
     /// Returns roughly how much memory this reply needs if it is first stored and then sent to a client.
-    /// Unless it [is plain](Self::is_plain), it exists twice: as stored, and as converted for the client.
-    /// Replicas abort a command if this is too large, and must agree, so changing the formula needs a new
-    /// feature level.
+    /// Unless it [is plain](Self::is_plain), it exists twice: as stored, and as converted for the client. A
+    /// command is aborted if this is too large, and all replicas must agree on that, so changing the formula
+    /// needs a new feature level.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         (self.size - self.bulks * BULK_SPARE_BYTES) * (1 + usize::from(self.is_versioned))
@@ -237,7 +238,7 @@ impl<'a> Replies<'a> {
         self.is_cut
     }
 
-    /// Returns whether the reply has the same bytes in the stored form, RESP2 and RESP3.
+    /// Returns whether the reply's bytes are the same in RESP2 and RESP3, so that it needs no conversion.
     #[must_use]
     pub fn is_plain(&self) -> bool {
         !self.is_versioned && self.outcome == Outcome::Value
@@ -379,13 +380,11 @@ impl<'a> Replies<'a> {
         texts.iter().for_each(|text| self.bulk(text.as_bytes()));
     }
 
-    /// Writes an array of bulk strings.
     pub fn bulk_array(&mut self, all: impl ExactSizeIterator<Item = impl AsRef<[u8]>>) {
         self.array(all.len());
         all.for_each(|bytes| self.bulk(bytes.as_ref()));
     }
 
-    /// Writes `OK`, or the error with the given text.
     pub fn ok_or_error(&mut self, result: Result<(), impl AsRef<[u8]>>) {
         match result {
             Ok(()) => self.ok(),
@@ -672,10 +671,10 @@ pub fn reserve_within(buffer: &mut Vec<u8>, additional: usize, bytes_max: usize)
     }
 }
 
-/// The approximate number of bytes by which [`Replies::size`] overstates a bulk string.
+/// The approximate number of bytes by which [`Replies::size`] overestimates each bulk string.
 const BULK_SPARE_BYTES: usize = 24;
 
-/// The stored form's type bytes for a list of pairs, and for one pair. No RESP type has these letters.
+/// The type bytes of a list of pairs, and of one pair, in a stored reply. No RESP type has these letters.
 pub(crate) const PAIRS: u8 = b'P';
 pub(crate) const PAIR: u8 = b'p';
 
@@ -683,7 +682,7 @@ pub(crate) const PAIR: u8 = b'p';
 pub(crate) const TABLE: u8 = b'T';
 pub(crate) const ROW: u8 = b't';
 
-/// The stored form's type byte for the RESP2 and the RESP3 variant of a [`Replies::by_version`] element.
+/// The type byte that, in a stored reply, begins each variant of a [`Replies::by_version`] element.
 pub(crate) const EITHER: u8 = b'V';
 
 /// Returns the text of an encoded reply, if it is a simple error or a bulk error.

@@ -6,7 +6,6 @@ use crate::replies::put_header;
 /// The space reserved for a header: its type byte, a number and the line end.
 const HEADER_BYTES: usize = 16;
 
-/// Appends a RESP request with these arguments.
 pub fn put_args(out: &mut Vec<u8>, args: &[&[u8]]) {
     put_list(out, args.len(), args.iter().copied());
 }

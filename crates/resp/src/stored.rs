@@ -20,7 +20,7 @@ pub fn store(write: impl FnOnce(&mut Replies<'_>)) -> Vec<u8> {
     stored
 }
 
-/// Writes a stored reply. Nothing is written if it is malformed.
+/// Writes a reply from its stored (protocol-neutral) encoding. Writes nothing if that is malformed.
 ///
 /// # Errors
 /// If the bytes are not one whole stored reply.
@@ -29,7 +29,7 @@ pub fn replay_stored(stored: &[u8], replies: &mut Replies<'_>) -> Result<(), Mal
     walk(stored, false, replies)
 }
 
-/// Writes a stored reply that was checked before, or that this binary has stored.
+/// Writes a reply from its stored (protocol-neutral) encoding, which must be known to be valid.
 ///
 /// # Panics
 /// If it is malformed.
@@ -47,8 +47,8 @@ pub fn check_stored(stored: &[u8]) -> Result<(), Malformed> {
     check(stored, false)
 }
 
-/// Validates a stored reply. `is_shape` means that it is the RESP2 or RESP3 variant of one element, which
-/// must not contain further variants.
+/// Validates a reply in the stored (protocol-neutral) encoding. `is_shape` means that the bytes are the RESP2
+/// or RESP3 variant of one element, and must not contain further variants.
 fn check(stored: &[u8], is_shape: bool) -> Result<(), Malformed> {
     let mut nobody = Replies::nobody();
     walk(stored, is_shape, &mut nobody)?;
@@ -59,9 +59,9 @@ fn check(stored: &[u8], is_shape: bool) -> Result<(), Malformed> {
     }
 }
 
-/// Returns whether untrusted bytes are a stored reply that is exactly one reply in both RESP2 and RESP3. A
-/// pair outside a list, for example, is two replies, and on a shared connection the second would reach
-/// another client.
+/// Returns whether untrusted bytes in the stored (protocol-neutral) encoding yield exactly one reply in both
+/// RESP2 and RESP3. A pair outside a list, for example, is two replies, and on a shared connection the second
+/// would reach another client.
 #[must_use]
 pub fn is_one_reply(stored: &[u8]) -> bool {
     [Version::Resp2, Version::Resp3].into_iter().all(|version| {
@@ -111,7 +111,7 @@ fn shape<'a>(stored: &'a [u8], at: &mut usize) -> Result<&'a [u8], Malformed> {
     check(shape, true).map(|()| shape)
 }
 
-/// Writes the element at `at` whose first line is `line`; returns where the next one starts.
+/// Copies the stored element at offset `at`, whose first line is `line`. Returns the next one's offset.
 fn element(
     stored: &[u8],
     at: usize,

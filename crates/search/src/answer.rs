@@ -79,8 +79,8 @@ impl Answer {
         }
     }
 
-    /// Fails if the column names, which a reply repeats for each row, exceed their limit. A cursor shortens
-    /// its pages instead.
+    /// Fails if the column names, repeated for each row, would take too many bytes of the reply. A search
+    /// with a cursor never fails here: it returns fewer rows per page instead.
     pub(crate) fn check_names(self) -> crate::error::Result<Self> {
         if !matches!(
             self.format,
@@ -96,7 +96,7 @@ impl Answer {
         Ok(self)
     }
 
-    /// Estimates the memory of the rows, with the column names that the first reply repeats.
+    /// Estimates the memory for the reply: the rows, and the column names that it repeats for each row.
     pub fn reply_bytes(&self) -> usize {
         let names = self.rows.iter().map(|row| self.layout.name_bytes(row));
         names.sum::<usize>().min(NAMES_BYTES_MAX)

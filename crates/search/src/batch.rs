@@ -35,7 +35,8 @@ impl Batch {
             .min(BATCH_ROWS_MAX)
     }
 
-    /// Returns the arguments that request this batch, and pages of `count` rows.
+    /// Returns the arguments with which a cursor fetches these rows from the shards, in pages of `count`
+    /// rows.
     pub(crate) fn args(&self, count: usize) -> Vec<Vec<u8>> {
         let number = |number: usize| number.to_string().into_bytes();
         vec![

@@ -108,7 +108,7 @@ impl Coordinator {
         &self.request
     }
 
-    /// Merges one shard's reply. The replies to one request must cover each slot once. An error is final.
+    /// Merges one shard's reply. A round's replies must cover each slot once. An error ends the search.
     pub fn add(&mut self, partial: &[u8]) -> Result<()> {
         let mut reader = request::open(partial)?;
         if let Some(counts) = &mut self.counts {

@@ -51,7 +51,6 @@ impl Counts {
         }
     }
 
-    /// Counts a document as an indexing failure, if it is one.
     pub(crate) fn maybe_add_failure(&mut self, document: &Document) {
         if let Some(reason) = document.failure()
             && reason != LEFT_OUT.as_bytes()

@@ -139,7 +139,7 @@ impl Definition {
         &self.prefixes
     }
 
-    /// Whether a key has one of the prefixes.
+    /// Whether a key has one of the prefixes that the index covers.
     pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
@@ -275,7 +275,7 @@ impl Identifier {
         })
     }
 
-    /// Refuses identifiers whose paths together take too long to parse.
+    /// Fails if the JSON paths of these fields would together take too long to parse.
     pub(crate) fn check_work<'a>(identifiers: impl Iterator<Item = &'a Self>) -> Result<()> {
         let units = identifiers
             .flat_map(|identifier| &identifier.path)

@@ -98,7 +98,8 @@ impl Extracted {
         Self::with_words(true, content, definition)
     }
 
-    /// Tokenizes text fields only if `has_words`. That is slow, and only text queries and scores need it.
+    /// Reads a document's fields, and splits texts into words only if `has_words`. That is slow, and only
+    /// text queries and scores need it.
     pub(crate) fn with_words(
         has_words: bool,
         content: &Content<'_>,
@@ -200,7 +201,7 @@ impl Extractor<'_> {
                 .collect();
         }
         for item in &items {
-            // Count the whole JSON text here: an array's nulls cost work, but the loop below skips them.
+            // Count the whole JSON text against the size limit: the loop below skips nulls, which cost work.
             if let Item::Json(value) = item {
                 self.count_selected(value.text_len() as usize)?;
             }
@@ -218,7 +219,7 @@ impl Extractor<'_> {
             let is_skipped = field.kind() == FieldType::Text && !self.has_words;
             self.units += bytes as u64 * if is_skipped { 1 } else { BYTE_UNITS };
             if field.kind() == FieldType::Text {
-                // One free position keeps a phrase from spanning two fields.
+                // Skip a word position between fields, so that no phrase can span two of them.
                 self.position += if at == 0 { 1 } else { VALUE_GAP };
             }
             self.item(field, &item, data).ok_or_else(invalid)?;

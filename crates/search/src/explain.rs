@@ -220,8 +220,8 @@ fn pattern(pattern: &Pattern) -> String {
     }
 }
 
-/// Formats a numeric range. The parser turns an exclusive bound into the adjacent float, so of a bound and
-/// its neighbour, the one with fewer digits is what the client wrote.
+/// Formats a numeric range. The parser turns an exclusive bound into the adjacent float. To undo that, a
+/// bound is shown as exclusive if the next float outside the range has fewer digits.
 fn numeric(name: &str, range: &RangeInclusive<f64>) -> String {
     let spell = |bound: f64, beside: f64| match beside.to_string().len() < bound.to_string().len() {
         true => (beside + 0.0, "<"),

@@ -117,7 +117,6 @@ impl Index {
         &self.current.definition
     }
 
-    /// Replaces the synonyms for the searches that begin from now on.
     pub fn set_synonyms(&mut self, synonyms: Synonyms) {
         let definition = Definition::clone(self.definition());
         self.current.definition = definition.with_synonyms(synonyms).into();

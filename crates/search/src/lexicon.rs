@@ -23,7 +23,6 @@ pub struct Synonyms {
     encoded: Vec<u8>,
     /// The synonym groups of each word, in the order in which the word joined them.
     groups: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
-    /// The words of each synonym group.
     members: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
 }
 

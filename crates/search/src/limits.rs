@@ -90,7 +90,8 @@ pub const CURSOR_IDLE_MS_MAX: u64 = 300_000;
 /// more, the search computes the distance of every match instead, with pauses.
 pub(crate) const GRAPH_UNITS_MAX: u64 = 3_000_000;
 
-/// The most work for evaluating a filter before an HNSW search. A costlier one is checked per visited vector.
+/// The most work (in ns) for running a filter ahead of an HNSW search. A costlier one runs per visited
+/// vector.
 pub(crate) const GRAPH_FILTER_UNITS_MAX: u64 = 300_000;
 
 /// The most keys that a search visits in key order, without a pause, to find its first matches early.
@@ -112,8 +113,8 @@ pub const SORT_KEYS_MAX: usize = 16;
 /// The most vectors in one field of a document, since they are stored without a pause.
 pub const DOCUMENT_VECTORS_MAX: usize = 4096;
 
-/// The work (estimated in ns) that a shard may do per millisecond of a TIMEOUT; generous, as it is
-/// estimated. No clock is used: clients request 10 ms, which a round trip between zones may take.
+/// The work (estimated in ns) that a shard may do per millisecond of a TIMEOUT; generous, as it is estimated.
+/// Work is limited instead of time, since clients set 10 ms, which one cross-zone round trip may take.
 pub(crate) const UNITS_PER_TIMEOUT_MS: u64 = 2_000_000;
 
 /// The most rows that a shard sorts before it sends them; more would stall it. Sorting makes the reply
@@ -130,7 +131,7 @@ pub(crate) const BATCH_BYTES: usize = 2 * 1024 * 1024;
 /// keys first is cheaper.
 pub(crate) const SKIPPED_ROWS_MAX: usize = 500;
 
-/// The most attempts of a search with a large offset to load only its page. Then it loads skipped rows too.
+/// How often a search with a large offset tries to load only its page, before it loads the skipped rows too.
 pub(crate) const PAGE_TRIES_MAX: u8 = 3;
 
 /// The most work (estimated in ns) that FT.INFO spends on validating documents that are not indexed yet. It

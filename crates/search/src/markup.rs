@@ -52,7 +52,7 @@ struct Marker<'a> {
     query: &'a Query,
     definition: &'a Definition,
     statistics: &'a Statistics,
-    /// The terms by which the document matches.
+    /// The indexes of the query terms that make this document match.
     terms: Vec<usize>,
     units: u64,
 }
@@ -129,7 +129,8 @@ impl Markup {
                     let mut entries = value.elements().to_vec();
                     for entry in entries.chunks_mut(2) {
                         if let [Value::Text(name), value] = entry {
-                            // The SORTBY field has its schema name here: find its hash field or JSON path.
+                            // The SORTBY field appears under its alias in the schema, so look up its hash
+                            // field or JSON path.
                             let field = order.filter(|field| *field.name() == **name);
                             let stored = field.map_or(&**name, |field| &field.identifier().text);
                             rewrite(name, stored, value)?;

@@ -83,7 +83,7 @@ pub(crate) enum Output {
     Groups(Groups),
 }
 
-/// Rows, and how many there would be without LIMIT and MAX.
+/// A result's rows, and how many there would be without LIMIT and MAX.
 #[derive(Debug)]
 pub(crate) struct Table {
     pub(crate) rows: Vec<Row>,
@@ -286,7 +286,8 @@ impl Stage {
         }
     }
 
-    /// Limits the stage to the next `rows` rows of a cursor. Returns `false` unless it sorts by document key.
+    /// Limits this sort stage to a cursor's next `rows` rows. Returns `false` unless it sorts by document
+    /// key.
     pub(crate) fn narrow_to_batch(&mut self, batch: Option<Batch>, rows: usize) -> bool {
         match &mut self.sink {
             Sink::Top(top) if top.wanted_by_key().is_some() => {
@@ -316,7 +317,7 @@ impl Stage {
         }
     }
 
-    /// Returns whether a document's key is outside the batch of rows that a cursor is fetching.
+    /// Returns whether a document's key is outside the key range that a cursor is fetching now.
     pub(crate) fn passes_over(&self, key: &[u8]) -> bool {
         matches!(&self.sink, Sink::Top(top) if top.passes_over(key))
     }

@@ -10,7 +10,7 @@ pub(crate) enum Report {
     Double(f64),
     List(Vec<Report>),
     Map(Vec<(&'static str, Report)>),
-    /// A map with flags. RESP3 lists them under `flags`, and RESP2 appends them.
+    /// A map plus flags. RESP3 lists the flags under the key `flags`, and RESP2 appends them to the entries.
     Flagged(Vec<(&'static str, Report)>, Vec<&'static str>),
     Corrections(Vec<Correction>),
 }

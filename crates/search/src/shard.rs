@@ -37,7 +37,8 @@ use selection::{Selection, Sources};
 /// The cost of parsing and planning one byte of a request, in work units of about a nanosecond.
 const REQUEST_BYTE_UNITS: u64 = 20;
 
-/// One search request at one shard. Call [`Self::scan`] for keys, then [`Self::step`], then [`Self::finish`].
+/// One search request at one shard. Call [`Self::scan`] for each key that the index does not cover, then
+/// [`Self::step`] until done, then [`Self::finish`].
 pub struct ShardSearch {
     snapshot: Snapshot,
     clock: UnixMillis,
@@ -45,7 +46,7 @@ pub struct ShardSearch {
     task: Task,
     is_building: bool,
     needs_words: bool,
-    /// Whether the search may stop after [`KEYS_MAX`] matches, as for FT.DROPINDEX with DD.
+    /// Whether any [`KEYS_MAX`] matches will do, so that the search may stop there, as for FT.DROPINDEX DD.
     takes_any_keys: bool,
     spent_units: u64,
     /// The work units (estimated in ns) that the query's TIMEOUT allows.
@@ -141,7 +142,7 @@ impl ShardSearch {
         }
     }
 
-    /// Whether further keys need a [`Self::scan`]: not after an error, or once a batch of keys is full.
+    /// Whether to keep calling [`Self::scan`]: not after an error, or once FT.DROPINDEX DD has enough keys.
     pub fn wants_keys(&self) -> bool {
         let is_full = match &self.task {
             Task::Select(_, all) if self.takes_any_keys => all[0].count() >= KEYS_MAX as u64,

@@ -130,13 +130,13 @@ impl Replica {
         let text = format!("loaded its state at {}", self.raft.applied());
         shared.out.note(Level::Info, Some(self.id), text);
         if self.leading() {
-            // This leader has proposed nothing in its term, so it starts as if it had just been elected.
+            // This replica was elected while loading, and has proposed nothing yet. Start its leadership now.
             self.role_changed(self.raft.term(), Some(self.replica), true, env, shared);
         }
     }
 
-    /// Installs a state read from the local disk, at start-up or later. On failure, logs the reason and the
-    /// remedy for the operator, and returns `false`.
+    /// Installs a shard's state that was read from the local disk, at start-up or later. On failure, logs the
+    /// reason and the remedy for the operator, and returns `false`.
     pub(crate) fn adopt(
         &mut self,
         file: Option<SnapshotRef>,
@@ -149,7 +149,7 @@ impl Replica {
         let reason = match result {
             Ok(loaded) if is_of(&loaded, index, term) => {
                 let (bytes, base) = (loaded.bytes, loaded.base);
-                // No need to persist the feature level: that was done before the log referred to this file.
+                // The snapshot's feature level (format version) was persisted before the log named this file.
                 self.raft.raise_level(loaded.keyspace.level());
                 let shard = Shard::new(loaded.header, loaded.keyspace, env.config.planted);
                 self.replace_state(Some(shard));

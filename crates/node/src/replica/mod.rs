@@ -57,7 +57,7 @@ use requests::reads::By;
 use snapshots::Snapshots;
 use snapshots::checkpoints::Checkpoints;
 
-/// Invariant: between two turns of the event loop, the shard and Raft have the same applied index.
+/// One replica of a group. Between event-loop iterations, its shard and its Raft have the same applied index.
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(crate) id: GroupId,
@@ -76,9 +76,9 @@ pub(crate) struct Replica {
     pub(crate) ranges: RangeDriver,
     pub(crate) evictor: Evictor,
     pub(crate) members: MemberDriver,
-    /// True if the group was not overloaded when delayed requests were last retried, so it accepts them all.
+    /// True if the group accepts all delayed requests, since it was not overloaded when their retry began.
     pub(crate) admits_held: bool,
-    /// A buffer for Raft's effects, reused between turns to avoid allocations.
+    /// A buffer for Raft's effects, reused between event-loop iterations to avoid allocations.
     raft_effects: Vec<raft::Effect>,
 }
 
@@ -206,7 +206,8 @@ impl Replica {
         }
     }
 
-    /// Does the periodic work that needs the keyspace. If another thread has it, this runs on its return.
+    /// Does the periodic work that needs the keyspace. If a worker thread has the keyspace, the work waits
+    /// for it.
     fn tick_state(&mut self, env: &Env, shared: &mut Shared) {
         if self.executor.begin_tick() {
             self.requests.receipts.forget_idle(
@@ -280,7 +281,7 @@ impl Replica {
         self.run_reads(clients, env, shared);
         self.count_uses(true, env, shared);
         self.recall_awaited(&clients.front, env, shared);
-        // A deferred entry that brings lent keys back may wake a blocked client (`BLPOP`), so propose it now.
+        // A delayed entry that returns lent keys may wake a blocked client (`BLPOP`), so propose it now.
         let hurries = clients.front.has_waiters() && self.requests.batches.hurry();
         if self.mover(env, shared).drive_moves() | self.loans.end_reads() | hurries {
             self.drive_raft(effects, env, shared);
@@ -294,7 +295,6 @@ impl Replica {
             .count_uses(counts_reads, raft, executor, env, peers, eviction);
     }
 
-    /// Executes Raft's pending effects. Returns whether there were any.
     fn drain_raft(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) -> bool {
         let mut raft_effects = std::mem::take(&mut self.raft_effects);
         self.raft.effects(&mut raft_effects);
@@ -362,7 +362,8 @@ impl Replica {
         }
     }
 
-    /// Queues a record for the log. If it raises the feature level, returns the effect to persist that first.
+    /// Queues a record for the log. If the record raises the feature level (the version of the commands and
+    /// formats in use), returns the effect that must persist the new level first.
     fn persist(
         &mut self,
         seq: raft::PersistSeq,
@@ -433,7 +434,7 @@ impl Replica {
         }
         match wish {
             Wish::ReadIndex => match ask.term {
-                // Ignore a request from another term: the follower would commit the wrong entry at the index.
+                // Ignore another term's request: the follower may have a different entry at the read index.
                 Some(term) if term != self.raft.term() => {}
                 Some(term) if let Some(index) = self.raft.read_index_for(ask.replica, term) => {
                     shared.peers.send_read_index(from, ask, index);

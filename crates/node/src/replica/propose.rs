@@ -134,7 +134,7 @@ impl Replica {
         Ok(index)
     }
 
-    /// Proposes the next parts of an oversized batch. Returns the last part's index once that is proposed.
+    /// Proposes the next pieces of a batch too large for one entry. Returns the last one's index, when done.
     fn propose_parts(
         &mut self,
         batch: &mut OpenBatch,
@@ -172,10 +172,10 @@ impl Replica {
     fn ceiling(&self, entry_bytes: u64, env: &Env, shared: &Shared) -> Option<u64> {
         let held = self.executor.summary()?.logical_bytes();
         if env.must_not_grow(&self.raft, &shared.peers) {
-            // Disk space is short. Forbid growth at apply, since only then is it known if a script adds data.
+            // Disk space is short, so allow no growth. Only running a script shows whether it adds data.
             return Some(held);
         }
-        // An upper bound on the growth from plain writes that are admitted, including this entry.
+        // An upper bound on the data that accepted but unapplied plain writes add, including this entry.
         let admitted = || WRITE_GROWTH_MAX * (self.coming_bytes() + entry_bytes);
         if let Some(room) = self.evictor.room() {
             return Some(held + room.growth_max() + admitted());
@@ -196,8 +196,9 @@ impl Replica {
         (unapplied + self.loans.requests.bytes() + self.raft.unapplied_bytes()) as u64
     }
 
-    /// Proposes an empty entry when keys are due to expire. Keys expire only by the clock in the log, and on
-    /// an idle shard no other entry advances it. Such an entry also frees the parts of an abandoned batch.
+    /// Proposes an empty entry when keys are due to expire: keys expire only by the timestamps of log
+    /// entries, and an idle shard has no others. Such an entry also frees the pieces of an unfinished
+    /// multi-entry batch.
     pub(crate) fn propose_clock(&mut self, env: &Env, shared: &Shared) {
         let is_quiet =
             self.requests.batches.is_idle() && self.raft.commit() == self.raft.last_index();
@@ -208,7 +209,7 @@ impl Replica {
         if due.is_some_and(|expiry| expiry <= self.raft.entry_clock(env))
             || self.executor.has_parts() && self.raft.applied() == self.raft.commit()
         {
-            // If Raft refuses this entry, others are being appended, and they advance the clock too.
+            // If Raft refuses this entry, others are being appended, and their timestamps expire keys too.
             let _ = self.propose(EntryBuilder::new(), env, shared);
         }
     }
@@ -265,7 +266,7 @@ impl Replica {
                 primary.drive();
             }
         }
-        // While a worker thread has the shard, lock waiters cannot run, so leave their next scan pending.
+        // Requests waiting for locks cannot run while a worker thread has the shard, so retry them later.
         if !self.executor.is_away() {
             self.loans.mark_served();
         }

@@ -31,8 +31,8 @@ impl Replica {
         self.raft.is_leader() && self.raft.membership().voters.len() == 1
     }
 
-    /// Returns whether a read may run on the current state, without a new ReadIndex round. The rules are in
-    /// the front end's `local_reads.rs`.
+    /// Returns whether a read may run on this replica's current state, without a new ReadIndex round. The
+    /// rules are in `local_reads.rs` of `kvorum_front`.
     pub(crate) fn admit_local_read(
         &mut self,
         read: &LocalRead<'_>,
@@ -81,8 +81,8 @@ impl Replica {
         true
     }
 
-    /// Prepares the keyspace for scripts that run speculatively, outside the log: updates its read clock and
-    /// memory allowance, and makes the keys that they read count as used for eviction.
+    /// Prepares the keyspace for scripts that run speculatively, outside the log: sets the current time and
+    /// their memory allowance, and makes the keys that they read count as recently used for eviction.
     pub(crate) fn prepare_speculations(&mut self, env: &Env, headroom: Headroom) {
         if let Some((shard, _)) = self.executor.here() {
             let keyspace = shard.keyspace_mut();
@@ -92,7 +92,7 @@ impl Replica {
         }
     }
 
-    /// Exposes this replica to scripts that read outside the log, if it can get a read index quickly.
+    /// Returns this replica for scripts to run on speculatively, if ReadIndex can soon confirm their reads.
     #[inline]
     pub(crate) fn as_readable(&self, env: &Env) -> Option<speculation::Replica<'_>> {
         let (state, is_primary) = (self.summary()?, self.leading());
@@ -121,7 +121,8 @@ impl Replica {
         }
         let now = self.raft.entry_clock(env);
         let keyspace = shard.keyspace_mut();
-        // Replies such as `TTL` must also count the time that has passed since the log's last timestamp.
+        // The keyspace's clock is the last entry's timestamp. `TTL` and the like must add the time since
+        // then.
         let since_clock_ms = now.get().saturating_sub(keyspace.clock().get());
         keyspace.set_since_clock(since_clock_ms);
         keyspace.set_own_headroom(Headroom::of(clients.front.reply_room()));
@@ -131,7 +132,8 @@ impl Replica {
         let is_clock_late = is_clock_late(keyspace, now);
         self.run_ready_reads(now, is_clock_late, clients, env, shared);
         if let Some((shard, _)) = self.executor.here() {
-            // Client tracking may just have begun. Record changed keys before a worker takes the shard.
+            // A client may just have turned tracking on. Start listing changed keys now, before the shard can
+            // move to a worker thread.
             let effects = shard.keyspace_mut().effects_mut();
             effects.list_changes(clients.front.has_feed(self.id));
         }
@@ -201,11 +203,12 @@ impl Replica {
         let left = &mut shared.budget.read_units;
         *left = left.saturating_sub(clients.spent(keyspace) - spent_before);
         self.give_back_reads_of(returning, &mut clients.front);
-        // Reads that wait for a lock or an expiry need no extra turn: the next applied entry retries them.
+        // Reads blocked by a lock or an expiry need no extra loop iteration: the next applied entry retries
+        // them.
         shared.out.more_to_do |= is_left && has_more;
     }
 
-    /// Hands these connections' reads back to the front end for a retry, with the first one's arrival tick.
+    /// Hands these connections' reads back to be routed again. Each comes with the tick since which it waits.
     fn give_back_reads_of(&mut self, connections: Vec<(ConnId, u64)>, front: &mut Front) {
         for (conn, since_tick) in connections {
             let give_back = |to, spec, args: Args<'_>| front.give_back(to, spec, args, since_tick);
@@ -225,13 +228,13 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Returns whether this shard owns the slots of the command's keys. Always true for a non-blocking write
-    /// that is tried as a read, such as `RPOP`, which checks its slots itself.
+    /// Returns whether this shard owns the slots of the command's keys. Always true for a write such as
+    /// `RPOP` that runs as a read because it seems to find nothing: it checks its slots itself.
     fn serves(&self, spec: &'static Spec, args: Args<'_>) -> bool {
         self.state.slot_not_served(spec, args).is_none() || spec.is_write() && spec.waits.is_none()
     }
 
-    /// Charges a finished read's slots with the work done since `counted`. Returns the new `counted`.
+    /// Adds a finished read's work (all since `counted`) to its slots' load. Returns the new `counted`.
     #[inline]
     fn count(self, read: ReadyRead<'_>, counted: u64, clients: &Clients, meter: &mut Meter) -> u64 {
         let (keyspace, reader) = (
@@ -244,9 +247,9 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Answers a write such as `RPOP` or `BLPOP` as a read, if it still finds nothing. If data has arrived, the
-/// front end must resubmit the write, to be logged. For a cluster client this returns `since_tick` instead,
-/// and the caller hands the write back together with the later reads of its connection.
+/// Answers a write such as `RPOP` or `BLPOP` without logging it, if it still finds nothing. If data has
+/// arrived, hands the write back to be resubmitted. For a cluster client it returns `since_tick` instead, and
+/// the caller hands the write back together with the later reads of its connection.
 fn answer_write(keyspace: &Keyspace, read: ReadyRead<'_>, clients: &mut Clients) -> Option<u64> {
     let (to, spec, args, since_tick) = (read.to, read.spec, read.args, read.since_tick);
     let (front, blocked) = (&mut clients.front, Blocked { spec, args });
@@ -265,16 +268,16 @@ fn answer_write(keyspace: &Keyspace, read: ReadyRead<'_>, clients: &mut Clients)
     None
 }
 
-/// Returns whether a key has expired by wall time, while the logged clock lags too far to show that.
+/// Returns whether a key is due to expire by wall time, but the last entry's timestamp is well behind that.
 #[inline]
 fn is_clock_late(keyspace: &Keyspace, now: UnixMillis) -> bool {
     now - keyspace.clock() > EXPIRY_LATE_MS_MAX
         && (keyspace.next_expiry()).is_some_and(|expiry| expiry < now)
 }
 
-/// Returns whether a read would show a key or field that had already expired when the read arrived. Keys
-/// expire only by the logged clock, and the entry that advances it needs a commit, which can take as long as
-/// the slowest fsync.
+/// Returns whether a read would show a key or field that had already expired when the read arrived. That can
+/// happen because keys expire only by log entries' timestamps, and committing the next entry can take as long
+/// as the slowest fsync.
 #[cold]
 fn shows_expired(
     keyspace: &Keyspace,
@@ -298,7 +301,8 @@ fn shows_expired(
         })
 }
 
-/// Decodes the error for a too low feature level, which `refuse_for_level` stored in a placeholder read.
+/// Decodes the error for a command that needs a feature which the shard has not enabled. `refuse_for_level`
+/// stored it as the argument of a dummy read.
 fn refusal_for_level(args: Args<'_>) -> RequestRefusal {
     match args.get(0) {
         [] => RequestRefusal::CROSS_SLOT,
@@ -326,8 +330,9 @@ fn answer_front_end(at: Reading<'_>, raft: &Raft, read: ReadyRead<'_>, front: &m
     }
 }
 
-/// Answers `KVORUM.LINK COPIES` (for `WAIT`) with the slots, the group, an index, and the number of disks
-/// that have the log up to it. The index is the request's if that names this group, else the commit index.
+/// Answers `KVORUM.LINK COPIES` (for `WAIT`) with the slots, the group, a log index, and the number of
+/// replicas that have synced it. The index is the one in the request if that names this group, else the
+/// commit index.
 fn reply_copies(at: Reading<'_>, raft: &Raft, read: ReadyRead<'_>, front: &mut Front) {
     let (group, state) = (at.group, at.state);
     let asked = number_at(read.args, 4).filter(|_| number_at(read.args, 3) == Some(group.0));

@@ -148,7 +148,7 @@ fn raft_of(
         election_ticks_max: config.election_ticks_max,
         heartbeat_ticks: config.heartbeat_ticks,
         append_bytes_max: config.append_bytes_max,
-        // `propose_due` holds batches back at the limit. With room for one more entry, Raft refuses none.
+        // `propose_due` stops at `UNCOMMITTED_BYTES_MAX`. Allow one more entry, so Raft never refuses one.
         uncommitted_bytes_max: limits::UNCOMMITTED_BYTES_MAX as usize
             + config.log.entry_bytes_max as usize,
         has_stored_entries: true,
@@ -158,7 +158,8 @@ fn raft_of(
     Raft::new(raft_config, restored, prng)
 }
 
-/// Builds Raft's start state. Entries dropped from memory count as compacted: [`crate::replay`] applies them.
+/// Builds Raft's start state. Entries that did not stay in memory at start-up count as compacted, since
+/// [`crate::replay`] applies them.
 fn restored_of(group: &RecoveredGroup, loaded: Option<&Result<Loaded, String>>) -> Restored {
     let (shed, entries) = group.entries.split_at(group.shed_len());
     let (base_index, base_term, membership) = match (shed.last(), loaded) {
@@ -212,7 +213,7 @@ pub(crate) fn empty_state(
     Shard::new(header, keyspace, config.planted)
 }
 
-/// Returns a group's first session id. It includes the group id, since sessions are valid in all groups.
+/// Returns the id of a group's first client session. It embeds the group id, to be unique in the cluster.
 fn first_session_of(group: GroupId) -> SessionId {
     SessionId((group.get().saturating_sub(1) << kvorum_kv::limits::SESSION_COUNT_BITS) + 1)
 }
@@ -232,7 +233,7 @@ fn chances(config: &Config, group: GroupId, incarnation: u64, seed: u64) -> Prng
 }
 
 impl Replica {
-    /// Finishes the start. Entries known to be committed are applied later, in the first turns.
+    /// Finishes the replica's start. Committed entries are applied later, by the event loop.
     fn started(&mut self, env: &Env, shared: &mut Shared) {
         if !self.executor.has_state() {
             if !self.executor.is_loading() {

@@ -24,7 +24,7 @@ use crate::upgrade::{LEVEL_HOLDS, Order};
 
 #[derive(Debug)]
 pub(crate) struct UpgradeHold {
-    /// The last index of the shard manager's log at start-up. Zero once that entry is applied.
+    /// The last index of the shard manager's log when this node started. Zero once that entry is applied.
     inherited_index: Index,
 }
 
@@ -35,7 +35,8 @@ impl UpgradeHold {
         }
     }
 
-    /// Updates whether this node keeps the feature level from rising. Call this at start-up and on each tick.
+    /// Updates whether this node blocks the cluster from enabling new features. Call at start and on each
+    /// tick.
     pub(crate) fn follow(
         &mut self,
         known: &Catalog,

@@ -26,8 +26,8 @@ impl Holdings {
         self.reports.insert(from, (now_tick, holdings));
     }
 
-    /// Sends each node that shares a group with this one the sizes of the local groups that it does not host.
-    /// Only the primaries on those nodes evict keys to free this node's memory.
+    /// Tells each node that shares a group with this one the sizes of the local groups that it does not host.
+    /// Its primaries need them to work out their share of the evictions when this node's memory is full.
     ///
     /// Reports may be lost, and a receiver forgets them after an election timeout. So unchanged sizes are
     /// repeated [`HOLDINGS_REPEATS`] times in that time.

@@ -31,7 +31,7 @@ impl Indexes {
         self.graphs.push(loaded);
     }
 
-    /// Does this turn's indexing work. Call it before any shard is handed to a worker thread.
+    /// Updates the search indexes, once per event-loop iteration, before any shard moves to a worker thread.
     pub(crate) fn keep_up(
         &mut self,
         long_reads: usize,
@@ -61,8 +61,8 @@ impl Indexes {
                 restore_graphs(shard.keyspace(), loaded.index, loaded.files);
             }
             if let spent @ 1.. = do_upkeep(shard.keyspace(), *upkeep, &mut jobs) {
-                // Cap the charge to the background budget, or client-driven indexing would starve other
-                // tasks.
+                // Charge only part of the indexing to the background budget, or a flood of writes would
+                // starve the other background tasks.
                 let charged = spent.min(2 * budgeted_units(&env.config, shared).min(upkeep.units));
                 shared.background.spend(Chore::Upkeep, charged);
                 shared.out.more_to_do |= spent >= upkeep.units / 2;

@@ -122,7 +122,7 @@ impl Memory {
         peers.set_memory_limit(limit);
         let least = limit.filter(|_| env.is_memory_exhausted).unwrap_or(0);
         peers.set_memory_used((used - evictable).max(least));
-        // Estimate a silent node's usage: the last report of one that died full must not block writes.
+        // Estimate a silent node's memory use. If it died while full, its last report would block writes.
         for &node in env.config.members.keys() {
             if !env.is_in_contact(node, peers) {
                 let hosted = (groups.iter()).filter(|group| group.raft.has_replica_on(node));
@@ -142,8 +142,8 @@ impl Memory {
         }
     }
 
-    /// Updates what each primary knows of free memory. Returns the positions of the primaries that should
-    /// evict, each with the full node and its memory use.
+    /// Updates what each primary knows of free memory. Returns the primaries that should evict keys, as
+    /// indexes into `groups`, each with the node that is full and its memory use.
     pub(crate) fn measure_room(
         &self,
         groups: &mut Replicas,
@@ -168,7 +168,7 @@ impl Memory {
         full
     }
 
-    /// Makes the primary at position `at` propose its share of the evictions for a full node.
+    /// Makes the leader `groups[at]` propose its share of the key evictions for `node`, whose memory is full.
     fn evict(
         &self,
         at: usize,
@@ -207,7 +207,6 @@ impl Memory {
     }
 }
 
-/// Returns the replicas that are behind in removing expired data.
 fn with_backlog(groups: &Replicas, now_tick: u64) -> impl Iterator<Item = &Replica> {
     (groups.iter()).filter(move |group| group.executor.has_expiry_backlog(now_tick))
 }
@@ -221,7 +220,8 @@ fn report_backlogs(groups: &Replicas, env: &Env, peers: &mut Peers) {
     }
 }
 
-/// Returns whether a node's memory usage includes expired keys. Trusts a local replica over reports.
+/// Returns whether `node`'s memory usage includes expired keys that await removal. For a group that also has
+/// a replica here, that replica is believed rather than the node's report.
 fn counts_expired(node: NodeId, groups: &Replicas, backlogs: &Backlogs, now_tick: u64) -> bool {
     backlogs.on(node).any(|id| {
         let here = groups.by_id(id).filter(|group| group.executor.has_state());

@@ -25,7 +25,7 @@ impl Store {
         let is_too_new = |message| level_of(message) > level_max.into();
         let reads_report = header.report.is_none() || u32::from(level_max) >= LEVEL_WITNESSING;
         if !reads_report || level_max < LEVEL_MAX && messages.iter().any(is_too_new) {
-            // This node emulates an older version, which could not have decoded the frame.
+            // This node is configured to act as an older release, which could not have decoded the message.
             self.shared.out.counters.frames_malformed += 1;
             return;
         }
@@ -166,7 +166,7 @@ impl Store {
         (group.raft).receive(replica, message, pressure, &self.env, &self.shared.log);
     }
 
-    /// Records that a group's leader keeps no entries up to `floor` for any member.
+    /// Records that a group's leader no longer keeps the log entries up to `floor` for lagging followers.
     fn receive_log_floor(&mut self, id: GroupId, floor: Index) {
         let group = self.groups.by_id_mut(id);
         if let Some(group) = group.filter(|group| !group.raft.is_leader()) {
@@ -198,8 +198,9 @@ impl Store {
         self.shared.peers.forward_published(front, self.is_recent());
     }
 
-    /// Returns a predicate: is a node last heard at this tick recent enough for the pub/sub leases? A node
-    /// that is out of service ignores all messages, so it can neither hold a lease nor grant one.
+    /// Returns a test of whether a node last heard from at a given tick was heard recently enough to keep a
+    /// pub/sub lease with it. It always fails while this node is out of service, since it then ignores all
+    /// messages.
     fn is_recent(&self) -> impl Fn(u64) -> bool + use<> {
         let (serves, now, tick_ms) = (self.serving(), self.env.now_tick, self.env.config.tick_ms);
         move |tick| serves && (now - tick) * tick_ms < CONFIRMATION_MS_MAX

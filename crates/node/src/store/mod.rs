@@ -98,7 +98,8 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Creates the store. `groups` are sorted by id; the shard manager's orders up to `finished` are done.
+    /// Creates the store. `groups` are sorted by id. The shard manager's commands to this node up to number
+    /// `finished` have been carried out.
     pub(crate) fn new(
         env: Env,
         shared: Shared,
@@ -158,7 +159,7 @@ impl Store {
                 .is_some_and(|tick| self.env.now_tick < tick + LOAN_RETRY_TICKS)
     }
 
-    /// Returns whether a slot move includes a huge element, which blocks the event loop while it is handled.
+    /// Returns whether a slot move includes a huge value, which blocks the event loop while it is handled.
     pub(crate) fn moves_long_element(&self) -> bool {
         let is_recent = |tick| self.env.now_tick < tick + PART_TIMEOUT_TICKS;
         let mut moves = (self.groups.summaries()).flat_map(|state| state.moves().incoming.values());
@@ -179,7 +180,7 @@ impl Store {
         }
     }
 
-    /// Computes the node's load and reports it immediately: a node under a CPU quota misses most ticks.
+    /// Computes the node's load and reports it now, not at a tick: a node under a CPU quota skips most ticks.
     pub(crate) fn measure(&mut self, time: CpuTime, activity: Activity) {
         let (groups, shared) = (&self.groups, &mut self.shared);
         shared.background.follow_cpu(time);
@@ -254,7 +255,8 @@ impl Store {
         }
     }
 
-    /// Updates whether this node keeps the cluster's feature level from rising, to allow a downgrade.
+    /// Updates whether this node blocks the cluster from enabling new features, so a downgrade stays
+    /// possible.
     pub(crate) fn follow_hold(&mut self, front: &Front) {
         let (config, peers) = (&self.env.config, &mut self.shared.peers);
         (self.hold).follow(front.catalog(), &self.groups, config, peers);
@@ -325,7 +327,7 @@ impl Store {
         }
     }
 
-    /// Delivers messages between local groups and refills the turn's work budget.
+    /// Starts an event-loop iteration: delivers messages between local groups and refills the work budget.
     pub(crate) fn begin_turn(&mut self) {
         for message in std::mem::take(&mut self.shared.moving.loopback) {
             self.move_message(self.env.config.node, &message);

@@ -23,7 +23,7 @@ use crate::replica::Replica;
 use crate::store::Store;
 
 impl Store {
-    /// Counts a sampled read that a follower has reported.
+    /// Adds a read that a follower has sampled and reported to the load of its key range.
     pub(crate) fn range_read_elsewhere(&mut self, id: GroupId, name: &[u8]) {
         let limits = self.env.config.ranges;
         if let Some(group) = self.groups.by_id_mut(id) {
@@ -31,7 +31,8 @@ impl Store {
         }
     }
 
-    /// Returns the slot of the key range with this position. A local primary overrides the reported ranges.
+    /// Returns the slot of the key range that contains `position`. Trusts local primaries over others'
+    /// reports.
     pub(crate) fn slot_at(&self, position: KeyPosition<'_>) -> Option<Slot> {
         let led = self.groups.leaders();
         let mut found = led.filter_map(|group| group.summary()?.range_at(position));
@@ -49,7 +50,7 @@ impl Store {
     }
 }
 
-/// Lets the local primaries split and join their ranges, and reports the ranges to all nodes.
+/// Lets the local primaries split and join their key ranges, and reports the ranges to all nodes.
 pub(super) fn tick_ranges(groups: &mut [Replica], env: &mut Env, log: &Log, peers: &mut Peers) {
     let mut report = Vec::new();
     for group in groups {

@@ -28,12 +28,12 @@ pub(crate) struct Replicas {
     /// For each slot, the position of the serving replica, so that admission needs one look-up. A replica
     /// without a state serves no slot.
     slot_table: Box<[u16]>,
-    /// Each replica's precedence and slots when `slot_table` was built, to detect changes.
+    /// Each replica's role and slots when `slot_table` was built, to detect when it must be rebuilt.
     made_of: Vec<(Rank, Arc<SlotSet>)>,
 }
 
-/// Precedence among replicas that claim a slot. A follower of the old group may not know of a move yet, but a
-/// leader does.
+/// Decides which local replica gets a slot that several claim. A leader wins, since a follower of the slot's
+/// old group may not know yet that it has moved.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rank {
     Stateless,
@@ -52,7 +52,7 @@ fn rank(group: &Replica) -> Rank {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Elsewhere {
     At(NodeId),
-    /// The slot is moving, or its primary is not known yet.
+    /// The slot is moving, or the primary of its shard is not known yet.
     Unknown,
     Nowhere,
 }
@@ -100,7 +100,7 @@ impl Replicas {
     pub(crate) fn update_slots(&mut self) {
         let groups = &self.sorted;
         let is_same = |(group, (known, set)): (&Replica, &(Rank, Arc<SlotSet>))| {
-            // A shared set is never modified, so equal pointers mean equal sets.
+            // A slot set in an `Arc` is never modified, so equal pointers mean equal sets.
             rank(group) == *known && Arc::ptr_eq(group.served(), set)
         };
         if self.made_of.len() == groups.len() && groups.iter().zip(&self.made_of).all(is_same) {
@@ -183,8 +183,8 @@ impl Replicas {
         (self.summaries()).any(|state| state.catalog().version() > eviction.catalog_version())
     }
 
-    /// Returns the bytes that count against the memory limit. A loading state counts by its file size, which
-    /// can be several times too high, so that estimate never makes a node full.
+    /// Returns the bytes that count against the memory limit. A shard still loading counts by its file size.
+    /// That can be several times too high, so it is capped to keep the total below the limit.
     pub(super) fn memory_bytes(&self, config: &Config) -> u64 {
         let loaded: u64 = self.summaries().map(Summary::memory_bytes).sum();
         let loading = self.iter().filter_map(|group| group.executor.loading());
@@ -227,15 +227,15 @@ impl Replicas {
 
     pub(super) fn elsewhere(&self, slot: Slot, env: &Env, peers: &Peers) -> Elsewhere {
         let known = (self.summaries()).filter_map(|state| state.moves().whereabouts(slot));
-        // A local replica does not see a slot's later moves between other shards. Ignore its record of the
-        // slot's owner if the shard manager knows of a newer move.
+        // A local replica knows where it sent a slot, but not where the slot went after that. Ignore its
+        // record if the shard manager knows of a newer move.
         let told = (env.cluster()).map_or(MoveId::ZERO, |cluster| cluster.brought_by(slot));
         let newest = known.max().filter(|(id, _)| *id >= told);
         let own = env.config.node;
         let mut others = self.shards_elsewhere(env);
         let node = match newest.map(|(_, whose)| whose) {
             Some(Whereabouts::Moving) => None,
-            // If the new owner's primary is local, it has not applied the move yet, but soon will.
+            // Never redirect to this node: if it leads the slot's new shard, it will soon apply the move.
             Some(Whereabouts::At(group)) => peers.primary_of(group).filter(|node| *node != own),
             None => match others.find(|(_, shard)| shard.slots.contains(slot)) {
                 Some((group, _)) => self.redirect_target(*group, env, peers),

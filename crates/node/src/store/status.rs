@@ -92,7 +92,7 @@ impl Store {
             .filter(|node| self.env.topology.has_replicas_on(*node))
             .partition(|node| silent_ms(*node) <= down_after_ms);
         let own = (self.env.cluster()).and_then(|cluster| cluster.nodes().get(&config.node));
-        // Nodes at feature level 1 send no frames while idle, so their silence proves nothing.
+        // The first release's nodes send nothing while idle, so their silence proves nothing.
         let health = if heard.len() < down.len() && shared.peers.level_in_use > LEVEL_FIRST {
             Health::CutOff
         } else if !self.serving()
@@ -120,7 +120,7 @@ impl Store {
         });
     }
 
-    /// Reports the nodes that the front end cannot connect to, once a second, to the health check.
+    /// Once a second, tells the health check which nodes' client ports this node cannot connect to.
     pub(crate) fn watch_links(&mut self, front: &Front) {
         if !self.env.is_at_full_second() {
             return;

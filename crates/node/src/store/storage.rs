@@ -10,7 +10,7 @@ use crate::log::{BatchSeq, Durable, LogRead};
 use crate::replica::consensus::retention::Allowance;
 
 impl Store {
-    /// Emits the frames for peers and the log batch gathered so far.
+    /// Emits the effects that send the queued peer messages and write the queued log records.
     pub(crate) fn seal(&mut self, effects: &mut Vec<Effect>) {
         let now_tick = self.env.now_tick;
         self.shared.peers.flush(self.env.clocks.wall(), effects);
@@ -103,7 +103,7 @@ impl Store {
             return;
         };
         match read.result {
-            // Ignore entries beyond the commit index: the replica may have been replaced during the read.
+            // Drop entries beyond the commit index: the replica may have been recreated during the disk read.
             Ok(entries) if read.base.0 + entries.len() as u64 > group.raft.commit() => {}
             Ok(entries) => {
                 shared.out.counters.entries_read += entries.len() as u64;
@@ -134,7 +134,7 @@ impl Store {
         effects: &mut Vec<Effect>,
     ) {
         let group = self.groups.by_id_mut(id);
-        // Ignore the failure of an abandoned snapshot: its base file may have been deleted.
+        // Do not report an abandoned snapshot's failure: the full file that it builds on may be deleted.
         if (group.as_ref()).is_some_and(|group| group.snapshots.awaits_file(number)) {
             self.last_snapshot.has_failed = result.is_err();
         }

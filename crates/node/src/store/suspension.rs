@@ -9,7 +9,8 @@ use crate::format::evidence::SyncReport;
 use crate::format::peer::PeerMessage;
 
 impl Store {
-    /// Checks the synced log positions in a peer's frame. Returns false if its messages must be ignored.
+    /// Checks a peer's report of how far logs are synced, which reveals a node whose disk has lost data.
+    /// Returns false if the peer's messages must be ignored.
     pub(super) fn receive_report(
         &mut self,
         from: NodeId,
@@ -35,7 +36,7 @@ impl Store {
         !report.is_suspended
     }
 
-    /// Suspends this node to preserve its log: the group's leader may lack entries that were committed here.
+    /// Suspends this node's part in Raft to preserve its log: the leader may lack entries committed here.
     pub(super) fn keep_entries_of(&mut self, id: GroupId) {
         if !self.shared.peers.witness.is_suspended() {
             self.shared.peers.witness.suspend(|| {
@@ -54,7 +55,8 @@ impl Store {
         self.follow_witness();
     }
 
-    /// Applies a change in this node's suspension: stops or resumes replicas, logs it, and persists it.
+    /// Suspends or resumes this node's replicas after a verdict on whether it lost data; logs and persists
+    /// that.
     pub(crate) fn follow_witness(&mut self) {
         self.bar_replicas();
         if let Some(reason) = self.why_suspended() {

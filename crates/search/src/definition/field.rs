@@ -185,7 +185,6 @@ impl Field {
         Report::Flagged(entries, flags.map(|(name, _)| *name).collect())
     }
 
-    /// The flag of this name, if the field's type has it.
     fn flag_named(&self, word: &[u8]) -> Option<Flag> {
         named(FLAGS, "flag", word).ok().filter(|flag| match flag {
             Flag::CaseSensitive => self.kind == FieldType::Tag,

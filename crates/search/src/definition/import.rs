@@ -7,7 +7,7 @@ use kvorum_resp::answer::{Element, Elements};
 use crate::error::{Error, Result};
 use crate::limits::DEPTH_MAX;
 
-/// Entries of `index_definition` that Redis lists although nobody set them.
+/// Entries of FT.INFO's `index_definition` that Redis lists even if FT.CREATE did not set them.
 const DEFAULTS: &[(&[u8], &[u8])] = &[
     (b"language_field", b"__language"),
     (b"score_field", b"__score"),

@@ -64,7 +64,7 @@ impl Block {
             let pairs = runs.clone().zip(runs.clone().skip(1));
             pairs.map(|(run, next)| (next.first - run.last() - 1, next))
         };
-        // Store word positions in at least one byte each: their count is derived from the array's size.
+        // Give each word position at least one byte, since decoding derives their count from the size.
         let (mut bits, mut len, mut numbers) = ([0, 0, 1], 0, 0);
         links().for_each(|(gap, _)| bits[0] |= gap);
         for run in runs.clone() {
@@ -128,7 +128,7 @@ impl Block {
         (Self::join(&runs), replaced)
     }
 
-    /// Splits the block in two if the write of document `id` has made it too large.
+    /// Splits this block of postings in two if the write of document `id` has made it too large.
     pub(super) fn maybe_split(&self, id: u32) -> Option<[Self; 2]> {
         let run = self.run();
         if run.len() <= DOCUMENTS_MAX && self.0.len() <= BYTES_MAX {
@@ -177,7 +177,6 @@ impl Run<'_> {
         });
     }
 
-    /// Decodes the document ids into `ids`, which is cleared first.
     pub(super) fn decode_ids(&self, ids: &mut Vec<u32>) {
         self.gaps.decode_sums(self.first, ids);
     }
@@ -217,7 +216,7 @@ impl<'a> Array<'a> {
         .0
     }
 
-    /// Folds the numbers of the array. Each width has its own loop, which the compiler can unroll.
+    /// Folds the array's numbers. Each integer width has its own loop, which the compiler can unroll.
     #[inline]
     pub(super) fn fold<T>(self, initial: T, step: impl FnMut(T, u32) -> T) -> T {
         let (pairs, words) = (self.bytes.as_chunks().0, self.bytes.as_chunks().0);

@@ -3,10 +3,10 @@
 use std::mem;
 use std::sync::Arc;
 
-/// The items in a chunk. The first write after a snapshot copies one chunk, and the list of chunks.
+/// The items per chunk. The first write after a snapshot copies one chunk, and the list of chunks.
 const CHUNK_ITEMS: usize = 256;
 
-/// A chunk grows by doubling, and is freed with its last item. So small and sparse arrays are cheap.
+/// One chunk of the array. It grows by doubling and is freed when empty, so small or sparse arrays are cheap.
 type Chunk<T> = Option<Arc<[Option<T>]>>;
 
 #[derive(Clone, Debug)]
@@ -32,7 +32,6 @@ impl<T: Clone + Send + Sync> Chunks<T> {
         chunk.get(id as usize % CHUNK_ITEMS)?.as_ref()
     }
 
-    /// Sets or clears the item of an id, and returns the old item.
     pub(super) fn set(&mut self, id: u32, item: Option<T>) -> Option<T> {
         if item.is_none() {
             self.get(id)?;

@@ -22,7 +22,7 @@ use crate::text::lowercase;
 use crate::value::{Number, Value};
 
 const NO_CODE: u16 = u16::MAX;
-/// Stands for the first bytes of a text, by which it is sorted, if the value is not text and has none.
+/// A text value is sorted by its first six bytes. This takes their place for a value that is not text.
 const NO_PREFIX: u64 = u64::MAX >> u16::BITS;
 /// The size of the largest value that gets a code: a 16-bit number that stands for it in GROUPBY.
 const CODED_BYTES_MAX: usize = 192;
@@ -30,7 +30,7 @@ const CODED_BYTES_MAX: usize = 192;
 /// [`DOCUMENTS_PER_CODE`] documents.
 const CODES_MIN: usize = 64;
 const DOCUMENTS_PER_CODE: usize = 32;
-/// The memory of one entry in the map from values to codes, not counting the value.
+/// The memory of one entry in the map from field values to their 16-bit codes, not counting the value.
 const CODE_BYTES: usize = 32;
 
 #[derive(Clone, Default, Debug)]
@@ -45,9 +45,10 @@ pub(super) struct Codes {
 
 #[derive(Default)]
 struct FieldCodes {
-    /// The code of each value, and the number of documents that have that value.
+    /// Each value's 16-bit code, which stands for it in GROUPBY, and the number of documents with that value.
     used: BTreeMap<Value, (u16, u32)>,
-    /// The 16-bit codes that no value has any more. With those in `used`, they form a range from 1 on.
+    /// The 16-bit codes, which stand for values in GROUPBY, that are free for reuse. Together with those in
+    /// `used`, they are all numbers from 1 to the highest code assigned.
     free: Vec<u16>,
 }
 
@@ -56,7 +57,7 @@ struct FieldCodes {
 pub(crate) struct Column<'a> {
     snapshot: &'a Snapshot,
     field: FieldId,
-    /// Each document's packed value. `None` for a numeric field without SORTABLE: documents are read.
+    /// Each document's packed value. `None` for a numeric field without SORTABLE, which is read per document.
     cells: Option<&'a Chunks<NonZeroU64>>,
     is_numeric: bool,
 }
@@ -183,7 +184,8 @@ impl<'a> Column<'a> {
         if self.cells.is_some() { 6 } else { 60 }
     }
 
-    /// Returns a grouping key that only documents with equal values share; `None` if the value has no code.
+    /// Returns an integer that only documents with equal values share; `None` if this value was assigned
+    /// none.
     #[inline]
     pub(crate) fn identity(&self, id: u32) -> Option<u64> {
         Some(self.cell(id)).filter(|cell| self.is_numeric || *cell as u16 != NO_CODE)

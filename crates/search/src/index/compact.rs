@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::value::ALLOCATION_BYTES;
 
-/// The longest inline string: the size of the heap variant, less the tag and the length.
+/// The most bytes stored inline: the enum's 24 bytes, less one for the tag and one for the length.
 const INLINE_BYTES: usize = 22;
 
 #[derive(Clone, Debug)]

@@ -28,7 +28,7 @@ struct Group {
     cursors: Vec<Cursor>,
     /// The sorted word positions in the current document, merged if there are several posting lists.
     merged: Vec<u32>,
-    /// The number of leading word positions that were skipped, as no phrase match can include them.
+    /// The number of the word's first positions in the document that were skipped as too early for a match.
     passed: usize,
 }
 
@@ -55,7 +55,8 @@ impl Filter {
         groups.sum::<usize>() + self.kept.memory_bytes()
     }
 
-    /// Filters until the budget is spent. Returns the kept candidates once all are decided.
+    /// Checks candidates for the query's words until the budget is spent. Returns the matches once all are
+    /// done.
     pub(super) fn run(
         &mut self,
         candidates: &RoaringBitmap,
@@ -81,7 +82,8 @@ impl Filter {
     }
 
     /// Returns whether the phrase's words occur within the slop. Each iteration takes every word's first
-    /// position from `start` on. If they span too much, no match begins before the last minus the width.
+    /// position from `start` on. If these span more than `width`, no match begins before the last of them
+    /// minus `width`, so the search goes on from there.
     fn fit(&mut self, budget: &mut Budget) -> bool {
         let groups = self.groups.len() as u64;
         let (Proximity { slop, is_in_order }, [first, second, ..]) =

@@ -24,15 +24,16 @@ type State = [u64; EDITS_MAX + 1];
 pub(super) enum Verdict<'a> {
     Match,
     Miss,
-    /// No match. The next word that may match begins with this many bytes of this word, then the slice.
+    /// No match. Skip to the terms that start with this many bytes of the tested term, followed by the slice.
     SkipTo(usize, &'a [u8]),
 }
 
 impl<'a> Automaton<'a> {
     /// Builds the automaton, or returns `None` if the word has more characters than a state has bits.
     pub(super) fn new(word: &'a [u8], edits: usize) -> Option<Self> {
-        // Text need not be valid UTF-8: a byte from 0x80 to 0xbf turns the character before it into a
-        // different one. The entries 0x80 and 0xff keep the dictionary scan from skipping such words.
+        // Text may be invalid UTF-8, where a stray continuation byte (0x80 to 0xbf) joins the preceding
+        // character and changes it. The entries 0x80 and 0xff keep the dictionary scan from skipping such
+        // words.
         let mut positions = BTreeMap::from([(&[0x80][..], 0), (&[0xff][..], 0)]);
         let (mut ascii_positions, mut end) = ([0; 128], 1_u64);
         for character in characters(word) {
@@ -80,8 +81,9 @@ impl<'a> Automaton<'a> {
         found.map_or(0, |(_, positions)| *positions)
     }
 
-    /// Finds the next dictionary prefix that could match, after a word's first `len` bytes have used up all
-    /// allowed edits. The next character must follow one of the query word's positions in `reached`.
+    /// Finds the next dictionary prefix that could match, once a term's first `len` bytes have used up all
+    /// edits. `reached` has a bit for each matched prefix of the query word; the next character must extend
+    /// one.
     fn skip(&self, reached: u64, len: usize, rest: &[u8]) -> Verdict<'a> {
         for &(character, positions) in &self.positions {
             let fits = reached << 1 & positions != 0 || matches!(character, [0x80 | 0xff]);

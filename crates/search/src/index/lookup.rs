@@ -25,7 +25,7 @@ use crate::value::Number;
 
 /// The cost of checking a document against the query, in work units (estimated in ns). Mostly cache misses.
 pub(crate) const CANDIDATE_UNITS: u64 = 200;
-/// The cost of each posting in a scan over a range of terms, if no two postings have the same term.
+/// The cost per posting of scanning a range of terms, in the worst case of one posting per term.
 const POSTING_UNITS: u64 = 60;
 /// The least cost of a set operation, in work units of about a nanosecond.
 const OPERATION_UNITS: u64 = 200;

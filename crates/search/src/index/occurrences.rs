@@ -75,7 +75,7 @@ pub(crate) struct Cursor {
 }
 
 impl Impact {
-    /// The bounds for short posting lists, which store none: a word cannot occur more often than this.
+    /// The frequency bounds for a short posting list, which stores none. No word can exceed them.
     const UNKNOWN: Self = Self {
         count: DOCUMENT_BYTES_MAX as u32,
         density: DOCUMENT_BYTES_MAX as f32,
@@ -120,7 +120,7 @@ impl Occurrences {
         })
     }
 
-    /// Returns the extra work of the next edit, which copies the entries if a search still reads them.
+    /// Returns the extra cost of the next edit, which copies the list of blocks if a search still reads it.
     pub(super) fn copy_units(&self) -> u64 {
         match &self.0 {
             List::Long(blocks) if Arc::strong_count(blocks) > 1 => {
@@ -215,7 +215,7 @@ impl Blocks {
                 halves.map(|half| Entry::new(half, edit.records)),
             );
         }
-        // Recompute the block's highest word frequency, which is slow, only if this document had it.
+        // Recomputing the block's highest word frequency is slow, so do it only if this document set it.
         let held_bound = old_count > 0
             && (old_count == impact.count && old_count > 1
                 || Impact::of(old_count, edit.old_length).density == impact.density);
@@ -380,7 +380,6 @@ impl Cursor {
         }
     }
 
-    /// Moves to the first block that has `id` or a higher one.
     #[inline]
     fn skip_blocks(&mut self, id: u32) {
         let rest = &self.list.entries()[self.block..];

@@ -68,7 +68,7 @@ impl Postings {
         }
     }
 
-    /// Returns whether a document is listed. Must not be used for a word's postings, which need a cursor.
+    /// Returns whether document `id` is in this posting list. For a word's list, use a cursor instead.
     pub(super) fn contains(&self, id: u32) -> bool {
         match self {
             Self::Bitmap(bitmap) => bitmap.contains(id),

@@ -35,7 +35,6 @@ impl Records {
         bits.map_or(1.0, |bits| f64::from_bits(bits.get()))
     }
 
-    /// Sets or removes the indexed document with this id, and returns the old one.
     pub(super) fn set(
         &mut self,
         id: u32,

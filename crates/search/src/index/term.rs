@@ -18,7 +18,7 @@ const HEADER_BYTES: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Class {
-    /// Lists every document that was indexed without an error.
+    /// The term that lists every document that was indexed without an error.
     Valid,
     Failed,
     /// A document's key, encoded as its length and then its bytes. Results that tie are sorted in this order.
@@ -27,7 +27,7 @@ pub(crate) enum Class {
     Expiry,
     FieldExpiry,
     Missing(FieldId),
-    /// A word, a tag, a number, or the grid cell of a location.
+    /// An indexed value of this field: a word, a tag, a number, or the grid cell of a location.
     Value(FieldId),
     Stem(FieldId),
 }
@@ -141,7 +141,7 @@ pub(super) fn words_of(document: &Document, definition: &Definition) -> Vec<(Ter
     words
 }
 
-/// Returns the terms of a document that are not words or stems.
+/// Returns a document's index terms other than words and stems, such as its key, slot and expiry time.
 pub(super) fn terms_of(document: &Document, definition: &Definition) -> BTreeSet<Term> {
     let state = document.failure().map_or(Class::Valid, |_| Class::Failed);
     let mut terms = vec![

@@ -27,7 +27,7 @@ pub(super) struct Style<'a> {
     pub(super) summary: Option<&'a Summary>,
 }
 
-/// The options of the last clause that names a field. Those of a clause without FIELDS are under `None`.
+/// Each field's HIGHLIGHT or SUMMARIZE options, from the last clause that names it; `None` for all fields.
 #[derive(Default, Debug)]
 struct ByField<T>(BTreeMap<Option<Vec<u8>>, Arc<T>>);
 

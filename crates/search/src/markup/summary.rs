@@ -66,7 +66,7 @@ impl Summary {
             len -= 1;
         }
         let head = Vec::from_iter(with_single_spaces(&text[..len]));
-        // Keep a lone word whole. Redis keeps only one byte of it, which may be half a character.
+        // Without a separator, keep all of `head`. Redis keeps one byte, which may be half a character.
         let last = head.iter().rposition(is_separator);
         let head = last.map_or(&head[..], |last| &head[..=last]);
         head.trim_ascii_end().to_vec()
@@ -115,7 +115,7 @@ fn whole_words<'a>(bytes: impl Iterator<Item = &'a u8>) -> usize {
     rest.skip_while(|byte| is_separator(byte)).count()
 }
 
-/// Whether Redis may cut a text at this byte.
+/// Whether Redis's SUMMARIZE may cut a text at this byte.
 fn is_separator(byte: &u8) -> bool {
     matches!(byte, b' ' | b'\t') || byte.is_ascii_punctuation() && !matches!(byte, b'_' | b'\\')
 }

@@ -157,7 +157,7 @@ impl<'a> Columns<'a> {
         self.list
     }
 
-    /// Loads a field that a step names without LOAD. As in Redis, it is in lower case if it sorts that way.
+    /// Loads a field that a pipeline step names without LOAD. As in Redis, it is lower-cased if it sorts so.
     fn load_implicitly(&mut self, name: &[u8]) -> Result<usize> {
         let (at, fields) = (self.load(name, name)?, self.schema()?.fields());
         if let Source::Field(field) = self.list[at].source

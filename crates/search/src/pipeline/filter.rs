@@ -95,7 +95,7 @@ impl Input {
     }
 }
 
-/// Evaluates part of an index's FILTER. `None` keeps the key out of the index, whatever the other parts say.
+/// Evaluates part of an index's FILTER. A result of `None` makes the whole filter reject the key.
 fn evaluate(expression: &Expression, row: &[Value], units: &mut u64) -> Option<Value> {
     let is_missing =
         |operand: &Expression| matches!(operand, Expression::Column(at) if row[*at].is_null());

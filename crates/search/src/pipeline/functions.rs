@@ -176,7 +176,7 @@ fn starts_with(values: &[Value]) -> Option<Value> {
     )
 }
 
-/// Counts overlapping occurrences too, in linear time (Knuth, Morris and Pratt).
+/// Counts the occurrences of one text in another, overlapping ones too, in linear time (Knuth-Morris-Pratt).
 fn occurrences(values: &[Value]) -> Option<Value> {
     let text = values[0].to_bytes()?;
     let part = (values[1].to_bytes()).filter(|part| part.len() <= COMPUTED_BYTES_MAX)?;
@@ -260,7 +260,7 @@ fn split(values: &[Value]) -> Option<Value> {
     Some(Value::List(parts.map(Value::text).collect()))
 }
 
-/// Each of the two points is one text or two numbers. The metres are rounded to centimetres.
+/// Returns the metres between two points, to two decimals. Each point is one text or two numbers.
 fn geo_distance(values: &[Value]) -> Option<Value> {
     if values.iter().any(Value::is_null) {
         return None;

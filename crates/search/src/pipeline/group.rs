@@ -123,7 +123,7 @@ impl Groups {
         self.memory_bytes
     }
 
-    /// Moves one group into a partial result. Returns `false` if none is left.
+    /// Removes one group and encodes it into `out`, for the merging node. Returns `false` if none is left.
     pub(crate) fn encode_next(&mut self, out: &mut Vec<u8>) -> bool {
         let Some((values, reducers)) = self.groups.pop_first() else {
             return false;

@@ -56,7 +56,7 @@ impl SortKey {
         self.compare_values(&one.values[self.column], &other.values[self.column])
     }
 
-    /// Null comes last in both directions.
+    /// Compares two values in this sort key's direction. Null comes last in both directions.
     pub(super) fn compare_values(self, one: &Value, other: &Value) -> Ordering {
         let order = (one.operand().cmp(other.operand()))
             .then_with(|| one.long_integer().cmp(&other.long_integer()));
@@ -109,7 +109,7 @@ impl TopRows {
         self.sort = self.sort.clone().limited(offset, count);
     }
 
-    /// Returns the number of wanted rows, if the documents' keys alone decide the order.
+    /// Returns how many rows to keep, if they are ordered only by document key, without a SORTBY.
     pub(super) fn wanted_by_key(&self) -> Option<usize> {
         (self.sort.keys.is_empty() || self.sort.end == 0).then_some(self.sort.end)
     }
@@ -139,7 +139,7 @@ impl TopRows {
         self.sort.keys = keys;
     }
 
-    /// Adds a row, and returns the work, including the amortized work of sorting.
+    /// Adds a row. Returns the estimated CPU cost, including the row's share of the later sort.
     pub(super) fn add(&mut self, row: &Row) -> Result<u64> {
         let wanted = self.sort.end;
         if wanted == 0 || self.is_pruned && self.sort.compare(row, &self.rows[wanted - 1]).is_gt() {
@@ -156,7 +156,8 @@ impl TopRows {
         check_memory(self.memory_bytes).map(|()| (row.memory_bytes() / 2 + 5 * comparisons) as u64)
     }
 
-    /// Removes and returns the best rows, including those that LIMIT's offset skips after shards are merged.
+    /// Removes and returns the best rows, including those before LIMIT's offset, which the merging node
+    /// skips.
     pub(super) fn take_rows(&mut self) -> Vec<Row> {
         self.prune();
         if self.rows.len() <= COMPARABLE_ROWS_MAX {

@@ -257,7 +257,7 @@ impl Fusion {
         Table::of(fused.into_values().collect())
     }
 
-    /// Returns the text and vector results separately, with each row's own score as its fused score.
+    /// Returns FT.HYBRID's text and vector results unmerged. Each row's own score fills the combined score.
     pub(crate) fn keep_apart(self, mut lists: impl Iterator<Item = Table>) -> [Table; 2] {
         [TEXT_SCORE, VECTOR_SCORE].map(|column| {
             let mut rows = lists.next().expect("two lists").rows;

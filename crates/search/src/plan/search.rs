@@ -123,7 +123,7 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// Plans HIGHLIGHT and SUMMARIZE. They parse the query again, since the search consumes the first copy.
+/// Plans HIGHLIGHT and SUMMARIZE. It parses the query `text` again, since they need a copy of their own.
 fn markup(
     text: &[u8],
     options: &Options<'_>,
@@ -175,7 +175,7 @@ fn add_returned(
             .iter()
             .position(|probe| probe.alias.as_deref() == Some(name))
         {
-            // Distances come first in the reply, as in Redis.
+            // Show the existing distance column, so that it comes first in the reply, as in Redis.
             Some(probe) if alias == name => columns.show(probe),
             Some(probe) => _ = columns.add(alias, Source::Distance(probe))?,
             None => _ = columns.add(alias, Source::Stored(definition.identifier(name)?))?,

@@ -22,7 +22,7 @@ use crate::value::{Row, Value};
 
 /// The cost (estimated in ns) of comparing a dictionary's word with a query's, besides the edit distance.
 const COMPARE_UNITS: usize = 100;
-/// The memory of a suggestion, beside its word.
+/// The memory in bytes of one spelling suggestion, not counting its word.
 const SUGGESTION_BYTES: usize = 200;
 
 #[derive(Default, Debug)]

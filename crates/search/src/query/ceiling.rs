@@ -11,8 +11,8 @@ use super::score::{B, K1, TANH_FACTOR, fixed_score};
 use super::{Node, Query, Scorer, Statistics};
 use crate::definition::Definition;
 
-/// The query weights, besides 0, for which score bounds are used to skip documents. Nesting other weights
-/// could overflow a score or round it away.
+/// Score bounds are used to skip documents only if each weight in the query is 0 or in this range. More
+/// extreme weights, multiplied by nesting, could overflow a score or round it to 0.
 const USUAL_WEIGHTS: RangeInclusive<f64> = 1e-4..=1e4;
 /// The fraction by which score bounds are loosened, so that rounding errors never exclude a document.
 const MARGIN: f64 = 1e-9;

@@ -112,7 +112,7 @@ pub(super) fn substitute<'a>(
         .collect()
 }
 
-/// The condition that the words in brackets put on a numeric or geo field.
+/// Builds the query node for `@field:[...]` on a numeric or geo field, from the `words` in the brackets.
 pub(crate) fn range(
     (id, field): KnownField<'_>,
     words: &[&[u8]],
@@ -200,7 +200,7 @@ fn signed(word: &[u8], parameters: &Parameters<'_>) -> Result<f64> {
     value.ok_or_else(|| Error::about("Syntax error: expected a number at", word))
 }
 
-/// Nothing lies above infinity: NaN makes the range empty.
+/// Returns the next double above `value`. For infinity it returns NaN, which makes a range empty.
 fn above(value: f64) -> f64 {
     if value == f64::INFINITY {
         f64::NAN

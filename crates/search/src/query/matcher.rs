@@ -34,8 +34,8 @@ pub(crate) struct Frequencies<'a> {
     pub(crate) highest: f64,
 }
 
-/// A word of a document that matches a fuzzy term. FT.SPELLCHECK groups documents by its encoding:
-/// `| term 2 | field 2 | word |`.
+/// A word of a document that matches a fuzzy term. FT.SPELLCHECK groups documents by its encoding: two bytes
+/// each for `term` and `field`, followed by the word.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NearWord<'a> {
     /// The index of the fuzzy term in [`Query::terms`].
@@ -107,7 +107,7 @@ impl<'a> Matcher<'a> {
         Ok(self.document.failure().is_none() && self.matches(&self.query.root)?)
     }
 
-    /// Returns the distance from query vector `at`; `None` if the document has none within its radius.
+    /// Returns the document's distance from query vector number `at`; `None` if it has no vector in range.
     pub(crate) fn distance(&self, at: usize) -> Result<Option<f64>> {
         if let Some((probe, distance)) = self.latest_distance.get()
             && probe == at
@@ -265,7 +265,7 @@ impl<'a> Matcher<'a> {
         self.spend(field + data.len() * passes).map(|()| data)
     }
 
-    /// Adds the positions of the words by which a node matches.
+    /// Adds the positions of the document's words that make the query node `node` match.
     fn add_positions(&self, node: &Node, positions: &mut Vec<u64>) -> Result<()> {
         self.spend(NODE_UNITS)?;
         match node {

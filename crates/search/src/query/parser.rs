@@ -110,7 +110,7 @@ impl<'a> Parser<'a> {
         loop {
             let is_run = self.begins_run();
             match operand(self)? {
-                // Flatten the words into one intersection, so that SLOP covers those after a stop word too.
+                // A stop word splits a run of words. Flatten the runs, so that SLOP applies across them.
                 Some(Node::And(words, own)) if is_run && own == proximity => children.extend(words),
                 node => children.extend(node),
             }

@@ -80,7 +80,7 @@ struct Context {
 }
 
 impl Query {
-    /// Whether scores differ although the query has no words.
+    /// Whether the query has no text terms, but has tag conditions that give documents different scores.
     pub(crate) fn is_ranked_by_tags(&self) -> bool {
         self.terms.is_empty() && has_scored_tag(&self.root, false)
     }

@@ -14,7 +14,8 @@ use crate::query::{Matcher, Node, Query, Vectors};
 pub(super) struct Counting {
     query: Query,
     counts: Counts,
-    /// The look-ups that have yet to run: that of all documents, then one for each term. The last runs first.
+    /// The index look-ups still to run: one counts all documents, and one each query term's. The last runs
+    /// first.
     lookups: Vec<Lookup>,
     failed: Lookup,
     /// The documents that must still be read one by one: those that are stale, or could not be indexed.

@@ -16,7 +16,7 @@ use crate::budget::Budget;
 use crate::index::{Class, Index, Lookup, Planner, Snapshot};
 
 pub(super) struct Exclusions {
-    /// The look-ups of the documents to skip and of those with an expired hash field, until both have run.
+    /// The index look-ups that will fill `excluded` and `outdated`; `None` once both have run.
     lookups: Option<(Lookup, Lookup)>,
     excluded: RoaringBitmap,
     /// The documents with an expired hash field, whose keys the search has yet to read again.

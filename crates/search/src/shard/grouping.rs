@@ -17,7 +17,7 @@ use crate::value::Row;
 const WINDOW_UNITS: u64 = 500_000;
 /// The cost (estimated in ns) of finding a match's group, besides reading its value.
 const BUCKET_UNITS: u64 = 6;
-/// Limits the work of one GROUPBY step: the bytes of the rows that it adds, times the number of reducers.
+/// Limits the work of adding rows to a group without yielding: their bytes times the number of reducers.
 const STEP_BYTES: usize = 512 * 1024;
 /// The most entries in the hash table that batches documents with equal GROUPBY values. After `TRIES`
 /// collisions, a document gets a batch of its own.
@@ -26,7 +26,7 @@ const TRIES: usize = 4;
 
 pub(super) struct Grouping {
     windows: Windows,
-    /// The fields whose values are equal in all documents that are added to a group in one batch.
+    /// The fields by which documents are bucketed. Each bucket is then added to its GROUPBY group at once.
     shared: Vec<FieldId>,
     /// The columns that differ within a group, each with the numeric field from which it is read.
     varying: Vec<(usize, FieldId)>,
@@ -37,13 +37,13 @@ pub(super) struct Grouping {
     buckets: Vec<Range<usize>>,
 }
 
-/// A hash table entry for grouping documents one field at a time: those in batch `parent` whose value of the
-/// next field is `identity` go to batch `child`.
+/// A hash table entry for grouping documents one field at a time: those in bucket `parent` whose value of the
+/// next field is `identity` go to bucket `child`.
 #[derive(Clone, Copy, Default)]
 struct Split {
     identity: u64,
     parent: u32,
-    /// The number of the batch that these documents join, or 0 if this hash table entry is free.
+    /// The number of the new bucket for these documents, or 0 if this hash table entry is free.
     child: u32,
 }
 
@@ -85,7 +85,7 @@ impl Grouping {
         size_of_val(&self.ids[..]) + size_of_val(&self.buckets[..])
     }
 
-    /// Returns the first document of the next batch with equal GROUPBY values; `None` at the end.
+    /// Returns the first of the next run of documents that have equal GROUPBY values; `None` at the end.
     pub(super) fn next(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> Option<u32> {
         if self.buckets.is_empty() && self.windows.advance() {
             self.fill_buckets(snapshot, budget);
@@ -93,7 +93,8 @@ impl Grouping {
         Some(self.ids[self.buckets.last()?.start])
     }
 
-    /// Adds the next batch of matches to their group. `row` is the row of the document from [`Self::next`].
+    /// Adds the next run of matches with equal GROUPBY values to their group. `row` is that of
+    /// [`Self::next`].
     pub(super) fn add_rows(
         &mut self,
         row: &mut Row,
@@ -149,8 +150,8 @@ impl Grouping {
     }
 }
 
-/// Splits batches of documents by one more GROUPBY field. `buckets` holds the batch number of each of `ids`.
-/// Returns the highest new batch number.
+/// Subdivides buckets of documents by one more GROUPBY field. `buckets` holds the bucket number of each of
+/// `ids`. Returns the highest new bucket number.
 fn split(ids: &[u32], buckets: &mut [u32], cells: index::Column<'_>) -> u32 {
     let capacity = (2 * ids.len()).next_power_of_two().min(CAPACITY_MAX);
     let (mut table, mut last) = (vec![Split::default(); capacity + TRIES], 0);

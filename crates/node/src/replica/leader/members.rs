@@ -26,12 +26,13 @@ use crate::replica::snapshots::checkpoints::Checkpoints;
 /// A primary's progress on the shard manager's membership orders. Reset when the leadership changes.
 #[derive(Debug, Default)]
 pub(crate) struct MemberDriver {
-    /// The last entry that accepts or refuses a membership order. The next order waits until it is applied.
+    /// The last log entry that accepts or refuses a membership change. The next change waits until it is
+    /// applied.
     said: Index,
-    /// A learner's pending promotion: the order's number, the index of the first state-hash check, and the
-    /// tick of the latest.
+    /// For a learner that awaits promotion, whose state hash must first match the primary's: the number of
+    /// the shard manager's order, the log index of the first hash check, and the tick of the latest.
     requested: Option<(OrderNumber, Index, u64)>,
-    /// For each learner, the last checkpoint at which its state hash matched the primary's.
+    /// For each learner, the last log index at which its state hash matched the primary's.
     shown: BTreeMap<ReplicaId, Index>,
     next_try_tick: u64,
     transfer: Option<Handover>,
@@ -46,7 +47,6 @@ struct Handover {
     has_failed: bool,
 }
 
-/// Returns the voters and learners that the group will have once `task` is done.
 fn target_of(task: &Task, members: &Membership) -> Target {
     let mut target = Target::of(members);
     match task {
@@ -74,7 +74,7 @@ fn target_of(task: &Task, members: &Membership) -> Target {
 }
 
 impl MemberDriver {
-    /// Advances the shard manager's open orders to this group: membership changes and leadership transfers.
+    /// Carries out the membership changes and leadership transfers that the shard manager has requested.
     pub(crate) fn drive_orders(
         &mut self,
         raft: &mut Consensus,
@@ -98,13 +98,14 @@ impl MemberDriver {
     }
 
     /// Returns whether the shard manager knows of this group's last forced recovery from quorum loss. Until
-    /// then its orders are meant for the old members, even if the ids match.
+    /// it does, its membership changes refer to the members before the recovery, even if the ids match.
     fn is_recorded(&self, cluster: &State, raft: &Consensus) -> bool {
         let shard = cluster.shards().get(&raft.group());
         shard.is_some_and(|shard| shard.floor >= raft.membership().floor)
     }
 
-    /// Returns whether no membership change, and no decision on a shard manager's order, is in progress.
+    /// Returns whether every membership change, and every entry that accepts or refuses one, is fully
+    /// applied.
     fn is_settled(&self, raft: &Consensus) -> bool {
         let members = raft.membership();
         let applied = raft.applied();
@@ -145,7 +146,7 @@ impl MemberDriver {
         self.try_change(number, &order.task, expected, raft, executor, env);
     }
 
-    /// Proposes an entry that records whether the group accepts or refuses the shard manager's order.
+    /// Proposes an entry that records whether the group accepts a membership change from the shard manager.
     fn say(
         &mut self,
         order: OrderNumber,
@@ -156,7 +157,7 @@ impl MemberDriver {
     ) {
         let taken = Taken { order, refused };
         let entry = |term, index, clock| encode_order(term, index, clock, taken);
-        // If Raft refuses the proposal, it is retried later: only the primary may log this decision.
+        // If Raft refuses the proposal, a later call or the next primary makes the decision again.
         if let Ok(index) = raft.propose_entry(entry, executor, env) {
             self.said = index;
         }
@@ -199,8 +200,9 @@ impl MemberDriver {
         }
     }
 
-    /// Returns whether a learner has proved that it has the state, by reporting a matching checkpoint hash
-    /// since its promotion was requested. If not, proposes a checkpoint when one is due.
+    /// Returns whether a learner has proved that it has the state, by reporting a state hash equal to the
+    /// primary's since its promotion was requested. If not, periodically proposes an entry that makes it
+    /// report one.
     fn has_shown_state(
         &mut self,
         number: OrderNumber,
@@ -234,7 +236,7 @@ impl MemberDriver {
         peers: &mut Peers,
     ) {
         let Some(own) = checkpoints.hash_of(index, raft.id()) else {
-            // The learner is ahead. Keep its report until this replica applies the checkpoint.
+            // The learner is ahead. Keep its state hash until this replica has its own for that index.
             return checkpoints.report(index, replica, hash);
         };
         if own == hash {
@@ -245,7 +247,7 @@ impl MemberDriver {
         }
     }
 
-    /// Compares the learners' reports that arrived before this replica applied the checkpoint.
+    /// Compares this replica's state hash at `index` with those that learners reported before it got there.
     pub(crate) fn receive_learners(
         &mut self,
         index: Index,
@@ -262,8 +264,9 @@ impl MemberDriver {
         }
     }
 
-    /// Attempts a leadership transfer that the shard manager has ordered, once, as soon as the target is
-    /// ready. The group's preferred replica still takes the leadership back later.
+    /// Makes one attempt at a leadership transfer that the shard manager has ordered, as soon as the target
+    /// is ready. The replica that is configured as the preferred leader still takes the leadership back
+    /// later.
     fn try_transfer(
         &mut self,
         number: OrderNumber,
@@ -291,7 +294,8 @@ impl MemberDriver {
         self.transfer = Some(transfer);
     }
 
-    /// Returns the outcome of a shard manager's order to this group, if this replica leads and knows it.
+    /// Returns the result of a command from the shard manager to this group, if this replica leads and knows
+    /// it.
     pub(crate) fn outcome(
         &self,
         number: OrderNumber,
@@ -312,7 +316,7 @@ impl MemberDriver {
         let expected = order.task.expected()?;
         let state = executor.summary()?.header();
         if state.taken.order != number {
-            // The group has not accepted this order yet, or has since moved on to a later one.
+            // The group has not decided on the shard manager's order yet, or has moved on to a later one.
             return None;
         }
         if state.taken.refused {

@@ -34,19 +34,19 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::replica::requests::batch::{BatchNumber, Batches};
 
-/// A primary's load statistics for its ranges, and its progress on splits and joins.
+/// A primary's load statistics for its key ranges, and its progress in splitting and joining them.
 #[derive(Debug, Default)]
 pub(crate) struct RangeDriver {
     loads: BTreeMap<Slot, Load>,
     /// On a follower: the number of reads since the last sample sent to the primary.
     unreported_reads: u64,
-    /// The write batch that holds the last proposed step of a split or join.
+    /// The write batch that holds the last proposed step of splitting a key range or joining two.
     proposed: BatchNumber,
     /// The shard's key count at the previous step, while a split or join is in progress.
     keys_at_step: Option<u64>,
     /// True if a key range has just changed, so the next split or join need not wait for the next second.
     is_due: bool,
-    /// Checksum of the ranges as last reported to the nodes.
+    /// A checksum of the shard's key ranges, as they were last reported to the other nodes.
     reported: Option<u64>,
 }
 
@@ -132,7 +132,8 @@ impl RangeDriver {
         (is_inside && key.len() <= BOUND_BYTES_MAX).then_some(key)
     }
 
-    /// Returns the next step of a split or join as an encoded command, with the slot of its range.
+    /// Returns the encoded command for the next step of splitting or joining key ranges, and the range's
+    /// slot.
     fn next_step(
         &self,
         keyspace: &Keyspace,
@@ -216,7 +217,8 @@ impl RangeDriver {
         }
     }
 
-    /// Proposes the next step of a split or join, and appends the ranges to `report` when that is due.
+    /// Proposes the next step of splitting or joining key ranges. Periodically appends the ranges to
+    /// `report`.
     pub(crate) fn tick(
         &mut self,
         report: &mut Vec<u8>,
@@ -255,8 +257,8 @@ impl RangeDriver {
                 .entry(slot)
                 .and_modify(|load| (load.busy_seconds, load.samples) = (0, Vec::new()));
         }
-        // A split or join shifts a range's bound in many steps, all within this shard. This checksum omits
-        // the bounds, so that only the start and the end trigger a report to the other nodes.
+        // Splitting or joining key ranges moves a bound in many small steps. This checksum omits the bounds,
+        // so that only the start and the end of the operation trigger a report to the other nodes.
         let ranges = keyspace.ranges().in_order();
         let sum = ranges.fold(0u64, |sum, (slot, range)| {
             sum.wrapping_mul(65_599)

@@ -11,7 +11,7 @@ const SAVED_TICKS: u64 = 10;
 
 #[derive(Debug)]
 pub(crate) enum Throttle {
-    /// Not throttling. A follower has not reduced its lag for `seconds`, while `written_bytes` were written.
+    /// Not throttling. Counts the seconds for which a follower's lag has not shrunk, and the bytes written.
     Off { seconds: u64, written_bytes: u64 },
     /// Throttling with a token bucket: entries are proposed while `balance` is not negative.
     On {
@@ -31,8 +31,8 @@ impl Default for Throttle {
 }
 
 impl Throttle {
-    /// Updates the throttle after a second in which the log grew by `written` bytes. `slowest` is the bytes
-    /// received by the slowest follower that is far behind and makes progress.
+    /// Updates the throttle after a second in which the log grew by `written` bytes. `slowest` is the number
+    /// of bytes received in that second by the slowest follower that is far behind but still advancing.
     pub(crate) fn follow(&mut self, written: u64, slowest: Option<u64>) {
         match (&mut *self, slowest) {
             (Self::On { seconds_left, .. }, Some(_)) if *seconds_left > 1 => *seconds_left -= 1,

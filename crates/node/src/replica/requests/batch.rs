@@ -44,7 +44,7 @@ pub(crate) struct OpenBatch {
 pub(crate) struct PendingBatch {
     pub(crate) index: Index,
     pub(crate) term: Term,
-    /// The clients that still await a reply. Emptied when they get a timeout error.
+    /// The clients that still await a reply to this batch. Emptied when they get a timeout error.
     pub(crate) replies: Vec<ReplyTo>,
     pub(crate) number: BatchNumber,
     pub(crate) proposed_tick: u64,
@@ -66,19 +66,19 @@ impl PendingBatch {
 #[derive(Debug)]
 pub(crate) struct Batches {
     open: OpenBatch,
-    /// Full batches, waiting for the end of the turn.
+    /// Full batches, which are proposed at the end of this event-loop iteration.
     closed: VecDeque<OpenBatch>,
     pending: VecDeque<PendingBatch>,
-    /// Undecided batches that this replica proposed in earlier terms. A later batch may have the same or a
-    /// lower index, since another leader wrote the log in between.
+    /// The batches that this replica proposed in earlier terms, and that may yet commit. A later batch may
+    /// have the same or a lower log index, since another leader wrote the log in between.
     orphans: Vec<PendingBatch>,
     full_bytes: usize,
-    /// Holds writes back for a consistent backup: batches after this number wait until this tick.
+    /// For a consistent backup: write batches after this number are not proposed before this tick.
     held: (BatchNumber, u64),
     gathering: Gathering,
-    /// Tracks the round trips of uncommitted batches, by index.
+    /// Measures how long batches take to commit, to decide whether several should be in flight at once.
     pacer: Pacer<FAR_COMMIT_US>,
-    /// A pool of empty reply lists, to avoid allocations.
+    /// A pool of empty vectors for the clients of a batch, to avoid allocations.
     spare: Vec<Vec<ReplyTo>>,
     /// The current term, and the script texts already logged in it, which later entries only refer to.
     pub(crate) texts: (Term, SentTexts),
@@ -159,7 +159,8 @@ impl Batches {
         batch
     }
 
-    /// Makes the deferred commands urgent. Returns whether there were any.
+    /// Makes the open batch due now, if its commands were waiting for the next tick. Returns whether they
+    /// were.
     pub(crate) fn hurry(&mut self) -> bool {
         !self.open.is_empty() && !std::mem::replace(&mut self.open.is_urgent, true)
     }
@@ -234,8 +235,8 @@ impl Batches {
         self.pending.iter().map(|batch| batch.saved_bytes).sum()
     }
 
-    /// Takes the next batch that should be proposed now, by the rule at the top of this file. A committed
-    /// batch counts as acknowledged even before it is applied, unless the replica `is_applying` a backlog.
+    /// Takes the next write batch, if it should be proposed now; one may wait for earlier batches to be
+    /// acknowledged. A committed batch counts as acknowledged, unless the replica `is_applying` a backlog.
     pub(crate) fn take_due(
         &mut self,
         commit: Index,

@@ -11,12 +11,12 @@
 //! A ReadIndex round waits in the same way, since it costs a follower a wake-up. Its reads count as a batch's
 //! commands here. They stay linearizable: the round still begins after all of its reads have arrived.
 
-/// A batch is delayed to collect more commands only if it and the previous batch have at most this many.
+/// A batch waits for more commands only if it and the previous batch together have at most this many.
 const COMMANDS_MAX: usize = 320;
 /// Delaying a batch pays off if it collects one more command per this many replies sent during the delay.
 const REPLIES_PER_COMMAND: usize = 8;
-/// Batch delays that collect many commands earn credit, which later useless delays spend. This is its cap, in
-/// replies. Without credit, a single noisy measurement would switch the delays off.
+/// The cap, in replies, on the credit that useful batch delays earn and useless ones spend. Delaying pauses
+/// when the credit runs out, so one noisy measurement does not switch it off.
 const CREDIT_MAX: usize = 512;
 /// The number of batches that are proposed without delay after a delay has gained too few commands.
 const PAUSE_BATCHES: u32 = 15;
@@ -27,7 +27,7 @@ struct Wait {
     turn: u64,
     /// The number of commands of the previous batch that are answered during the delay.
     answered: usize,
-    /// Number of commands in the waiting batch when the wait began.
+    /// The number of commands in the delayed batch when the delay began.
     open: usize,
 }
 
@@ -40,8 +40,8 @@ pub(super) struct Gathering {
 }
 
 impl Gathering {
-    /// Returns whether to delay a batch of `open` commands by one turn. The previous batch has `unanswered`
-    /// commands that are committed and not applied yet.
+    /// Returns whether to delay a batch of `open` commands by one event-loop iteration, so that more can
+    /// join. The previous batch has `unanswered` commands that are committed and not applied yet.
     pub(super) fn waits(&mut self, turn: u64, open: usize, unanswered: usize) -> bool {
         let is_small = unanswered > 0 && open + unanswered <= COMMANDS_MAX;
         if self.wait.is_none() && self.paused_batches == 0 && is_small {
@@ -59,8 +59,8 @@ impl Gathering {
         self.wait.is_some_and(|wait| wait.turn == turn)
     }
 
-    /// Records a batch's final size, and stops delaying batches if the wait gained too few commands. The
-    /// batch may even have shrunk while it waited.
+    /// Records a batch's final size, and pauses the delaying of batches if too few commands arrived during
+    /// the delay. The batch may even have shrunk during it.
     pub(super) fn closed(&mut self, commands: usize) {
         let Some(wait) = self.wait.take() else {
             self.paused_batches = self.paused_batches.saturating_sub(1);

@@ -27,7 +27,7 @@ use receipts::{Receipts, Refusals};
 const UNREAD: RequestRefusal =
     RequestRefusal::unavailable("CLUSTERDOWN no majority of this shard answers; nothing was read");
 
-/// The timeout error for a large read, and for the reads behind it in its pipeline.
+/// The timeout error for a read with a large reply, and for the reads that its client pipelined after it.
 const HELD_UP: &str = "TRYAGAIN large reads wait here for each other, or for replies that clients have not \
     read; nothing was read";
 
@@ -40,12 +40,12 @@ pub(crate) struct Requests {
     pub(crate) reads: Reads,
     pub(super) receipts: Receipts,
     pub(crate) refusals: Refusals,
-    /// The undelivered replies of the last applied epoch (the merged pipelined writes of many front ends).
+    /// The undelivered replies of the last applied cross-shard batch of many clients' pipelined writes.
     pub(super) epoch_replies: VecDeque<Result<Draft, RequestRefusal>>,
     read_index: ReadIndexRequests,
-    /// The total work done before this turn's first read that skips ReadIndex, to limit such reads' time.
+    /// The work counter before this loop iteration's first read that skips ReadIndex, to limit such reads.
     pub(super) units_before_local_reads: Option<u64>,
-    /// True if scripts that run speculatively, outside the log, may have read keys in this turn.
+    /// True if scripts running outside the log may have read keys in this event-loop iteration.
     pub(super) has_speculations: bool,
 }
 
@@ -63,7 +63,6 @@ impl Requests {
         }
     }
 
-    /// Starts a read index round for the gathered reads, if one is due.
     pub(crate) fn start_read_round(
         &mut self,
         raft: &mut Consensus,
@@ -88,7 +87,7 @@ impl Requests {
         }
     }
 
-    /// Hands the reads that await ReadIndex back to the front end. A retry is safe: they changed nothing.
+    /// Hands the reads that await ReadIndex back to be routed again. That is safe: they changed nothing.
     pub(crate) fn void_reads(&mut self, out: &mut Outbox) {
         self.reads.void(|reply_to, spec, args, since_tick| {
             out.give_back(reply_to, spec, args, since_tick);
@@ -101,7 +100,7 @@ impl Requests {
         self.void_reads(out);
     }
 
-    /// Completes the batch of an applied entry, and redirects the clients of batches that it overwrote.
+    /// Releases an applied entry's write batch. Redirects the clients of batches lost in a change of leader.
     pub(crate) fn end_batches(
         &mut self,
         entry: &Entry,

@@ -37,12 +37,12 @@ use crate::turn::Outbox;
 
 #[derive(Debug, Default)]
 pub(super) struct ReadIndexRequests {
-    /// The number of the last request. Numbers only increase.
+    /// The number of the last ReadIndex request sent to the primary. Numbers only increase.
     number: u64,
     sent_tick: u64,
-    /// The last read index received, and its term. It may overtake its entry, which uses another connection.
+    /// The last read index received, and its term. Its entry may arrive later, over another connection.
     received: Option<(Index, Term)>,
-    /// Until this tick the local front end sends reads to the primary, because this follower has lagged.
+    /// Until this tick this node sends its clients' reads to the primary, because this follower has lagged.
     lags_until_tick: u64,
 }
 
@@ -58,8 +58,7 @@ impl Requests {
                 .is_some_and(|primary| raft.is_quorum_with(primary))
     }
 
-    /// Hands reads back to the local front end, which retries them at the primary, if this follower is slow
-    /// to get or to apply their read index.
+    /// Hands reads back to be retried at the primary, if this follower is slow to get or apply their index.
     pub(crate) fn maybe_give_reads_back(
         &mut self,
         raft: &Consensus,
@@ -125,7 +124,7 @@ impl Requests {
         }
     }
 
-    /// Sends the primary a request for a read index or for the leadership, under the current request number.
+    /// Asks the primary for a read index or for the leadership, as `wish` says. Reuses the last request id.
     pub(crate) fn send_request(
         &mut self,
         wish: Wish,

@@ -32,19 +32,19 @@ use crate::turn::Now;
 pub(crate) struct Read {
     pub(crate) reply_to: ReplyTo,
     pub(crate) spec: &'static Spec,
-    /// The range of the read's arguments in the round's arena.
+    /// The positions of the read's arguments among those that its ReadIndex round stores.
     args: Range<u32>,
     /// When the read first reached this node. It may have been retried several times since.
     since_tick: u64,
     pub(crate) size: Size,
 }
 
-/// The cost of a read, as an earlier attempt has shown. The read can then wait without rebuilding its reply,
-/// which would cost each of many such reads megabytes in every turn.
+/// The cost of a read, as an aborted attempt has shown. Remembering it lets the read wait for resources
+/// without rebuilding megabytes of reply in every event-loop iteration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Size {
     Unknown,
-    /// The reply is large, so the read needs free reply memory.
+    /// The read's reply is large, so it waits until there is free memory for replies.
     Large,
     /// The read is also slow, so it must run on a worker thread.
     Long,
@@ -63,13 +63,13 @@ pub(crate) enum By {
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     reads: Vec<Read>,
-    /// The followers that wait for this round's read index, with their nodes.
+    /// The followers that wait for this ReadIndex round's result, with their nodes.
     requests: Vec<(NodeId, ReplicaRequestId)>,
     bytes: Vec<u8>,
     ranges: Vec<Range<u32>>,
-    /// When the round began, and later when it was confirmed.
+    /// The tick at which this ReadIndex round began or, once it is confirmed, at which it was confirmed.
     since_tick: u64,
-    /// When the oldest of its reads arrived.
+    /// The tick at which the oldest of this ReadIndex round's reads arrived.
     oldest_tick: u64,
     /// True if the round runs even without reads, so that later bounded-staleness reads find a recent one.
     is_renewal: bool,
@@ -82,13 +82,13 @@ pub(crate) struct Reads {
     open: Round,
     gathering: Gathering,
     pacer: Pacer<FAR_READ_US>,
-    /// Unconfirmed rounds with their numbers. Each kind of [`By`] has its own sequence of numbers.
+    /// The unconfirmed ReadIndex rounds with their numbers. Each kind of [`By`] counts separately.
     requested: VecDeque<(By, u64, Round)>,
-    /// Confirmed rounds. Each may run once its index is applied.
+    /// The confirmed ReadIndex rounds. The reads of each may run once its log index is applied.
     confirmed: VecDeque<(Index, Round)>,
     pub(crate) recent: RecentRounds,
     spare: Vec<Round>,
-    /// The bytes of the arguments of all rounds.
+    /// The total bytes of the arguments of all waiting reads.
     bytes: usize,
 }
 
@@ -124,9 +124,9 @@ impl Round {
         Args::new(&self.bytes, &self.ranges[start as usize..end as usize])
     }
 
-    /// Runs the round's reads in order until the turn's budget is spent, and removes the answered ones.
-    /// Returns whether budget remains. `behind` maps each pipeline with a waiting read to the tick since
-    /// which that read waits.
+    /// Runs this ReadIndex round's reads in order until the work budget is spent, and removes the answered
+    /// ones. Returns whether budget remains. `behind` has the client pipelines with a blocked read, each with
+    /// the tick since which it is blocked.
     fn run(
         &mut self,
         keyspace: &Keyspace,
@@ -197,7 +197,7 @@ impl Round {
 pub(crate) struct Attempt {
     /// If the read must be retried: the tick from which its timeout counts.
     pub(crate) waits_since: Option<u64>,
-    /// Whether there is time for another read in this turn.
+    /// Whether this event-loop iteration has time for another read.
     pub(crate) has_time: bool,
 }
 
@@ -218,7 +218,7 @@ impl Reads {
         self.open.push(reply_to, spec, args, since_tick);
     }
 
-    /// Returns whether the buffered arguments are under their limit. Reads count until their round ends.
+    /// Returns whether the queued reads' arguments, kept until their ReadIndex round ends, are within limits.
     pub(crate) fn has_room(&self) -> bool {
         self.bytes <= READS_BYTES_MAX
     }
@@ -238,9 +238,9 @@ impl Reads {
         }
     }
 
-    /// Returns whether to start a ReadIndex round now: if no other is unconfirmed, if rounds are slow enough
-    /// to run concurrently, or if the reads have waited for a tick. The last condition does not apply at a
-    /// follower: its primary may be unreachable, and one request per tick would pile up.
+    /// Returns whether to start a ReadIndex round now: if none is in flight, if latency is so high that
+    /// rounds should overlap, or if the reads have waited for a tick. A follower ignores the last condition:
+    /// its primary may be unreachable, and one request per tick would pile up.
     pub(crate) fn round_due(&self, now: Now) -> bool {
         !self.open.is_empty()
             && (self.requested.is_empty()
@@ -248,7 +248,8 @@ impl Reads {
                 || !self.awaits_primary() && self.open.since_tick < now.tick)
     }
 
-    /// Returns whether to delay a ReadIndex round by one turn, so that the clients being answered can join.
+    /// Returns whether to delay a ReadIndex round by one event-loop iteration, so that the clients now being
+    /// answered can add their next reads to it.
     pub(crate) fn round_waits(&mut self, turn: u64) -> bool {
         let answered = self.confirmed.back();
         let answered = answered.map_or(0, |(_, round)| round.reads.len());
@@ -269,7 +270,7 @@ impl Reads {
         (self.requested.back()).is_some_and(|(by, _, _)| *by == By::Primary)
     }
 
-    /// Confirms the rounds up to `number`. Calls `tell` for each follower that waits for the index.
+    /// Confirms the ReadIndex rounds up to `number`. Calls `tell` for each follower that asked for the index.
     pub(crate) fn confirmed(
         &mut self,
         by: By,
@@ -294,10 +295,10 @@ impl Reads {
         }
     }
 
-    /// Runs the reads whose index is applied, until `run` reports that the turn's budget is spent. `run` also
-    /// gets the tick since which each read waits. A read that must keep waiting blocks the later reads of its
-    /// pipeline, which must not see an older state than it will. These reads go first in the next call.
-    /// Returns whether ready reads remain.
+    /// Runs the reads whose read index is applied, until `run` reports that the work budget is spent. A read
+    /// that must keep waiting blocks the later reads of its client's pipeline, so that they cannot see an
+    /// older state than it does. Blocked reads go first in the next call. `run` also gets the tick since
+    /// which each read waits. Returns whether ready reads remain.
     pub(crate) fn run_ready(
         &mut self,
         applied: Index,
@@ -322,7 +323,6 @@ impl Reads {
         is_ready(self.confirmed.front())
     }
 
-    /// Returns whether a connection has an unanswered read that satisfies `is_such`.
     pub(crate) fn any_of(
         &self,
         conn: ConnId,
@@ -355,8 +355,9 @@ impl Reads {
         self.maybe_clear_open();
     }
 
-    /// Removes the proxied reads from the first lagging ReadIndex round on: one whose read index is overdue,
-    /// or has been above `applied` for too long. Reads that a worker thread runs stay.
+    /// Removes the reads of proxied clients from the first lagging ReadIndex round and all later ones. A
+    /// round lags if its read index is overdue, or stays above `applied` too long. Reads already running are
+    /// kept.
     pub(crate) fn take_lagging(
         &mut self,
         applied: Index,
@@ -396,7 +397,8 @@ impl Reads {
         }
     }
 
-    /// Removes all unconfirmed reads, since this replica cannot confirm them. They have had no effect.
+    /// Passes all reads without a ReadIndex confirmation to `refuse`, since this replica can no longer get
+    /// one.
     pub(crate) fn void(&mut self, mut refuse: impl FnMut(ReplyTo, &'static Spec, Args<'_>, u64)) {
         self.pacer.forget(..);
         let asked = std::mem::take(&mut self.requested)
@@ -437,7 +439,7 @@ impl Reads {
         self.open.is_empty() && self.requested.is_empty() && self.confirmed.is_empty()
     }
 
-    /// Frees the arguments of an open round that has lost all its reads. It would never be sent or recycled.
+    /// Frees the argument buffer of the unsent ReadIndex round if all its reads are gone; nothing else would.
     fn maybe_clear_open(&mut self) {
         if self.open.is_empty() {
             self.bytes -= self.open.bytes.len();

@@ -24,7 +24,7 @@ use kvorum_front::{Question, ReceiptId, RequestRefusal, Verdict};
 use crate::bugs;
 use crate::limits::{RECEIPT_BYTES, RECEIPT_REPLY_BYTES_MAX, RECEIPTS_BYTES_MAX};
 
-/// The refusal for a late copy of a write whose outcome its front end has already queried.
+/// The refusal for a delayed copy of a write, after its sender has asked whether the write ran.
 pub(crate) const TOO_LATE: RequestRefusal = RequestRefusal::unavailable(
     "TRYAGAIN the write has reached its shard too late; nothing was done",
 );
@@ -36,10 +36,10 @@ type Position = (Term, Index);
 struct Sender {
     /// The cached replies, by ascending request number. A reply that was too long is `None`.
     receipts: VecDeque<(u64, Option<Vec<u8>>)>,
-    /// The cached replies to requests with lower numbers may have been dropped.
+    /// The request number below which cached replies may have been dropped.
     complete_from: u64,
     bytes: usize,
-    /// Log position and tick of this front end's last applied write.
+    /// The log position and the tick of this sender's last applied write.
     last: Position,
     last_tick: u64,
 }
@@ -52,8 +52,8 @@ pub(crate) struct Receipts {
     bytes: usize,
 }
 
-/// The writes that a primary must no longer propose: for each front end that has queried a write's outcome,
-/// the highest term and number. Its other writes below that number are refused too, and are simply resent.
+/// The writes that a primary must no longer propose, because their sender has asked whether they ran. Holds
+/// the highest such term and request number per sender. Lower numbers are refused too, and are simply resent.
 #[derive(Default, Debug)]
 pub(crate) struct Refusals(BTreeMap<u64, (Term, u64)>);
 
@@ -82,7 +82,7 @@ impl Receipts {
         }
     }
 
-    /// Caches the reply of an applied write. `reply` is `None` if it was truncated.
+    /// Caches an applied write's reply, in case its sender asks after a failover. `None` if it was too long.
     pub(crate) fn keep(
         &mut self,
         id: ReceiptId,
@@ -104,7 +104,7 @@ impl Receipts {
         sender
             .receipts
             .insert(earlier.map_or(0, |at| at + 1), (id.number, reply));
-        // Evict from the front end with the most cached replies: a partitioned one has few, and needs them.
+        // Evict from the sender with the most cached bytes: a partitioned sender has few, and needs them.
         while self.bytes > RECEIPTS_BYTES_MAX
             && let Some(largest) = self.senders.values_mut().max_by_key(|sender| sender.bytes)
             && let Some(next) = largest.receipts[0].0.checked_add(1)
@@ -113,7 +113,7 @@ impl Receipts {
         }
     }
 
-    /// Drops the cached replies of the front ends that have not written since `since_tick`.
+    /// Drops the cached replies of every sending node or router that has not written since `since_tick`.
     pub(crate) fn forget_idle(&mut self, since_tick: u64) {
         for (_, sender) in self
             .senders
@@ -124,7 +124,7 @@ impl Receipts {
         }
     }
 
-    /// Answers a front end's query about a write: it ran (with its reply), did not run, or is unknown.
+    /// Tells the node that forwarded a write whether it ran (with its reply), did not run, or is unknown.
     pub(crate) fn verdict(
         &self,
         &Question { id, behind }: &Question,
@@ -149,7 +149,7 @@ impl Receipts {
 }
 
 impl Refusals {
-    /// Records that a front end has queried a write's outcome in `term`, so that late copies are refused.
+    /// Records that a sender asked in `term` whether a write ran, so that late copies of it are refused.
     pub(crate) fn add(&mut self, id: ReceiptId, term: Term) {
         self.0.retain(|_, (own, _)| *own == term);
         let highest = self.0.entry(id.sender).or_default();

@@ -17,7 +17,7 @@ use crate::turn::Now;
 pub(crate) struct RecentRounds {
     /// The start time of the newest ReadIndex round whose index is applied.
     applied: Option<Now>,
-    /// Newer confirmed ReadIndex rounds, each with its index and start time, the oldest first.
+    /// The confirmed ReadIndex rounds whose index is not applied yet, with their start times, oldest first.
     confirmed: VecDeque<(Index, Now)>,
     /// When the newest ReadIndex round began, confirmed or not.
     newest: Now,
@@ -26,7 +26,7 @@ pub(crate) struct RecentRounds {
 /// Returns a ReadIndex round's age as the maximum by three clocks: ticks, monotonic time and wall time. A
 /// stopped process misses its ticks, and a suspended machine its monotonic time.
 fn age_us(began: Now, read: &LocalRead<'_>, env: &Env) -> u64 {
-    // Subtract one tick, since the first may have come only a moment after the round began.
+    // Subtract one tick, since the first tick may have come only a moment after the round began.
     let by_ticks = (env.now_tick - began.tick).saturating_sub(1) * env.config.tick_ms * 1000;
     if env.config.planted.has(bugs::ROUND_AGES_BY_TICKS) {
         return by_ticks;

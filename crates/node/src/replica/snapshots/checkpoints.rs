@@ -20,16 +20,16 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::turn::Outbox;
 
-/// The number of checkpoints kept. A few suffice, since a divergence also shows at every later one.
+/// The number of recent state-hash comparisons kept. A few suffice: a divergence shows in all later ones too.
 const KEPT: usize = 4;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
-    /// All reports agree, or too few have arrived.
+    /// The replicas' state hashes all agree, or too few have arrived.
     Open,
-    /// These replicas disagree with a majority.
+    /// These replicas' state hashes differ from the majority's.
     Wrong(Vec<ReplicaId>),
-    /// The reports disagree, and no hash has a majority.
+    /// The replicas' state hashes disagree, and none has a majority.
     Undecided,
 }
 
@@ -37,9 +37,9 @@ pub(crate) enum Verdict {
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
     reports: BTreeMap<Index, BTreeMap<ReplicaId, u64>>,
-    /// The last checkpoint at which hashes differed, so that each mismatch raises only one alarm.
+    /// The last index at which the replicas' state hashes differed, so that each mismatch raises one alarm.
     judged: Index,
-    /// A checkpoint that this primary has applied, and whose hashes it has yet to compare.
+    /// An applied log index at which this primary has yet to compare the replicas' state hashes.
     due: Option<Index>,
     next_tick: u64,
     has_changed: bool,
@@ -50,7 +50,7 @@ impl Checkpoints {
         self.has_changed = true;
     }
 
-    /// Clears old reports, and schedules a new primary's first checkpoint for `tick`.
+    /// Clears the reported state hashes, and schedules a new primary's first comparison for `tick`.
     pub(crate) fn begin_term(&mut self, tick: u64) {
         self.clear();
         self.next_tick = tick;
@@ -110,7 +110,7 @@ impl Checkpoints {
         self.reports.clear();
     }
 
-    /// Proposes a checkpoint periodically, if the state has changed.
+    /// Periodically proposes an entry at which replicas compare their state hashes, if the state has changed.
     pub(crate) fn maybe_propose(
         &mut self,
         raft: &mut Consensus,
@@ -127,12 +127,12 @@ impl Checkpoints {
         let _ = raft.propose_entry(encode_checkpoint, executor, env);
     }
 
-    /// Records this replica's hash. A follower reports it, and a primary schedules the comparison.
+    /// Records this replica's state hash. A follower reports it, and a primary schedules the comparison.
     pub(crate) fn applied(&mut self, index: Index, hash: u64, raft: &Consensus, peers: &mut Peers) {
         self.has_changed = false;
         self.report(index, raft.id(), hash);
         if raft.is_leader() {
-            // Deferred: the comparison may drop the state, which must not happen inside the apply loop.
+            // Compare hashes later: a mismatch drops the state, which must not happen in the apply loop.
             self.due = Some(index);
         } else if let Some(primary) = raft.primary() {
             let message = PeerMessage::Hash {
@@ -149,8 +149,8 @@ impl Checkpoints {
         self.due.take()
     }
 
-    /// Compares a checkpoint's hashes. On a mismatch it logs an error and tells diverged followers to drop
-    /// their states. Returns whether this primary has diverged.
+    /// Compares the replicas' state hashes at `index`. On a mismatch it logs an error and tells diverged
+    /// followers to drop their states. Returns whether this primary has diverged.
     pub(crate) fn compare(
         &mut self,
         index: Index,

@@ -104,7 +104,7 @@ impl Files {
             Form::Patch(base, base_bytes) => {
                 self.numbers.push((number, Some(base)));
                 self.bytes += base_bytes;
-                // This incremental file is over half the size of its base, so write a full one next.
+                // This incremental snapshot is over half the size of its full base, so write a full one next.
                 if bytes > base_bytes / 2 {
                     self.forget_base();
                 }
@@ -121,7 +121,8 @@ impl Files {
         self.base = None;
     }
 
-    /// Removes and returns the files older than `number`, except its base. The log must refer to it durably.
+    /// Removes and returns the snapshot files older than file `number`, except the one it is based on. Call
+    /// it only once the log durably refers to file `number`.
     pub(super) fn take_outdated(&mut self, number: u64) -> Vec<u64> {
         let base = self
             .numbers

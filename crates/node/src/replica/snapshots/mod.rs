@@ -49,9 +49,9 @@ struct Storing {
     file: SnapshotRef,
     membership: Arc<Membership>,
     form: Form,
-    /// Set when the file is a state received from the leader.
+    /// Set if the file is a snapshot received from the leader, rather than one of the local state.
     install: Option<Install>,
-    /// The file's size, once it is durable. The snapshot then waits for the local log to reach its index.
+    /// The file's size, once it is durable. It is then recorded as soon as the log reaches its index.
     bytes: Option<u64>,
 }
 
@@ -118,7 +118,7 @@ impl Snapshots {
         }
     }
 
-    /// Deletes outdated files once the log refers durably to file `number`.
+    /// Deletes older snapshot files, now that the log durably records snapshot file `number`.
     pub(crate) fn file_referred(&mut self, number: u64, effects: &mut Vec<Effect>) {
         for old in self.files.take_outdated(number) {
             effects.push(self.drop_file(old));
@@ -137,7 +137,7 @@ impl Snapshots {
         if self.is_storing() {
             return false;
         }
-        // The old state is about to be replaced. Only a lack of disk space makes its snapshot worthwhile.
+        // A snapshot being received will replace the state, so write one only to free disk space.
         if self.is_receiving() && !env.disk_space.is_tight() {
             return false;
         }
@@ -150,7 +150,8 @@ impl Snapshots {
             && self.is_due(raft, executor, env, log, background, schedule)
     }
 
-    /// Begins a snapshot file. If an entry is partly applied, makes the executor pause after it instead.
+    /// Starts writing a snapshot file. If a log entry is half applied, only asks the executor to pause after
+    /// that entry, so that a later call finds a consistent state.
     pub(crate) fn begin_file(
         &mut self,
         effects: &mut Vec<Effect>,
@@ -249,7 +250,7 @@ impl Snapshots {
         None
     }
 
-    /// Records a durable file in the log, once the local log is durable up to the file's index.
+    /// Records a fully written snapshot file in the log, once the log is durable up to the snapshot's index.
     pub(crate) fn maybe_count_file(
         &mut self,
         effects: &mut Vec<Effect>,
@@ -272,7 +273,7 @@ impl Snapshots {
         }
     }
 
-    /// Abandons the snapshot being written and forces a full one next, since the state was unloaded.
+    /// Abandons the snapshot being written and makes the next a full one: the shard was dropped from memory.
     pub(crate) fn state_unloaded(&mut self, out: &mut Outbox) {
         self.abandon_own(out);
         self.files.forget_base();

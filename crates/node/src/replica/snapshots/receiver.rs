@@ -96,7 +96,7 @@ impl Receiver {
         self.progress_tick = now_tick;
     }
 
-    /// Returns the state after the last chunk. Fails if it is damaged, or above feature level `level_max`.
+    /// Returns the received shard state. Fails if it is damaged, or its format is newer than `level_max`.
     pub(crate) fn finish(self, level_max: u16) -> Result<Loaded, Unreadable> {
         let loaded = self.reader.finish().map_err(Unreadable::Damaged)?;
         if (loaded.header.index, loaded.header.term) != (self.id.index, self.id.term) {

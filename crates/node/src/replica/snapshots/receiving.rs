@@ -36,7 +36,7 @@ pub(crate) struct Install {
 }
 
 impl Snapshots {
-    /// Takes the number of the snapshot file that Raft is installing. Call it once per install.
+    /// Takes the number of the received snapshot file that is replacing the log. Call it once per snapshot.
     pub(crate) fn take_installing(&mut self) -> u64 {
         self.installing
             .take()
@@ -113,7 +113,7 @@ impl Snapshots {
             self.receiver = Some(Receiver::new(id, self.group, number, env.config.hash_key));
         }
         let Some(receiver) = &mut self.receiver else {
-            // The snapshot was abandoned in this turn, after Raft had accepted the chunk.
+            // The transfer was abandoned just now, after Raft had accepted this chunk.
             raft.install_failed(id);
             return false;
         };

@@ -33,11 +33,11 @@ pub(crate) struct Sending {
     first: u64,
     /// The number of the chunk that Raft has requested and not received yet.
     wanted: Option<u64>,
-    /// The bytes that may be sent beyond the background budget, to keep ahead of the growing log.
+    /// The bytes that this transfer may send unthrottled, to keep ahead of the growing log.
     credit_bytes: u64,
     made_bytes: u64,
-    /// The background budget to charge, and the cost multiplier. A replica that the balancer adds repairs no
-    /// fault, so its snapshot has the low priority of a slot move.
+    /// Which background budget the transfer is charged to, and at what multiple of its cost. A replica added
+    /// only for balance is not urgent, so its snapshot has the low priority of a slot move.
     charge: (Chore, u64),
 }
 
@@ -62,7 +62,8 @@ impl Sending {
 }
 
 impl Snapshots {
-    /// Lets each snapshot transfer send twice the appended `bytes` unthrottled, so that it outpaces the log.
+    /// Called when the log grows by `bytes`: lets each snapshot transfer send twice as much unthrottled, so
+    /// that the transfer outpaces the log.
     pub(crate) fn pile_up(&mut self, bytes: u64) {
         for sending in self.sending.values_mut() {
             sending.credit_bytes += 2 * bytes;
@@ -97,7 +98,8 @@ impl Snapshots {
         env: &Env,
         schedule: &mut Schedule,
     ) -> bool {
-        // If an operator has ordered a later command skipped, send no snapshot: the follower would run it.
+        // Send no snapshot from before a command that an operator has told this node to skip: the follower
+        // would replay that command from the log.
         let precautions = &env.config.precautions;
         if executor.summary().is_none_or(|state| {
             precautions.skips_after(self.group, state.applied(), state.header().term)

@@ -27,17 +27,17 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::shared::Schedule;
 
-/// A snapshot's urgency is the log's growth as a percentage of its threshold. At `DUE` a snapshot is written
-/// once no other replica writes one; at `OVERDUE` it is written regardless.
+/// Levels of a snapshot's urgency: the log's growth as a percentage of the size that triggers a snapshot. At
+/// `DUE` one is written once no other replica writes one; at `OVERDUE` it is written regardless.
 const DUE: u64 = 100;
 const OVERDUE: u64 = 125;
-/// Added to `OVERDUE` once per replica ahead of this one, so that they do not all snapshot at the same time.
+/// Staggers a group's replicas: each one's `OVERDUE` limit is this much above that of the replica before it.
 const OVERDUE_PER_RANK: u64 = 15;
 /// While slots move to this node, and for `MOVE_TICKS` after, only this percentage of the log's growth counts
 /// towards the next snapshot.
 const BESIDE_MOVE: u64 = 66;
 const MOVE_TICKS: u64 = 500;
-/// The ticks between notices to peers that a snapshot is being written. Replicas also start this far apart.
+/// The ticks between notices to peers that a snapshot is being written, and between replicas' start times.
 const ANNOUNCE_TICKS: u64 = 20;
 /// After this many ticks without writes, a snapshot is taken early, to speed up a restart.
 const UNWRITTEN_TICKS: u64 = 3000;
@@ -49,17 +49,18 @@ const PART: u64 = 8;
 pub(super) struct Timing {
     /// True if a snapshot is due immediately, as on an operator's request or a full disk.
     is_wanted: bool,
-    /// The urgency, in percent, that comes from this group keeping the oldest log segment from being freed.
+    /// How urgent a snapshot is, in percent, because this group keeps the oldest log segment from being
+    /// freed.
     crowding: u64,
-    /// Until this tick another replica counts as writing a snapshot.
+    /// The tick until which another replica of the group is assumed to be writing a snapshot.
     others_until_tick: u64,
-    /// The tick since which a snapshot is due and no other replica writes one. Each replica then waits for a
-    /// different time, so that they do not start together.
+    /// The tick since which a snapshot is due and no other replica is writing one. From then on each replica
+    /// waits for a different time, so that they do not all start together.
     free_since_tick: Option<u64>,
     next_announce_tick: u64,
     /// The estimated nanoseconds of apply work since the last snapshot, which a restart would repeat.
     units: u64,
-    /// The state's peak size since the last snapshot that was taken to free disk space.
+    /// The shard's peak size in bytes since a snapshot was last forced in order to free disk space.
     peak_bytes: u64,
 }
 
@@ -91,9 +92,9 @@ impl Snapshots {
         loading.map_or(self.files.bytes, |loading| loading.bytes)
     }
 
-    /// Makes a snapshot more urgent, since this group pins the oldest segment of an oversized log. The log
-    /// may grow to the size of all snapshots of the node: with a fixed limit, a large node would write
-    /// snapshots back to back.
+    /// Makes a snapshot more urgent, since this group pins the oldest segment of the node's oversized log.
+    /// The log may grow as large as all the node's snapshots together: with a fixed limit, a large node would
+    /// write snapshots back to back.
     pub(crate) fn keeps_oldest_segment(
         &mut self,
         all_snapshots_bytes: u64,
@@ -167,7 +168,8 @@ impl Snapshots {
             || may && due >= OVERDUE + rank * OVERDUE_PER_RANK
     }
 
-    /// Makes other groups and replicas delay their large snapshots. Called each tick while a file is written.
+    /// Asks other groups and replicas to delay large snapshots. Called each tick while this one writes a
+    /// snapshot.
     pub(crate) fn claim_turn(
         &mut self,
         raft: &Consensus,

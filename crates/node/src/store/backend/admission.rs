@@ -39,11 +39,11 @@ struct Route {
     at: usize,
     slot: Slot,
     way: Way,
-    /// True if an earlier write of the request's connection is still pending in that group.
+    /// True if an earlier write of the request's connection is still pending in the same group.
     is_behind_write: bool,
 }
 
-/// Returns the number of the last batch of `group` that a connection wrote to; 0 for none.
+/// Returns the number of the write batch that holds a connection's last write to `group`; 0 for none.
 pub(super) fn last_write(order: Option<&Order>, group: GroupId) -> BatchNumber {
     let found = order.and_then(|order| order.writes.iter().find(|(to, _)| *to == group));
     found.map_or(0, |(_, batch)| *batch)
@@ -79,7 +79,7 @@ impl Store {
         if !self.serving() {
             return NO_PRIMARY_YET;
         }
-        // A burst of pipelined commands names the shard that runs it, so it need not be decoded here.
+        // A batch of pipelined commands names the shard that runs it, so its keys need not be decoded.
         if request.operation.is_burst() {
             let of_home = || self.slot_of_key(burst::home_of(request.operation.args));
             let slot = request.home.unwrap_or_else(of_home);
@@ -108,9 +108,8 @@ impl Store {
         self.admit_to_slot(request, order, slot, has_many_slots)
     }
 
-    /// Accepts a front end's internal queries `KVORUM.LINK RECEIPT` (did a write run?), `COPIES` (for `WAIT`)
-    /// and `FEED` (for client tracking). The last two go through ReadIndex, so that no deposed primary
-    /// answers.
+    /// Accepts the internal queries `KVORUM.LINK RECEIPT` (did a write run?), `COPIES` (for `WAIT`) and
+    /// `FEED` (for client tracking). The last two go through ReadIndex, so that no deposed primary answers.
     pub(super) fn admit_question(&mut self, request: &Request<'_>) -> Admission {
         let args = request.operation.args;
         match args.len() {
@@ -242,7 +241,7 @@ impl Store {
         if request.home.is_some() || !state.is_ordered(database_of(name)) {
             return None;
         }
-        // The key's range has left this shard. Retry once the next report has updated the range table.
+        // The key's range has left this shard. Retry once this node has learned of its new shard.
         if !state.serves(name) {
             return Some(Admission::Later(NOT_IN_RANGES, 0));
         }
@@ -270,7 +269,7 @@ impl Store {
         }
     }
 
-    /// Queues a front end's pipelined writes, to be merged with those of all front ends and run as one step.
+    /// Queues a batch of pipelined writes, to be combined with other clients' into one cross-shard batch.
     fn take_for_epoch(&mut self, request: &Request<'_>, at: usize, slot: Slot) -> Admission {
         for slots in epoch::meetings(request.operation.args) {
             self.shared.co_access.count_slots(slots, None);
@@ -353,8 +352,8 @@ impl Store {
         Admission::Taken
     }
 
-    /// Adds a command to a group's open batch. Earlier unanswered reads of its connection must not see its
-    /// effect, so they are moved into the log before it.
+    /// Adds a command to a group's next log entry. Its connection's earlier unanswered reads must not see its
+    /// effect, so they are put into the log ahead of it.
     fn log(
         &mut self,
         request: &Request<'_>,

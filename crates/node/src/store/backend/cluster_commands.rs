@@ -146,7 +146,8 @@ fn in_slot(groups: &Replicas, args: Args<'_>, replies: &mut Replies<'_>) {
             let slot = Slot(slot as u16);
             replies.integer(state(slot).map_or(0, |state| state.slot_len(slot)) as i64);
         }
-        // A worker thread has the keys. The front end normally waits for them, but not within a slow `MULTI`.
+        // A worker thread holds a shard's keys. This command normally waits for it, but not in a slow
+        // `MULTI`.
         Some([0..SLOTS, (0..)]) if groups.iter().any(Replica::hides_keys) => {
             replies.error("TRYAGAIN a shard is busy: send this command outside MULTI");
         }
@@ -311,8 +312,8 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Answers `CLUSTER SHARDS` with one entry per primary, since clients index the entries by its address.
-    /// An entry has the slots of all shards that the node leads, and the replicas that hold all of them.
+    /// Answers `CLUSTER SHARDS` with one entry per node that leads shards, since clients index the entries by
+    /// address. An entry has the slots of all those shards, and the nodes that replicate all of them.
     fn shards(&self, replies: &mut Replies<'_>) {
         let mut by_primary: BTreeMap<NodeId, Vec<&ShardFacts>> = BTreeMap::new();
         for shard in self.shards {
@@ -342,7 +343,8 @@ impl<'a> Facts<'a> {
             replies.array(endpoints.len());
             for one in endpoints {
                 let role = one.follows.map_or("master", |_| "replica");
-                // Report the node online if any of its shards has a primary, or one election would hide all.
+                // A node is online if any shard listed under it has a primary, or one election would fail
+                // all.
                 let is_known = led.iter().any(|shard| shard.primary_known) || one.follows.is_some();
                 let is_online = is_known && !self.failed.contains(&one.node);
                 replies.map(7);

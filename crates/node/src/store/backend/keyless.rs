@@ -26,7 +26,8 @@ fn first_slot(slots: &SlotSet) -> Slot {
     slots.next_from(0).unwrap_or_default()
 }
 
-/// Returns the groups that `KEYS`, `DBSIZE` and the like cover: those led here, or followed (replica port).
+/// Returns the groups that `KEYS`, `DBSIZE` and the like read: those that this node leads or, on the replica
+/// port, those that it follows.
 fn covered(groups: &[Replica], mode: PortMode) -> Vec<&Replica> {
     let is_covered = |group: &&Replica| {
         group.executor.has_state()
@@ -36,7 +37,7 @@ fn covered(groups: &[Replica], mode: PortMode) -> Vec<&Replica> {
     groups.iter().filter(is_covered).collect()
 }
 
-/// Returns whether a group that `KEYS`, `DBSIZE` and the like should cover ([`covered`]) is still loading.
+/// Returns whether a shard that `KEYS`, `DBSIZE` and the like would read ([`covered`]) is still loading.
 fn is_loading(groups: &[Replica], mode: PortMode) -> bool {
     mode == PortMode::Replica && groups.iter().any(|group| group.executor.loads_soon())
 }
@@ -74,7 +75,7 @@ impl Store {
             _ if spec.is_write() && request.mode == PortMode::Replica => {
                 return Admission::Refused(RequestRefusal::unavailable(READONLY));
             }
-            // Always use slot 0's shard, so that the result does not depend on which node got the command.
+            // Any one shard could answer. Use slot 0's, so that every node gives the same result.
             (_, Spread::One, _) if request.is_routed => (Slot::default(), None),
             (_, Spread::Sum | Spread::Join | Spread::Walk, _)
                 if is_loading(&self.groups, request.mode) =>
@@ -112,8 +113,9 @@ impl Store {
         }
     }
 
-    /// Accepts a step of taking a consistent snapshot of all shards, and pauses key lending or writes for it.
-    /// Safety does not depend on the pause: a shard that keeps changing only makes the attempt fail.
+    /// Accepts one of the commands that together snapshot all shards consistently, and pauses key lending or
+    /// writes as it asks. The pause is not needed for safety: a shard that keeps changing only fails the
+    /// attempt.
     fn admit_for_mark(
         &mut self,
         request: &Request<'_>,
@@ -131,7 +133,7 @@ impl Store {
         match wish {
             Wish::NoLoans { ms } => {
                 group.loans.calm(&served, now_tick, ms.div_ceil(tick_ms));
-                // Retry later: the read waits for applied locks, but would miss one that is only proposed.
+                // Retry once proposed locks are applied: the snapshot request waits only for applied ones.
                 if ms > 0 && group.loans.is_lending(&served, &group.executor) {
                     return Admission::Later("TRYAGAIN keys of this shard are being lent", 0);
                 }
@@ -149,7 +151,8 @@ impl Store {
         admission
     }
 
-    /// Admits a request to the shard manager's group. A redirect names slot 0; front ends do not cache it.
+    /// Admits a request to the shard manager's group. That has no slots, so a redirect names slot 0, which
+    /// the receiving node does not cache.
     fn admit_to_manager(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
         let (slot, shared) = (Slot::default(), &self.shared);
         if let Some(at) = self.groups.iter().position(|group| group.id == MANAGER) {
@@ -164,7 +167,7 @@ impl Store {
     }
 }
 
-/// Narrows a request that names slots to the slots served by the group of its first slot.
+/// For a request that lists slots, returns its arguments with only the slots of the first slot's shard.
 fn narrowed(groups: &Replicas, operation: &Operation<'_>, named: &SlotSet) -> Option<ArgsBuf> {
     let Operation { spec, args, .. } = *operation;
     let state = groups.by_slot(first_slot(named))?.summary()?;

@@ -66,7 +66,8 @@ impl CommandLimits<'_> {
                     human(bytes),
                     human(limit)
                 );
-                // On `TooLarge` a front end splits an `MSET`, which helps only if every part then fits.
+                // `TooLarge` makes the sender split an `MSET`, which helps only if each argument fits on its
+                // own.
                 let may_split = operation.args.iter().all(|arg| arg.len() <= self.bytes_max);
                 let reason = if may_split {
                     Reason::TooLarge

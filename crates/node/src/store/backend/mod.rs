@@ -89,7 +89,7 @@ impl Groups for Store {
     }
 
     fn state_for(&mut self, read: &LocalRead<'_>) -> Option<&Keyspace> {
-        // Serve no possibly stale read until the front end has the current key ranges, up to a tick later.
+        // Skip ReadIndex only if the read was routed by the current key ranges. Routing may lag by a tick.
         if !self.serving() || read.ranges.changes != self.env.ranges.changes {
             return None;
         }
@@ -171,7 +171,7 @@ impl Groups for Store {
     fn redirection(&mut self, mode: PortMode, slot: Slot) -> Option<RequestRefusal> {
         let own = self.serving().then_some(self.env.config.node)?;
         let node = match self.groups.by_slot(slot) {
-            // On the replica port, which runs no transactions, redirect even if this node leads.
+            // If this node leads, redirect only from its read-only replica port, which runs no transactions.
             Some(group) => {
                 (group.raft.primary()).filter(|node| *node != own || mode == PortMode::Replica)?
             }
@@ -193,7 +193,7 @@ impl Groups for Store {
         match command {
             NodeCommand::Role => info::role(&self.groups, mode, &self.env.config, replies),
             NodeCommand::Lastsave => replies.integer((self.last_snapshot.at.get() / 1000) as i64),
-            // A pinned snapshot needs no ReadIndex: a committed entry made it, and it never changes.
+            // Reading a named snapshot needs no ReadIndex: a committed entry made it, and it never changes.
             NodeCommand::ViewRead => match self.groups.holder_of(args.get(2)) {
                 Some((_, state)) => state.read_view(args, replies),
                 None => replies.error(NO_VIEW),

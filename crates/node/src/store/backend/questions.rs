@@ -25,7 +25,7 @@ pub(crate) fn leaderships(groups: &[Replica], log: &Log) -> Vec<Led> {
     serving.filter_map(led).collect()
 }
 
-/// Logs a front end's query whether a write has run. From now on the group refuses late copies of the write.
+/// Proposes a sender's query whether its write has run. From now on the group refuses late copies of it.
 pub(super) fn log_question(
     groups: &mut [Replica],
     to: ReplyTo,
@@ -51,7 +51,7 @@ pub(super) fn log_question(
     Admission::Taken
 }
 
-/// Returns the replica's term and last index, if it leads and its feature level has cached replies.
+/// Returns the replica's term and last index, if it leads and caches write replies for failovers.
 #[inline]
 fn leadership(group: &Replica) -> Option<Leadership> {
     (group.raft.is_leader() && group.summary()?.follows(Rule::Receipts)).then(|| Leadership {
@@ -61,7 +61,7 @@ fn leadership(group: &Replica) -> Option<Leadership> {
     })
 }
 
-/// Returns a refusal if a write's id names another group or term, or its outcome was already queried.
+/// Refuses a write if its id names another group or term, or if its sender already asked whether it ran.
 #[inline]
 pub(super) fn refusal_of_id(group: &Replica, id: ReceiptId) -> Option<RequestRefusal> {
     let is_meant = |own: Leadership| own.group == id.group && own.term == id.term;

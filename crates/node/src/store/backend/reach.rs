@@ -34,15 +34,15 @@ const JUST_STARTING: Admission =
 pub(super) enum Way {
     /// The request uses only this shard's keys.
     Plain,
-    /// The request is logged at once, and may discover at apply that it needs keys of other shards.
+    /// The request is logged at once. Applying it may reveal that it needs keys of other shards.
     Finding,
     /// The request waits until its keys are borrowed or unlocked, and is logged only then.
     Gathering,
-    /// The request is a batch of pipelined writes, to be merged with those of other front ends.
+    /// The request is a batch of pipelined writes, to be combined with others into one cross-shard batch.
     Epoch,
 }
 
-/// Decides how a request reaches its keys. `Err` if it must wait or is refused.
+/// Decides how a request gets its keys, which may be in other shards. `Err` if it must wait or is refused.
 #[inline]
 pub(super) fn way_of(
     group: &Replica,
@@ -76,8 +76,8 @@ pub(super) fn way_of(
         // With sharding by key range, the same key name in two databases may lie in two shards.
         let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
         let is_guarded = || operation.is_write() && group.loans.requests.guards(operation);
-        // A script that uses only its declared keys cannot find that it needs another shard. So it is never
-        // rolled back for that, and no replica needs an undo log.
+        // Only a script with undeclared keys can discover that it needs another shard's key. Other scripts
+        // are never rolled back for that, so replicas keep no undo log for them.
         let may_leave = || {
             has_ranges
                 || operation.transaction.is_some()
@@ -125,7 +125,7 @@ fn way_of_burst(
     if !burst.is_write() {
         return if is_here { Ok(Way::Plain) } else { dissolved };
     }
-    // An older binary could not apply some command here. Split the batch, so that only that one is refused.
+    // If some command is too new for this shard, split the batch, so that only that command is refused.
     let level = state.level();
     if level < LEVEL_MAX && burst.has_member(&|member| !member.is_known_at(level)) {
         return dissolved;
@@ -145,8 +145,8 @@ fn way_of_burst(
     }
 }
 
-/// Keeps a request out of the log if an older binary could not apply it. A read enters the log only when a
-/// cluster client pipelines it with writes, so such a read waits until it is alone on its connection.
+/// Keeps a request out of the log if an older binary could not apply it. A read is logged only if a cluster
+/// client pipelines it with writes, so it is enough to delay such a read until its connection is idle.
 #[cold]
 fn keep_out_of_log(
     group: &Replica,
@@ -166,7 +166,8 @@ fn keep_out_of_log(
     }
 }
 
-/// Refuses a request as above the group's feature level, once ReadIndex has confirmed that level. Otherwise:
+/// Refuses a request that needs a feature which the group has not enabled (its feature level is too low), but
+/// only after ReadIndex has confirmed that this primary is current. Otherwise this could happen:
 ///
 /// 1. The primary is paused. The others elect another one, which raises the level.
 /// 2. The old primary wakes and refuses an `MSET`. Its front end splits it, and other clients see half of
@@ -179,7 +180,7 @@ pub(super) fn refuse_for_level(
     refusal: &RequestRefusal,
     env: &Env,
 ) -> Admission {
-    // An empty text encodes `CROSSSLOT`, the one refusal after which a front end splits the request.
+    // An empty text stands for `CROSSSLOT`, the one refusal that makes the sender split the request by slot.
     let text = (*refusal.reason() != Reason::CrossSlot).then(|| refusal.text());
     let level = group.summary().map_or(0, Summary::level).to_le_bytes();
     let args: ArgsBuf = [text.unwrap_or_default(), &level].iter().collect();
@@ -212,7 +213,8 @@ pub(super) fn refusal_by_order(request: &Request<'_>, env: &Env) -> Option<Admis
     )))
 }
 
-/// Returns the feature level to which a group is being raised, or could be once all peers' levels are known.
+/// Returns the feature level to which a group is upgrading, or may upgrade once its peers' versions are
+/// known.
 fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
     let level = env.common_level(&group.raft.membership().nodes, peers);
     let level = level.or(env.has_just_begun().then_some(env.config.level_max));
@@ -221,9 +223,9 @@ fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
     level.map(u32::from).max(ahead)
 }
 
-/// Returns whether the cluster has enabled a feature, or is about to. In doubt it returns true: a shard
-/// safely refuses a feature that it lacks, while a front end that wrongly avoids batching would reorder
-/// pipelines.
+/// Returns whether the cluster has enabled the feature `rule`, or is about to. In doubt it returns true: a
+/// shard safely refuses a feature that it lacks, but a wrong false would keep the client-facing side from
+/// batching pipelined commands, which would then be reordered.
 pub(crate) fn is_followed(rule: Rule, groups: &[Replica], env: &Env, peers: &Peers) -> bool {
     let serving = groups.iter().filter(|group| !group.served().is_empty());
     let level = serving.map(|group| group.raft.level()).max();
@@ -236,8 +238,8 @@ pub(crate) fn is_followed(rule: Rule, groups: &[Replica], env: &Env, peers: &Pee
     coming.is_some_and(|level| rule.holds_at(level.into()))
 }
 
-/// Returns whether an operation includes `COPY` or `MOVE`. Their arguments lack the full name of a target key
-/// in another database.
+/// Returns whether an operation includes `COPY` or `MOVE`, whose target key may be in another database and
+/// then does not appear as such among the arguments.
 fn hides_key(operation: &Operation<'_>) -> bool {
     let is_one = |spec: &Spec| spec.has(Traits::HIDES_TARGET);
     let queued = (operation.transaction.iter()).flat_map(|transaction| transaction.commands());
@@ -247,8 +249,8 @@ fn hides_key(operation: &Operation<'_>) -> bool {
             .any(is_one)
 }
 
-/// Returns whether a request must wait until it is the only one in flight on its connection, since it may
-/// find a key locked. `has_reads`: the connection has unanswered reads, which would be logged before it.
+/// Returns whether a request may find a key locked, and so must wait until it is the only one in flight on
+/// its connection. `has_reads` means that the connection has unanswered reads, to be logged before it.
 #[inline]
 pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: bool) -> bool {
     if request.to.origin != Origin::Client || request.is_alone {

@@ -74,7 +74,7 @@ impl Store {
             && request.operation.finds_keys()
             && self.cannot_grow(group)
         {
-            // Split the pipelined batch, so that scripts with no key in this full shard do not fail.
+            // Split the batch into single commands, so that only scripts with a key in this full shard fail.
             Some(Admission::Later(DISSOLVED, 0))
         } else if (self.env.disk_space.is_short()
             || (self.env).lacks_space_elsewhere(&group.raft, &self.shared.peers))
@@ -100,8 +100,8 @@ impl Store {
     /// Delays or refuses a write while a node is full and nothing is evicted. `None` if it may proceed.
     fn without_memory(&self, group: &Replica, operation: &Operation<'_>) -> Option<Admission> {
         let eviction = &self.shared.eviction;
-        // A new primary cannot be sure yet that it has nothing to evict: an eviction policy may be in
-        // unapplied entries, and it measures memory only at the end of a turn.
+        // A new primary cannot be sure yet that it has nothing to evict: an unapplied entry may set an
+        // eviction policy, and memory is measured only at the end of an event-loop iteration.
         let knows_room = group.may_drive()
             && !self.groups.has_newer_policies(eviction)
             && (!eviction.is_on() || group.evictor.has_measured(&group.raft));
@@ -115,8 +115,9 @@ impl Store {
         (operation.needs_memory()).then(|| Admission::error(OUT_OF_MEMORY))
     }
 
-    /// Records which groups are not overloaded, before delayed requests are retried. Such a group admits them
-    /// all: they are in memory already, and otherwise the first few connections could starve the others.
+    /// Records which groups are not overloaded, before delayed requests are retried. Such a group admits all
+    /// of those requests: they are in memory already, and otherwise the first connections could starve the
+    /// rest.
     pub(crate) fn check_for_room(&mut self) {
         (self.memory).measure_room(&mut self.groups, &self.env, &mut self.shared);
         for group in self.groups.iter_mut() {
@@ -124,7 +125,7 @@ impl Store {
         }
     }
 
-    /// Returns whether apply would refuse a script that adds data, for lack of disk or memory.
+    /// Returns whether a script that adds data would be refused when applied, for lack of disk or memory.
     pub(super) fn cannot_grow(&self, group: &Replica) -> bool {
         self.env.must_not_grow(&group.raft, &self.shared.peers)
             || self.memory_is_full(group) && group.evictor.room().is_none()

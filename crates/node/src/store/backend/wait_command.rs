@@ -15,9 +15,10 @@ use crate::store::replicas::Replicas;
 #[derive(Debug)]
 struct Wait {
     to: ReplyTo,
-    /// The groups whose followers are not counted yet, each with the connection's last write batch there.
+    /// The groups for which `WAIT` has yet to count replicas, each with the connection's last write batch
+    /// there.
     open: Vec<(BatchNumber, GroupId)>,
-    /// The number of followers required, and the lowest count of any group so far.
+    /// The number of replicas that `WAIT` asks for, and the lowest number that any group has reported so far.
     wanted: u64,
     least: Option<u64>,
     /// The tick at which to reply with the current count; `None` for no timeout.

@@ -24,7 +24,7 @@ use crate::turn::Outbox;
 #[derive(Debug, Default)]
 pub(crate) struct Catalogs {
     newest: Arc<Catalog>,
-    /// The version last announced to the other nodes.
+    /// The version of the catalog (users, functions, settings) that was last announced to the other nodes.
     announced: u64,
     next_request_tick: u64,
     /// The cluster-wide settings in force, and the node's own memory and move limits that they override.
@@ -35,7 +35,7 @@ pub(crate) struct Catalogs {
 }
 
 impl Catalogs {
-    /// Spreads the newest catalog (users, functions, settings) to front end, replicas and peers each tick.
+    /// Spreads the newest users, functions and settings within this node and to its peers. Called each tick.
     pub(crate) fn share(
         &mut self,
         front: &mut Front,

@@ -63,7 +63,7 @@ impl Evidences {
     }
 }
 
-/// Returns whether this group has received or refused a slot move, once its log has decided.
+/// Returns a report for the shard manager, if this group's log has accepted or refused incoming move `id`.
 fn evidence_as_target(group: &Replica, id: MoveId, planted: Planted) -> Option<Evidence> {
     let (by, at) = (group.id, group.may_drive().then(|| group.raft.applied())?);
     let moves = group.summary()?.moves();
@@ -78,7 +78,7 @@ fn evidence_as_target(group: &Replica, id: MoveId, planted: Planted) -> Option<E
     }
 }
 
-/// Returns the proof, if any, that a slot move from this group was cancelled while it still served the slots.
+/// Returns a report for the shard manager, if this group cancelled move `id` before it gave up the slots.
 fn evidence_as_source(group: &Replica, id: MoveId) -> Option<Evidence> {
     let (by, at) = (group.id, group.may_drive().then(|| group.raft.applied())?);
     let cancelled = group.summary()?.moves().ended.get(&id) == Some(&Ended::Cancelled);

@@ -92,7 +92,7 @@ impl Manager {
         asks.time_out(env);
     }
 
-    /// Adopts the state that the manager's local replica has applied in this turn, and delivers answers.
+    /// Publishes the shard manager's newly applied state to this node, and delivers answers to its requests.
     pub(crate) fn end_of_turn(&mut self, groups: &Replicas, env: &mut Env, shared: &mut Shared) {
         let state = groups.by_id(MANAGER).and_then(Replica::summary);
         if let Some(manager) = state.and_then(|state| state.header().manager.as_ref()) {

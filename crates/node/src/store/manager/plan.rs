@@ -36,7 +36,7 @@ pub(crate) struct Planner {
     since_tick: Option<u64>,
     /// The earliest tick at which the shard manager plans its next changes to the cluster.
     not_before_tick: u64,
-    /// The current backoff after a plan was refused entirely.
+    /// The backoff in ticks before the shard manager plans again, after its last plan was refused entirely.
     pause_ticks: u64,
     /// Whether any command of the last plan succeeded.
     was_done: bool,
@@ -51,8 +51,8 @@ pub(crate) struct Planner {
     hand_overs: BTreeMap<GroupId, HandOver>,
 }
 
-/// The backoff for a leadership transfer that keeps failing, as to an unhealthy node whose version is too old
-/// to report that.
+/// The backoff for a leadership transfer that keeps failing, for example because the target node is unhealthy
+/// but runs a version too old to say so.
 #[derive(Debug)]
 struct HandOver {
     to: ReplicaId,
@@ -170,7 +170,7 @@ impl Planner {
             let target =
                 (cluster.shards().get(group)).and_then(|shard| shard.replicas.get(&last.to));
             target.is_some_and(|target| {
-                // Reset the backoff for a silent or unhealthy node: it may be repaired when it returns.
+                // Forget failed transfers to a silent or unhealthy node: it may be repaired when it returns.
                 let is_ruled_out =
                     reported.silent.contains(&target.node) || reported.unfit.contains(&target.node);
                 !is_ruled_out && reported.primary(*group) != Some(target.node)
@@ -178,7 +178,7 @@ impl Planner {
         });
     }
 
-    /// Updates the backoff from the last plan's answers. Returns whether another plan may be made now.
+    /// Backs off if the shard manager's last plan was refused entirely. Returns whether to plan again now.
     fn is_due(&mut self, now: u64) -> bool {
         if std::mem::take(&mut self.is_open) {
             self.pause_ticks = match std::mem::take(&mut self.was_done) {
@@ -191,7 +191,7 @@ impl Planner {
     }
 }
 
-/// Returns the slots that hold a key range, or may have held one because they were placed individually.
+/// Returns the slots that hold a key range, and those placed individually, which may once have held one.
 fn slots_of_ranges(cluster: &State, env: &Env) -> SlotRuns {
     let placed = cluster.together().placed.runs().iter();
     let single = placed.filter(|(first, last)| first == last && env.ranges.ordered() != 0);

@@ -53,7 +53,7 @@ impl Reports {
     ) {
         let (now, own) = (env.now_tick, env.config.node);
         let held = env.cluster().map(State::newness);
-        // A node with a replica of the manager is not sent states, so it need not acknowledge them.
+        // Acknowledge a new cluster state at once, unless a local replica of the shard manager supplies it.
         let is_news =
             groups.by_id(MANAGER).is_none() && held.unwrap_or_default() != self.acknowledged;
         if !now.is_multiple_of(REPORT_TICKS) && !is_news {
@@ -67,7 +67,8 @@ impl Reports {
             None => self.receive(own, report.clone(), now),
         }
         let is_heard = primary.is_some_and(|node| peers.silent_ticks(node, now) < 2 * REPORT_TICKS);
-        // A replica that is suspended from Raft applies nothing, so its node must get the state from others.
+        // A suspended replica of the shard manager applies nothing, so get the cluster state from other
+        // nodes.
         let is_barred = (groups.by_id(MANAGER)).is_some_and(|own| own.raft.candidacy.is_barred());
         if now.is_multiple_of(2 * REPORT_TICKS) && held.is_some() && (!is_heard || is_barred) {
             peers.broadcast_manager(&ManagerMessage::Report(report));
@@ -173,7 +174,8 @@ impl Reports {
         reported
     }
 
-    /// Returns commands that declare nodes dead, alive again, or damaged. This node has led since `since`.
+    /// Returns commands that declare nodes dead, alive or damaged. This node has led the manager since
+    /// `since`.
     pub(super) fn health_commands(
         &self,
         cluster: &State,
@@ -205,7 +207,7 @@ impl Reports {
         commands
     }
 
-    /// Returns the shard primaries that confirm a node's death, having not heard from it for long enough.
+    /// Returns the shard primaries that have not heard from node `silent` for long enough to confirm it dead.
     fn witnesses(&self, silent: NodeId, env: &Env) -> Vec<Witness> {
         let dead_ms = env.config.node_dead_ticks * env.config.tick_ms;
         let mut witnesses = Vec::new();
@@ -226,9 +228,9 @@ impl Reports {
     }
 }
 
-/// Lets the manager's primary confirm a node's death for each of its groups whose majority is silent, and
-/// which so has no primary to do that. Otherwise, if all nodes of a group failed, none would be declared
-/// dead, and work that waits for that group would count as making progress.
+/// Returns confirmations of node `silent`'s death on behalf of its groups whose majority is silent, and which
+/// so have no primary to confirm it. Otherwise, if all nodes of a group failed, none would be declared dead,
+/// and work that waits for that group would count as making progress.
 fn speaks_for(
     cluster: &State,
     silent: NodeId,
@@ -279,7 +281,8 @@ fn own_report(groups: &Replicas, has_indexes: bool, env: &Env, shared: &Shared) 
     }
 }
 
-/// Returns the sizes of unusually large slots of groups led here: those that must move, and `heavy_slots`.
+/// Returns the sizes of the unusually large slots of the groups led here, for planning slot moves: those that
+/// are due to move, and those that `heavy_slots` returns.
 fn large_slots(groups: &Replicas, cluster: &State) -> Vec<(Slot, u64)> {
     let mut large = Vec::new();
     let wanted = &cluster.newest().slots;
@@ -310,8 +313,8 @@ fn large_slots(groups: &Replicas, cluster: &State) -> Vec<(Slot, u64)> {
     BTreeMap::from_iter(large).into_iter().collect()
 }
 
-/// Returns the large slots with over twice their shard's mean size, the largest first. The shard manager
-/// avoids moving such a slot to co-locate it with another, but moves it first off a full node.
+/// Returns the large slots that are over twice their shard's mean slot size, the largest first. The shard
+/// manager avoids moving such a slot just to co-locate it with another, but moves it first off a full node.
 fn heavy_slots(groups: &Replicas) -> Vec<(Slot, u64)> {
     let mut heavy = Vec::new();
     for group in groups.leaders() {

@@ -16,7 +16,7 @@ use crate::store::replicas::Replicas;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Who {
-    /// No answer is needed: the request is repeated until the state reflects it.
+    /// Nobody awaits an answer: the request is repeated until the shard manager's state shows its effect.
     Nobody,
     /// The shard manager's own planner on this node, which decides on moves and repairs.
     Planner,
@@ -44,7 +44,7 @@ struct WaitingRequest {
 #[derive(Debug, Default)]
 pub(crate) struct ManagerRequests {
     held: Vec<WaitingRequest>,
-    /// Requests forwarded to another node, by number.
+    /// The requests to the shard manager that were forwarded to its primary's node, by request number.
     forwarded: BTreeMap<u64, (NodeId, WaitingRequest)>,
     proposed: Vec<Proposed>,
     answers: Vec<(Who, Answer)>,
@@ -54,7 +54,8 @@ pub(crate) struct ManagerRequests {
 }
 
 impl ManagerRequests {
-    /// Resolves the proposed requests up to an entry that the manager's local replica has applied.
+    /// Answers the requests proposed up to `index`, now that the shard manager's replica has applied that
+    /// entry.
     pub(super) fn applied(&mut self, index: Index, term: Term, reply: Reply) {
         let mut reply = Some(reply);
         for own in self.proposed.extract_if(.., |own| own.index <= index) {

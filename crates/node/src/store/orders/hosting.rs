@@ -47,8 +47,8 @@ impl Hosting {
         update_candidacies(groups, cluster);
         for (number, order) in cluster.orders_for_node(env.config.node) {
             let is_finished = number <= shared.log.orders();
-            // A deletion may be marked as finished although the replica still exists. Replica ids are never
-            // reused, so repeating the deletion is safe.
+            // An order to delete a replica is marked finished first, so a crash may have left the replica.
+            // Replica ids are never reused, so repeating the deletion is safe.
             let is_half_done = matches!(order.task, Task::DeleteReplica { replica, .. }
                 if groups.hosts(order.group, replica));
             let mut is_due = !is_finished || is_half_done;
@@ -70,14 +70,14 @@ impl Hosting {
             if recovers && groups.by_id(order.group).is_some_and(is_loading) {
                 return;
             }
-            // Create the replica before marking the order finished: the outcome is reported as soon as that
-            // mark is durable.
+            // Create the replica before logging the shard manager's order as finished: the result is reported
+            // as soon as that log record is durable.
             if makes {
                 self.carry_out(order, groups, env, shared);
             }
             if !is_finished {
-                // Mark the order before deleting. Otherwise a power cut between the two would leave no record
-                // that the replica must not be created again.
+                // Log the order as finished before deleting the replica. Otherwise a power cut between the
+                // two would leave no record that the replica must not be created again.
                 shared.log.orders_over(number);
             }
             if !makes {
@@ -172,8 +172,9 @@ impl Hosting {
         self.finished = upto;
     }
 
-    /// Returns the outcomes of the shard manager's open orders that this node knows for certain. They rest on
-    /// applied entries and on this node's disk, so they stay true, and may be reported late or twice.
+    /// Returns the results that this node knows for certain of the shard manager's unfinished orders. They
+    /// follow from applied entries and from this node's disk, so they stay true, and may be reported late or
+    /// twice.
     pub(crate) fn evidence(&self, groups: &Replicas, env: &Env) -> Vec<(OrderNumber, Outcome)> {
         let Some(cluster) = env.cluster() else {
             return Vec::new();
@@ -204,7 +205,7 @@ impl Hosting {
             // The replica counts as deleted only once its removal is durable.
             Task::DeleteReplica { .. } if self.leaving.contains_key(&order.group) => None,
             Task::DeleteReplica { .. } => Some(Outcome::Deleted),
-            // A forced recovery has taken effect here. The group's primary reports its result.
+            // The recovery from quorum loss has taken effect here. The group's primary will report that.
             Task::Recover { floor, .. } if known_floor >= Some(floor) => None,
             Task::Recover { .. } => Some(Outcome::Refused),
             _ => None,
@@ -212,7 +213,7 @@ impl Hosting {
     }
 }
 
-/// Updates from the shard manager's state which local replicas may campaign, and which are preferred.
+/// Copies from the shard manager's state which local replicas may campaign, and which node should lead.
 fn update_candidacies(groups: &mut [Replica], cluster: &State) {
     for group in groups {
         let shard = cluster.shards().get(&group.id);
@@ -226,7 +227,7 @@ fn update_candidacies(groups: &mut [Replica], cluster: &State) {
             None => !cluster.is_gone(group.id),
         };
         group.raft.candidacy.set_wanted(is_wanted);
-        // A forced recovery has excluded this replica, so it must stop serving.
+        // An operator has recovered the group from another replica, so this one must stop serving.
         if shard.is_some_and(|shard| shard.has_let_go(group.replica)) && group.raft.is_leader() {
             group.raft.step_down();
         }

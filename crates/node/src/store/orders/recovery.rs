@@ -42,8 +42,8 @@ pub(crate) fn recover_manager(
     recover_group(MANAGER, term, floor, groups, env, shared)
 }
 
-/// Recovers a group from the local replica. `term` is the highest term seen at any of its replicas. Other
-/// replicas with ids below `floor` are excluded.
+/// Restores a group that lost its quorum from the local replica alone. `term` is the highest term seen at any
+/// of its replicas. Other replicas with ids below `floor` are shut out of the group.
 pub(super) fn recover_group(
     id: GroupId,
     term: Term,
@@ -83,7 +83,7 @@ pub(super) fn recover_group(
     }
 }
 
-/// Returns the commands that report forced recoveries of local groups which the manager has not recorded.
+/// Returns the commands that tell the shard manager of local groups newly recovered from quorum loss.
 pub(crate) fn recoveries(groups: &Replicas, env: &Env) -> Vec<Command> {
     let Some(cluster) = env.cluster() else {
         return Vec::new();

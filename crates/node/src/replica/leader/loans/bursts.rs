@@ -32,8 +32,8 @@ pub(super) struct Planned {
 }
 
 impl Primary<'_> {
-    /// Splits a batch of pipelined commands into local ones and, for each other shard, those that it runs
-    /// tentatively. Reuses the requests already sent to those shards.
+    /// Splits a batch of pipelined commands into those that run here and those that each other shard runs
+    /// tentatively, until this shard commits them. Reuses the requests already sent to those shards.
     pub(super) fn plan_burst(
         &mut self,
         request: &Request,
@@ -65,8 +65,8 @@ impl Primary<'_> {
         }))
     }
 
-    /// Returns whether batched commands would be cheaper one by one: they keep discovering new keys, or they
-    /// need large values copied here, although each command could run at its value's shard.
+    /// Returns whether a batch of pipelined commands would be cheaper run one by one: its reruns keep finding
+    /// new keys, or it needs large values copied here, while each command could run at its value's shard.
     pub(super) fn is_wasteful(&self, burst: &Request) -> bool {
         burst.findings.max(burst.trips.runs() as u32) > BURST_FINDINGS_MAX
             || burst.travelling_bytes >= self.scaled(TRIAL_BYTES)

@@ -43,7 +43,7 @@ use crate::limits::{EPOCH_COST_MAX, EPOCH_FRAGMENT_COST};
 use crate::replica::requests::batch::BatchNumber;
 use crate::turn::Outbox;
 
-/// One front end's batch of pipelined commands, already split by shard.
+/// A batch of pipelined commands from one node or router, already split by shard.
 #[derive(Debug)]
 pub(crate) struct Burst {
     pub(crate) to: ReplyTo,
@@ -52,7 +52,7 @@ pub(crate) struct Burst {
     pub(crate) deadline_tick: u64,
 }
 
-/// The commands that one shard runs in an epoch (the merged pipelined writes of all front ends).
+/// The commands that one shard runs in a cross-shard batch of many clients' pipelined writes.
 #[derive(Debug)]
 struct Share {
     group: GroupId,
@@ -65,17 +65,17 @@ struct Epoch {
     age: Age,
     bursts: Vec<Burst>,
     layouts: Vec<EpochBurst>,
-    /// The keys and commands of this shard, which coordinates the merged pipelined writes of all front ends.
+    /// This shard's own keys and commands in the cross-shard batch, which this shard coordinates.
     own: Arc<Wants>,
     /// For each other shard, the keys to lock there and the commands to run on them.
     requests: Vec<(GroupId, Arc<Wants>)>,
     /// The ids under which the other shards lock their keys for `requests`; empty until they are first asked.
     loans: Vec<LoanId>,
-    /// The write batch (future log entry) that holds these merged writes, once they are proposed.
+    /// The number of the write batch (log entry) that holds these commands, once they are proposed.
     batch: Option<BatchNumber>,
 }
 
-/// The epoch (merged pipelined writes of all front ends) in progress, and the writes that await the next.
+/// The running cross-shard batch of many clients' pipelined writes, and the writes that await the next one.
 #[derive(Debug, Default)]
 pub(crate) struct Epochs {
     waiting: VecDeque<Burst>,
@@ -105,21 +105,22 @@ impl Epochs {
         self.waiting.push_back(burst);
     }
 
-    /// Returns the lock priority of the merged pipelined writes in progress; `None` if none await proposal.
+    /// Returns the lock priority of the current cross-shard batch; `None` if there is none, or it is
+    /// proposed.
     pub(super) fn age(&self) -> Option<Age> {
         let running = self.running.as_ref();
         (running.filter(|epoch| epoch.batch.is_none())).map(|epoch| epoch.age)
     }
 
-    /// Ends the run of merged pipelined writes once its entry is applied or lost. Returns whether it ended.
+    /// Ends the current cross-shard batch once its log entry is applied or lost. Returns whether it ended.
     pub(super) fn settle(&mut self, resolved: BatchNumber) -> bool {
         let is_over = |epoch: &mut Epoch| epoch.batch.is_some_and(|batch| batch <= resolved);
         self.running.take_if(is_over).is_some()
     }
 
     /// Removes the unproposed bursts (batches of pipelined writes) that match `is_meant`, and returns their
-    /// clients. If one is already merged with others, the merge is cancelled: the others are requeued, and
-    /// the keys locked for them are released unchanged.
+    /// clients. If such a burst is already part of a combined cross-shard batch, that batch is cancelled: its
+    /// other bursts are requeued, and the keys locked for it are released unchanged.
     pub(super) fn take(&mut self, is_meant: impl Fn(&Burst) -> bool) -> Vec<ReplyTo> {
         let is_spoiled =
             |epoch: &mut Epoch| epoch.batch.is_none() && epoch.bursts.iter().any(&is_meant);
@@ -151,8 +152,9 @@ fn dissolve(bursts: impl IntoIterator<Item = ReplyTo>, why: &RequestRefusal, out
 }
 
 impl Primary<'_> {
-    /// Merges the front ends' waiting batches of writes, unless an earlier merge is still running. First
-    /// refuses each batch whose outcome was already queried after a lost reply, since it could run twice.
+    /// Combines the waiting batches of pipelined writes into one cross-shard batch, unless the previous one
+    /// is still running. First refuses each batch whose sender has already asked whether it ran, since it
+    /// could otherwise run twice.
     pub(super) fn prepare_epoch(&mut self) {
         let (epochs, refusals) = (&mut self.work.requests.epochs, self.refusals);
         if epochs.is_empty() {
@@ -176,7 +178,8 @@ impl Primary<'_> {
         }
     }
 
-    /// Injects a test bug: adds to the merged pipelined writes after the other shards have got their parts.
+    /// Injects a test bug: adds writes to a cross-shard batch after the other shards have received their
+    /// parts.
     fn join_late(&mut self, old: Epoch) {
         let waiting = &mut self.work.requests.epochs.waiting;
         (old.bursts.into_iter().rev()).for_each(|burst| waiting.push_front(burst));
@@ -220,7 +223,7 @@ impl Primary<'_> {
                 shares[at].cost += cost_of(count, fragments);
                 layout.push((at as u64, count as u64));
             }
-            // This shard's log entry also needs a few bytes to describe this front end's batch and its parts.
+            // This shard's log entry also needs a few bytes to describe how this sender's batch is split.
             shares[0].cost += EPOCH_FRAGMENT_COST + 4 * layout.len();
             layouts.push(EpochBurst {
                 id: burst.id,
@@ -247,8 +250,8 @@ impl Primary<'_> {
         })
     }
 
-    /// Returns the shard, command count and encoded commands of each part of a batch of pipelined writes.
-    /// `None` if a shard has no primary or two parts, or if a part's slot is moving.
+    /// Splits a batch of pipelined writes by shard, and returns each shard's id, command count and encoded
+    /// commands. `None` if a shard is unreachable or appears twice, or if a slot is moving.
     fn parts_of<'b>(&self, burst: &'b Burst) -> Option<Vec<(GroupId, usize, &'b [u8])>> {
         let (mut parts, mut groups) = (Vec::new(), BTreeSet::new());
         for part in epoch::parts(burst.args.as_args()) {
@@ -264,8 +267,8 @@ impl Primary<'_> {
         Some(parts)
     }
 
-    /// Validates and encodes this shard's share of the writes merged from all front ends' pipelines, lists
-    /// their keys, and counts them as requests.
+    /// Validates and encodes this shard's part of a cross-shard batch of many clients' pipelined writes.
+    /// Returns the keys that the part uses, and counts its commands in the request statistics.
     pub(super) fn resolve_parts(&mut self, wants: &Wants) -> Option<Wants> {
         let fragments = (wants.parts()).filter(|_| self.keyspace.follows(Rule::Epochs))?;
         epoch::resolve(fragments, self.keyspace, |spec| {
@@ -273,8 +276,8 @@ impl Primary<'_> {
         })
     }
 
-    /// Proposes the merged pipelined writes of all front ends once they have all their keys, or refuses them.
-    /// If they must wait, returns the keys to reserve for them.
+    /// Proposes the cross-shard batch of pipelined writes once it has all its keys, or refuses it. If it must
+    /// wait, returns the keys to reserve for it.
     pub(super) fn serve_epoch<'r>(
         &mut self,
         requests: &'r mut WaitingRequests,
@@ -283,7 +286,7 @@ impl Primary<'_> {
             .is_some_and(|epoch| requests.guards_any_of(&epoch.own));
         let epochs = &mut requests.epochs;
         let epoch = epochs.running.as_mut()?;
-        // A backup or slot move needs this shard to hold no keys of other shards. Return the keys and wait.
+        // A backup or slot move needs this shard to hold no borrowed keys, so give them back and wait.
         if self.is_leaving() {
             epoch.loans.clear();
             return None;
@@ -306,8 +309,9 @@ impl Primary<'_> {
         None
     }
 
-    /// Asks the other shards to lock their keys for the merged pipelined writes, and asks for lent-out local
-    /// keys back. Returns whether the writes can be proposed; `Err` if they would wait long or in vain.
+    /// Asks the other shards to lock their keys for a cross-shard batch of pipelined writes, and asks
+    /// borrowers to return local keys. Returns whether the batch can be proposed; `Err` if it would wait long
+    /// or in vain.
     fn gather_epoch(&mut self, epoch: &mut Epoch) -> Result<bool, RequestRefusal> {
         let is_first_pass = epoch.loans.is_empty();
         for (at, (lender, wants)) in epoch.requests.iter().enumerate() {
@@ -323,8 +327,8 @@ impl Primary<'_> {
             }
         }
         let has_loans = self.borrow_all(&epoch.loans).or(Err(NOT_NOW))?.is_none();
-        // While other shards' keys are missing, skip the local lock check: the first attempt has asked for
-        // the lent-out local keys back, and they stay reserved for these writes.
+        // While other shards' keys are missing, do not check the local locks again: the first attempt has
+        // asked their holders to release them, and the keys stay reserved for this batch.
         if !has_loans && !is_first_pass {
             return Ok(false);
         }
@@ -338,7 +342,7 @@ impl Primary<'_> {
         Ok(is_ready)
     }
 
-    /// Adds the merged writes to the next log entry, then one `Reply` command for each waiting front end.
+    /// Adds a cross-shard batch to the next log entry, followed by one `Reply` command for each sender.
     fn propose_epoch(&mut self, epoch: &mut Epoch) {
         let step = LoanStep::Epoch(EpochStep {
             trials: epoch.loans.clone(),

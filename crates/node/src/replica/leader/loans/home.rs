@@ -32,15 +32,16 @@ pub(super) enum Stage {
     /// The keys' shard has refused to lend them. This state lasts briefly, as a backoff before a retry.
     NotHere,
     TooLarge,
-    /// The keys' shard has refused to lend them and listed the large values, so the requests must plan again.
+    /// The owner refused to lend the keys because some values are large, and listed those. Requests must
+    /// replan.
     Large,
-    /// The borrowed keys have arrived. They wait in memory for those of other shards, to share one log entry.
+    /// The borrowed keys have arrived. They wait in memory for other shards' keys, to be logged together.
     Offered,
-    /// A chunk of the lent data is proposed, and more will follow.
+    /// A chunk of the borrowed data is proposed to this shard's log, and more will follow.
     Arriving,
-    /// The proposed chunk is applied, and the next one is awaited.
+    /// The proposed chunk of borrowed data is applied, and the owning shard has yet to send the next.
     AwaitsMore,
-    /// All lent data is proposed, so a command added to the open batch now will find the keys.
+    /// All borrowed data is proposed to this shard's log, so any command proposed from now on finds the keys.
     Held,
 }
 
@@ -53,16 +54,17 @@ pub(super) struct Loan {
     /// True if the keys' shard should send even large values. Otherwise it only lists them, in `large`.
     knows_sizes: bool,
     pub(super) large: Vec<(Name, u64)>,
-    /// The priority (request age) with which the keys were last requested from their shard, and the tick.
+    /// The lock priority and the tick of the last message that asked the keys' own shard to lend them.
     requested: Option<(Age, u64)>,
     /// The age (lock priority) of the oldest request for which the keys' own shard wants them back.
     recalled: Option<Age>,
-    /// The age of the oldest local request that needs these keys, as of the last scan of waiting requests.
+    /// The lock priority of the oldest local request that needs these keys, as of the last queue scan.
     needed_by: Option<Age>,
-    /// The age of the request for which the keys were borrowed, and whether another request has used them.
+    /// The priority of the request for which the keys were borrowed, and whether another has used them too.
     made_for: Age,
     is_shared: bool,
-    /// The log position of the lock in the keys' own shard, and the received data, at [`Stage::Offered`].
+    /// At [`Stage::Offered`]: the log position at which the owning shard locked the keys, and the data it
+    /// sent.
     offer: Option<(LockedAt, ParcelChunk)>,
     /// The bytes of borrowed keys and values received so far.
     pub(super) parcel_bytes: u64,
@@ -76,11 +78,12 @@ pub(super) struct Loan {
 pub(super) struct Home {
     last_number: u64,
     loans: BTreeMap<LoanId, Loan>,
-    /// For each borrowed key that several requests may share, the loan under which it was borrowed.
+    /// For each borrowed key that several requests may share, the id of the loan (remote lock) that covers
+    /// it.
     by_key: ByName<LoanId>,
     closing: BTreeSet<LoanId>,
-    /// The borrowed keys whose owner has confirmed their return, by loan, with the tick at which this shard
-    /// proposed to drop its record of the loan.
+    /// The loans (keys borrowed from another shard) whose owner has confirmed their return. Each has the tick
+    /// at which this shard proposed to forget it.
     returned: BTreeMap<LoanId, Option<u64>>,
 }
 
@@ -98,7 +101,8 @@ impl Stage {
 }
 
 impl Loan {
-    /// Returns whether this request to borrow keys is slow, perhaps because of a key that is not in `wants`.
+    /// Returns whether this request to borrow keys is slow and has keys outside `wants`, which may be the
+    /// cause.
     fn holds_up(&self, wants: &Wants) -> bool {
         self.is_slow
             && self.stage == Stage::Requested
@@ -131,32 +135,34 @@ impl Home {
         self.loans.get(&id)
     }
 
-    /// Returns the shareable loan under which a key is borrowed from its shard, or is being requested.
+    /// Returns the id of a loan (remote lock) that already covers this key and that other requests may share.
     pub(super) fn loan_with(&self, name: &[u8], needs_value: bool) -> Option<LoanId> {
         let id = *self.by_key.get(name)?;
         (!needs_value || self.loans[&id].wants.keys[name]).then_some(id)
     }
 
-    /// Returns whether the shard that lends keys under `id` sends their values even if they are large.
+    /// Returns whether the owner of the keys borrowed under `id` sends their values even if they are large.
     pub(super) fn brings_large(&self, id: LoanId) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.knows_sizes || loan.stage.has_parcel())
     }
 
-    /// Returns whether loan `id` sends commands to the shard of large values, instead of copying the values.
+    /// Returns whether the loan (remote lock) `id` runs commands at the keys' shard instead of copying
+    /// values.
     pub(super) fn is_trip(&self, id: LoanId) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.wants.has_remote_trial())
     }
 
-    /// Returns whether loan `id` was refused as too large, and was made for the request with priority `age`.
-    /// Other requests that wanted to share the loan retry with only their own keys.
+    /// Returns whether the owner refused to lend the keys of `id` as too large, and they were asked for by
+    /// the request with priority `age`. Other requests that hoped to share them retry with only their own
+    /// keys.
     pub(super) fn is_too_large(&self, id: LoanId, age: Age) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.stage == Stage::TooLarge && loan.made_for == age)
     }
 
-    /// Marks borrowed keys as still needed by the request of this `age`, so that `settle_loans` keeps them.
+    /// Marks borrowed keys as needed by the request with priority `age`, so that they are not returned yet.
     pub(super) fn need(&mut self, id: LoanId, age: Age) {
         if let Some(loan) = self.loans.get_mut(&id) {
             loan.needed_by.get_or_insert(age);
@@ -202,8 +208,8 @@ impl Home {
         loan.filter(|loan| loan.stage == Stage::Requested)
     }
 
-    /// Returns whether the borrowing of keys under `id` is still in progress, and would not delay a request
-    /// for `wants` with unrelated keys.
+    /// Returns whether a request for the keys in `wants` should rely on the loan (remote lock) `id`: it still
+    /// exists, and is not held up by keys that the request does not need.
     pub(super) fn is_of_use(&self, id: LoanId, wants: &Wants) -> bool {
         self.loan(id).is_some_and(|loan| !loan.holds_up(wants))
     }
@@ -240,7 +246,7 @@ impl Primary<'_> {
         id
     }
 
-    /// Returns the loan in which the shard `lender` runs a request's commands in `wants`, or creates it.
+    /// Finds or creates the loan (lock on its keys) under which shard `lender` runs the commands in `wants`.
     pub(super) fn own_loan(
         &mut self,
         request: &Request,
@@ -278,8 +284,8 @@ impl Primary<'_> {
                     .requested
                     .is_some_and(|(_, tick)| now_tick < tick + LOAN_CHECK_TICKS),
                 (Stage::TooLarge | Stage::Large, _) => false,
-                // The shard that lent the keys may want them back. The older request wins (wound-wait); at
-                // equal age it is the same request, which needs to borrow more keys.
+                // If the owning shard wants the keys back, the older request wins (wound-wait). Equal ages
+                // mean the same request, which must return the keys to borrow a larger set.
                 (_, Some(age)) => loan.recalled.is_none_or(|other| age < other),
                 (_, None) => loan.recalled.is_none() && loan.is_worth_keeping(now_tick),
             };
@@ -299,7 +305,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Handles a chunk of keys lent by another shard. If they are no longer wanted, returns them unchanged.
+    /// Handles a chunk of keys lent by another shard. Gives them back unchanged if they are no longer wanted.
     pub(super) fn offered(
         &mut self,
         id: LoanId,
@@ -312,7 +318,7 @@ impl Primary<'_> {
         }
         let applied = self.borrowed(id).filter(|loan| loan.since == since);
         let received = applied.map(|loan| loan.received()).unwrap_or_default();
-        // Borrowed data may take at most half of the free memory for requests.
+        // Borrowed data may take at most half of the memory that is free for requests.
         let bytes_max = BORROWED_BYTES_MAX.min(self.travel_room(lender) / 2 * TRAVEL_COPIES);
         match self.work.home.loans.get_mut(&id) {
             None if applied.is_none() => self.send_note(
@@ -362,8 +368,8 @@ impl Primary<'_> {
         }
     }
 
-    /// Proposes the borrowed keys of these loans to the log once all have arrived. Returns a shard whose keys
-    /// are still awaited; `Err` if that may take long.
+    /// Proposes the keys borrowed under these `ids` to the log, once all of them have arrived. Otherwise
+    /// returns a shard whose keys are still awaited, as `Err` if that may take long.
     pub(super) fn borrow_all(&mut self, ids: &[LoanId]) -> Result<Option<Obstacle>, Obstacle> {
         let mut awaited = None;
         for loan in ids.iter().filter_map(|id| self.work.home.loan(*id)) {
@@ -380,7 +386,7 @@ impl Primary<'_> {
         Ok(awaited)
     }
 
-    /// Stops waiting for memory to borrow keys if this one request alone needs more than the limit.
+    /// Gives up borrowing keys if the request's own borrowed data exceeds `bytes_max`: waiting cannot help.
     fn refuse_if_alone_too_large(&mut self, id: LoanId, bytes_max: u64) {
         let loans = &mut self.work.home.loans;
         let request = loans[&id].made_for;
@@ -433,7 +439,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Resends unconfirmed returns of borrowed keys. Forgets them once their shard confirms, or is gone.
+    /// Resends borrowed keys whose owner has not confirmed their return, until it confirms or is removed.
     pub(super) fn check_borrowed(&mut self) {
         let (borrowed, mut forgotten) = (self.keyspace.loans().borrowed(), Vec::new());
         self.work

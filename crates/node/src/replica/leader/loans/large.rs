@@ -21,7 +21,8 @@ use crate::limits::{
     HOME_AT_BYTES, LOAN_BYTES_MAX, ROUND_TRIP_VALUES_MAX, TRAVEL_COPIES, TRIAL_BYTES,
 };
 
-/// A request's large values in other shards, each with the commands to run there; `None` to copy it here.
+/// A request's keys with large values in other shards. Each maps to the encoded commands to run at its shard,
+/// or to `None` if the value is to be copied here.
 pub(super) type LargeKeys = BTreeMap<Name, Option<Vec<u8>>>;
 
 impl Primary<'_> {
@@ -35,8 +36,8 @@ impl Primary<'_> {
         LOAN_BYTES_MAX.min(self.travel_room(other))
     }
 
-    /// Returns the total size of the values that a borrower wants, and lists the large ones. A collection
-    /// counts as large sooner than a string, since each borrowing replica rebuilds it element by element.
+    /// Returns the total size of the values that another shard wants to borrow, and lists the large ones. The
+    /// threshold is lower for a collection than for a string, since each borrowing replica must rebuild it.
     pub(super) fn sizes_of(&self, wants: &Wants) -> (u64, Vec<(Name, u64)>) {
         let (keyspace, trip_bytes) = (self.keyspace, self.scaled(self.env.config.round_trip_bytes));
         let (mut bytes, mut large) = (0, Vec::new());
@@ -55,8 +56,8 @@ impl Primary<'_> {
         (bytes, large)
     }
 
-    /// Decides how a request reaches the large values that other shards have reported. Returns a redirect if
-    /// the request should run at the largest value's shard instead.
+    /// Decides whether to copy a request's large values from other shards, or to run its commands there.
+    /// Returns a redirect if the whole request should run at the largest value's shard instead.
     pub(super) fn plan_for_large(&mut self, request: &mut Request) -> Option<RequestRefusal> {
         let named = request
             .loans
@@ -95,8 +96,8 @@ impl Primary<'_> {
         None
     }
 
-    /// Returns the size of the local data that a request uses. If it was redirected here for a large value
-    /// that it does not name, that value's whole slot counts. So redirects cannot go in circles.
+    /// Returns the size of the local data that a request uses. If the request was redirected here for a large
+    /// value that it does not name, that value's whole slot counts, so that it is not redirected back.
     fn bytes_at_home(&self, request: &Request) -> u64 {
         let (slot, values) = (
             request.to.slot.get(),
@@ -113,8 +114,8 @@ impl Primary<'_> {
             .max(drawing.unwrap_or(0))
     }
 
-    /// Returns the loan in which a key's own shard tentatively runs the commands in `trial`, creating it if
-    /// needed. `None` while the key's slot moves.
+    /// Finds or creates the loan (remote lock) under which the shard of key `name` tentatively runs the
+    /// commands in `trial`. `None` while the key's slot moves.
     pub(super) fn loan_for_trial(
         &mut self,
         request: &Request,
@@ -136,8 +137,8 @@ impl Primary<'_> {
         Some(self.new_loan(self.owner_of(name)?, wants.into(), age, true))
     }
 
-    /// Returns the loans in which other shards tentatively run commands of this transaction on their large
-    /// values. Loans for a script's round trips are left out.
+    /// Returns the loans (locks on other shards' keys) under which those shards tentatively run this
+    /// transaction's commands on large values. Those that run a script's commands are left out.
     pub(super) fn trials_of<'a>(
         &'a self,
         request: &'a Request,
@@ -150,13 +151,15 @@ impl Primary<'_> {
         wants.filter(|(_, wants)| !wants.trial.is_empty() && !wants.has_remote_trial())
     }
 
-    /// Returns whether this shard has applied the replies of the request's commands that ran in other shards.
+    /// Returns whether this shard's log has applied the results of the request's commands run in other
+    /// shards.
     pub(super) fn has_trials_applied(&self, request: &Request) -> bool {
         let mut loans = self.trials_of(request).map(|(id, _)| self.borrowed(id));
         loans.all(|loan| loan.is_some_and(|loan| loan.phase != Phase::Arriving))
     }
 
-    /// Returns the transaction with other shards' replies in place of the commands they ran, if none failed.
+    /// Encodes the transaction with each command that another shard ran replaced by its reply, if none
+    /// failed.
     pub(super) fn with_trials(&self, request: &Request) -> Option<Vec<u8>> {
         let replies = self.trials_of(request).map(|(id, wants)| {
             Some((

@@ -28,25 +28,27 @@ struct LoanRequest {
     knows_sizes: bool,
     wants: Arc<Wants>,
     contact_tick: u64,
-    /// The locks that blocked this request at its last check; `None` if it did not reserve its keys then.
+    /// The locks that blocked this request when last checked; `None` if its keys were not reserved for it
+    /// then.
     met: Option<BTreeSet<LoanId>>,
     /// True once this request from another shard has let this shard's own requests go first.
     has_yielded: bool,
-    /// True if the keys are for the merged pipelined writes of all front ends, so that many clients wait.
+    /// True if the keys are for a cross-shard batch of many clients' pipelined writes, which all wait for
+    /// them.
     is_of_epoch: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Lender {
     requests: BTreeMap<LoanId, LoanRequest>,
-    /// The keys whose locks for other shards are proposed but not applied, by loan and by key.
+    /// The keys being lent to other shards whose locks are proposed but not applied: by lock id, and by key.
     lending: BTreeMap<LoanId, Arc<Wants>>,
     lending_keys: ByName<LoanId>,
-    /// The loans for which a chunk of returned keys is proposed, and whether that chunk is the last.
+    /// The locks whose lent keys are coming back in a proposed chunk, and whether that chunk is the last.
     returning: BTreeMap<LoanId, bool>,
-    /// For each lock, the priority (request age) and the tick with which its keys were last requested back.
+    /// For each lock on lent keys, the priority and tick of the last message that asked for the keys back.
     recalled: BTreeMap<LoanId, (Age, u64)>,
-    /// The tick at which lent keys were last compared with the keys that blocked clients wait for.
+    /// The tick of the last check whether blocked clients (`BLPOP`) wait for keys that are lent out.
     awaited_tick: u64,
 }
 
@@ -60,7 +62,7 @@ impl Lender {
         self.requests.iter().map(|(id, ask)| (ask.age, *id))
     }
 
-    /// Returns the loan to another shard whose proposed, unapplied lock covers this key.
+    /// Returns the id of a proposed but unapplied lock that lends this key to another shard, if there is one.
     pub(super) fn lending(&self, name: &[u8]) -> Option<LoanId> {
         match self.lending.first_key_value()? {
             (id, wants) if wants.is_all() => Some(*id),
@@ -159,9 +161,9 @@ impl Primary<'_> {
         }
     }
 
-    /// Returns whether another shard's request for unlocked keys lets this shard's younger requests go first.
-    /// It does if it is a script's first round trip to a large value here. Otherwise plain commands would
-    /// wait for all round trips of all older scripts.
+    /// Returns whether another shard's request to lock free keys should let this shard's younger requests go
+    /// first. It should if it is a script's first attempt to run commands on a large value here. Otherwise
+    /// plain commands would wait for every round trip of every older script.
     ///
     /// Writes need one more scan of the queue, and reads need the proposed unlock to be applied. Neither
     /// depends on another request, so yielding cannot deadlock.
@@ -175,7 +177,8 @@ impl Primary<'_> {
         is_first_pass || reads_wait && ask.wants.keys.keys().any(is_returning)
     }
 
-    /// Requeues another shard's request for locked or reserved keys, and asks for the locked keys back.
+    /// Requeues another shard's request for keys that are in use, and asks their current borrowers to return
+    /// them.
     fn keep_waiting(
         &mut self,
         id: LoanId,
@@ -193,15 +196,15 @@ impl Primary<'_> {
         self.work.lender.requests.insert(id, ask);
     }
 
-    /// Returns whether a lock is applied or proposed, and its release is not proposed yet.
+    /// Returns whether the lock on keys lent to another shard is applied or proposed, and its release is not.
     fn is_standing(&self, id: LoanId) -> bool {
         let lender = &self.work.lender;
         (self.keyspace.loans().locks().contains_key(&id) || lender.lending.contains_key(&id))
             && lender.returning.get(&id) != Some(&true)
     }
 
-    /// Returns whether this shard may tentatively run the commands in `wants` for a cross-shard request. Its
-    /// feature level must allow that, and they must not write to slots whose move is delaying writes.
+    /// Returns whether this shard may run the commands in `wants` tentatively, until another shard commits
+    /// them. That feature must be enabled, and the keys' slots must not be in a move that is delaying writes.
     pub(super) fn may_try(&self, wants: &Wants) -> bool {
         let is_held_back = |name: &Name| {
             self.driver
@@ -216,7 +219,8 @@ impl Primary<'_> {
             && (self.driver.is_idle() || !wants.keys.keys().any(is_held_back))
     }
 
-    /// Returns the locks that would block a command with these keys if it were added to the open batch now.
+    /// Returns the locks of lent keys that would block a command on the keys in `wants` if it were proposed
+    /// now.
     pub(super) fn locks_in_the_way(&self, wants: &Wants) -> BTreeSet<LoanId> {
         let (loans, lender) = (self.keyspace.loans(), &self.work.lender);
         let stays = |id: &LoanId| lender.returning.get(id) != Some(&true);
@@ -295,8 +299,8 @@ impl Primary<'_> {
         match self.lock(id) {
             Some(lock) if lock.since == since && chunk.follows(lock.received()) => {
                 self.work.lender.returning.insert(id, chunk.is_last);
-                // If a third shard also borrows keys here, its next request will come soon. Delay this
-                // return, so that both share one log entry.
+                // If a third shard also borrows keys here, its next request will come soon. Delay logging
+                // that these keys are back, so that this and that request share one log entry.
                 let is_of_other_home = |other: &LoanId| {
                     other.home != id.home
                         && self.is_standing(*other)
@@ -326,14 +330,15 @@ impl Primary<'_> {
     fn answer_return(&mut self, id: LoanId, since: LockedAt) {
         let note = match self.lock(id).filter(|lock| lock.since == since) {
             Some(lock) => LoanNote::More(lock.received().0, lock.received().1),
-            // Do not confirm the return: this primary may be deposed, and may never have applied the lock.
+            // The lock is newer than this state, so this primary may be deposed. Confirm no return of keys.
             None if (self.work.term, self.applied) < since => return,
             None => LoanNote::Returned(since),
         };
         self.send_note(id.home, id, note);
     }
 
-    /// Asks the borrowing shards again about keys that are still lent, and drops their abandoned requests.
+    /// Reminds other shards of the keys still lent to them, and drops borrow requests that they stopped
+    /// repeating.
     pub(super) fn check_locks(&mut self) {
         let now_tick = self.env.now_tick;
         self.work.lender.requests.retain(|_, ask| {

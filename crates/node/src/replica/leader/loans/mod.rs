@@ -70,10 +70,10 @@ use crate::replica::requests::batch::{BatchNumber, Batches};
 use crate::turn::Outbox;
 use primary::{Parcel, Proposed};
 
-/// A primary's state for lending and borrowing keys. A follower has only the reads that wait for a lock.
+/// A primary's state for lending keys between shards. A follower has only the reads that wait for a lock.
 #[derive(Debug, Default)]
 pub(crate) struct LoanDriver {
-    /// The term that this replica leads, or zero.
+    /// The Raft term in which this replica is the leader, or zero if it is not the leader.
     term: Term,
     /// A Lamport clock that gives waiting requests their age, which is their priority for locks. It advances
     /// for each request that begins to wait, and to the clock value in each received message.
@@ -89,7 +89,8 @@ pub(crate) struct LoanDriver {
     outgoing: BTreeMap<LoanId, Parcel>,
     /// Slots whose keys must not be lent, and until which tick: a slot move or a backup needs them unlocked.
     sealing: Vec<(SlotSet, u64)>,
-    /// The last entry and batch of earlier terms. Until they are applied, keys may get locks unknown here.
+    /// The last log entry and write batch of earlier terms. Until they are applied, they may lock keys
+    /// without this primary knowing.
     inherited: (Index, BatchNumber),
     /// True if something has changed, so that the queue of lock waiters must be scanned again.
     needs_pass: bool,
@@ -147,7 +148,7 @@ impl LoanDriver {
         }
     }
 
-    /// Forgets the lending in progress and redirects waiting requests, if this replica's leadership changed.
+    /// After a leadership change, resets the state of cross-shard key lending and redirects waiting requests.
     pub(crate) fn follow_role(
         &mut self,
         raft: &Consensus,
@@ -176,7 +177,7 @@ impl LoanDriver {
         };
     }
 
-    /// Redirects the requests that still wait for locked or borrowed keys. They have had no effect.
+    /// Redirects the requests that still wait for locks or for other shards' keys. None of them has run.
     pub(crate) fn refuse_waiting(
         &mut self,
         raft: &Consensus,
@@ -204,13 +205,14 @@ impl LoanDriver {
         self.needs_pass = true;
     }
 
-    /// Queues a front end's pipelined writes for the next epoch, which runs those of all front ends together.
+    /// Queues one sender's pipelined writes for the next cross-shard batch, which combines those of all
+    /// senders.
     pub(crate) fn join_epoch(&mut self, burst: epochs::Burst) {
         self.requests.epochs.add(burst);
         self.needs_pass = true;
     }
 
-    /// Returns whether a command added to the open batch now may find any key locked when it is applied.
+    /// Returns whether a command proposed now may find any key locked, as lent out, when it is applied.
     #[inline]
     pub(crate) fn may_have_locks(
         &self,
@@ -225,7 +227,7 @@ impl LoanDriver {
             || self.has_unseen_steps(raft, batches)
     }
 
-    /// Returns whether a command added to the open batch now may find this key locked when it is applied.
+    /// Returns whether a command proposed now may find this key locked, as lent out, when it is applied.
     pub(crate) fn may_be_locked(
         &self,
         name: &[u8],
@@ -246,8 +248,9 @@ impl LoanDriver {
         self.term != raft.term() || index > raft.applied() || batch > batches.resolved()
     }
 
-    /// Prepares slots for the final phase of a move: asks other shards to return their keys, and lends no
-    /// more. Returns whether the slots are free of locks, so that the handover can begin.
+    /// Prepares slots for the final phase of a slot move: asks other shards to return keys borrowed from
+    /// these slots, and lends no more. Returns whether the slots are free of locks, so that the handover can
+    /// begin.
     pub(crate) fn clear_for_seal(
         &mut self,
         slots: &SlotSet,

@@ -71,7 +71,7 @@ pub(crate) struct Primary<'a> {
 }
 
 impl<'a> Primary<'a> {
-    /// Returns the applied lock on the keys that this shard has lent under `id`.
+    /// Returns the lock, as of the applied state, on the keys that this shard has lent to another under `id`.
     pub(super) fn lock(&self, id: LoanId) -> Option<&'a Lock> {
         self.keyspace.loans().locks().get(&id)
     }
@@ -81,7 +81,8 @@ impl<'a> Primary<'a> {
         self.keyspace.loans().borrowed().get(&id)
     }
 
-    /// Advances lending between shards after applies, messages and timeouts, then serves the lock waiters.
+    /// Handles applied entries, messages and timeouts of cross-shard key lending, then retries waiting
+    /// requests.
     pub(crate) fn drive(&mut self) {
         let resolved = self.batches.resolved();
         self.settle_requests(resolved);
@@ -100,7 +101,7 @@ impl<'a> Primary<'a> {
         }
         let inbox = std::mem::take(&mut self.work.inbox);
         if !self.log.writable() {
-            // The log is full. Refuse to lend keys, so that the asking shards release their other locks.
+            // The log is full. Refuse to lend keys, so that the asking shards do not keep other keys locked.
             for (_, ask) in inbox
                 .iter()
                 .filter(|(_, message)| matches!(message.note, LoanNote::Request(..)))
@@ -149,7 +150,6 @@ impl<'a> Primary<'a> {
         }
     }
 
-    /// Adds the command that `write` encodes to the open batch.
     pub(super) fn log(&mut self, to: ReplyTo, write: impl FnOnce(&mut Vec<u8>)) -> BatchNumber {
         self.batches.push(to, self.env.now_tick, write)
     }
@@ -159,7 +159,7 @@ impl<'a> Primary<'a> {
         self.work.proposed.push_back((batch, kind, id));
     }
 
-    /// Like [`Self::propose`], but the step shares the log entry of the next write, or waits for a tick.
+    /// Like [`Self::propose`], but `step` waits to share the next write's log entry, for at most a tick.
     pub(super) fn defer(&mut self, kind: Proposed, id: LoanId, step: &LoanStep<'_>) {
         let batch = (self.batches).push_deferred(self.env.now_tick, |out| put_step(out, step));
         self.work.proposed.push_back((batch, kind, id));
@@ -258,7 +258,7 @@ impl<'a> Primary<'a> {
         self.send_note(to, id, note(since, chunk));
     }
 
-    /// Returns the data with which a borrower gives keys back unchanged, as a single chunk.
+    /// Returns the single chunk of data with which a shard gives borrowed keys back to their owner unchanged.
     pub(super) fn no_changes(&self, stream: Term) -> ParcelChunk {
         ParcelChunk {
             stream,
@@ -273,7 +273,7 @@ impl<'a> Primary<'a> {
         command_bytes_max(&self.env.config) / 2
     }
 
-    /// Caps a size threshold at the most that one logged command may carry, for logs with small entries.
+    /// Caps a size threshold at what one logged command may carry, in case the entry size limit is low.
     pub(super) fn scaled(&self, bytes: u64) -> u64 {
         bytes.min(self.step_bytes_max() as u64)
     }

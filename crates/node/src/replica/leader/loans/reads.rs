@@ -40,7 +40,8 @@ pub(crate) struct LockedRead {
     wants: Arc<Wants>,
     /// For a read of the whole keyspace: it waits only for locks taken up to this log index.
     upto: Option<Index>,
-    /// True if the read waits for memory for its large reply. It reserves no keys meanwhile.
+    /// True if the read waits for memory for its large reply. Meanwhile it keeps nobody from locking its
+    /// keys.
     lacks_room: bool,
 }
 
@@ -82,7 +83,7 @@ impl LockedRead {
             ..Wants::default()
         };
         keys_of(spec, args).for_each(|name| wants.add(name, true));
-        // Wait for locks up to the next entry too, since that entry may be partly applied already.
+        // A read of the whole shard also waits for the next entry's locks: that entry may be partly applied.
         let upto = wants.all_here.then_some(applied.next());
         Self {
             age,
@@ -129,7 +130,7 @@ impl LoanDriver {
         std::mem::swap(&mut self.reads.now, &mut self.reads.before);
     }
 
-    /// Forgets the reads that no longer wait for a lock. Returns whether the lock waiters need another scan.
+    /// Forgets the reads that no longer wait for a lock. Returns whether to retry the waiting requests.
     #[inline]
     pub(crate) fn end_reads(&mut self) -> bool {
         if !self.reads.before.is_empty() {
@@ -139,8 +140,8 @@ impl LoanDriver {
         self.needs_pass
     }
 
-    /// Checks whether a read meets a lock or needs another shard. A read that discovers its keys as it runs
-    /// is executed to find out.
+    /// Checks whether a read needs a locked key or another shard's key. A read that finds its keys only as it
+    /// runs, such as a script, is executed to learn that.
     #[inline]
     pub(crate) fn check_read(
         &mut self,
@@ -154,7 +155,7 @@ impl LoanDriver {
         let (keyspace, loans) = (at.state.keyspace(), at.state.keyspace().loans());
         if burst::is_shared(spec, args) {
             // A batch of several clients' reads checks for locked keys itself, so let it run. If it may be
-            // slow, have the front end resend its reads one by one.
+            // slow, refuse it, so that its reads are resent one by one.
             if !is_step(keyspace, spec, args, clients) {
                 return Checked::Free;
             }
@@ -215,8 +216,9 @@ impl LoanDriver {
             let ran = run_as_step(keyspace, request, size, lacks_room, env, queue);
             read.lacks_room = lacks_room && ran.is_none();
             let Some(ran) = ran else {
-                // Time out a tick early, so that later reads of the pipeline still run. The error is not
-                // retryable: a retry would have no time left, and wrongly report that no majority answers.
+                // With no memory for the reply, time out a tick early, so that the pipeline's later reads
+                // still run. The error is not retryable: a retry would time out, and wrongly blame a lost
+                // quorum.
                 if read.lacks_room && env.now_tick + 1 >= request.since_tick + env.deadline_ticks()
                 {
                     let unread = RequestRefusal::error(UNREAD_REPLIES);
@@ -273,7 +275,7 @@ fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
     }
 }
 
-/// Runs a read that can be aborted. Returns `None` while it waits for a worker thread or for reply memory.
+/// Runs a read in an abortable way. Returns `None` while it waits for a worker thread or for reply memory.
 fn run_as_step(
     keyspace: &Keyspace,
     read: ReadyRead<'_>,
@@ -317,7 +319,7 @@ fn run_as_step(
     None
 }
 
-/// Returns whether a read may need aborting: it has undeclared keys, may be slow, or may lack memory.
+/// Returns whether a read must run in an abortable way: it may use undeclared keys, be slow, or lack memory.
 #[inline]
 fn is_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, clients: &Clients) -> bool {
     !spec.flags.has(Flags::FAST)

@@ -36,7 +36,7 @@ pub(super) struct RoundTrips {
     /// Before the request's first run: how many older requests here need the same large key of another shard.
     rivals: u64,
     runs: u64,
-    /// The bytes that other shards have sent for this request's runs.
+    /// The total bytes that other shards have sent here, over all runs of this request.
     parcel_bytes: u64,
 }
 
@@ -63,7 +63,7 @@ impl RoundTrips {
         self.rivals = count.filter(|_| self.runs == 0).map_or(0, |count| *count);
     }
 
-    /// Counts this request in `counts`, under the largest of the keys that it uses in other shards.
+    /// Adds one to the entry in `counts` of the largest key that this request uses in another shard.
     pub(super) fn count_as_rival(&self, counts: &mut BTreeMap<Name, u64>) {
         if let Some(largest) = self.largest() {
             *counts.entry(largest.clone()).or_default() += 1;
@@ -85,8 +85,9 @@ impl Primary<'_> {
         large.retain(|name, _| !request.trips.has(name) && !request.large.contains_key(name));
         let (command, trips) = (Command::decode(&request.command), &mut request.trips);
         if trips.is_empty() {
-            // Fix the random seed for all reruns of the request. The seed's last three decimal digits also
-            // serve as the microseconds of `TIME`, plus one for each script of a pipelined batch.
+            // Choose one random seed, so that every rerun of the request behaves the same. `TIME` takes its
+            // microseconds from the seed's last three decimal digits, plus one per script of a pipelined
+            // batch.
             let numbers = [
                 self.keyspace.clock().get(),
                 self.group.get(),
@@ -104,7 +105,7 @@ impl Primary<'_> {
         self.let_travel(request, |name| large.contains_key(name));
     }
 
-    /// Collects the commands that a rolled-back run wanted to run in other shards, to send them there next.
+    /// After a request was rolled back, queues the commands that it tried to run on other shards' values.
     pub(super) fn end_trip(&self, request: &mut Request, wants: &Wants) {
         if let Some(mut next) = RemoteTrial::of(wants) {
             request.trips.trial.fixed = next.fixed;
@@ -113,9 +114,9 @@ impl Primary<'_> {
         }
     }
 
-    /// Stops sending a request's commands to large values in other shards, and copies the values here, if
-    /// that is cheaper. A request that locks whole shards always copies, since it can get no second lock
-    /// there.
+    /// Switches a request from sending its commands to the shards that hold its large values to copying the
+    /// values here, if that is cheaper. A request that locks whole shards always copies, since it can get no
+    /// second lock there.
     pub(super) fn maybe_end_trips(&self, request: &mut Request) {
         let trips = &request.trips;
         if trips.is_empty() {
@@ -154,7 +155,8 @@ impl Primary<'_> {
         request.trips.trial_bytes = trial.wants().bytes();
     }
 
-    /// Returns one loan (a lock request) per shard for the next round trip to these keys; creates new ones.
+    /// Finds or creates one loan (lock request) per owning shard, to run the next commands on these keys
+    /// there.
     pub(super) fn loans_for_trip(
         &mut self,
         request: &Request,

@@ -35,13 +35,13 @@ use crate::replica::requests::batch::BatchNumber;
 use crate::replica::requests::receipts::TOO_LATE;
 use crate::turn::Outbox;
 
-/// After these numbers of rollbacks for newly discovered keys, a request (1) blocks younger requests for its
-/// keys, (2) gets a fixed time and random seed, (3) blocks all younger scripts.
+/// A request is rolled back each time it finds that it needs more keys. After these numbers of rollbacks, it
+/// blocks younger requests for its keys, gets a fixed time and random seed, and blocks all younger scripts.
 const FINDINGS_TO_GUARD: u32 = 2;
 const FINDINGS_TO_FIX: u32 = 3;
 const FINDINGS_TO_EXCLUDE: u32 = 4;
-/// The round trips to other shards' large values after which a request also blocks all younger scripts, since
-/// scripts may write keys that they do not name.
+/// After this many round trips to run commands on other shards' large values, a request also blocks all
+/// younger scripts, since scripts may write keys that they do not name.
 const ROUND_TRIPS_TO_EXCLUDE: u64 = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -68,12 +68,12 @@ impl Obstacle {
     }
 }
 
-/// A command that was rolled back at apply because it found a key locked or in another shard.
+/// A command that was rolled back while it was applied, because a key was locked or in another shard.
 #[derive(Debug)]
 pub(crate) struct Unfinished {
     pub(crate) to: ReplyTo,
     pub(crate) id: Option<ReceiptId>,
-    /// The encoded command; `None` if it was logged with other shards' replies in place of some commands.
+    /// The encoded command; `None` if parts of it ran on other shards, and the log has only their replies.
     pub(crate) command: Option<Vec<u8>>,
     pub(crate) reach: Reach,
     pub(crate) wants: Wants,
@@ -91,8 +91,8 @@ pub(super) struct Request {
     /// The total size in bytes of the values in `large`.
     pub(super) travelling_bytes: u64,
     pub(super) trips: RoundTrips,
-    /// The slot of a very large value that was copied here. The shard manager may move that slot and the
-    /// request's other slots onto one shard.
+    /// The slot of a very large value that was copied here from another shard. To avoid such copies, the
+    /// shard manager may move that slot and the request's other slots onto one shard.
     pub(super) hauled: Option<Slot>,
     /// True if the request was redirected to this shard because a large value is here.
     pub(super) has_moved: bool,
@@ -102,9 +102,9 @@ pub(super) struct Request {
     is_burst: bool,
     planned: Option<Planned>,
     fixed: Option<Fixed>,
-    /// The loans under which the request borrows its keys from other shards. Valid until one of them ends.
+    /// The ids of the locks by which the request borrows other shards' keys. Valid until one is released.
     pub(super) loans: Vec<LoanId>,
-    /// The write batch that holds the request, once it is proposed.
+    /// The number of the write batch (log entry) that holds the request, once it is proposed.
     batch: Option<BatchNumber>,
     not_before_tick: u64,
     obstacle: Obstacle,
@@ -113,13 +113,13 @@ pub(super) struct Request {
 #[derive(Debug, Default)]
 pub(crate) struct WaitingRequests {
     all: BTreeMap<Age, Request>,
-    /// The proposed requests with their batches, in order.
+    /// The proposed requests in log order: the number of each one's write batch, and its key in `all`.
     proposed: VecDeque<(BatchNumber, Age)>,
     pub(crate) unfinished: Vec<Unfinished>,
     pub(super) epochs: Epochs,
     guarded: Guarded,
-    /// For each large key of another shard, how many requests in this scan of the queue have it as their
-    /// largest key. It limits how many use the key at a time.
+    /// For each large key of another shard, the number of requests seen in this scan of the queue whose
+    /// largest key it is. The count limits how many requests use the key at a time.
     rivals: BTreeMap<Name, u64>,
     bytes: usize,
 }
@@ -166,8 +166,8 @@ impl Request {
         }
     }
 
-    /// Returns whether the request has timed out. A pipelined batch gets no extra time while some shard is
-    /// busy, since it may not need that shard.
+    /// Returns whether the request has timed out. Deadlines are extended while some shard is busy, except for
+    /// a pipelined batch, which may not need that shard.
     fn is_overdue(&self, env: &Env) -> bool {
         self.deadline_tick + if self.is_burst { 0 } else { env.paused_ticks } <= env.now_tick
     }
@@ -201,7 +201,7 @@ impl WaitingRequests {
                 || operation.names().any(|name| keys.contains(name)))
     }
 
-    /// Returns whether an older request in this scan of the queue blocks younger ones from any of these keys.
+    /// Returns whether any of these keys is reserved for an older request that keeps being rolled back.
     pub(super) fn guards_any_of(&self, wants: &Wants) -> bool {
         let guarded = &self.guarded.keys;
         !guarded.is_empty() && wants.keys.keys().any(|name| guarded.contains(name))
@@ -245,9 +245,9 @@ impl WaitingRequests {
         self.epochs.refuse_overdue(env.now_tick, out);
     }
 
-    /// Starts a scan of the waiting requests, and returns the ages (queue positions) of those to visit. They
-    /// include proposed scripts, which may need their borrowed keys again, and proposed requests that still
-    /// block younger ones.
+    /// Starts a scan of the waiting requests, and returns the ages (queue positions) of those to visit. Of
+    /// the requests already proposed, it visits scripts, which may need other shards' keys again, and those
+    /// that still block younger requests.
     pub(super) fn begin_pass(&mut self) -> impl Iterator<Item = Age> {
         self.guarded = Guarded::default();
         self.rivals.clear();
@@ -259,7 +259,8 @@ impl WaitingRequests {
 }
 
 impl Primary<'_> {
-    /// Requeues the requests that were rolled back, and removes the answered ones up to batch `resolved`.
+    /// Requeues the requests that were rolled back, and drops those answered in write batches up to
+    /// `resolved`.
     pub(super) fn settle_requests(&mut self, resolved: BatchNumber) {
         if !self.work.requests.unfinished.is_empty() {
             self.wait_again();
@@ -277,8 +278,9 @@ impl Primary<'_> {
                 if !request.loans.is_empty() && !request.wants.is_all() {
                     let meetings = &mut self.co_access;
                     match request.is_burst {
-                        // Count keys used together per command, not per pipelined batch. Otherwise pipelines
-                        // of random keys would make the shard manager move all slots onto one shard.
+                        // Count co-accessed keys per command, not per pipelined batch. The shard manager
+                        // moves such keys together, so pipelines of random keys would put all slots on one
+                        // shard.
                         true => Command::decode(&request.command)
                             .each_member(|names| meetings.count(names, None)),
                         false => meetings.count(request.names(), request.hauled),
@@ -306,8 +308,8 @@ impl Primary<'_> {
             wants,
         } in std::mem::take(&mut requests.unfinished)
         {
-            // Requeue a rolled-back request only if the queue has room; a proxy retries otherwise. A cluster
-            // client is always queued, since it has at most one such request.
+            // Requeue a proxy's rolled-back request only if the queue has room; otherwise the proxy retries.
+            // Always requeue that of a directly connected client, which has at most one such request.
             let has_room = to.origin == Origin::Client || requests.len() < WAITING_REQUESTS_MAX / 2;
             let age = match (ages.get(&to.key()), command) {
                 (Some(age), _) => *age,
@@ -339,8 +341,8 @@ impl Primary<'_> {
         (self.work.requests, self.work.needs_pass) = (requests, true);
     }
 
-    /// Proposes a waiting request if it has all its keys, or refuses it. Returns the keys that younger
-    /// requests must not take from it.
+    /// Proposes a request that waits for keys once it has them all, or refuses it. Returns the keys to
+    /// reserve for it, so that younger requests cannot take them.
     pub(super) fn serve_request<'r>(
         &mut self,
         requests: &'r mut WaitingRequests,
@@ -423,13 +425,14 @@ impl Primary<'_> {
             .then_some(RequestRefusal::TOO_LARGE)
     }
 
-    /// Asks to borrow a request's keys from other shards, and asks for its lent-out local keys back. Returns
-    /// any remaining obstacle. `Err` means a long wait, during which the request must hold no keys.
+    /// Asks other shards for the keys that a request needs: their own, and local keys that they have
+    /// borrowed. Returns what it still waits for; `Err` for a long wait, during which it must hold no keys.
     fn gather(&mut self, request: &mut Request, age: Age) -> Result<Option<Obstacle>, Obstacle> {
         if self.is_leaving() || self.env.now_tick < request.not_before_tick {
             return Err(Obstacle::Move);
         }
-        // Skip the costly lock check: the first attempt asked for the lent keys back, and they stay reserved.
+        // While other shards have yet to answer, skip the costly check of many local locks: the first attempt
+        // asked for the lent keys back, and they stay reserved.
         let is_asked = |id: &LoanId| {
             self.work
                 .home
@@ -465,15 +468,16 @@ impl Primary<'_> {
         Ok(obstacle.or((!is_ready).then_some(Obstacle::Others)))
     }
 
-    /// Returns the loans that borrow a request's keys from other shards: existing ones, or one new per shard.
+    /// Returns the ids of the loans (locks on other shards' keys) that cover a request's foreign keys. Reuses
+    /// existing loans, and creates one per shard for the remaining keys.
     fn loans_for(&mut self, request: &Request, age: Age) -> Result<Vec<LoanId>, Obstacle> {
         let (wanted, mut loans) = match &request.planned {
             Some(planned) => (&planned.wants, planned.trials.clone()),
             None => (&*request.wants, Vec::new()),
         };
         let (keys, questions) = (&wanted.keys, &wanted.questions);
-        // Request values known to be large in a separate loan. That loan switches off the owner's warning
-        // about large values, which the other keys still need.
+        // Borrow values known to be large in a separate request. That request tells the owning shard not to
+        // object to large values, and the other keys still need that check.
         let (mut missing, mut remote) = (BTreeMap::<(GroupId, bool), Vec<_>>::new(), Vec::new());
         for (name, needs_value) in keys {
             if self.keyspace.serves(name) {
@@ -524,7 +528,7 @@ impl Primary<'_> {
         Ok(loans)
     }
 
-    /// Prepares to borrow keys by copying their values here, where other requests may use them too.
+    /// Prepares to borrow keys from the shard `lender` by copying their values here, for any request to use.
     fn loan_of_values(
         &mut self,
         request: &Request,
@@ -544,8 +548,8 @@ impl Primary<'_> {
         id
     }
 
-    /// Adds a request to the next log entry. If the commands that it sent to another shard have failed,
-    /// returns `None`, and the request borrows their values instead.
+    /// Adds a request to the next log entry. If the commands that it sent to run on another shard's large
+    /// values have failed, returns `None`; the request will then copy those values here instead.
     fn run(&mut self, request: &mut Request, age: Age) -> Option<BatchNumber> {
         let (mut trials, tried) = if let Some(planned) = request.planned.take() {
             (planned.trials, Some(Some(planned.command)))

@@ -156,7 +156,8 @@ impl Mover<'_> {
                 });
             }
         }
-        // If the shard manager has closed a move whose data still waits here, the source has cancelled it.
+        // Discard the received data of a slot move that the shard manager has closed: the source cancelled
+        // it.
         let given_up = moves
             .incoming
             .keys()
@@ -185,7 +186,7 @@ impl Mover<'_> {
             .is_ok()
     }
 
-    /// This target's progress on a move, as reported to the source.
+    /// Returns this shard's progress in receiving a slot move, to be reported to the source shard.
     fn progress_of(&self, id: MoveId) -> Progress {
         let moves = self.moves();
         match (moves.ended.get(&id), moves.incoming.get(&id)) {
@@ -204,7 +205,7 @@ impl Mover<'_> {
 
     pub(crate) fn move_message(&mut self, from: NodeId, message: &MoveMessage) {
         if !self.raft.may_drive(self.executor) {
-            // Do not answer from a stale state: the sender would trust it. It retries at the primary.
+            // Only a current leader may answer: the sender would trust a stale answer. It will retry.
             return;
         }
         match &message.note {

@@ -50,17 +50,17 @@ pub(crate) struct OutgoingStream {
     stream: Vec<u8>,
     cut: usize,
     scratch: Vec<u8>,
-    /// The per-key work of the encoded changes that is not yet charged to the background budget.
+    /// The CPU cost of encoding the keys so far that is not yet charged to the background work budget.
     unpaid_work: u64,
     /// The copy-on-write snapshot of the slots that was sent last; the next changes are computed against it.
-    /// Dropping it frees all data removed since, so it must be released incrementally.
+    /// It alone keeps the data removed since then alive, so it must be freed in small steps.
     streamed: Option<Frozen>,
-    /// The copy-on-write snapshot before `streamed`, waiting to be released.
+    /// The copy-on-write snapshot of the slots that preceded `streamed`, waiting to be freed.
     outdated: Option<Frozen>,
     passes: u32,
     /// True once all chunks of the move, including the final changes, have been produced.
     is_made: bool,
-    /// The source's feature level, and the number of the first chunk that was encoded at that level.
+    /// The source shard's feature level (format version), and the number of the first chunk encoded at it.
     level: u32,
     level_from: u64,
     /// The sequence number of the next chunk.
@@ -90,15 +90,15 @@ impl OutgoingStream {
         }
     }
 
-    /// Returns whether writes to a slot must wait so that the move can finish. Never if the target is silent.
+    /// Returns whether writes to `slot` must wait so that its move can finish. Never if the target is down.
     pub(super) fn holds_back(&self, slot: Slot, now_tick: u64) -> bool {
         let is_late = self.passes >= MOVE_PASSES_FREE && !self.is_made;
         is_late && self.is_reachable(now_tick) && self.slots.contains(slot)
     }
 
-    /// Returns whether the move's next chunk is rate-limited. The first pass, which sends all data, is. The
-    /// second, which sends the changes made meanwhile, is limited only while it is far smaller than the
-    /// first, to avoid a load spike. Later passes are never limited, or they would not shrink.
+    /// Returns whether the slot move's next chunk is rate-limited. The first pass, which sends all data,
+    /// always is. The second, which sends the changes made meanwhile, is limited while it is far smaller than
+    /// the first, to avoid a load spike. Later passes are never limited, or the backlog would not shrink.
     fn yields(&self) -> bool {
         let before = self.sent_bytes.saturating_sub(self.pass_bytes as u64);
         let has_time = MOVE_SEAL_BYTES as u64..before / MOVE_SHRINKING;
@@ -110,8 +110,9 @@ impl OutgoingStream {
         !self.yields() || background.has_room(Chore::Move)
     }
 
-    /// Charges a chunk to the background budget. An unthrottled chunk has no `factor`, and pays only for its
-    /// bytes: charging all its work would leave a debt that delays the next move.
+    /// Charges a slot move's chunk to the background work budget, times `factor`. An unthrottled chunk has no
+    /// `factor`, and is charged only its bytes: its full cost would overdraw the budget and delay the next
+    /// move.
     fn pay(&mut self, bytes: usize, factor: Option<u64>, background: &mut Background) {
         let work = bytes as u64 + std::mem::take(&mut self.unpaid_work);
         background.spend(
@@ -138,14 +139,14 @@ impl OutgoingStream {
             && self.unconfirmed.len() * MOVE_CHUNK_BYTES <= MOVE_SEAL_BYTES;
         // The last pass over changed keys must be recent, or many more changes may have accumulated since.
         let is_fresh = now_tick - self.pass_tick <= MOVE_CONTACT_TICKS;
-        // The target must have acknowledged a chunk of the current feature level. A target with a lower level
-        // answers messages, but stores no chunks.
+        // The target must have acknowledged a chunk in the current format (feature level). A target that has
+        // not enabled that format answers messages, but stores no chunks.
         let is_staging = self.next - self.unconfirmed.len() as u64 > self.level_from;
         let is_there = is_staging && self.is_reachable(now_tick);
         self.passes > 0 && self.is_pass_over() && is_small && is_fresh && is_there
     }
 
-    /// Encodes the next chunk of the stream, if there is anything to send.
+    /// Encodes the next chunk of a slot move's data, if there is anything to send.
     fn next_chunk(
         &mut self,
         id: MoveId,
@@ -153,7 +154,7 @@ impl OutgoingStream {
         from: GroupId,
         bytes_max: usize,
     ) -> Option<Bytes> {
-        // Compact the buffer only when little is left: a huge element fills thousands of chunks.
+        // Drop the sent bytes only when few remain to be moved: one huge value can fill thousands of chunks.
         if self.stream.len() - self.cut < bytes_max {
             self.stream.drain(..std::mem::take(&mut self.cut));
         }
@@ -179,7 +180,7 @@ impl OutgoingStream {
         let bytes = &self.stream[self.cut..self.stream.len().min(self.cut + bytes_max)];
         self.cut += bytes.len();
         self.is_made = self.pass_is_last && self.is_pass_over();
-        // After a rise in feature level, send even an empty chunk: the target must confirm that level.
+        // Skip an empty chunk, unless the target has yet to get one in the current format (feature level).
         if bytes.is_empty() && self.next > self.level_from {
             return None;
         }
@@ -245,7 +246,7 @@ impl MoveDriver {
         }
     }
 
-    /// Stops sending a move's data. Its snapshots may hold all data of the slots, so they are freed in steps.
+    /// Stops sending a slot move's data. Its in-memory snapshots may be huge, so they are freed in steps.
     pub(crate) fn end_stream(&mut self, id: MoveId, state: Option<&mut Summary>) {
         if let Some(source) = self.sources.remove(&id)
             && let Some(state) = state
@@ -255,8 +256,8 @@ impl MoveDriver {
         }
     }
 
-    /// Returns whether a huge element of a slot move may block this node's event loop. Peers should then
-    /// wait, since a new leader would stall in the same way.
+    /// Returns whether encoding a huge value for a slot move may block this node's event loop. Peers should
+    /// then delay elections, since a new leader would stall in the same way.
     pub(crate) fn may_stall(&self, now_tick: u64) -> bool {
         self.sources.values().any(|source| {
             source.may_stall
@@ -335,7 +336,7 @@ impl Mover<'_> {
         self.driver.sources.insert(id, source);
     }
 
-    /// Restarts a stream under a higher attempt number. Another primary's stream cannot be resumed.
+    /// Restarts a slot move's transfer under a higher attempt number: an earlier primary's cannot be resumed.
     fn restart_stream(&mut self, id: MoveId, out: &Outgoing) {
         if self.driver.is_due(id, 5, self.env.now_tick) {
             let entry = MoveEntry::Sending {
@@ -355,7 +356,7 @@ impl Mover<'_> {
         let (mut room, level) = (0, keyspace.level());
         for (slot, bytes) in keyspace.memory_by_slot(&out.slots) {
             room += bytes;
-            // Guess whether the slot has a huge element: its mean key size is large, or the move restarted.
+            // Guess that the slot has a huge value if its mean size per key is large, or the move restarted.
             source.may_stall |= bytes > VALUE_BYTES_MAX as u64
                 && (out.attempt > 1
                     || bytes / keyspace.table().slot_len(slot).max(1) > VALUE_BYTES_MAX as u64 / 8);
@@ -384,8 +385,8 @@ impl Mover<'_> {
             && (somebody_waits || self.moving.bandwidth.has_room() && source.fits(self.background))
         {
             if source.is_pass_over() {
-                // Start another pass over changed keys only if the last one is acknowledged, and the move
-                // cannot enter its final phase yet.
+                // Send the keys changed meanwhile only if the previous round is acknowledged, and the move
+                // cannot begin its final handover yet.
                 let has_arrived =
                     source.unconfirmed.is_empty() && source.is_reachable(self.env.now_tick);
                 let is_worth_it = has_arrived && !source.may_seal(self.env.now_tick);
@@ -411,7 +412,7 @@ impl Mover<'_> {
                 chunks.push(bytes);
             }
         }
-        // Send the current feature level: a chunk encoded at a lower level is valid at this one too.
+        // Label even resent chunks with the current feature level (format version): older ones stay valid.
         for bytes in chunks {
             self.out.counters.move_bytes += bytes.len() as u64;
             self.send_note(node, out.to, MoveNote::Chunk { level, room, bytes });
@@ -441,7 +442,8 @@ impl Mover<'_> {
         }
     }
 
-    /// Ends a sealed move from A to B if B was retired and can no longer answer:
+    /// Ends a slot move from A to B, where A has stopped serving the slots but B was removed and cannot
+    /// answer:
     ///
     /// 1. B refuses and reports that to the shard manager, which closes the move. A, sealed, has no primary.
     /// 2. B has no slots and is removed, and its replicas are deleted.
@@ -504,8 +506,8 @@ impl Mover<'_> {
     }
 }
 
-/// Returns the multiplier for a move's cost in the background budget. Moves that even out load or size cost
-/// more, so they run slower. Moves for a full node or a growing key range are urgent.
+/// Returns the factor by which a slot move's cost counts against the budget for background work. It slows
+/// moves that even out load or size. Moves for a full node or a growing key range are urgent, and get 1.
 fn factor_of(out: &Outgoing, cluster: Option<&State>) -> u64 {
     let has_first = |slots: &SlotRuns| out.slots.iter().take(1).any(|slot| slots.contains(slot));
     let target = cluster.and_then(|cluster| cluster.shards().get(&out.to));

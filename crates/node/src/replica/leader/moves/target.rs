@@ -15,11 +15,11 @@ use crate::limits::MOVE_UNCOMMITTED_BYTES;
 #[derive(Debug)]
 pub(crate) struct IncomingStream {
     attempt: u32,
-    /// The number of the next chunk to propose. Valid while `last` is not applied.
+    /// The number of the next chunk to propose. Valid only until the log entry `last` is applied.
     proposed: u64,
     /// The last entry proposed for this move.
     last: Index,
-    /// The node of the source's primary.
+    /// The node that hosts the primary of the slot move's source shard.
     node: NodeId,
     source: GroupId,
     reported: Option<Progress>,
@@ -64,12 +64,12 @@ impl Mover<'_> {
         let own_level = self.executor.summary().map(|state| state.level());
         if Some(level) > own_level {
             self.peers.level_in_use = self.peers.level_in_use.max(level);
-            // The chunk needs a higher feature level, which this group will soon have, since all binaries
-            // support it. Until then the source resends the chunk.
+            // The chunk has a newer format (feature level) than this group has enabled. It soon will enable
+            // it, since all nodes support it. Until then the source resends the chunk.
             return self.report_progress(node, source, id);
         }
-        // Apply never refuses moved data, since it must equal the source's. So check the memory before each
-        // chunk: the slots grow while they are sent.
+        // A logged chunk is always applied, since the copy must equal the source's data. So check for free
+        // memory before proposing each chunk, not just the first: the slots grow while they are sent.
         let needed = if number == 0 { room } else { 0 };
         let has_room = self.has_room_for(needed, source);
         let entry = match has_room {
@@ -123,7 +123,8 @@ impl Mover<'_> {
         }
     }
 
-    /// Answers the source's progress query. With `refuse`, the source wants its slots back.
+    /// Tells a slot move's source how far the move has got. With `refuse`, also rejects it if still
+    /// undecided.
     pub(crate) fn answer_query(&mut self, node: NodeId, source: GroupId, id: MoveId, refuse: bool) {
         let is_open = !matches!(self.progress_of(id), Progress::Received | Progress::Refused);
         if refuse && is_open && self.driver.is_due(id, 10, self.env.now_tick) {
@@ -152,7 +153,7 @@ impl Mover<'_> {
         self.send_note(node, to, MoveNote::State { id, progress });
     }
 
-    /// Reports to each source any progress applied since the last report.
+    /// Tells the source shard of each incoming slot move about any progress since the last report.
     pub(crate) fn answer_sources(&mut self) {
         let ids: Vec<MoveId> = self.driver.targets.keys().copied().collect();
         for id in ids {
