@@ -55,13 +55,11 @@ pub fn parts_of(name: &[u8]) -> (u8, &[u8]) {
     }
 }
 
-/// Returns the key in an internal name, as its client knows it.
 #[must_use]
 pub fn key_of(name: &[u8]) -> &[u8] {
     parts_of(name).1
 }
 
-/// Returns the database of an internal name.
 #[must_use]
 pub fn database_of(name: &[u8]) -> u8 {
     parts_of(name).0

@@ -17,7 +17,6 @@ impl Bug {
         Self(name)
     }
 
-    /// Returns the bug's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.0
@@ -48,7 +47,6 @@ impl Planted {
         Self { bug: Some(bug) }
     }
 
-    /// Returns whether `bug` is the planted one.
     #[cfg(any(debug_assertions, feature = "planted"))]
     #[inline]
     #[must_use]

@@ -4,7 +4,7 @@
 //! Integers only: floating point may differ between machines, and a seed must replay everywhere.
 //! Not for secrets.
 
-/// A seeded generator. The same seed gives the same draws on every machine.
+/// A seeded random generator. The same seed gives the same numbers on every machine.
 #[derive(Clone, Debug)]
 pub struct Prng {
     state: [u64; 4],

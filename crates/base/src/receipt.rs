@@ -17,7 +17,7 @@ pub struct ReceiptId {
     pub sender: u64,
     /// The sequence number among the writes that this sender has sent to this group.
     pub number: u64,
-    /// The sender needs no stored reply with a lower `number`, so the group may drop those.
+    /// The lowest `number` whose stored reply the sender may still ask for. The group may drop older replies.
     pub oldest: u64,
     /// The only group that may run the write.
     pub group: GroupId,
@@ -29,7 +29,7 @@ pub struct ReceiptId {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Question {
     pub id: ReceiptId,
-    /// If the write is in the log, it comes after this index.
+    /// A log index from before the write was sent. If the write is in the log, its index is higher.
     pub behind: Index,
 }
 
@@ -47,7 +47,7 @@ impl ReceiptId {
         }
     }
 
-    /// Splits `bytes` into the id that they begin with, if any, and the rest.
+    /// Splits `bytes` into a leading `ReceiptId`, if there is one, and the rest.
     #[must_use]
     #[inline]
     pub fn split(bytes: &[u8]) -> (Option<Self>, &[u8]) {

@@ -164,7 +164,7 @@ fn replay(text: &str, runner: &mut impl Runner) -> Result<String, String> {
             }
         }
         out.push_str("---\n");
-        // An empty line would end the block, so one inside a trace is written as a dot.
+        // An empty line ends a test case in the script, so write an empty output line as a dot.
         for line in trace.lines() {
             let _ = writeln!(out, "{}", if line.is_empty() { "." } else { line });
         }
@@ -172,7 +172,6 @@ fn replay(text: &str, runner: &mut impl Runner) -> Result<String, String> {
     Ok(out)
 }
 
-/// Splits a command line into its words.
 fn parse(line: &str) -> Result<Command, String> {
     let mut words = split(line)?.into_iter();
     let Some((_, name)) = words.next() else {

@@ -128,7 +128,6 @@ impl SlotSet {
         next_from(&self.words, from, false).map(Slot)
     }
 
-    /// Iterates over the slots in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Slot> {
         self.runs()
             .flat_map(|(first, last)| (first..=last).map(Slot))
@@ -188,7 +187,7 @@ fn next_from(words: &[u64; WORDS], from: u16, inverted: bool) -> Option<u16> {
     let mut word = look(*words.get(at)?) >> shift << shift;
     while word == 0 {
         at += 1;
-        // Skip eight 64-bit words at a time: runs are long, and that costs about as much as one.
+        // Test eight words at a time. That costs about as much as one, and long ranges of slots are common.
         while let Some(eight) = words[at..].first_chunk::<8>()
             && eight.iter().fold(0, |bits, word| bits | look(*word)) == 0
         {

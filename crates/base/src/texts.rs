@@ -21,12 +21,12 @@ use crate::cursor::{Malformed, Reader, put_block, put_varint};
 /// The shortest text, such as a script, that is worth sending only once and then referring to by number.
 pub const TEXT_BYTES_MIN: usize = 64;
 
-/// The most bytes of texts in one table. Further texts stay in their message, and the next message starts a
-/// new table. A receiver refuses more, so changing this needs a new feature level.
+/// The most bytes in the table of texts already sent. Further texts are sent in full, and the next message
+/// starts a new table. A receiver refuses a larger table, so changing this needs a new feature level.
 pub const TABLE_BYTES_MAX: usize = 1 << 20;
 
-/// The longest message whose texts are replaced by numbers; its receiver holds both forms. Changing this
-/// needs a new feature level.
+/// The longest message in which repeated texts are replaced by numbers, since the receiver holds it in both
+/// forms. All nodes must agree on this, so a change needs a new feature level.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 /// The sender's table of the texts that it has sent, and can now refer to by number.
@@ -68,8 +68,9 @@ pub fn range_in(whole: &[u8], part: &[u8]) -> Range<usize> {
 }
 
 impl SentTexts {
-    /// Appends `message`, replacing each text in the ascending ranges `texts` by its number if it was sent
-    /// before. The result must arrive before any later one; otherwise this table must be dropped.
+    /// Appends `message` to `out`. Each of its substrings at the ascending ranges `texts` that was sent
+    /// before is replaced by its number in this table. The receiver must get every shortened message, in
+    /// order; if it may not have, this table must be dropped.
     pub fn shorten(&mut self, message: &[u8], texts: &[Range<usize>], out: &mut Vec<u8>) {
         assert!(
             message.len() <= MESSAGE_BYTES_MAX,
@@ -128,7 +129,7 @@ impl<'a> ShortForm<'a> {
         self.encoded
     }
 
-    /// Appends the message with zeros in place of known texts, for a reader without the table.
+    /// Appends the message with each numbered text replaced by zeros, for a caller that lacks the text table.
     pub fn outline(&self, out: &mut Vec<u8>) {
         out.reserve(self.len);
         let walked = each_fragment(self.encoded, |fragment| {

@@ -144,7 +144,7 @@ pub(crate) async fn request(
         takes_any_name: false,
     };
     let mut response = send(&request).await?;
-    // Send a password only to a port that demands a login and has not accepted the secret.
+    // If the port demands a login, try the cluster secret first, and the password only if that fails.
     for credential in [proof_header(path), login_header()] {
         if credential.is_some() && response.needs_login {
             request.credential = credential;

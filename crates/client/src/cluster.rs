@@ -40,7 +40,7 @@ impl Request {
         Self { slot, bytes }
     }
 
-    /// Encodes `commands` as one atomic `KVORUM.EXEC` request. The arguments `before` go in front of it.
+    /// Encodes `commands` as one atomic `KVORUM.EXEC` request, prefixed by `before` (a wrapping command).
     #[must_use]
     pub fn step(key: &[u8], before: &[&[u8]], commands: &[Vec<&[u8]>]) -> Self {
         let lens = commands.iter().map(Vec::len);
@@ -245,7 +245,6 @@ impl Cluster {
         Ok(attempt.replies.into_iter().flatten().collect())
     }
 
-    /// Sends the requests with these indexes to one server.
     async fn try_at(
         &mut self,
         server: u16,
@@ -261,7 +260,7 @@ impl Cluster {
         let mut has_failed = error.is_some();
         let redirects = replies.iter().filter(|reply| reply.starts_with(b"-MOVED "));
         if !has_failed && redirects.count() >= REDIRECTS_FOR_MAP {
-            // Fetch the slot map, or keys sorted by slot would each be redirected. A failure does no harm.
+            // Many redirects: fetch the whole slot map, since each teaches only one slot. Ignore a failure.
             let map = self.query_at(&address, &[b"CLUSTER", b"SLOTS"]).await;
             drop(map.and_then(|map| self.routes.learn(&map)));
         }
@@ -283,7 +282,8 @@ impl Cluster {
         }
         if has_failed {
             self.routes.lost(server);
-            // Try the next server after any failure: one that redirects to a dead node may be cut off itself.
+            // After any failure, ask the next server about slots with no known owner. The current one may be
+            // partitioned off, and keep redirecting to a dead node.
             self.turn += 1;
         }
         if let Some(error) = error {
@@ -330,7 +330,8 @@ impl Cluster {
                 .await?;
         }
         if self.purpose == Purpose::Keys {
-            // Have the server forward commands on range-sharded databases. If it refuses, it has none.
+            // Ask the server to forward commands on range-sharded databases. One that refuses has no such
+            // database.
             link.query(&[b"KVORUM.ROUTED"]).await?;
         }
         Ok(link)

@@ -68,7 +68,7 @@ pub fn link_key(secret: &Secret) -> [u8; 32] {
     secret.mac("kvorum link", &[])
 }
 
-/// Returns the response to a client port's challenge, if the process has a secret.
+/// Returns the HMAC of a server's login challenge under the cluster secret; `None` without a secret.
 pub(crate) fn link_proof(challenge: &[u8]) -> Option<[u8; 32]> {
     let mac = Hmac::<Sha256>::new_from_slice(&link_key(&secret()?)).ok()?;
     Some(mac.chain_update(challenge).finalize().into_bytes().into())

@@ -122,8 +122,8 @@ impl Request<'_> {
     }
 }
 
-/// Keeps the first bytes that it reads. Users mix up the ports, and a port for Redis clients names the HTTP
-/// port in its error reply, which `hyper` would only call malformed.
+/// A reader that keeps a copy of its first bytes. If a user gave the Redis port by mistake, they hold an
+/// error reply that names the HTTP port, which `hyper` would only report as malformed HTTP.
 struct Tap {
     reader: Reader,
     beginning: Vec<u8>,

@@ -80,7 +80,8 @@ impl Input {
         self.held.reserve(READ_BYTES);
         let mut read = timeout(self.timeout, self.reader.read_buf(&mut self.held)).await;
         if read.is_err() {
-            // Read once more: after a suspension, timers fire before sockets, where the reply may wait.
+            // Read once more. If this process was suspended, the timer fires even though the reply has
+            // arrived.
             read = timeout(LAST_READ_GRACE, self.reader.read_buf(&mut self.held)).await;
         }
         let error = match read {
@@ -94,7 +95,7 @@ impl Input {
 }
 
 impl Link {
-    /// Connects with the TLS of this process, and logs in.
+    /// Connects with this process's TLS configuration, and logs in.
     pub async fn connect(address: &str, login: &Login) -> Result<Self> {
         Self::connect_with(kvorum_tls::of_process(), address, login).await
     }
@@ -171,7 +172,6 @@ impl Link {
         write(&mut self.writer, requests, &self.address).await
     }
 
-    /// Returns the next reply, if it has been received completely.
     pub fn next_reply(&mut self) -> Result<Option<&[u8]>> {
         self.input.next_reply(&self.address)
     }

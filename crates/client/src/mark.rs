@@ -31,8 +31,9 @@ use crate::{Cluster, Purpose, Retry, reply_text};
 
 /// The most milliseconds for which shards delay writes in the first attempt at a cluster-wide snapshot.
 pub const FIRST_HOLD_MS: u64 = 100;
-/// The longest time for which an attempt at a cluster-wide snapshot has shards delay writes. The preparatory
-/// request `KVORUM.MARK CALM` asks for twice this time, and shards allow up to 2 s.
+/// The most milliseconds for which an attempt at a cluster-wide snapshot makes shards delay writes. It must
+/// be at most half of the shards' limit of 2 s, since the first step (`KVORUM.MARK CALM`) asks for twice as
+/// long.
 pub const HOLD_MS_MAX: u64 = 1000;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
@@ -46,7 +47,7 @@ pub struct Shard {
 
 /// A consistent cut: a snapshot of each shard, all of which show the same moment.
 pub struct Mark {
-    /// The latest clock of any of the snapshots, in milliseconds since 1970.
+    /// The latest of the shards' clocks when their snapshots were taken, in milliseconds since 1970.
     pub clock_ms: u64,
     /// The slots with keys locked by unfinished cross-shard requests. Empty unless the cut was forced.
     pub lent: SlotSet,
@@ -106,7 +107,7 @@ pub async fn try_once(
 ) -> Result<Mark, Failure> {
     let mut shards = Vec::from_iter(shards);
     let marked = pin_and_check(cluster, &shards, hold_ms, is_forced).await;
-    // Send END, which resumes writes, to all reachable primaries. The others resume at their timeout.
+    // Resume writes at each reachable primary by sending END. The others resume when their pause expires.
     for primary in BTreeSet::from_iter(shards.iter().map(|&shard| &shard.primary)) {
         let link = tokio::time::timeout(Duration::from_millis(hold_ms), cluster.link(primary));
         if !matches!(link.await, Ok(Ok(_))) {
@@ -134,7 +135,7 @@ async fn pin_and_check(
     }
     let (mut clock_ms, mut lent) = (0, Vec::new());
     for result in &begun {
-        // A reply to FORCE first lists the slots with locked keys, and then gives the shard's clock.
+        // A forced snapshot's reply lists the slots with locked keys before it gives the shard's clock.
         let forced = Covered::read(result);
         let clock = forced
             .as_ref()

@@ -20,7 +20,7 @@ pub struct Pager {
 
 /// The reason why a node, or all nodes, returned no page.
 pub enum NoPage {
-    /// The reply was `NOVIEW`.
+    /// The node does not have the requested snapshot: it replied `NOVIEW`.
     NoView,
     /// A node that may have the snapshot cannot serve it now, for this reason.
     Unavailable(String),

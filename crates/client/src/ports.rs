@@ -56,7 +56,6 @@ pub(crate) async fn other_port(link: &mut Link) -> Result<Option<String>> {
     }
 }
 
-/// Returns `address` with its port replaced.
 #[must_use]
 pub fn with_port(address: &str, port: u16) -> String {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);

@@ -23,7 +23,8 @@ impl std::ops::Deref for Runtime {
     }
 }
 
-/// Tokio's own drop waits for name lookups that have timed out, and panics within another event loop.
+/// Shuts down without waiting. Tokio's own drop would wait for timed-out DNS lookups, and panic in async
+/// code.
 impl Drop for Runtime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {

@@ -3,8 +3,8 @@
 
 use std::fmt::{Display, Write};
 
-/// Returns the text with an escape like `\u001b` for each control character but tab and line feed, and for
-/// each character that overrides the direction of writing. JSON keeps its meaning.
+/// Returns the text with an escape like `\u001b` for each control character except tab and line feed, and for
+/// each Unicode bidirectional override. If the text is JSON, its meaning is unchanged.
 pub fn printable(text: impl Display) -> String {
     let mut safe = String::new();
     for letter in text.to_string().chars() {

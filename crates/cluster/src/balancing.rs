@@ -90,7 +90,7 @@ pub enum Cause {
         /// The predicted CPU percentage for the same requests after the step.
         expected_percent: u8,
     },
-    /// Most writes of the only shard entered at one node.
+    /// The cluster has only one shard, and most client writes arrived at this node.
     Writes {
         node: NodeId,
         /// The percentage of all client writes that arrived at this node.
@@ -129,7 +129,7 @@ pub struct Step {
 pub struct PlacedPrimary {
     /// The replica that leads whenever it can.
     pub replica: ReplicaId,
-    /// The node from which the balancer took the primary. `None` if an operator placed it.
+    /// The node that led the shard before the balancer moved the primary; `None` if an operator chose it.
     pub from: Option<NodeId>,
 }
 
@@ -170,7 +170,7 @@ impl Balancing {
         placed.from.is_none().then_some(placed.replica)
     }
 
-    /// Returns whether the balancer has moved this replica, or the replica was chosen as a fixed primary.
+    /// Returns whether the balancer put this replica on its node, or it or an operator made it the primary.
     pub(crate) fn has_placed(&self, group: GroupId, replica: ReplicaId) -> bool {
         let primary = self.primaries.get(&group);
         self.replicas.contains_key(&replica) || primary.is_some_and(|it| it.replica == replica)
@@ -379,8 +379,9 @@ impl State {
         Ok(Reply::Joined { config, groups })
     }
 
-    /// Adds the slots that the balancer moved for CPU load to `kept`, so that a rebalancing leaves them in
-    /// place, up to each shard's even share. Short ranges of slots come first, since those are the hot ones.
+    /// Adds the slots that the balancer moved for CPU load to `kept`, the slots that a rebalancing leaves in
+    /// place. No shard keeps more than its even share. Isolated slots are preferred, since they are the hot
+    /// ones.
     pub(crate) fn keep_loaded_slots(&mut self, shards: &BTreeSet<GroupId>, kept: &mut Kept) {
         let share = u32::from(self.slots.slot_count()) / shards.len().max(1) as u32;
         let mut room: BTreeMap<GroupId, u32> = shards.iter().map(|shard| (*shard, share)).collect();

@@ -77,7 +77,8 @@ impl Circles<'_> {
         at
     }
 
-    /// Merges the sets of two co-accessed slots, unless the result is too large or is pinned to two shards.
+    /// Merges the sets that contain the two slots of `pair`, unless the union would be too large, or an
+    /// operator has pinned the sets to different shards.
     fn join(&mut self, pair: (Slot, Slot), reason: Reason) {
         let [at, other_at] = [pair.0, pair.1].map(|slot| match self.by_slot.get(&slot) {
             Some(at) => *at,
@@ -132,7 +133,7 @@ fn shard_for(state: &State, reported: &ReportedState, slots: &SlotRuns) -> Optio
         state.may_bring(slots, *to).is_ok() && has_room(state, reported, *to, moving(*to))
     });
     let to = able.min_by_key(cost)?;
-    // Move large slots only after earlier co-accessed slots have arrived: shard sizes omit data in transit.
+    // Before moving large slots, wait for earlier bundles to arrive, since shard sizes omit data in transit.
     let mut bundles = state.together().bundles.iter();
     (cost(&to).0 == 0 || bundles.all(|bundle| state.have_arrived(&bundle.slots))).then_some(to)
 }

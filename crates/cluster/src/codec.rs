@@ -345,7 +345,7 @@ impl Wire for SlotRuns {
             let len = u16::read(reader)?;
             let first = end.checked_add(gap);
             let last = first.and_then(|first| first.checked_add(len));
-            // Refuse adjacent runs: the only valid encoding merges them.
+            // Refuse adjacent slot ranges, since the canonical encoding joins them into one.
             let (Some(first), Some(last), true) = (first, last, index == 0 || gap > 1) else {
                 return Err(reader.malformed("run of slots"));
             };

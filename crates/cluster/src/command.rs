@@ -25,7 +25,6 @@ pub enum ShardRef {
     Name(String),
 }
 
-/// The specification of a shard to create.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewShard {
     /// The shard's name, which must be unique in the newest config.
@@ -56,7 +55,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Settings with both cluster-wide limits at their maximum. At that value the planner limits moves or
+    /// Settings without cluster-wide limits. With a limit at its maximum, the planner limits slot moves or
     /// replica changes per node instead, so that a larger cluster does more in parallel.
     pub const PER_NODE: Self = Self {
         moves_open_max: crate::limits::MOVES_OPEN_MAX,
@@ -156,7 +155,8 @@ pub enum Command {
         is_on: bool,
         /// True if the cluster was created with `--shards auto`.
         adds_shards: bool,
-        /// The slots that store ordered databases. Earlier releases recorded their moves as an operator's.
+        /// The slots that store range-sharded databases. Earlier releases marked them as pinned by an
+        /// operator whenever they moved them.
         ranges: SlotRuns,
     },
     /// Changes the balancer's settings. `None` leaves a setting as it is.
@@ -180,7 +180,7 @@ pub enum Command {
         /// The shard to delete.
         group: GroupId,
     },
-    /// Opens a slot move. Its id is this command's log index, plus a large offset after a forced recovery.
+    /// Starts a slot move. The move's id is this command's log index, offset after a forced recovery.
     OpenMove {
         /// The shard that owns the slots; `None` only if they never had an owner.
         from: Option<GroupId>,
@@ -202,11 +202,10 @@ pub enum Command {
     /// Begins to add a replica to a group, to remove one, or to replace one by another.
     ChangeReplicas {
         group: GroupId,
-        /// The id of the membership against which the change was planned.
+        /// The log index of the Raft membership that was current when the change was planned.
         expected: Index,
         /// The node on which to create a replica.
         add: Option<NodeId>,
-        /// The replica to remove.
         remove: Option<ReplicaId>,
     },
     /// Requests that a group's replica change in progress be abandoned.
@@ -229,7 +228,6 @@ pub enum Command {
     /// Closes an order (the shard manager's instruction to a group or node) with its reported outcome.
     CloseOrder {
         order: OrderNumber,
-        /// The result that the node or group has reported.
         outcome: Outcome,
     },
     /// Updates the shard manager's stale record of a group's members, while no replica change is open. A
@@ -252,9 +250,9 @@ pub enum Command {
     /// change in progress, and expels all other replicas.
     RecordRecovery {
         group: GroupId,
-        /// The membership after the recovery.
+        /// The group's Raft membership after the recovery: a single voter.
         members: Members,
-        /// All replica ids below this one are expelled, except the remaining member's.
+        /// The recovery expels all other replicas whose ids are below this one.
         floor: ReplicaId,
     },
     /// Replaces the limits on concurrent moves and replica changes.
@@ -274,8 +272,8 @@ pub enum Command {
 /// A command as it is stored in the shard manager's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Request {
-    /// The issuer and sequence number that make the command idempotent: a retry gets the same reply. An
-    /// issuer has one command outstanding, and its numbers rise. With `None`, a retry is applied again.
+    /// The client's id and sequence number, which make a retry return the stored reply. A client has one
+    /// command outstanding at a time, with rising numbers. With `None`, a retry is applied again.
     pub once: Option<(IssuerId, u64)>,
     pub command: Command,
 }

@@ -121,7 +121,6 @@ impl Configs {
         })
     }
 
-    /// Creates a history that begins with this config.
     pub(crate) fn starting_with(oldest: Config) -> Self {
         Self {
             newest: oldest.clone(),
@@ -219,8 +218,8 @@ impl Configs {
         self.push_slots(differences(before, &after));
     }
 
-    /// Returns the slots that `Assign` commands have moved since the last rebalancing, as far as the kept
-    /// history of the slot map shows.
+    /// Returns the slots that `Assign` commands have moved since the last rebalancing. It sees only the
+    /// configs that are still in the history.
     pub(crate) fn assigned(&self) -> SlotRuns {
         let reshapes = |change: &ConfigChange| !change.joined.is_empty() || !change.left.is_empty();
         let reshaped = self.changes.iter().rposition(reshapes);

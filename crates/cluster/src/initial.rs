@@ -54,8 +54,8 @@ pub struct Plan {
     pub cluster: ClusterId,
     /// The number of slots: 16384, or fewer in tests.
     pub slot_count: u16,
-    /// True if even the last shard may leave, so that the slots are unassigned. Tests modelled on MIT's 6.824
-    /// labs need that; a cluster with data must not allow it.
+    /// True if even the last shard may be removed, which leaves all slots unassigned. Only for tests
+    /// (modelled on MIT's 6.824 labs): a cluster with data must not allow it.
     pub last_shard_may_leave: bool,
     pub settings: Settings,
     pub nodes: BTreeMap<NodeId, PlannedNode>,

@@ -68,8 +68,7 @@ impl Issuers {
         }
     }
 
-    /// Stores the reply to a new command, for retries. Does nothing if the command has evicted its own
-    /// client.
+    /// Stores the reply to a client's command, for retries. Does nothing if the client has just been evicted.
     pub(crate) fn remember(&mut self, id: IssuerId, sequence: u64, reply: &Reply) {
         if let Some(issuer) = self.known.get_mut(&id) {
             issuer.sequence = sequence;

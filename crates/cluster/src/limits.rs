@@ -19,8 +19,8 @@ pub const MOVES_PER_NODE: u32 = 4;
 /// The most new replicas that one node receives concurrently. Applies unless a cluster-wide limit is set.
 pub const NEW_REPLICAS_PER_NODE: usize = 4;
 
-/// The mean shard size above which `--shards auto` adds shards. A shard is copied and loaded as a whole, and
-/// this much takes under a minute.
+/// The mean shard size above which `--shards auto` adds shards. A new or restarted replica must copy or load
+/// its whole shard, which at this size takes under a minute.
 pub const SHARD_BYTES_TARGET: u64 = 4 << 30;
 
 /// The most concurrent slot moves in a cluster that was created before the per-node limits existed.
@@ -32,8 +32,8 @@ pub const CHANGES_OPEN_DEFAULT: u32 = 4;
 /// The most past versions of the slot map (configs) that are kept for queries. Each is stored as a delta.
 pub const CONFIGS_KEPT_MAX: usize = 4096;
 
-/// The most changed slot ranges and joined or left shards in all kept configs together: a quarter of a
-/// megabyte encoded, if names are short. Configs with large changes push out older ones.
+/// The size limit of the slot map's history, in changed slot ranges plus added or removed shards. That is 256
+/// KiB encoded, if names are short. Beyond it the oldest configs are dropped.
 pub const CONFIG_ITEMS_KEPT_MAX: usize = 65_536;
 
 /// The most nodes in a cluster.
@@ -55,7 +55,7 @@ pub const NAME_BYTES_MAX: usize = 255;
 /// evicted first, and its next command is refused.
 pub const ISSUERS_MAX: usize = 1024;
 
-/// The most forced recoveries that the state keeps for display. An operator who did more has other records.
+/// The most forced recoveries that the state keeps, for display to operators.
 pub const RECOVERIES_KEPT_MAX: usize = 64;
 
 /// The most session ids that one command allocates.
@@ -64,12 +64,12 @@ pub const SESSION_BLOCK_MAX: u64 = 1 << 20;
 /// The most slots in one bundle (co-accessed slots kept on one shard). One primary serves all its requests.
 pub const BUNDLE_SLOTS_MAX: u32 = 64;
 
-/// The most slots that are moved to stay with co-accessed ones; further such slots stay apart. Each may cut a
-/// range of the slot map in three, and every client holds the map.
+/// The most slots that are moved to stay with co-accessed ones; further such slots stay apart. The limit
+/// keeps the slot map small, which every client holds: each such slot may split a slot range in three.
 pub const BUNDLED_SLOTS_MAX: u32 = 1024;
 
-/// A shard may hold its even share of slots divided by this in bundles (sets of co-accessed slots that are
-/// kept together), or one full bundle if that is more.
+/// Limits a shard's slots in bundles (sets of co-accessed slots that are kept together): its even share of
+/// all slots divided by this, or one full bundle if that is more.
 pub const BUNDLED_SHARE_DIVISOR: u32 = 16;
 
 /// Limits the size of a shard that receives co-accessed slots: the mean size, plus the mean divided by this,
@@ -132,8 +132,8 @@ pub const FOLLOW_UP_LASTING_MS: u64 = 5_000;
 /// The time after a balancing step in which the next one needs only [`FOLLOW_UP_LASTING_MS`] of observation.
 pub const FOLLOW_UP_MS: u64 = 60_000;
 
-/// The number of balancing steps for one node in [`STEPS_REMEMBERED_MS`] after which the wait for each
-/// further step doubles.
+/// After this many balancing steps for one node within [`STEPS_REMEMBERED_MS`], each further step for it must
+/// wait twice as long as the one before.
 pub const STEPS_PER_NODE_FREE: usize = 6;
 
 /// The window in which a node's balancing steps count toward [`STEPS_PER_NODE_FREE`].
@@ -156,13 +156,13 @@ pub const NOISE_PERCENT: f64 = 2.0;
 /// then needs cross-shard locks, with two commits in each shard.
 pub const SPANNING_COST: f64 = 3.0;
 
-/// Work is expected to grow by this factor in a new shard, since its batches are smaller.
+/// The factor by which CPU time is expected to grow if work moves to a new shard, with smaller batches.
 pub const NEW_SHARD_FACTOR: f64 = 1.15;
 
 /// The most shards that one balancing step adds for load, and the most from which it takes slots.
 pub const NEW_SHARDS_MAX: usize = 16;
 
-/// The most busy nodes for which one check of the balancer seeks a step. Bounds its time in a large cluster.
+/// The most busy nodes that the balancer tries to relieve in one check. This bounds its time in big clusters.
 pub const BUSY_NODES_TRIED_MAX: usize = 16;
 
 /// The most shards of a busy node that the balancer tries to relieve, and the most targets it tries for each.
@@ -171,14 +171,14 @@ pub const SHARDS_TRIED_MAX: usize = 3;
 /// The number of ranges in the slot map beyond which the balancer moves a single slot only if it is very hot.
 pub const MAP_RUNS_MAX: usize = 1024;
 
-/// The fewest writes per second that must arrive at a node before the only shard's primary moves there.
+/// In a cluster with one shard: the fewest writes per second at a node for the primary to move there.
 pub const FOLLOWED_WRITES_MIN: u32 = 20;
 
-/// For how long writes must enter at a node without a replica before the only shard is copied there.
+/// In a one-shard cluster: how long writes must arrive at a node without a replica before it gets one.
 pub const WRITES_COPY_LASTING_MS: u64 = 300_000;
 
-/// A shard that is added for CPU load also gets nearly idle slots: the number of all slots divided by this. A
-/// key range of an ordered database occupies one slot, and needs a free slot of the same shard to split.
+/// A shard that is added for CPU load also gets nearly idle slots: the total slot count divided by this. They
+/// are spares for range-sharded databases, where splitting a key range takes a free slot of the same shard.
 pub const COLD_SLOTS_DIVISOR: u16 = 64;
 
 /// The pause after a move until the reported sizes and request rates of key ranges reflect it.

@@ -52,14 +52,14 @@ pub struct Move {
 pub enum Evidence {
     /// The target has applied the log entry that accepts the move, and owns the slots.
     Received {
-        /// The target shard.
+        /// The shard to which the slots have moved.
         by: GroupId,
         /// The index of the entry in the target's log that accepts the move.
         at: Index,
     },
     /// The target has applied the log entry that refuses the move, and will never get the slots by it.
     Refused {
-        /// The target shard.
+        /// The shard to which the slots were to move.
         by: GroupId,
         /// The index of the entry in the target's log that refuses the move.
         at: Index,

@@ -12,8 +12,8 @@ use crate::shards::Stage;
 use crate::state::State;
 
 impl State {
-    /// Opens a move with `index` as its id, if `from` owns every slot, the newest config assigns it to `to`,
-    /// and it is in no other move.
+    /// Starts a slot move with `index` as its id. Each slot must be owned by `from`, assigned to `to` in the
+    /// newest config, and not already moving.
     pub(crate) fn open_move(
         &mut self,
         index: Index,

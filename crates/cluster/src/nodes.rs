@@ -58,11 +58,10 @@ impl Addresses {
 pub struct Capacity {
     /// Memory for keys in bytes; 0 for no limit.
     pub memory_bytes: u64,
-    /// Disk in bytes; 0 if unknown.
+    /// The node's disk space in bytes; 0 if unknown.
     pub disk_bytes: u64,
 }
 
-/// Whether a node is alive, dead or damaged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Health {
     /// The node works, as far as the shard manager knows.

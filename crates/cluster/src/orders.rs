@@ -43,7 +43,7 @@ pub enum Task {
     AddLearner {
         replica: ReplicaId,
         node: NodeId,
-        /// The id of the membership against which the order was planned.
+        /// The log index of the Raft membership that was current when the order was planned.
         expected: Index,
     },
     /// Make a learner a voter once it has caught up, and optionally remove another voter in the same change.
@@ -52,13 +52,13 @@ pub enum Task {
         replica: ReplicaId,
         /// The voter that the learner replaces.
         removing: Option<ReplicaId>,
-        /// The id of the membership against which the order was planned.
+        /// The log index of the Raft membership that was current when the order was planned.
         expected: Index,
     },
     /// Remove a voter or learner from the group.
     Remove {
         replica: ReplicaId,
-        /// The id of the membership against which the order was planned.
+        /// The log index of the Raft membership that was current when the order was planned.
         expected: Index,
     },
     /// Transfer the group's leadership. This is best effort, and may have no effect.
@@ -83,9 +83,9 @@ pub enum Task {
     Recover {
         /// The replica that continues alone.
         replica: ReplicaId,
-        /// The highest term that the operator saw at any replica.
+        /// The highest Raft term that the operator saw at any of the group's replicas.
         term: Term,
-        /// All replica ids below this one are expelled, except that of `replica`.
+        /// The recovery expels all other replicas whose ids are below this one.
         floor: ReplicaId,
     },
 }
@@ -111,8 +111,8 @@ pub enum Outcome {
     Members(Members),
     /// The chosen replica has become the primary.
     Transferred,
-    /// The order was not and will not be carried out: the group's log has refused it or accepted a higher one
-    /// first, or the node has already deleted the replica.
+    /// The order was not and will not be carried out: the Raft group has refused it or has already accepted
+    /// an order with a higher number, or the node has already deleted the replica.
     Refused,
 }
 

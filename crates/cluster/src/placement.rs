@@ -152,7 +152,8 @@ impl<'a> Board<'a> {
         board
     }
 
-    /// Returns the node whose replica count includes a replica: its former one, if the balancer moved it.
+    /// Returns the node against which a replica counts when replicas are spread evenly. That is its own node,
+    /// or its previous one if the balancer moved it for load.
     fn counts_at(&self, replica: ReplicaId, node: NodeId) -> NodeId {
         let from = self.state.balancing().replicas.get(&replica);
         *from
@@ -189,9 +190,9 @@ impl<'a> Board<'a> {
         !is_full && !self.taken.contains(&(node, group)) && self.has_memory_for(node, group)
     }
 
-    /// Returns whether a node has the memory for a new replica. A full node stops the writes of all its
-    /// shards, so a reserve stays free. The node may use that reserve if it gets no fuller than one of the
-    /// group's current nodes, which could otherwise never be replaced.
+    /// Returns whether a node has the memory for a new replica. Some memory stays in reserve, since a full
+    /// node stops the writes of all its shards. But the node may get as full as one of the group's current
+    /// nodes, or a replica on such a node could never be replaced.
     fn has_memory_for(&self, node: NodeId, group: GroupId) -> bool {
         let percent = self.percent_with(node, group);
         let nodes = self.memory.nodes_of(group);
@@ -231,8 +232,8 @@ impl<'a> Board<'a> {
             .map(|(node, _)| *node)
     }
 
-    /// Returns whether a node is receiving its maximum of new replicas. Further replicas wait for this node,
-    /// rather than go to a less suitable one for good.
+    /// Returns whether a node is already receiving as many new replicas as it may at once. Further replicas
+    /// then wait for it, rather than being placed permanently on a less suitable node.
     fn is_busy(&self, node: NodeId) -> bool {
         let receiving = self.receiving.iter().filter(|other| **other == node);
         self.state.settings().changes_open_max == Settings::PER_NODE.changes_open_max

@@ -82,7 +82,7 @@ fn retirements(state: &State) -> Vec<Command> {
         .collect()
 }
 
-/// The open moves of each shard, and of each node with a replica of their source or target.
+/// The number of slot moves in progress that involve each shard, and each node that hosts such a shard.
 #[derive(Default)]
 struct OpenMoves {
     of_shard: BTreeMap<GroupId, u32>,

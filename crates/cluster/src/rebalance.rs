@@ -36,7 +36,8 @@ pub fn rebalance(slots: &[Option<GroupId>], shards: &BTreeSet<GroupId>) -> Vec<O
     rebalance_around(slots, shards, &Kept::new())
 }
 
-/// Like [`rebalance`], but pins the `kept` slots. No shard may have more of them than the smallest share.
+/// Like [`rebalance`], but each slot in `kept` goes to its given shard. No shard may get more of those than
+/// the smallest even share of all slots.
 pub(crate) fn rebalance_around(
     slots: &[Option<GroupId>],
     shards: &BTreeSet<GroupId>,
@@ -153,8 +154,8 @@ impl Balance {
         }
     }
 
-    /// Takes the slots that a shard still has in excess from one end of one of its slot ranges, `runs`. Each
-    /// of these ranges is longer than the excess.
+    /// Unassigns the slots that a shard has beyond its share, by shortening one of its slot ranges (`runs`)
+    /// at one end. Each of these ranges is longer than the surplus.
     fn cut(&mut self, shard: usize, runs: &[(usize, usize)]) {
         let surplus = self.surplus(shard) as usize;
         if surplus == 0 {
@@ -166,7 +167,7 @@ impl Balance {
             let right = (self.pull_right(*last), len, 1, last + 1 - surplus, *last);
             [left, right]
         });
-        // `max_by_key` returns the last of equals, so reverse the order to prefer earlier runs.
+        // `max_by_key` returns the last of equal items, so reverse them to prefer lower slot ranges.
         let (.., first, last) = ends
             .rev()
             .max_by_key(|end| (end.0, end.1, end.2))
@@ -179,8 +180,8 @@ impl Balance {
         self.counts[shard] -= (last - first + 1) as u32;
     }
 
-    /// Scores taking slots from a shard next to the slot `neighbour`, so that slot ranges stay long: 2 if
-    /// that slot is unassigned or its shard needs slots, 1 if its shard has too many, else 0.
+    /// Scores unassigning slots next to a slot whose owner is `neighbour`. A higher score keeps slot ranges
+    /// longer: 2 if that slot is unassigned or its shard needs slots, 1 if its shard has too many, else 0.
     fn pull(&self, neighbour: Option<&usize>) -> u32 {
         match neighbour {
             None | Some(&KEPT) => 0,
@@ -199,7 +200,7 @@ impl Balance {
         self.pull(self.owners.get(last + 1))
     }
 
-    /// Gives every freed slot to a shard that is below its share.
+    /// Assigns each unassigned slot to a shard that has fewer slots than its even share.
     fn take(&mut self) {
         for (first, last) in self.free_runs() {
             self.take_beside(first, last);

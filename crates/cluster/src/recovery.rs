@@ -29,13 +29,13 @@ use crate::state::State;
 /// The number of node and group ids that a recovered shard manager skips, since lost entries may have used
 /// some. It exceeds the number that one command can allocate, yet keeps ids short enough to read.
 const IDS_SKIPPED: u64 = 10_000;
-/// The number of instruction numbers and replica ids that the shard manager skips after its forced recovery.
+/// How far order numbers and replica ids jump after a forced recovery of the shard manager, to avoid reuse.
 const NUMBERS_SKIPPED: u64 = 1_000_000;
-/// The number of session ids and topology versions that the shard manager skips after its forced recovery.
+/// How far session ids and topology versions jump after a forced recovery of the shard manager.
 const FAR: u64 = 1 << 32;
 /// The bits of `State::newness` for the log index. The higher bits count the manager's recoveries.
 const ENTRIES_BITS: u32 = 40;
-/// The most bits that a term or a replica id in a forced recovery may have.
+/// A forced recovery is refused if its term or replica id needs more bits than this.
 const NUMBER_BITS: u32 = 60;
 
 /// The record of a forced recovery: a group continued with one replica because its majority was lost. Writes
@@ -86,7 +86,7 @@ impl State {
     ) -> Result<Reply, Refusal> {
         let shard = self.serving(group)?;
         if group == MANAGER {
-            // The shard manager has committed this command, so it has a majority.
+            // The shard manager needs no recovery: it has just committed this command, so it has a majority.
             return Err(Refusal::HasMajority(group));
         }
         if term.get() >> NUMBER_BITS != 0 {
@@ -116,7 +116,7 @@ impl State {
         Ok(Reply::Ordered(order))
     }
 
-    /// Records a forced recovery that a group has committed. A duplicate is refused, since `floor` must rise.
+    /// Records a forced recovery that a group has committed. A repeated report is refused by its old `floor`.
     pub(crate) fn record_recovery(
         &mut self,
         group: GroupId,

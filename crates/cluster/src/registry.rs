@@ -85,8 +85,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Returns a local copy of the state with new addresses for some nodes, to reach them. It is not
-    /// replicated.
+    /// Returns a copy of the state with some nodes' addresses replaced. It is only for this process to
+    /// connect to those nodes, and is not replicated.
     #[must_use]
     pub fn with_addresses(&self, moved: impl Iterator<Item = (NodeId, Addresses)>) -> Self {
         let mut state = self.clone();
@@ -118,9 +118,9 @@ impl State {
         }
     }
 
-    /// Declares a node dead if, for most groups with a voter there, a primary on another node confirms its
-    /// silence. The shard manager's group does not count, since its primary is the proposer. Nor does a
-    /// replica that is still joining: its group's primary may not talk to it yet.
+    /// Declares a node dead if most of the shards that have a voter on it confirm its silence, through
+    /// primaries on other nodes. The shard manager's own group does not count, since its primary makes this
+    /// report. Nor does a shard whose replica there is still joining: its primary may not talk to it yet.
     pub(crate) fn report_dead(
         &mut self,
         id: NodeId,

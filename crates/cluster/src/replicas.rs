@@ -133,8 +133,8 @@ impl State {
         }
     }
 
-    /// Abandons a replica change. It ends immediately if the new replica is not created yet, since the group
-    /// knows nothing of it. Otherwise the instruction is only withdrawn, and the group's log decides.
+    /// Abandons a replica change. It ends at once if the new replica does not exist yet. Otherwise it is only
+    /// marked as withdrawn, since the group may already have committed its current step.
     pub(crate) fn abandon_change(&mut self, group: GroupId) -> Result<Reply, Refusal> {
         let shard = self.shards.get(&group).ok_or(Refusal::NoSuchShard)?;
         let change = shard.change.ok_or(Refusal::NotChanging(group))?;
@@ -204,8 +204,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Returns whether an order can end with this outcome. Other commands close moves and successful
-    /// recoveries.
+    /// Returns whether a report of `outcome` may close `order`, an instruction of the shard manager. Slot
+    /// moves and successful recoveries are closed by commands of their own instead.
     fn is_outcome_of(&self, order: &Order, outcome: &Outcome) -> bool {
         match (&order.task, outcome) {
             (Task::CreateReplica { .. }, Outcome::Created)
@@ -269,7 +269,7 @@ impl State {
             Task::Remove { replica, .. } if self.shards[&group].is_voter(replica) => {
                 self.shard_mut(group).change = None;
             }
-            // The learner was not promoted, or not removed, and is useless now. Order its removal.
+            // The order to promote or remove this learner has failed, so it is useless. Order its removal.
             Task::Promote { replica, .. } | Task::Remove { replica, .. } => {
                 self.begin_removal(group, replica);
             }

@@ -6,7 +6,6 @@ use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Slot};
 
 use crate::numbers::{ConfigNumber, IssuerId, MoveId, OrderNumber};
 
-/// The shard manager's reply to a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
     /// The command is done, or the state was already as requested.
@@ -90,13 +89,13 @@ pub enum Refusal {
     Busy,
     /// The move is already closed, or never existed.
     NoSuchMove(MoveId),
-    /// The reported outcome of an instruction or slot move does not fit it, or comes from the wrong group.
+    /// The reported outcome does not match the instruction or slot move, or comes from the wrong group.
     WrongEvidence,
     /// The group is changing its replicas already.
     Changing(GroupId),
     /// The group is not changing its replicas.
     NotChanging(GroupId),
-    /// The group has another membership than the command expects. Holds the current membership's id.
+    /// The command expects an outdated Raft membership. Holds the log index of the current one.
     OtherMembers(Index),
     /// The group has no such replica, or it is no voter.
     NoSuchReplica(ReplicaId),
@@ -113,7 +112,7 @@ pub enum Refusal {
     /// The id under which the client numbers its commands is unknown or was evicted. This command was not
     /// applied; the outcome of the client's earlier commands is unknown.
     NoSuchIssuer,
-    /// A command or balancing step with a later number was applied already, so this one's reply is lost.
+    /// A later command or balancing step was already applied, so this one is stale and its reply is gone.
     Outdated,
     /// A majority of the group's voters is alive, so it needs no forced recovery.
     HasMajority(GroupId),

@@ -21,7 +21,6 @@ pub struct Primary {
     pub node: NodeId,
 }
 
-/// The phase of a slot move.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Phase {
     /// The source shard has not begun to send the slots.
@@ -37,7 +36,7 @@ pub enum Phase {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Progress {
-    /// The source's attempt number. Of two reports, the higher attempt wins, and then the further progress.
+    /// The source shard's attempt number. A report replaces one with a lower attempt or with less progress.
     pub attempt: u64,
     pub phase: Phase,
     /// The number of slots whose first full copy has been sent to the target.
@@ -53,9 +52,9 @@ pub struct Progress {
 pub struct ReportedState {
     pub primaries: BTreeMap<GroupId, Primary>,
     pub moves: BTreeMap<MoveId, Progress>,
-    /// The size of each shard's data in bytes, before in-memory packing.
+    /// The logical size of each shard's data in bytes, which does not depend on its encoding in memory.
     pub group_bytes: BTreeMap<GroupId, u64>,
-    /// The data size in bytes (before in-memory packing) of each slot whose size was reported.
+    /// The logical data size in bytes of each slot whose size was reported.
     pub slot_bytes: BTreeMap<Slot, u64>,
     /// The nodes whose disks are full. They get no new data.
     pub full: BTreeSet<NodeId>,
@@ -95,7 +94,6 @@ impl ReportedState {
         *known = said.max(*known);
     }
 
-    /// Records the reported size of a shard, and of some of its slots.
     pub fn receive_sizes(
         &mut self,
         group: GroupId,

@@ -15,8 +15,8 @@ use crate::limits::{
 use crate::reported::ReportedState;
 use crate::state::State;
 
-/// Returns the size above which a primary reports the size of a single slot that has to move, given the total
-/// bytes and the number of slots of its shard.
+/// Returns the size above which a slot that is due to move has its size reported individually by its primary.
+/// `bytes` and `slots` are the totals of its shard.
 #[must_use]
 pub fn reported_slot_bytes(bytes: u64, slots: u64) -> u64 {
     (REPORTED_SLOT_FACTOR * bytes.div_ceil(slots.max(1)))
@@ -116,8 +116,8 @@ impl<'a> Room<'a> {
             .min()
     }
 
-    /// Returns the highest memory percentage among the nodes that gain a move's bytes; `None` if they do not
-    /// fit.
+    /// Returns the highest memory percentage of any receiving node after `bytes` move from shard `from` to
+    /// shard `to`; `None` if they do not fit.
     pub(crate) fn percent_after_move(&self, from: GroupId, to: GroupId, bytes: u64) -> Option<u64> {
         let gaining = self.nodes_of(to).filter(|node| !self.hosts(*node, from));
         let fits = self.for_move(from, to).is_none_or(|(room, _)| bytes < room);

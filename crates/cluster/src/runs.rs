@@ -20,7 +20,6 @@ impl SlotRuns {
         Self::default()
     }
 
-    /// Returns the set of the slots from `first` to `last`, both included.
     #[must_use]
     pub fn run(first: u16, last: u16) -> Self {
         Self::of_runs([(first, last)])
@@ -135,7 +134,6 @@ impl fmt::Debug for SlotRuns {
     }
 }
 
-/// A table with one value for each slot.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SlotTable<T> {
     cells: Vec<T>,
@@ -164,7 +162,6 @@ impl<T: Clone + PartialEq> SlotTable<T> {
         self.cells.len() as u16
     }
 
-    /// Returns a slot's value, or `None` if the slot is out of range.
     #[must_use]
     pub fn get(&self, slot: Slot) -> Option<&T> {
         self.cells.get(usize::from(slot.get()))
@@ -185,7 +182,6 @@ impl<T: Clone + PartialEq> SlotTable<T> {
         }
     }
 
-    /// Returns the values of the slots from `first` to `last`, both included, for changing.
     pub(crate) fn cells_mut(&mut self, first: u16, last: u16) -> &mut [T] {
         &mut self.cells[usize::from(first)..=usize::from(last)]
     }
@@ -207,7 +203,6 @@ impl<T: Clone + PartialEq> SlotTable<T> {
         })
     }
 
-    /// Returns the slots whose value satisfies the predicate.
     #[must_use]
     pub fn slots_where(&self, holds: impl Fn(&T) -> bool) -> SlotRuns {
         let mut set = SlotRuns::none();

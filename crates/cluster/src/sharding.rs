@@ -13,7 +13,6 @@ use crate::runs::SlotRuns;
 use crate::shards::{MANAGER, Replica, Shard, Stage};
 use crate::state::State;
 
-/// Returns whether a shard's name is non-empty and within the length limit.
 pub(crate) fn name_is_sound(name: &str) -> bool {
     !name.is_empty() && name.len() <= NAME_BYTES_MAX
 }
@@ -146,8 +145,8 @@ impl State {
         }
     }
 
-    /// Retires a shard without slots, and orders the deletion of all its replicas. Drops its other
-    /// outstanding orders: a node that carries one out late finds the replica deleted.
+    /// Retires a shard that has no slots, and orders its replicas deleted. Drops its other outstanding
+    /// orders, which is safe since a node that acts on one late finds the replica deleted.
     pub(crate) fn retire(&mut self, group: GroupId) -> Result<Reply, Refusal> {
         let shard = self.shards.get(&group).ok_or(Refusal::NoSuchShard)?;
         if shard.stage == Stage::Retired {

@@ -35,7 +35,7 @@ pub struct Replica {
     pub role: Role,
 }
 
-/// A shard's lifecycle stage. Only the newest config says whether the shard should own slots.
+/// A shard's lifecycle stage. It does not say whether the shard should own slots; the newest config does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
     /// The shard's replicas are being created, and it has no majority yet.
@@ -53,13 +53,12 @@ pub enum Stage {
 pub struct Change {
     /// The replica that is to become a voter.
     pub add: Option<ReplicaId>,
-    /// The replica that is to be removed.
     pub remove: Option<ReplicaId>,
-    /// The shard manager's instruction for the change's current step.
+    /// The shard manager's outstanding instruction to the group for this change, such as to add a learner.
     pub order: OrderNumber,
 }
 
-/// A membership that a group has committed. Never a joint one, which the group replaces by itself.
+/// A Raft membership that a group has committed. It is never a transitional (joint consensus) one.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Members {
     /// The index of the entry that introduced this membership; 0 for the first one.
@@ -78,13 +77,13 @@ pub struct Shard {
     pub replicas: BTreeMap<ReplicaId, Replica>,
     /// The number of replicas that the shard should have.
     pub wanted: u8,
-    /// The id of the newest membership that the group has reported.
+    /// The log index of the newest Raft membership that the group has reported.
     pub membership: Index,
     pub stage: Stage,
     /// The replica that should be the primary, if there is a preference.
     pub preferred: Option<ReplicaId>,
     pub change: Option<Change>,
-    /// Non-members with a replica id below this one were expelled by a forced recovery; 0 if there was none.
+    /// A forced recovery has expelled all replicas with lower ids, except those in `replicas`; 0 if none.
     pub floor: ReplicaId,
 }
 

@@ -47,7 +47,7 @@ pub struct State {
     pub(crate) applied: Index,
     /// The version of the topology that clients see.
     pub(crate) epoch: Epoch,
-    /// True if even the last shard may leave, so that the slots are unassigned.
+    /// True if even the last shard may be removed, which leaves all slots unassigned. Only for tests.
     pub(crate) last_shard_may_leave: bool,
     pub(crate) settings: Settings,
     pub(crate) next: Counters,
@@ -88,7 +88,7 @@ impl State {
             self.applied
         );
         self.applied = index;
-        // Derive ids from `newness()`, which counts forced recoveries too: log indexes repeat after one.
+        // New ids come from `newness()`, not the raw log index, which can repeat after a forced recovery.
         let index = self.newness();
         if let Some((issuer, sequence)) = request.once
             && let Some(reply) = self.issuers.answered(issuer, sequence, index)
@@ -262,8 +262,8 @@ impl State {
         group < self.next.group && !self.shards.contains_key(&group)
     }
 
-    /// Returns whether a shard is retired, so that its log can no longer be queried. Always false after a
-    /// forced recovery of the shard manager, which may have forgotten shards that exist.
+    /// Returns whether a shard has been removed, so that its log can no longer be queried. Always false after
+    /// a forced recovery of the shard manager, which may then have forgotten shards that still exist.
     #[must_use]
     pub fn is_retired(&self, group: GroupId) -> bool {
         let shard = self.shards.get(&group);
@@ -334,7 +334,7 @@ impl State {
             .map(|(id, open)| (*id, open))
     }
 
-    /// Returns the outstanding orders to all groups and nodes.
+    /// Returns the shard manager's outstanding instructions to groups and nodes.
     #[must_use]
     pub fn orders(&self) -> &BTreeMap<OrderNumber, Order> {
         &self.orders
@@ -384,7 +384,6 @@ impl State {
             .any(|(_, order)| order.group == group)
     }
 
-    /// Returns whether a group is a data shard, and not the shard manager.
     #[must_use]
     pub fn is_shard(group: GroupId) -> bool {
         group != MANAGER

@@ -123,8 +123,8 @@ impl State {
         here.map(|bundle| bundle.slots.len()).sum()
     }
 
-    /// Returns the most slots that one of `shards` shards may hold in co-accessed sets (bundles). It never
-    /// exceeds an even share of all slots, or no rebalancing could be even.
+    /// Returns how many slots in bundles (co-accessed slots kept together) one of `shards` shards may hold.
+    /// This is at most an even share of all slots, so that an even distribution stays possible.
     fn bundled_on_one_max(&self, shards: usize) -> u32 {
         let share = u32::from(self.slots.slot_count()) / shards.max(1) as u32;
         (share / BUNDLED_SHARE_DIVISOR)
@@ -200,8 +200,8 @@ impl State {
         Ok(Reply::Config(self.newest().number))
     }
 
-    /// Stops keeping co-accessed slots together. A slot that lies between slots of other shards goes to one
-    /// of those shards, so that the slot map gets its long ranges back.
+    /// Stops keeping co-accessed slots together. Each such slot that is isolated in the slot map is assigned
+    /// to the shard of an adjacent slot, so that the map has long ranges again.
     pub(crate) fn forget_together(&mut self) -> Reply {
         let bundles = std::mem::take(&mut self.together.bundles);
         let slots = bundles.iter().flat_map(|bundle| bundle.slots.slots());
@@ -237,8 +237,9 @@ impl State {
         self.together.bundles = bundles;
     }
 
-    /// Prepares a rebalancing over these shards, and unpins the slots that operators have placed. Returns the
-    /// shard for each slot in a bundle (a co-accessed set), and for each that the balancer moved for load.
+    /// Prepares a rebalancing over `shards`: unpins the slots that operators have placed, and chooses a shard
+    /// for each bundle (set of co-accessed slots). Returns the slots that the rebalancing must not assign
+    /// itself: those of the bundles, and those that the balancer moved for load.
     ///
     /// A bundle moves if its shard leaves, or if that spreads the bundles more evenly: they are the busy
     /// slots, and a new shard should take its part of them. A bundle that fits nowhere is dissolved.
@@ -293,9 +294,9 @@ impl State {
     }
 }
 
-/// Moves each bundle (a set of co-accessed slots) to the shard with the fewest bundled slots, if it has no
-/// shard or that evens the shards out. Returns whether any moved. Repeating this terminates: each move places
-/// a bundle for the first time, or lowers the sum of the squares of `loads`.
+/// Moves each bundle (set of co-accessed slots) to the shard with the fewest bundled slots, if it has no
+/// shard yet or if that evens out `loads`. Returns whether any moved. Calling this in a loop terminates,
+/// since each move either places a new bundle or lowers the sum of the squares of `loads`.
 fn reseat(
     seated: &mut [(Bundle, Option<GroupId>)],
     loads: &mut BTreeMap<GroupId, u32>,

@@ -55,13 +55,11 @@ impl Addresses {
         self.zone().is_some() && self.zone() == other.zone()
     }
 
-    /// Returns these addresses with the zone label set or removed.
     #[must_use]
     pub fn in_zone(self, zone: Option<&str>) -> Self {
         self.with_label(ZONE_LABEL, zone)
     }
 
-    /// Returns these addresses with the host label set or removed.
     #[must_use]
     pub fn on_host(self, name: Option<&str>) -> Self {
         self.with_label(HOST_LABEL, name)
@@ -127,7 +125,8 @@ fn vital_hosts<'a>(voters: &[&'a Addresses]) -> BTreeSet<&'a str> {
         .collect()
 }
 
-/// Returns the voters whose zone or host, as `shares` defines it, has at least half of a group's voters.
+/// Returns the voters that are in a zone or host with at least half of all `voters`. `shares` tells whether
+/// two are in the same one.
 fn with_half<'a>(
     voters: &[&'a Addresses],
     shares: fn(&Addresses, &Addresses) -> bool,

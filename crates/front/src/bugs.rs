@@ -5,20 +5,22 @@ pub use kvorum_kv::bugs::*;
 kvorum_base::bugs! {
     /// The planted front-end bugs that the simulator must catch.
     OF_FRONT:
-    /// Requests are queued by key range, not by hash slot, so those on a key that moves can be reordered.
+    /// Requests are queued by the key's range instead of its hash, so a range move can reorder those on one
+    /// key.
     QUEUED_BY_RANGE = "queued-by-range",
-    /// The commands of a connection keep their order only for each slot.
+    /// A connection's pipelined commands on different slots can run out of order.
     PIPELINE_UNORDERED = "pipeline-unordered",
     /// Multi-shard reads are answered even if a shard reports that their keys changed during the read.
     READS_UNCHECKED = "reads-unchecked",
-    /// A client joins a shared batch of reads that was already sent, so it can miss an acknowledged write.
+    /// A client gets the replies of another client's equal reads in flight, and can miss an acknowledged
+    /// write.
     LATE_READER_JOINS = "late-reader-joins",
     /// A multi-shard read queries its shards one by one, and misses the writes that commit in between.
     POINT_REFRESHED = "point-refreshed",
-    /// A multi-shard read looks for conflicting writes only after the primary's last log entry, instead of
-    /// after its last applied one.
+    /// A multi-shard read checks for conflicting writes from the primary's last log entry on, instead of from
+    /// its last applied entry, and so misses those in between.
     POINT_UNCOMMITTED = "point-uncommitted",
-    /// A pipeline's reads that follow a read of a changed key are answered instead of repeated.
+    /// When a pipelined read must be retried because its key changed, the reads after it are not retried.
     READS_PASS_FLAG = "reads-pass-flag",
     /// A script that ran outside the Raft log is answered even if the keys that it read have changed.
     SPECULATION_UNCHECKED = "speculation-unchecked",
@@ -26,11 +28,12 @@ kvorum_base::bugs! {
     FETCHES_UNCHECKED = "fetches-unchecked",
     /// A script that ran outside the Raft log and read one shard is answered without a ReadIndex round.
     ONE_SHARD_UNCONFIRMED = "one-shard-unconfirmed",
-    /// A script that reran outside the Raft log and read several shards gets no new ReadIndex round.
+    /// A multi-shard script that is retried outside the Raft log reuses its old ReadIndex rounds.
     CURRENT_SHARDS_UNCONFIRMED = "current-shards-unconfirmed",
-    /// A long script that ran on snapshots is not checked for writes during its ReadIndex round.
+    /// A long script runs on snapshots of replicas that were not checked for writes during its ReadIndex
+    /// round.
     VIEWS_UNCOMPARED = "views-uncompared",
-    /// A forwarded pop that finds an element is logged without the id that finds its reply after a failover.
+    /// A forwarded pop is logged without its request id, so its reply cannot be looked up after a failover.
     POLL_LOSES_ID = "poll-loses-id",
     /// A blocking pop over several shards does not recheck that the lists before the chosen one are empty.
     POP_SKIPS_QUEUES = "pop-skips-queues",
@@ -46,19 +49,19 @@ kvorum_base::bugs! {
     MESSAGE_OVERTAKES = "message-overtakes",
     /// SUBSCRIBE is confirmed before the other nodes know of it.
     SUBSCRIBE_CONFIRMED_EARLY = "subscribe-confirmed-early",
-    /// A node filters messages by subscriber counts although it has missed a report.
+    /// A node keeps filtering pub/sub messages by a peer's subscriber counts after it has missed an update.
     CENSUS_GAP_IGNORED = "census-gap-ignored",
     /// A node withholds pub/sub messages from a peer, trusting the peer's expired report of no subscribers.
     STALE_CENSUS_TRUSTED = "stale-census-trusted",
-    /// A front end asks the slot's new owner whether a write has run, not the shard that got the write.
+    /// After a slot move, a front end asks the new owner whether a write has run, not the shard that got it.
     NEW_OWNER_ASKED = "new-owner-asked",
     /// A front end keeps waiting for a primary although another primary has a higher term.
     HIGHER_TERM_IGNORED = "higher-term-ignored",
-    /// An invalidation overtakes the reply that it invalidates.
+    /// A tracking client gets a key's invalidation before the read reply that it should invalidate.
     INVALIDATION_OVERTAKES = "invalidation-overtakes",
     /// A front end that has missed changes sends its tracking clients no invalidation.
     FEED_GAP_IGNORED = "feed-gap-ignored",
-    /// A write does not record the time on its slots, so a later read from a local replica can miss it.
+    /// Local reads reuse a ReadIndex round from before a write to their slot, and so can miss that write.
     WRITE_UNSTAMPED = "write-unstamped",
     /// After a script wrote a key that it did not declare, a read from a local replica can miss that write.
     UNDECLARED_UNSTAMPED = "undeclared-unstamped",
@@ -75,13 +78,13 @@ kvorum_base::bugs! {
 }
 
 kvorum_base::bugs! {
-    /// The planted bugs that only hand-staged races and this crate's tests catch.
+    /// The deliberate bugs that only this crate's tests and hand-written race scenarios catch.
     OF_FRONT_ALONE:
     /// A later write of a client is sent while an earlier one to the same slot waits.
     WRITE_OVERTAKES = "write-overtakes",
     /// A write that was handed to a socket is sent again when its link breaks.
     UNKNOWN_RESENT = "unknown-resent",
-    /// A command on all keys (such as FLUSHALL) assumes that a node covered all slots that it was asked for.
+    /// A command such as FLUSHALL does not check that each node still had the slots that it was asked about.
     MOVING_SLOT_MISSED = "moving-slot-missed",
     /// A scan of a range-sharded database ignores the checksums that reveal missed or repeated keys.
     SEAMS_IGNORED = "seams-ignored",

@@ -20,7 +20,7 @@ pub(crate) struct Change {
     /// For each row: its name, its expected value and its new value.
     pub(crate) rows: Vec<[Vec<u8>; 3]>,
     pub(crate) reply: Vec<u8>,
-    /// True for ACL LOAD, which replaces all users, and so is recomputed if a user was added concurrently.
+    /// True for ACL LOAD. It replaces all users, so it must be recomputed if one was added meanwhile.
     pub(crate) rests_on_all: bool,
 }
 

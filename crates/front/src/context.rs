@@ -62,7 +62,8 @@ impl Context {
         self.send(&call, Slot::default(), Owner::Manager(None));
     }
 
-    /// Hands a sub-request to the router. Reads prefer the local replica, or after READONLY any follower.
+    /// Queues a request for routing to its shard. Reads prefer the local replica, or after READONLY any
+    /// follower.
     pub(crate) fn send_request(&mut self, mut request: SubRequest) {
         let SubRequest {
             request_id, owner, ..
@@ -110,8 +111,8 @@ impl Context {
         }
     }
 
-    /// Records the current time on a finished sub-request's slots. Later reads of those slots from a local
-    /// replica then need a newer ReadIndex round, so they cannot show an older state.
+    /// Records on a finished request's slots that its client may now have seen new data. Later reads of them
+    /// from a local replica then need a newer ReadIndex round, so they cannot show an older state.
     fn stamp(&mut self, request: &SubRequest) {
         let (spec, args) = (request.spec, request.args.as_args());
         let shows_keys = !matches!(
@@ -167,7 +168,7 @@ impl Context {
     }
 }
 
-/// Builds a request of the front end itself. It may go to any shard, as a standalone client's does.
+/// Builds a request that the front end makes itself. It is routed to whichever shard has its keys.
 pub(crate) fn own_call(request_id: RequestId, argv: &ArgsBuf, deadline_tick: u64) -> Call<'_> {
     let args = argv.as_args();
     let spec = kvorum_kv::find(args).expect("a command of the table");

@@ -26,10 +26,10 @@ pub(crate) struct Env {
     /// The last reply to TIME.
     pub(crate) reported_time: UnixMillis,
     pub(crate) process: Process,
-    /// The newest catalog (users, settings, indexes) received. The next three fields are derived from it.
+    /// The newest known catalog (users, settings, indexes). `tuning`, `staleness` and `is_loading` follow it.
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) tuning: Tuning,
-    /// The current staleness bound of local reads, for each database.
+    /// How stale a read from a local replica may be, for each database.
     pub(crate) staleness: Staleness,
     /// True while a backup is being restored or the cluster is closed. Clients then get `LOADING`.
     pub(crate) is_loading: bool,
@@ -62,7 +62,6 @@ impl Env {
         deadline_tick <= self.now_tick.saturating_sub(self.pause.ticks())
     }
 
-    /// Returns the time since `tick` in milliseconds: the number of ticks times the length of one.
     pub(crate) fn ms_since(&self, tick: u64) -> u64 {
         (self.now_tick - tick) * self.config.tick_ms
     }

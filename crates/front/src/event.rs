@@ -6,7 +6,7 @@ use kvorum_base::{ConnId, UnixMillis};
 /// The kind of Redis server that a port presents to its clients.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum PortMode {
-    /// The node acts as a primary of a Redis Cluster. Each port has one role, since clients expect that.
+    /// The port acts as a primary of a Redis Cluster. Clients expect an address to have only one role.
     Primary,
     /// The node acts as a replica of a Redis Cluster: clients only read.
     Replica,
@@ -76,8 +76,8 @@ pub enum Event<'a> {
     /// sends it after polling the sockets (before their data), and after writing a batch of replies.
     Moment(u32),
     /// The monotonic clock of [`Event::Moment`] and the wall clock. The I/O loop sends them at the start, in
-    /// each iteration, and between reading a socket and handing in its bytes. No request may get a time from
-    /// before its arrival, and the process may have been busy or stopped since the last reading.
+    /// each iteration, and after each socket read. The last is needed since the process may have been
+    /// stalled, and no request may run with a time from before its arrival.
     Clocks(u32, UnixMillis),
     /// Statistics of the process, for INFO. The I/O loop sends them about once a second.
     Process(Process),
@@ -114,7 +114,7 @@ pub enum Effect {
     Stop,
 }
 
-/// Statistics of the operating system process, collected by the shell.
+/// Statistics of the operating system process, collected by the I/O loop.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Process {
     pub id: u32,

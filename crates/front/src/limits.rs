@@ -50,8 +50,8 @@ pub use kvorum_resp::limits::OUTPUT_BYTES_MAX;
 /// happen. Otherwise a front end whose nodes are down would queue requests until it is out of memory.
 pub const REQUEST_BYTES_MAX: usize = 512 << 20;
 
-/// The most bytes of partial replies to split reads that wait for their other parts, if that much memory is
-/// free. Beyond it such reads are refused with TRYAGAIN.
+/// The most bytes buffered for reads that were split by slot and still wait for some parts. The limit is
+/// lower if memory is short. Beyond it such reads are refused with TRYAGAIN.
 pub const GATHERED_BYTES_MAX: usize = 512 << 20;
 
 /// The most unanswered requests on one link to a node. Further requests queue in the front end, from where
@@ -80,12 +80,12 @@ pub const MAP_TICKS_MAX: u64 = 500;
 /// silent, only the map reveals the new one.
 pub const WAITS_MAP_TICKS: u64 = 100;
 
-/// The estimate of the cluster's time may jitter by this many milliseconds, and TIME does not step back for
-/// that. A larger change means that a clock was set.
+/// TIME ignores backward jitter of up to this many milliseconds in the estimate of the cluster's time. A
+/// larger change means that a clock was set.
 pub(crate) const TIME_WAVER_MS_MAX: u64 = 20;
 
-/// For this many ticks after its clock was set, a router keeps requesting the cluster's time. Nodes need a
-/// heartbeat to see that a peer's clock went forward, and two seconds to forget one that went back.
+/// After its clock has jumped, a router keeps asking the nodes for the time for this many ticks, in case
+/// theirs jumped too. Nodes notice a peer's forward jump in a heartbeat, and a backward one in two seconds.
 pub(crate) const CLOCK_STEP_TICKS: u64 = 250;
 
 /// Ticks without news of a blocked client, after which the front end checks that the node still has it in a
@@ -123,13 +123,12 @@ pub const DIAL_TICKS_MAX: u64 = 50;
 /// node's own request deadline, by which the node answers in any case.
 pub const LINK_SILENCE_TICKS: u64 = 800;
 
-/// The silence timeout of a link whose sub-requests have all been retried elsewhere, in ticks. TCP backs off
-/// ever more, so after a partition a new link works seconds before the old one would.
+/// Ticks of silence after which a connection to a node is closed if all its requests were retried elsewhere.
+/// After a partition, a new connection works seconds before TCP's retransmission backoff revives the old one.
 pub(crate) const UNUSED_LINK_SILENCE_TICKS: u64 = 150;
 
-/// Ticks of silence on a link with unanswered requests, after which the front end requests the slot map from
-/// other nodes: this node may be stopped. The requests stay on the link, except for reads of slots that have
-/// another owner by then.
+/// If a node has not answered its requests for this many ticks, it may be down, so the front end asks other
+/// nodes for the slot map. Only reads whose slot then has a new owner are resent; the others keep waiting.
 pub const LINK_DOUBT_TICKS: u64 = 50;
 
 /// Ticks that a request such as INFO waits for all nodes to answer. Then it runs with the answers so far.
@@ -152,12 +151,12 @@ pub const CONNECTION_REQUESTS_MAX: u32 = 16 << 10;
 /// loses its position in the wait queue, so that it cannot hold up the others.
 pub const COMES_AGAIN_TICKS: u64 = 20;
 
-/// Ticks for which a list's or stream's element stays reserved for a woken client that is blocked on several
-/// shards, including the time of its pop. Then the next client is woken too.
+/// Ticks that a client blocked on several shards has, once woken, to pop the element reserved for it. After
+/// that the next blocked client is woken too.
 pub const OFFER_TICKS: u64 = 50;
 
-/// The number of extra blocked clients to wake for each woken one that did not retry in time. So a hundred
-/// frozen workers delay a job by four timeouts, and not by a hundred.
+/// For each woken client that does not retry in time, this many extra blocked clients are woken. So if a
+/// hundred workers are frozen, the next live one gets a job after four timeouts, not a hundred.
 pub(crate) const SPARE_WAKES_PER_LAPSE: u64 = 3;
 
 /// The most ticks that a multi-shard blocking pop waits for an earlier batch of pops on the same slots.
@@ -166,8 +165,8 @@ pub const SHARED_TRY_TICKS: u64 = 40;
 /// The most retries of blocked clients' commands in one multi-shard batch. The others go in the next batch.
 pub const SHARED_TRIES_MAX: usize = 256;
 
-/// After its batch was refused this often, a blocked client's multi-shard command is sent alone, so that it
-/// gets its own error. Each refusal shrinks the batches, which have single commands by then.
+/// After this many refused batches, a blocked client's multi-shard command is sent alone, so that it gets its
+/// own error. By then the batches have shrunk to single commands anyway.
 pub const SHARED_TRIES_REFUSED_MAX: u32 = 6;
 
 /// The most bytes of a pub/sub message, including its channel. A longer one is refused, since each other node
@@ -205,29 +204,30 @@ const _: () = assert!(OUTPUT_BYTES_PAUSE < OUTPUT_BYTES_MAX);
 const _: () = assert!(CLIENT_REQUEST_BYTES_MAX < REQUEST_BYTES_MAX);
 const _: () = assert!(LINK_DOUBT_TICKS < LINK_SILENCE_TICKS);
 
-/// How often a read over several slots is tried without locks while writes conflict with it. Then one shard
-/// locks the keys at the other shards, and runs the read through its log.
+/// How often a multi-slot read is tried without locks if it keeps conflicting with writes. After that, one
+/// shard locks all its keys and runs it through the Raft log.
 pub const READ_TRIES_MAX: u8 = 3;
 
 /// The CPU time, in roughly nanoseconds, that one event-loop iteration spends on running scripts
 /// speculatively (outside the Raft log). Further scripts wait for the next iteration.
 pub(crate) const SPECULATION_UNITS_PER_TURN: u64 = 10_000_000;
 
-/// How often a script that runs outside the Raft log may fetch keys from other nodes. It restarts after each
-/// fetch, so a longer chain of dependent keys goes through the log.
+/// How often a script that is tried as a read may fetch keys from other nodes. It reruns after each fetch,
+/// and may then ask for further keys. A script that needs more rounds goes through the Raft log.
 pub(crate) const FETCH_ROUNDS_MAX: u8 = 64;
 
-/// The most long scripts that run outside the Raft log at once. Each needs a thread and replica snapshots.
+/// The most long scripts that are tried as reads at once. Each needs a thread and snapshots of the replicas.
 pub(crate) const LONG_SPECULATIONS_MAX: usize = 2;
 
-/// A request omits a script's text that the node already has, but only while the text's size times the link's
-/// unanswered requests is within this limit: the node restores the text in each of them in memory.
+/// Limits the memory that a node needs to restore the script texts that requests omit. A text that the node
+/// already has is sent anyway if its size times the connection's unanswered requests exceeds this.
 pub(crate) const LINK_SAVED_BYTES_MAX: usize = 8 << 20;
 
-/// The most scripts that are remembered as ones that write. A further one evicts an arbitrary other.
+/// The capacity of the cache of scripts that are known to write. When it is full, an arbitrary one is
+/// evicted.
 pub(crate) const WRITERS_MAX: usize = 4096;
 
-/// A script known to write goes straight to the Raft log at most this often before it is tried as a read.
+/// The most calls in a row for which a script that has written before skips the attempt to run it as a read.
 pub(crate) const WRITER_SKIPS_MAX: u8 = 100;
 
 /// The most bytes of one user's ACL rules, which each of its scripts carries. Beyond it SETUSER is refused.
@@ -239,9 +239,9 @@ pub const FIRST_USERS_TICKS: u64 = 10;
 /// The timeout of one attempt to store the initial users, in ticks. A node that shuts down waits for it.
 pub const FIRST_USERS_DEADLINE_TICKS: u64 = 200;
 
-/// Ticks for which the reply to a change of `maxmemory` or `notify-keyspace-events` waits, so that the
-/// client's next write meets the new value. Each node must receive the change, and report it to the primaries
-/// with its next heartbeat.
+/// Ticks for which the reply to CONFIG SET `maxmemory` or `notify-keyspace-events` is delayed, so that the
+/// new value applies to the client's next write. It takes that long for each node to receive the change, and
+/// to report it to the primaries in a heartbeat.
 pub const SETTING_SPREAD_TICKS: u64 = 20;
 
 /// The most entries of ACL LOG, unless `acllog-max-len` is set. The oldest entry is dropped first.
@@ -250,23 +250,24 @@ pub const DENIALS_MAX: usize = 128;
 /// The default offset from a node's port for cluster clients to its port that acts as a standalone Redis.
 pub const REDIS_PORT_OFFSET: u16 = 150;
 
-/// How often a pass over all keys (a sweep) restarts because keys have moved between slots meanwhile. Then
-/// the client gets TRYAGAIN.
+/// How often a command on all keys (such as KEYS) restarts because keys moved between slots while it ran.
+/// After that the client gets TRYAGAIN.
 pub(crate) const SWEEP_TRIES_MAX: u32 = 16;
 
-/// The most pipelined commands of one client in a burst (a batch). The others go in the next burst.
+/// The most pipelined commands of one client in a batch. The others go in the next batch.
 pub const BURST_MEMBERS_MAX: usize = 2048;
 
-/// The most bytes in a batch of commands, plus [`ARG_COST`] per argument: a few milliseconds of work.
+/// The size limit of a batch, in bytes plus [`ARG_COST`] per argument: a few milliseconds of work.
 pub const BURST_COST_MAX: usize = 1 << 20;
 
-/// The highest cost, in bytes, of one command in a batch of pipelined commands. A larger one is sent alone.
+/// The largest command that may join a batch, in bytes plus [`ARG_COST`] per argument. A larger one goes
+/// alone.
 pub const MEMBER_COST_MAX: usize = BURST_COST_MAX / 2;
 
-/// The cost of an argument in addition to its bytes: it may be a key, which is locked and looked up.
+/// The bytes that each argument adds to a batch's cost, since it may be a key to lock and look up.
 pub const ARG_COST: usize = 64;
 
-/// After a refusal, a pipeline's batches restart at one command, and grow by this factor with each success.
+/// After a refusal, a client's batch size drops to one command, and grows by this factor with each success.
 pub const BURST_GROWTH: usize = 4;
 
 /// If a pipeline's commands form at most this many consecutive same-shard groups, the groups are sent one by
@@ -274,18 +275,18 @@ pub const BURST_GROWTH: usize = 4;
 /// takes three round trips.
 pub const STRETCHES_MAX: usize = 2;
 
-/// Under overload, batches of several clients' commands are throttled so that each is in flight for about
-/// this many ticks. That is less than a shard's retry interval.
+/// Under overload, multi-client batches are throttled so that each is answered within about this many ticks.
+/// That is before the shard that runs a batch repeats its requests to other shards.
 pub(crate) const BURST_WINDOW_TICKS: usize = 15;
 
-/// The most ticks that clients wait for the multi-client batch in flight before their own batch is sent.
+/// The most ticks for which the next multi-client batch is held back while the previous one is in flight.
 pub const SHARED_BURST_TICKS: u64 = 3;
 
-/// The most batches that one front end has in flight to the shard that orders all cross-shard batches.
+/// The most cross-shard batches that one front end has in flight to the shard that coordinates them all.
 pub(crate) const EPOCH_BURSTS_MAX: usize = 4;
 
-/// How often a client's refused batch is resent, a tick or more apart, to the shard that coordinates the
-/// cross-shard batches of all front ends. The retries outlast the time for which a moving slot is frozen.
+/// How often a refused batch is resent, a tick or more apart, to the shard that coordinates all cross-shard
+/// batches. That is enough to outlast the brief time for which a moving slot refuses requests.
 pub(crate) const EPOCH_TRIES_MAX: u8 = 25;
 
 /// Ticks after a slot has lost its primary, during which cross-shard batches that need the slot wait for a
@@ -296,19 +297,21 @@ pub(crate) const POSTPONED_TICKS_MAX: u64 = 100;
 /// commands batched with those of other front ends, and to scripts batched with those of other clients.
 pub(crate) const SHARING_PAUSE_TICKS: u64 = 100;
 
-/// The longest that a front end keeps its commands out of the joint cross-shard batches of all front ends, in
-/// ticks. That pause doubles while its batches fail even when they are sent separately.
+/// The most ticks for which a front end stops merging its cross-shard batches with those of other front ends
+/// after refusals. The pause doubles up to this limit while its unmerged batches fail too.
 pub(crate) const EPOCH_PAUSE_TICKS_MAX: u64 = 1_000;
 
-/// The most keys that a client's scripts may have and still share a cross-shard batch with other clients.
-/// Also, only commands with at most this many keys count when choosing slots to move into one shard.
+/// The most keys that a client's scripts may have and still be batched with other clients' scripts. Commands
+/// with more keys than this are also ignored when finding slots that are often used together.
 pub(crate) const SHARED_KEYS_MAX: usize = 32;
 
-/// A link counts as far if its round trips take this many microseconds. Epochs (joint cross-shard batches) do
-/// not overlap, so between distant nodes a front end's separate bursts are faster.
+/// A node counts as far away if a round trip to it takes this many microseconds. Each front end then sends
+/// its own cross-shard batches. That is faster than merging them with those of the other front ends, since
+/// merged batches run only one at a time.
 pub(crate) const FAR_LINK_US: u64 = 1_500;
 
-/// After this many slow PINGs a node counts as far away, and the PING interval grows by this factor.
+/// After this many slow PINGs a node counts as far away. The interval between PINGs is then multiplied by the
+/// same number.
 pub(crate) const FAR_PROBES: u32 = 20;
 
 /// Ticks between two PINGs that measure whether a node is near or far away.
@@ -320,8 +323,8 @@ pub(crate) const CONTENDED_SHARE_DIVISOR: usize = 16;
 /// The number of recently used keys that are examined to decide whether clients' scripts contend for keys.
 pub(crate) const CONTENDED_KEYS_SEEN: usize = 64;
 
-/// Ticks after clients' scripts contended for keys, during which batches of scripts all run at one agreed
-/// shard, so that they do not wait for each other's locks.
+/// For this many ticks after clients' scripts used the same keys, all front ends run their batches of scripts
+/// at the same shard, so that those batches do not wait for each other's locks.
 pub(crate) const CONTENDED_TICKS: u64 = 200;
 
 /// A multi-shard batch is coordinated by the shard of its most used slot, if more than one in this many of
@@ -331,15 +334,16 @@ pub const HOT_SHARE_DIVISOR: usize = 8;
 /// After a pipelined command times out, the next ones still get the request timeout divided by this to run.
 pub const STALLED_GRACE_DIVISOR: u64 = 5;
 
-/// With `pipeline-order key`, single-slot commands normally queue by key, but after a multi-slot command up
-/// to this many join its connection-wide queue. The next one waits until that queue is empty.
+/// With `pipeline-order key`: the most single-slot commands that follow a multi-slot command into the
+/// connection's main queue. The next one waits until that queue is empty, and then uses a per-key queue.
 pub const MAIN_QUEUE_GUESTS_MAX: usize = 64;
 
-/// Ticks between two announcements that a node is busy, so that others postpone request deadlines. A shorter
-/// busy period is not announced.
+/// A busy node tells its peers and routers every this many ticks, so that they postpone request deadlines. It
+/// does not report being busy for less than this.
 pub(crate) const PAUSE_REPORT_TICKS: u64 = 20;
 
-/// Busy shards postpone deadlines by at most this multiple of `request-work-limit` (or its default, if more).
+/// The most by which busy shards postpone request deadlines, as a multiple of `request-work-limit` (or of
+/// that setting's default, if higher).
 pub(crate) const PAUSE_WORK_LIMITS_MAX: u64 = 12;
 
 /// A request or a MULTI of this many bytes may stall the node, so it postpones all request deadlines.
@@ -348,8 +352,8 @@ pub(crate) const LARGE_REQUEST_BYTES: usize = 8 << 20;
 /// While a large request arrives, which may stall the node, all request deadlines move by this many ticks.
 pub(crate) const LARGE_REQUEST_TICKS: u64 = 400;
 
-/// Ticks between two reports of each primary's last log index to the front ends. A write carries that index,
-/// so a replica restored from a snapshot can later tell whether the write may be hidden in the snapshot.
+/// Ticks between two reports of each primary's last log index to the front ends. That index is a lower bound
+/// for later writes, so a replica that is asked whether one ran can tell if it may be hidden in a snapshot.
 pub(crate) const LED_INDEX_TICKS: u64 = 10;
 
 /// Ticks that a node waits for its routers to answer a command such as CLIENT LIST. A silent one is left out.
@@ -358,12 +362,12 @@ pub(crate) const RELAY_TICKS_MAX: u64 = BROADCAST_TICKS_MAX / 2;
 /// Milliseconds between two reports of subscriber counts to a node, if nothing changes.
 pub(crate) const SUBSCRIBER_COUNTS_HEARTBEAT_MS: u64 = 500;
 
-/// Milliseconds for which a node may trust a peer's subscriber counts, and skip messages that have no
-/// subscriber there. This allows one heartbeat to be late.
+/// Milliseconds for which a node trusts a peer's report of its subscribers, and sends it no messages for
+/// other channels. It is long enough for one periodic report to be late.
 pub(crate) const SUBSCRIBER_COUNTS_LEASE_MS: u64 = 1_200;
 
-/// The most milliseconds that SUBSCRIBE waits for the other nodes to learn of it: the validity of the last
-/// subscriber report, plus its travel time. A node that has been silent for that long is not waited for.
+/// The most milliseconds that SUBSCRIBE waits until all other nodes know of the subscription. By then even a
+/// silent node has stopped trusting this node's older subscriber counts, and forwards all messages.
 pub const CONFIRMATION_MS_MAX: u64 = SUBSCRIBER_COUNTS_LEASE_MS + 300;
 
 /// Milliseconds without a report after which PUBLISH no longer counts a node's subscribers. Binaries before
@@ -374,8 +378,8 @@ pub(crate) const SUBSCRIBER_COUNTS_FORGET_MS: u64 = 2_500;
 /// shared by all of them. Batched with other messages, it might be copied for each node.
 pub(crate) const SHARED_MESSAGE_BYTES_MIN: usize = 64 << 10;
 
-/// The work budget of one event-loop iteration for new pub/sub messages: a few milliseconds. One unit is one
-/// byte of pattern matching. Queued messages, and routing to other nodes, each have an equal budget.
+/// The work that one event-loop iteration may spend on new pub/sub messages, counted in pattern bytes
+/// matched: a few milliseconds. Delivering queued messages and forwarding to other nodes each get as much.
 pub(crate) const MESSAGE_STEPS_PER_TURN: u64 = 1_000_000;
 /// The cost of writing a message to one subscriber. One unit is the work of matching one byte of a pattern.
 pub(crate) const MESSAGE_STEPS_PER_RECEIVER: u64 = 20;
@@ -384,7 +388,7 @@ pub(crate) const MESSAGE_BYTES_PER_STEP: usize = 16;
 /// Subscribers with more unsent bytes than this share one buffer for each further message. The others get
 /// copies, which need fewer socket writes.
 pub(crate) const COPIED_OUTPUT_BYTES_MAX: usize = 64 << 10;
-/// A shorter message is always copied: a reference to it would take almost as much memory.
+/// A shorter pub/sub message is copied for each subscriber, since sharing it would save little memory.
 pub(crate) const COPIED_MESSAGE_BYTES_MAX: usize = 64;
 /// The most pub/sub messages that are sent to other nodes in one event-loop iteration. Further ones wait.
 pub(crate) const ROUTED_MESSAGES_PER_TURN: usize = 32 << 10;
@@ -401,7 +405,8 @@ pub(crate) const SUBSCRIPTION_BYTES_MIN: u64 = 16 << 20;
 /// The most bytes of one client's subscriptions. They are all removed in one go when the client disconnects.
 pub(crate) const SUBSCRIPTION_BYTES_MAX: u64 = 48 << 20;
 
-/// Synonyms and dictionaries leave this many bytes of the catalog to users, settings, backups and standbys.
+/// The bytes of the cluster's size-limited metadata that search synonyms and dictionaries may not use, so
+/// that users, settings, backups and standbys still fit.
 pub(crate) const CATALOG_RESERVE_BYTES: usize = 256 << 10;
 
 /// The most bytes of channel names in one report of subscriber counts. More names go in further reports.
@@ -445,10 +450,10 @@ pub const PREFIXES_BYTES_MAX: usize = 64 << 10;
 
 /// Ticks between two renewals of the subscription to a shard's feed of changed keys.
 pub const FEED_RENEW_TICKS: u64 = 20;
-/// Ticks without a renewal after which a shard's feed of changed keys counts as broken. This bounds how stale
-/// a tracking client's cache can be.
+/// A subscription to a shard's changed keys counts as broken if it could not be renewed for this many ticks.
+/// This bounds how stale the cache of a CLIENT TRACKING client can be.
 pub const FEED_SILENCE_TICKS: u64 = 5 * FEED_RENEW_TICKS;
-/// Ticks for which a primary keeps sending changed keys to a front end after that last renewed its request.
+/// Ticks for which a primary keeps sending changed keys to a front end that does not renew its subscription.
 pub const FEED_LEASE_TICKS: u64 = 2 * FEED_SILENCE_TICKS;
 /// Ticks that a front end keeps receiving changed keys after its last tracking client left, so that the next
 /// tracking client need not wait.
@@ -460,35 +465,35 @@ pub const FEED_BATCH_BYTES_MAX: usize = 4 << 20;
 /// most for one such interval.
 pub const FLIGHTS_PER_ROUND_TRIP: u64 = 16;
 
-/// The fewest microseconds between sending two concurrent batches: several times a node's cost for one batch.
+/// The shortest gap between overlapping batches, in microseconds: several times a node's CPU time for one.
 pub const FLIGHT_GAP_US_MIN: u64 = 200;
 
 /// The number of batches that may be sent without a gap after a quiet period.
 pub const FLIGHTS_AT_ONCE: u64 = 8;
 
-/// With this many batches in flight no further one is sent in parallel, since their answers are late.
+/// The most batches in flight at once. With this many unanswered, no further one is sent in parallel.
 pub const FLIGHTS_MAX: usize = 32;
 
 /// A batch is overdue after two mean round trips plus this many microseconds.
 pub const FLIGHT_LATE_US: u64 = 100_000;
 
-/// A round trip counts towards the minimum for the current and the next period of this many microseconds.
+/// The minimum round trip is taken over the current and the previous window of this many microseconds.
 pub const ROUND_TRIP_WINDOW_US: u64 = 5_000_000;
 
 /// Several multi-client batches may be in flight at once only if even the quickest round trip takes at least
 /// this many microseconds. Otherwise fewer batches are better, since each costs a shard two log entries.
 pub const FAR_BURST_US: u64 = 3_000;
 
-/// The highest staleness that `local-reads` accepts, in milliseconds. ReadIndex rounds renew while reads
-/// continue, so more would only keep a partitioned node answering. More is refused, also at start-up.
+/// The highest staleness that `local-reads` accepts, in milliseconds, also at start-up. More would not help,
+/// since reads keep renewing the ReadIndex round; it would only let a partitioned node answer for longer.
 pub const STALENESS_MS_MAX: u32 = 60_000;
 
 /// Ticks that a shard may work on a search past the request deadline: five minutes. The shard may have to
 /// scan keys that are not indexed yet, and stops the search itself at its own work limit.
 pub(crate) const SEARCH_GRACE_TICKS: u64 = 30_000;
 
-/// Ticks for which searches cache which slots share a shard. If two shards merge meanwhile, the resulting
-/// shard gets two queries for each search.
+/// Ticks for which searches cache the grouping of slots by shard. If two groups end up in one shard
+/// meanwhile, that shard gets each query twice.
 pub(crate) const SEARCH_DIVISION_TICKS: u64 = 1000;
 
 /// The most open FT.AGGREGATE cursors at one front end. A further one is refused.
@@ -497,11 +502,11 @@ pub(crate) const CURSORS_MAX: usize = 1024;
 /// The most memory for the unread rows of all FT.AGGREGATE cursors. A cursor that would exceed it is refused.
 pub(crate) const CURSORS_BYTES_MAX: usize = 256 << 20;
 
-/// The most memory for the rows that large searches merge at a front end. Beyond it the searches wait.
+/// The most memory in which a front end merges the shards' search results. Beyond it large searches wait.
 pub(crate) const SEARCH_BYTES_MAX: usize = 512 << 20;
 
-/// The memory budget of all large reads, as a multiple of [`crate::Config::buffer_bytes`]: an eighth of a
-/// node's memory. Beyond it they wait.
+/// The memory for all large reads together, as a multiple of [`crate::Config::buffer_bytes`]. That comes to
+/// an eighth of a node's memory. Further large reads wait.
 pub(crate) const LARGE_READ_BUFFERS: usize = 4;
 
 /// A search or a reply of at most this many bytes never waits for the memory budget of large reads.
@@ -531,14 +536,15 @@ pub const HEADROOM_STEP_BYTES: u64 = 8 << 20;
 /// A MULTI may queue the free memory divided by this, since EXEC copies the commands twice.
 pub(crate) const QUEUE_COPIES: usize = 3;
 
-/// Ticks that large searches wait for memory that other clients' unread replies fill. Then they are refused.
+/// Ticks that a large search waits while unsent replies use up the memory budget. It is then refused.
 pub(crate) const UNREAD_SEARCH_TICKS_MAX: u64 = 3_000;
 
-/// The error for a large read that is refused because unread replies fill the memory for large reads.
+/// The error for a large read when replies that clients have not yet fetched use up the memory budget.
 pub const UNREAD_REPLIES: &str = "TRYAGAIN replies that clients have not read fill the memory for large \
     reads; nothing was read. See 'omem' in CLIENT LIST";
 
-/// The most keys in one DEL of FT.DROPINDEX DD. If a slot moves, they must fit one cross-shard transaction.
+/// The most keys in each DEL that FT.DROPINDEX DD sends. They must fit into one cross-shard transaction, in
+/// case a slot moves meanwhile.
 pub(crate) const DELETE_KEYS_MAX: usize = 256;
 
 /// The most bytes of keys in one DEL of FT.DROPINDEX DD, unless a single key is longer.

@@ -44,7 +44,7 @@ use crate::request::Call;
 struct Reader {
     is_link: bool,
     is_tracking: bool,
-    /// True if this front end routes the client's requests, and so knows when it last wrote to each slot.
+    /// True if this front end routes all the client's requests, and so sees all its writes.
     is_routed: bool,
 }
 
@@ -149,8 +149,8 @@ impl LocalReads {
     }
 }
 
-/// Prefetches the keys of the requests behind a local read, and returns their number. One after the other,
-/// the reads of a pipeline would each wait for their cache misses.
+/// Prefetches into the CPU cache the keys of the pipelined requests in `data`, and returns their number.
+/// Otherwise the reads would suffer their cache misses one after the other.
 pub(crate) fn prefetch_next(data: &[u8], database: u8, groups: &dyn Groups) -> usize {
     let mut names = [const { Cow::<[u8]>::Borrowed(&[]) }; WARM_KEYS_MAX];
     let mut count = 0;

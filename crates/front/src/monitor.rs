@@ -18,7 +18,7 @@ use crate::request::ReplyTo;
 /// The most bytes shown of one argument: a request can have megabytes, and each monitor gets a copy.
 const ARG_BYTES_MAX: usize = 1024;
 
-/// The clients of MONITOR. They are few, and each costs every request a copy.
+/// The clients that run MONITOR. Each of them is sent a copy of every request.
 #[derive(Default, Debug)]
 pub(crate) struct Monitors {
     clients: BTreeSet<ConnId>,
@@ -42,7 +42,7 @@ impl Monitors {
         }
     }
 
-    /// Returns true if a monitor needs the commands that scripts call, so that apply must record them.
+    /// Returns true if the commands that scripts call must be recorded, because a MONITOR client wants them.
     pub(crate) fn wants_calls(&self) -> bool {
         self.has_clients() || !self.links.is_empty()
     }
@@ -59,8 +59,8 @@ impl Monitors {
         }
     }
 
-    /// Sends a line to all MONITOR clients except its source `of`. Those at a port that acts as a standalone
-    /// Redis see no commands that other front ends have forwarded.
+    /// Sends a line to all MONITOR clients except `of`, the connection that ran the command. If that is
+    /// another front end, monitors at the port that acts as a standalone Redis do not get the line.
     pub(crate) fn show(&self, cx: &mut Context, of: Option<ConnId>, line: &str) {
         let is_of_link = of.is_some_and(|conn| cx.clients.is_link(conn));
         for &conn in &self.clients {

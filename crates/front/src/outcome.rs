@@ -39,7 +39,7 @@ pub enum Reason {
     Moved(Slot, Box<str>),
     /// The request must be sent again, to run at the shard of this slot.
     RunAt(Slot),
-    /// The write named the wrong Raft group or term. Retry it with the ones given here, or with none.
+    /// The write was addressed to the wrong Raft group or term. Retry with the given ones, or with neither.
     Misaddressed(Leadership),
     /// The request may succeed later, or at another node.
     Unavailable,

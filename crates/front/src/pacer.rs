@@ -18,14 +18,14 @@ use crate::limits::{
 
 /// The moving average of round trips gives a new sample a weight of one in this many.
 const MEAN_DIVISOR: u64 = 16;
-/// A round trip is capped at this multiple of the shortest one, so that one stall is soon forgotten.
+/// The average counts a round trip as at most this multiple of the shortest, so one stall is soon forgotten.
 const OUTLIER_FACTOR: u64 = 5;
 
-/// The batches of one kind that are in flight. They never overlap if a round trip can take less than
-/// `FAR_US` microseconds.
+/// Decides when a batch may be sent while earlier ones are in flight. That is allowed only if even the
+/// shortest round trip takes at least `FAR_US` microseconds.
 #[derive(Default, Debug)]
 pub struct Pacer<const FAR_US: u64> {
-    /// The number and the send time, in microseconds, of each batch in flight.
+    /// For each batch in flight: its sequence number, and the microsecond at which it was sent.
     flights: VecDeque<(u64, u64)>,
     /// The shortest round trip in the previous measuring period, and in the current one.
     least_us: [u64; 2],

@@ -16,9 +16,10 @@ use crate::limits::{LARGE_REQUEST_TICKS, PAUSE_REPORT_TICKS};
 /// The ticks by which all request deadlines are postponed because one node is busy with a large request.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Stall {
-    /// A counter that rises with each tick in which the node is busy, and falls with each other tick.
+    /// The length of the delay. It grows with each tick in which the node is busy, and shrinks otherwise.
     pub ticks: u64,
-    /// The part of `ticks` that is due to an incoming large request, whose entry will stall followers too.
+    /// The part of `ticks` that is due to an incoming large request, whose log entry will stall followers
+    /// too.
     pub large_request_ticks: u64,
 }
 
@@ -38,7 +39,7 @@ impl Pause {
         self.is_busy = true;
     }
 
-    /// Pauses deadlines for an incoming large request. Returns true if the peers must be notified now.
+    /// Postpones request deadlines while a large request arrives. Returns true if peers must be told so now.
     pub(crate) fn expect_large(&mut self) -> bool {
         let is_news = self.own_large_request_ticks < LARGE_REQUEST_TICKS / 2;
         self.own_large_request_ticks = LARGE_REQUEST_TICKS;
@@ -60,8 +61,8 @@ impl Pause {
             false => self.own_ticks.saturating_sub(1),
         };
         self.contact_ticks = ticks_max.min(self.contact_ticks.saturating_sub(1));
-        // Count down only while idle: a large request may still be waiting for other shards' keys, and will
-        // stall the followers only once it is logged.
+        // The delay for a large request runs down only while this node is idle. A busy node may still be
+        // collecting the request's keys from other shards, and its followers stall only once it is logged.
         self.own_large_request_ticks = self
             .own_large_request_ticks
             .saturating_sub((!is_busy).into());
@@ -74,12 +75,12 @@ impl Pause {
         passed > 1 && self.own_ticks / PAUSE_REPORT_TICKS > before / PAUSE_REPORT_TICKS
     }
 
-    /// Records the busy ticks that another process reports, with a margin for growth until its next report.
+    /// Records by how many ticks another busy process delays deadlines, plus a margin until its next report.
     pub(crate) fn receive(&mut self, ticks: u32) {
         self.contact_ticks = self.contact_ticks.max(with_margin(ticks));
     }
 
-    /// Records the busy ticks that another node reports, and whether a large request causes them.
+    /// Records by how many ticks a busy `node` delays deadlines, and whether a large request is the cause.
     pub(crate) fn receive_node_pause(&mut self, node: NodeId, ticks: u32, is_large_request: bool) {
         self.receive(ticks);
         let stall = self.of_nodes.entry(node).or_default();

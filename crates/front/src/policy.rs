@@ -7,7 +7,6 @@ use std::str::FromStr;
 
 use kvorum_base::name::DATABASES;
 
-/// The order in which a policy evicts keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ranking {
     /// Evicts the least recently used keys first.
@@ -42,7 +41,6 @@ pub struct Policy(pub(crate) u8);
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct DatabasePolicies(pub(crate) u64);
 
-/// The eviction settings: the default policy, and the databases that override it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Policies {
     pub default: Policy,

@@ -24,7 +24,8 @@ use crate::state::State;
 
 pub(super) fn step(state: &State, reported: &ReportedState) -> Option<(Action, Cause)> {
     let room = Room::new(state, reported);
-    // While slots wait to move, perhaps for lack of memory, add no shard: only move a large slot away.
+    // While slots have yet to reach their assigned shards, perhaps for lack of memory, add or fill no shard.
+    // The only step then is to move a large slot away.
     let owners = state.slots().cells().iter().map(|owned| &owned.owner);
     let is_in_place = owners.eq(state.newest().slots.cells());
     is_in_place
@@ -142,7 +143,7 @@ fn with_even_shares(state: &State, shards: Vec<NewShard>) -> Option<Action> {
 }
 
 /// Returns the slots that must not move singly: those kept together with co-accessed slots, and those that an
-/// operator has pinned. Before `BeginBalancing`, pins are ignored, since automatic moves set them too.
+/// operator has pinned. Pins are ignored before `BeginBalancing`, when automatic moves also pin their slots.
 pub(super) fn staying(state: &State) -> SlotRuns {
     let bundled = state.together().bundled_slots();
     match state.balancing().mode {

@@ -69,7 +69,6 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// Returns the reason why the balancer does nothing about CPU load right now.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         self.verdict
@@ -113,7 +112,8 @@ impl Balancer {
         {
             step = self.step_for_load(model, watched, now_ms);
         }
-        // Moving a key range invalidates the CPU measurements, so do it less often while a node is busy.
+        // Moving a key range invalidates the CPU measurements that are needed to relieve a busy node. So
+        // ranges move less often while a node is busy.
         let is_due = matches!(self.verdict, Verdict::Settling | Verdict::Watching(_))
             && model.as_ref().is_some_and(|it| !it.busy_nodes().is_empty());
         let pause_ms = if is_due {
@@ -151,7 +151,8 @@ impl Balancer {
             self.watched = Some(watched);
             return None;
         }
-        // Choose the action again: the pending one was chosen while the load figures were still rising.
+        // Choose the action afresh, since the pending one was chosen while the measured load was still
+        // rising.
         let step = match watched.cause {
             Cause::Load { .. } => relief::step(model, node)?,
             _ => (watched.action.clone(), watched.cause),
@@ -223,8 +224,8 @@ fn is_split(action: &Action) -> bool {
     matches!(action, Action::AddShards { .. })
 }
 
-/// Returns whether no instruction of the shard manager is outstanding, and all replicas' nodes are in service
-/// (else a new node only replaces a lost one). Instructions to dead nodes linger, and so are ignored.
+/// Returns whether the cluster is stable: no instruction of the shard manager is outstanding (except to nodes
+/// out of service), and all replicas are on nodes in service. Otherwise a new node may be just a replacement.
 fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
     let is_in = |node: &NodeId| state.nodes().get(node).is_some_and(|node| node.is_in());
     let mut replicas = (state.shards().values()).flat_map(|shard| shard.replicas.values());
@@ -237,7 +238,7 @@ fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
         && !reported.silent.iter().any(is_in)
 }
 
-/// Wraps a balancing action in a command. Until `BeginBalancing`, it uses only commands that 0.4.0 knows.
+/// Turns a balancing action into a command. Before `BeginBalancing` it uses only those of release 0.4.0.
 fn command(state: &State, action: Action, cause: Cause) -> Option<Command> {
     if state.balancing().mode != BalanceMode::NotBegun {
         let number = state.balancing().steps_taken() + 1;

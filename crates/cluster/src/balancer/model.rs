@@ -301,7 +301,7 @@ impl<'a> Model<'a> {
         !self.reported.full.contains(&node) && (bytes == 0 || percent < NEARLY_FULL_PERCENT)
     }
 
-    /// Predicts each node's CPU change if the slots move to the given nodes and cost `factor` times as much.
+    /// Predicts the CPU change per node if each part's slots move to its nodes, at `factor` times the cost.
     fn effect_of_slots(&self, parts: &[(Site, &SlotRuns)], factor: f64) -> Option<Effect> {
         let mut by_source: BTreeMap<GroupId, BTreeMap<usize, Vec<Slot>>> = BTreeMap::new();
         for (part, (_, slots)) in parts.iter().enumerate() {
@@ -315,7 +315,8 @@ impl<'a> Model<'a> {
         for (group, moving) in by_source {
             let source = self.shards.get(&group)?;
             let bytes_of = self.room.bytes_likely_in(group);
-            // Leave out slots that move with their co-accessed slots: no request will span shards for them.
+            // Omit the slots that move together with their co-accessed slots: they add no cross-shard
+            // requests.
             let share_of = |slots: &Vec<Slot>| {
                 let loose = slots.iter().filter(|slot| !bundled.contains(**slot));
                 self.cost_of(loose.copied()).total() / source.cost.total().max(1.0)
@@ -353,15 +354,16 @@ impl<'a> Model<'a> {
         };
         let by_shards = gain_by(&|node| self.percent_of(node, self.shard_work.on(node)));
         match action {
-            // Count only the shards' CPU time. A node with only followers acks each small batch at once, and
-            // so may seem over half busy. Once it has clients of its own, batches grow and that work shrinks.
+            // Count only the CPU time of shards. A node with only followers can look over half busy just from
+            // acknowledging many small batches, and that overhead shrinks once it has clients of its own.
             Action::AddShards { .. } => by_shards,
             _ => gain_by(&|node| self.percent(node)).min(2.0 * by_shards),
         }
     }
 
-    /// Returns the percentage points of CPU that a node gains by shedding `time`. If all its shards are
-    /// light, this is scaled up (at most threefold), since no single move would reach the minimum gain.
+    /// Returns the percentage points of CPU that `node` saves by losing the CPU time `time`. If all its
+    /// shards are light, the result is scaled up (at most threefold), or no single move would count as
+    /// worthwhile.
     pub(super) fn relief(&self, node: NodeId, time: f64) -> f64 {
         let shards = self
             .nodes
@@ -390,8 +392,8 @@ impl<'a> Model<'a> {
 }
 
 impl Measured<'_> {
-    /// Returns the factor by which a shard's work grows if these shares of it move to other shards, so that
-    /// some multi-slot requests span shards.
+    /// Returns the factor by which a shard's work grows if the fractions `shares` of it move to other shards.
+    /// It grows because some multi-slot requests then span shards.
     fn cost_factor_after_split(&self, mut shares: Vec<f64>) -> f64 {
         shares.push((1.0 - shares.iter().sum::<f64>()).max(0.0));
         let stays_together: f64 = shares.iter().map(|share| share * share).sum();

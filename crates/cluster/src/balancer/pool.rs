@@ -40,7 +40,7 @@ impl Pool {
         let (bundled, slots) = (state.together().bundled_slots(), state.slots_of(group));
         let loose = (slots.slots()).filter(|slot| may_move(*slot) && !bundled.contains(*slot));
         let mut warm: Vec<_> = (loose.map(|slot| (slot, model.slot_cost(slot).total()))).collect();
-        // If the slot map, which every client holds, is fragmented, move only much hotter slots singly.
+        // Moving single slots fragments the slot map. If it has many ranges already, require a hotter slot.
         let hot_percent = match state.owners().count() < MAP_RUNS_MAX {
             true => NOISE_PERCENT,
             false => 5.0 * NOISE_PERCENT,
@@ -71,7 +71,8 @@ impl Pool {
             }
             !fits
         });
-        // Add slots of moderate load only if they supply a quarter of `wanted`: it may take thousands.
+        // Moving moderately loaded slots may take thousands of them, so do it only if they add at least a
+        // quarter of the `wanted` CPU time.
         let warm: f64 = self.warm.iter().map(|(_, work)| work).sum();
         if lacking.min(warm) >= wanted / 4.0 {
             while lacking > 0.0

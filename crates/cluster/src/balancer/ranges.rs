@@ -25,12 +25,12 @@ use crate::runs::SlotRuns;
 use crate::shards::Stage;
 use crate::state::State;
 
-/// A range of an ordered database.
+/// A key range of a database that is sharded by range instead of by hash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Range {
     pub slot: Slot,
     pub group: GroupId,
-    /// The size of the key range's data in bytes, before in-memory packing.
+    /// The logical size of the key range's data in bytes, independent of its encoding in memory.
     pub bytes: u64,
     /// The range's requests per second.
     pub load: u64,
@@ -40,7 +40,7 @@ pub struct Range {
     pub follows_last: bool,
 }
 
-/// The ranges of all ordered databases.
+/// The key ranges of all databases that are sharded by range.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Ranges {
     /// The ranges in key order. Empty while any range is changing.
@@ -120,8 +120,9 @@ fn sums(ranges: &[Range], shards: &[GroupId], measure: Measure) -> BTreeMap<Grou
     sums
 }
 
-/// Returns the key range whose move to the least loaded shard (by `measure`) best halves the gap between the
-/// two shards, if it is large enough. The most loaded shard may have no such range, so each is tried in turn.
+/// Picks a key range to move to the least loaded shard (by `measure`), and returns both. The range is the one
+/// closest to half the gap between its shard and the target, if that gap is large enough. Source shards are
+/// tried from the most loaded down.
 fn even_out<'a>(
     ranges: &'a [Range],
     shards: &[GroupId],
@@ -134,7 +135,8 @@ fn even_out<'a>(
     let mut ranked: Vec<(u64, GroupId)> = sums.iter().map(|(shard, sum)| (*sum, *shard)).collect();
     ranked.sort_unstable();
     ranked.iter().rev().find_map(|(sum, from)| {
-        // Require a gap of a quarter of the source shard's total: large totals differ more by chance.
+        // The two shards must differ by a quarter of the larger total, since large totals vary more by
+        // chance.
         let difference =
             Some(sum - lowest).filter(|difference| *difference >= least.max(sum / 4))?;
         let helps = |range: &&Range| {
@@ -148,8 +150,8 @@ fn even_out<'a>(
     })
 }
 
-/// Finds a range that could be merged with its neighbour if both were in one shard, and returns it with that
-/// shard. Ranges move only to their lower neighbour, so that two neighbours never compete for one.
+/// Finds a key range that could be merged with the preceding range if both were in one shard. Returns it with
+/// the preceding range's shard. Moves go only in that direction, so that they never conflict.
 fn gather<'a>(
     ranges: &'a [Range],
     shards: &[GroupId],

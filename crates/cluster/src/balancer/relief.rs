@@ -80,7 +80,8 @@ fn heaviest_shards(model: &Model<'_>, node: NodeId) -> Vec<GroupId> {
     shards.into_iter().map(|(_, group)| group).collect()
 }
 
-/// Returns whether a primary may move from `from` to `to`. If its shard has a hot key, `to` needs more CPU.
+/// Returns whether `group`'s primary may move from node `from` to node `to`. A shard with a hot key moves
+/// only to a node with at least 1.5 times the CPU capacity.
 fn may_pass_primary(model: &Model<'_>, group: GroupId, from: NodeId, to: NodeId) -> bool {
     let has_hot_key = (model.hottest_key(from)).is_some_and(|hot| hot.group == group);
     let is_larger = model.nodes[&to].capacity / 3 >= model.nodes[&from].capacity / 2;
@@ -92,7 +93,7 @@ fn may_pass_primary(model: &Model<'_>, group: GroupId, from: NodeId, to: NodeId)
 
 fn hand_overs(model: &Model<'_>, from: NodeId, group: GroupId) -> Vec<Action> {
     let site = &model.shards[&group].site;
-    // Skip the node of the preferred primary: if it does not lead, a transfer to it is already failing.
+    // Skip the preferred primary's node. If that does not lead yet, transfers to it must be failing.
     let preferred = model.state.shards()[&group].preferred_node();
     let targets = site.nodes.iter().filter(|to| {
         site.primary == from
@@ -145,8 +146,8 @@ fn slot_moves(model: &Model<'_>, node: NodeId, from: GroupId) -> Vec<Action> {
     targets.into_iter().filter_map(action).collect()
 }
 
-/// Returns the fraction of the load change `all` at which `node`, which loses work, becomes as busy as one of
-/// the nodes that gain work.
+/// `all` is the effect of moving some work off `node`. Returns the fraction of that work to move so that
+/// `node` ends up as busy as the first receiving node to reach its level.
 fn share_to_even_out(model: &Model<'_>, node: NodeId, all: &Effect) -> Option<f64> {
     let relief = Some(-model.percent_of(node, all.on(node))).filter(|relief| *relief > 0.0)?;
     let meets = |other: NodeId| {

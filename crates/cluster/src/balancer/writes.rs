@@ -9,8 +9,8 @@ use super::model::Model;
 use crate::balancing::{Action, Cause};
 use crate::limits::FOLLOWED_WRITES_MIN;
 
-/// Returns the node at which most client writes arrive, if the only shard's primary should follow them. A
-/// node with much less CPU than the current primary's does not qualify.
+/// In a one-shard cluster with `--shards auto`: returns the node that gets most client writes, as the best
+/// place for the primary. A node with much less CPU than the current primary's does not qualify.
 pub(super) fn entry_node(model: &Model<'_>) -> Option<NodeId> {
     (model.shards.len() == 1 && model.state.balancing().adds_shards).then_some(())?;
     let (node, load) = (model.nodes.iter()).max_by_key(|(_, load)| load.entering_writes)?;
@@ -19,7 +19,7 @@ pub(super) fn entry_node(model: &Model<'_>) -> Option<NodeId> {
     (load.entering_writes >= FOLLOWED_WRITES_MIN && is_large_enough).then_some(*node)
 }
 
-/// Returns the node at which most writes arrive, and the step that moves the primary there, if worthwhile.
+/// In a one-shard cluster: proposes moving the primary to the node that gets most writes, if worthwhile.
 pub(super) fn step(model: &Model<'_>) -> Option<(NodeId, (Action, Cause))> {
     let to = entry_node(model)?;
     let (&group, shard) = model.shards.first_key_value()?;

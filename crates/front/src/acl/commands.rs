@@ -87,9 +87,9 @@ impl Acl {
         Ok(denial.map(|denial| denial.text(user.name(), true)))
     }
 
-    /// Generates a password for ACL GENPASS from HMACs keyed with the process's random salt. Link challenges
-    /// are HMACs of 8-byte inputs under the same key. The inputs here are longer, so a challenge never
-    /// reveals a password.
+    /// Generates a password for ACL GENPASS from HMACs keyed with the process's random salt. The login
+    /// challenges for other front ends use the same key, but with shorter (8-byte) inputs, so they never
+    /// reveal a password.
     fn draw_password(&mut self, cx: &Context, bits: usize) -> String {
         let mut digits = String::new();
         while 4 * digits.len() < bits {
@@ -168,7 +168,7 @@ impl Acl {
         Ok(Some(deleted.count() as i64))
     }
 
-    /// Loads the users of an ACL file. If it lacks `default`, that user stays; Redis would open it to all.
+    /// Replaces the users with an ACL file's. If it lacks `default`, that user is kept; Redis would open it.
     fn load_users(
         &self,
         cx: &Context,

@@ -77,7 +77,7 @@ impl FirstUsers {
 }
 
 impl Acl {
-    /// Offers these as the cluster's initial users. They are ignored if it has or had users.
+    /// Proposes `users` as the cluster's initial ACL users. They are ignored if it has or had users.
     pub(crate) fn offer_users(&mut self, users: Option<FirstUsers>) {
         self.first_users = users;
     }
@@ -112,8 +112,8 @@ impl Acl {
         );
     }
 
-    /// Handles the end of an attempt to store the initial users. `was_put` says whether the shard manager
-    /// (the Raft group for metadata) stored them; if it is `Some`, the current users have arrived too.
+    /// Handles the answer to an attempt to store the initial users. `was_put` is `Some` if the shard manager
+    /// (the metadata Raft group) replied, with its current users, and is true if it stored the change.
     pub(crate) fn first_users_answered(
         &mut self,
         cx: &mut Context,

@@ -79,8 +79,8 @@ impl Acl {
         }
     }
 
-    /// Updates a connection's permissions and login after the ACL users have changed. Returns its user, or
-    /// `None` if that was deleted. With `is_first`, its password or certificate is verified again too.
+    /// Updates a connection's permissions and login after an ACL change. Returns its user; `None` if deleted.
+    /// If these are the first users received (`is_first`), also verifies its password or certificate again.
     pub(crate) fn renew_login(&self, client: &mut Client, is_first: bool) -> Option<Arc<User>> {
         let was_in = client.connection.is_authenticated();
         let certified = client.certified.as_deref().filter(|_| is_first);
@@ -142,7 +142,7 @@ impl Acl {
         }
     }
 
-    /// Returns true if a login should wait because it would fail only for lack of the users: a router has not
+    /// Returns true if a login that would fail now should wait for the ACL users instead: a router has not
     /// received them yet, or a node is still storing the cluster's initial users.
     pub(crate) fn is_too_early(&self, cx: &Context, call: &Call<'_>) -> bool {
         let args = call.args;

@@ -32,8 +32,8 @@ const CONTENDED: &str = "TRYAGAIN other clients change the same users, settings 
 const OLD_MANAGER: &str =
     "ERR this command or option works once all nodes run this version; nothing was done";
 
-/// The sequence number that marks a metadata change for which no client waits. The front end's other requests
-/// without a client, which store a new cluster's initial ACL users, are numbered 0 and 1.
+/// The sequence number for a metadata change that no client waits for. It differs from 0 and 1, which the two
+/// requests that store a new cluster's initial ACL users have.
 const UNAWAITED_SEQ: u32 = u32::MAX;
 
 /// The changes of users, settings and indexes whose clients have no reply yet.
@@ -184,7 +184,7 @@ impl Changes {
         }
     }
 
-    /// Replies to the changes whose delay for reaching all nodes has passed by this tick.
+    /// Sends the replies to metadata changes that were delayed until `tick`, so as to reach all nodes first.
     pub(crate) fn answer_spread(&mut self, clients: &mut Clients, tick: u64) {
         while let Some((_, asked, change)) = self.spreading.pop_front_if(|(due, ..)| *due <= tick) {
             clients.reply_stored(asked, &change.reply);
@@ -204,8 +204,8 @@ pub(crate) fn change_libraries(cx: &mut Context, call: &Call<'_>) -> Ran {
     Ok(())
 }
 
-/// Runs CONFIG SET inside MULTI, where it cannot wait for a commit. Applications rely on setting
-/// `notify-keyspace-events` there, so that one change is sent once, without waiting for the outcome.
+/// Runs CONFIG SET inside MULTI, where it cannot wait for Raft to commit a change. It refuses changes except
+/// to `notify-keyspace-events`, which applications set there: that is sent once, and not awaited.
 pub(crate) fn config_set_queued(
     cx: &mut Context,
     acl: &Acl,
@@ -268,8 +268,8 @@ fn has_missed_users(cx: &Context, change: &Change) -> bool {
     change.rests_on_all && !names.all(|name| name == DEFAULT || is_known(name))
 }
 
-/// Returns true if a metadata write changes no row of which the shards keep a copy. Other writes must be
-/// passed on to the shards even if the client has disconnected.
+/// Returns true if a metadata write changes nothing that the shards keep a copy of. Any other must be passed
+/// on to the shards, even if its client has disconnected.
 fn needs_no_shard(request: &SubRequest) -> bool {
     let mut rows = request.args.as_args().iter().skip(2).step_by(3);
     kvorum_kv::is_put(request.spec) && !rows.any(is_of_shards)

@@ -90,7 +90,7 @@ impl ClientCommands<'_> {
         }
     }
 
-    /// Runs a command such as CLIENT LIST for another process. Errors are left to that process to report.
+    /// Runs a command such as CLIENT LIST for another process. Ignores errors, which that process reports.
     fn run_for_other(&mut self, command: Args<'_>) -> Rows {
         match kvorum_kv::find(command) {
             Ok(spec) if needs_routers(spec).is_some() => self

@@ -212,7 +212,7 @@ pub(crate) fn follow_settings(cx: &mut Context, pubsub: &mut PubSub) {
     cx.env.tuning = tuning;
 }
 
-/// Applies the staleness bounds of `local-reads`: from CONFIG SET, or else from the flag.
+/// Applies the `local-reads` setting (how stale reads may be), from CONFIG SET or else the command line.
 pub(crate) fn follow_staleness(cx: &mut Context) {
     let Context { env, clients, .. } = cx;
     let row = row_in(&env.catalog, LOCAL_READS).and_then(|text| str::from_utf8(text).ok());

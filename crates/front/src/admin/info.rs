@@ -225,7 +225,7 @@ pub(crate) fn put_process(cx: &Context, section: &str, client: &Client, text: &m
 
 pub(crate) fn put_memory(cx: &Context, scripts: &Scripts, text: &mut String) {
     let (process, peak) = (&cx.env.process, cx.env.rates.memory_bytes_peak);
-    // `used_memory` may be that of another, larger node, and the peak must not be below it.
+    // `used_memory` may come from another, fuller node. Keep the reported peak at least as high.
     let peak = peak.max(number(text, "used_memory"));
     let rows = |kind| rows_of(cx.env.catalog.rows(), kind);
     let buffers = |of_links: bool| -> usize {
@@ -343,7 +343,7 @@ pub(crate) fn memory_stats(
         ("keys.bytes-per-key", dataset / keys.max(1)),
         ("dataset.bytes", dataset),
     ];
-    // This port presents the whole cluster as one Redis, so this node's key counts would mislead.
+    // At the port that presents the cluster as one Redis, omit the key figures, which cover only this node.
     let stats = match mode {
         PortMode::Redis => &stats[..2],
         _ => &stats[..],

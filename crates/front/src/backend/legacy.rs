@@ -42,7 +42,7 @@ pub fn outcome_of<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
         {
             Reason::TooLarge
         }
-        // A batch's reply nests the errors of its commands, so a top-level error refuses the whole batch.
+        // Errors of single commands are nested in a batch's reply, so a top-level one refuses the batch.
         _ if burst::is_any(spec) && !is_left_out(text) => Reason::Final,
         _ => return Outcome::Done(reply),
     };
@@ -54,8 +54,8 @@ fn is_left_out(text: &[u8]) -> bool {
     text == REPLY_TOO_LONG.as_bytes() || text == REPLY_LACKS_MEMORY.as_bytes()
 }
 
-/// Returns the outcome of a command that a shard has run. An error reply counts as a refusal only for the
-/// keyless commands on slots and ranges, which fail if the shard has none of the requested slots.
+/// Classifies the reply to a command that a shard has run. An error is an ordinary reply, unless the command
+/// is keyless: it then names slots or ranges, and an error may mean that the shard has none of them.
 pub(crate) fn outcome_of_run<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
     match spec.keys {
         Keys::None => outcome_of(spec, reply),

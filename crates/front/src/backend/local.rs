@@ -40,7 +40,6 @@ pub struct Request<'a> {
     pub was_held: bool,
     /// True if the connection has no other request in flight, and sends none before this one's reply.
     pub is_alone: bool,
-    /// The tick at which the request times out.
     pub deadline_tick: u64,
 }
 
@@ -48,7 +47,7 @@ pub struct Request<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct LocalRead<'a> {
     pub spec: &'static Spec,
-    /// The arguments, with each key qualified by its database.
+    /// The command's arguments. Its keys are in their internal form, which includes the database number.
     pub args: Args<'a>,
     /// The most milliseconds since a past ReadIndex round for this read to rely on it. With 0, the replica
     /// may answer only if it is the only voter of its Raft group.
@@ -80,10 +79,10 @@ pub enum Admission {
     Alone,
 }
 
-/// The state that the groups keep for a cluster client's connection, to run its requests in order.
+/// A cluster client's unanswered requests in each Raft group, tracked so that its requests run in order.
 #[derive(Default, Debug)]
 pub struct Order {
-    /// For each Raft group, the number of the last batch of log commands with a request of this connection.
+    /// For each Raft group, the number of the latest batch of writes that includes one from this connection.
     pub writes: Vec<(GroupId, u64)>,
     /// The groups in which the connection may have unanswered reads.
     pub reads: Vec<GroupId>,
@@ -165,7 +164,7 @@ pub trait Groups {
     /// Submits a request to its group. A cluster client's request comes with its connection's `order`.
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission;
 
-    /// Returns how many elements of the demanded kind a key has; `None` if its primary is on another node.
+    /// Returns how many elements `key` has for a blocking command; `None` if another node is its primary.
     fn supply(&self, _key: &[u8], _demand: &Demand) -> Option<u64> {
         None
     }

@@ -26,7 +26,7 @@ pub(crate) enum Via {
 /// Identifies the shard of a key, as well as this process can. It is only used to group keys by shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Shard {
-    /// The Raft group for which some node has reported to be primary.
+    /// The shard has a known primary, and is identified by its Raft group id.
     Led(GroupId),
     /// The shard has no known primary, and is identified by the index of its replica in this process.
     Here(usize),

@@ -33,10 +33,10 @@ use crate::limits::{COMES_AGAIN_TICKS, OFFER_TICKS, SPARE_WAKES_PER_LAPSE};
 use crate::outcome::{Outcome, RequestRefusal};
 use crate::request::{Call, Origin, ReplyTo, pop_due};
 
-/// Identifies a blocked client: a connection, and the number that the client has at its front end.
+/// Identifies a blocked client: the connection that it came over, and the id that its front end gave it.
 pub(crate) type Waiter = (ConnId, u64);
 
-/// A woken blocked client. If it waits for several slots, also the index of its key that has an element.
+/// A woken blocked client and, if it waits on several slots, the index of the key that has an element.
 pub(crate) type Wake = (Waiter, Option<usize>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,8 +58,8 @@ struct Entry {
     /// The kind of element that the waiter wants from each key, in the order of the keys.
     demands: Vec<Demand>,
     state: State,
-    /// True if the client was queued by a read-only check of its keys (a probe), not by running its command.
-    /// The command itself then arrives under another waiter number.
+    /// True if the client was queued by a probe (a read-only check of its keys), not by running its command.
+    /// Once the client is woken, its command arrives as a separate waiter.
     has_probed: bool,
     /// The index of the key that the waiter was woken for, and the number of elements that it claims there.
     claim: Option<(usize, u64)>,
@@ -189,7 +189,7 @@ impl WaitQueues {
         self.ready_keys.extend(keys.map(<[u8]>::to_vec));
     }
 
-    /// Marks a waiter as woken, and claims elements for it in the key at index `index`.
+    /// Marks a blocked client as woken, and reserves elements for it in its command's key number `index`.
     fn mark_woken(&mut self, waiter: Waiter, index: Option<usize>, now_tick: u64) {
         let entry = self.entries.get_mut(&waiter).expect("a queued waiter");
         if let Some(index) = index {
@@ -286,7 +286,7 @@ impl WaitQueues {
         }
     }
 
-    /// Returns the blocked client, if any, for which this request runs the command or checks the keys.
+    /// Returns the blocked client, if any, on whose behalf this request retries a command or checks its keys.
     #[inline]
     pub(crate) fn trying(&self, to: ReplyTo) -> Option<Waiter> {
         if self.tries.is_empty() || to.origin == Origin::Client {
@@ -320,7 +320,7 @@ impl WaitQueues {
             return;
         };
         for (key, demand) in entry.wants() {
-            // A command may name a key twice.
+            // The queue may be gone already, if the command names this key twice.
             if let Some(queues) = self.queues.get_mut(key)
                 && let Some(queue) = queues.get_mut(demand)
             {
@@ -339,8 +339,8 @@ impl WaitQueues {
     /// Returns true if a waiter is queued and not woken. Also rechecks its keys, in case a wake-up was
     /// missed.
     pub(crate) fn still_waits(&mut self, waiter: Waiter) -> bool {
-        // A router of kvorum's first release queues a client at only one shard, where wake-ups from the other
-        // shards are missed. So a client with keys in several slots must retry.
+        // A router of kvorum's first release queues a blocked client at only one shard, and so misses
+        // elements at the others. Return false if such a client has keys in several slots, to make it retry.
         let has_one_shard = |entry: &Entry| {
             entry.has_probed || slot_of_keys(keys_of(entry.spec, entry.args.as_args())).is_ok()
         };
@@ -370,7 +370,7 @@ impl WaitQueues {
         self.queues.contains_key(name)
     }
 
-    /// Queues a blocked client without running its command, if this node is the key's primary. Replies null.
+    /// Adds a blocked client to a key's wait queue without running its command, if the key's primary is here.
     pub(crate) fn register(
         &mut self,
         waiter: Waiter,
@@ -464,8 +464,8 @@ impl WaitQueues {
     /// Returns the blocked clients that must retry elsewhere, since this node is no longer the key's primary.
     fn to_send_away(&self, queue: &Queue, key: &[u8], env: &Env) -> Vec<Wake> {
         let must_go = |entry: &Entry| {
-            // A client that was queued by running its command must retry elsewhere only if its first key has
-            // moved: its other keys have their own queue entries. One that was queued by a probe always must.
+            // A client that was queued by running its command has separate entries for its other keys, so
+            // only a move of its first key counts. One queued by a read-only check (a probe) must always go.
             let first = || entry.blocked().keys().next().unwrap_or_default();
             let must_go = entry.has_probed || env.ranges.stay_together(key, first());
             must_go && !(self.planted.has(bugs::LOOK_OUTLIVES_LEAD) && entry.has_probed)

@@ -79,7 +79,7 @@ pub(crate) struct Blocking {
     clients: BTreeMap<ConnId, Wait>,
     numbers: BTreeMap<u64, ConnId>,
     due: BTreeSet<(u64, ConnId)>,
-    /// The timed retries, as (tick, waiter number). The waiter may have gone since.
+    /// The scheduled periodic retries, as (tick, blocked client's id). The client may no longer be blocked.
     again: BTreeSet<(u64, u64)>,
     last_number: u64,
     /// The clients whose next attempt waits for the end of CLIENT PAUSE.
@@ -87,9 +87,9 @@ pub(crate) struct Blocking {
     shared: SharedTries,
 }
 
-/// Returns the idle time that an XREADGROUP gives with CLAIM. Entries become claimable without a wake-up, so
-/// the command is retried, but only every tenth of that time (0.1 to 1 s), since a retry may be a write. A
-/// key or group named "claim" is mistaken for the option, which only causes extra retries.
+/// Returns the idle time from the CLAIM option of an XREADGROUP. Stream entries become claimable without
+/// waking anyone, so such a command is retried periodically: every tenth of that time (0.1 to 1 s), since a
+/// retry may be a write. A key or group named "claim" is mistaken for the option, which only adds retries.
 fn claimed_idle_ms(spec: &Spec, args: Args<'_>) -> Option<u64> {
     if !spec.reads_as_group() {
         return None;
@@ -194,7 +194,7 @@ impl Blocking {
         number: u64,
         outcome: &Outcome<'_>,
     ) {
-        // If the command ran at another shard than its first key's (`home`), it has entered no wait queue.
+        // `home` is set if the command ran away from its first key's shard, and so joined no wait queue.
         let conn = sub_request.request_id.conn;
         let at = sub_request.via().filter(|_| sub_request.home.is_none());
         let Some(wait) = self.clients.get_mut(&conn) else {
@@ -228,12 +228,12 @@ impl Blocking {
         } else if is_nothing || was_not_tried && (is_over || sub_request.mode == PortMode::Redis) {
             self.try_failed(cx, conn);
         } else {
-            // A refusal is passed on to a cluster client too, so that it retries at another node.
+            // Pass the reply on. A cluster client also gets refusals, so that it retries at another node.
             self.wait_ends(cx, conn, cx.clients.outcome_writer(outcome));
         }
     }
 
-    /// Handles an attempt that got no element: answers the client if its wait is over, or else continues.
+    /// Handles a blocking command that found no element: replies if its wait is over, or else keeps waiting.
     fn try_failed(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         wait.is_tried = false;
@@ -272,7 +272,7 @@ impl Blocking {
         Some((wait.request_id, wait.spec))
     }
 
-    /// Handles a wake-up of the waiter with this number: see [`crate::backend::wait_queues::Wake`].
+    /// Handles a wake-up of the blocked client `number`. `offer` is the index of a key that has an element.
     pub(crate) fn woken(&mut self, cx: &mut Context, via: Via, number: u64, offer: Option<usize>) {
         let Some(conn) = self.numbers.get(&number).copied() else {
             return;
@@ -288,7 +288,7 @@ impl Blocking {
         }
     }
 
-    /// Retries the blocked clients that are queued over a broken link, or at a node that has lost their slot.
+    /// Retries each blocked client whose wait queue is at a node that is disconnected or has lost the slot.
     fn move_waits(&mut self, cx: &mut Context) {
         let mut lost = Vec::new();
         for wait in self.clients.values() {
@@ -315,8 +315,8 @@ impl Blocking {
         true
     }
 
-    /// Closes a client once its pending replies are sent. A blocking command gets no reply, unless it or the
-    /// first check of its keys is in flight.
+    /// Closes a client once its pending replies are sent. A blocking command gets no reply, unless a shard is
+    /// running it or has yet to check its keys for the first time.
     pub(crate) fn kill(&mut self, cx: &mut Context, conn: ConnId) {
         let Some(client) = cx.clients.touch(conn) else {
             return;
@@ -328,7 +328,7 @@ impl Blocking {
         self.end_wait(cx, conn, End::TimeOver);
     }
 
-    /// Times out blocked clients, runs timed retries, and checks that long-silent waiters are still queued.
+    /// Times out blocked clients, runs periodic retries, and checks that long-blocked ones are still queued.
     pub(crate) fn tick_waits(&mut self, cx: &mut Context) {
         let now_tick = cx.env.now_tick;
         while let Some((_, conn)) = pop_due(&mut self.due, now_tick) {
@@ -386,7 +386,8 @@ impl Blocking {
         }
     }
 
-    /// Returns true if a blocked client's wait is ending, so no pop may be sent: its element could be lost.
+    /// Returns true if a client's wait is ending. Its pop must then not be retried, or an element could be
+    /// lost.
     fn is_over(&self, conn: ConnId) -> bool {
         let wait = self.clients.get(&conn);
         wait.is_none_or(|wait| wait.end.is_some() && wait.nothing_tick.is_some())

@@ -52,12 +52,13 @@ pub(super) struct Part {
     stage: Stage,
 }
 
-/// A blocked client's keys grouped by shard, each group under its waiter number at that primary.
+/// A blocked client's keys, grouped by shard. The map's key is the client's id in that shard's wait queues.
 pub(super) type Parts = BTreeMap<u64, Part>;
 
 impl Wait {
-    /// Returns the index of the first key that has an element or would make the command fail, and true in the
-    /// latter case. `None` if there is none, or if a shard that has yet to answer could change the result.
+    /// Returns the index of the blocking command's first key that has an element (with false) or causes an
+    /// error (with true). `None` if there is none, or if a shard that has yet to answer could change the
+    /// result.
     fn first_finding(&self) -> Option<(usize, bool)> {
         let reads_all = self.blocked().reads_all_keys();
         let findings = self.parts.values().filter_map(|part| match part.stage {
@@ -89,7 +90,7 @@ impl Wait {
         }
     }
 
-    /// Removes a blocked client from the wait queues of the shards from which it will not take an element.
+    /// Once a blocked client has an element at key `offered`, removes it from the other shards' wait queues.
     fn leave_other_queues(&mut self, cx: &mut Context, offered: usize) {
         let reads_all = self.blocked().reads_all_keys();
         for (number, part) in &mut self.parts {
@@ -147,7 +148,7 @@ impl Blocking {
         wait.tried_indexes = if fails && reads_all {
             first..first + 1
         } else if reads_all || end.is_some() && wait.has_run {
-            // The client's wait is ending, and a null reply is right only after trying all of its keys.
+            // Try all keys if the command reads them all, or before a timeout's null reply.
             0..wait.blocked().keys().count()
         } else {
             0..first + 1
@@ -200,7 +201,8 @@ impl Blocking {
 
     fn take_probe(&mut self, cx: &Context, conn: ConnId, number: u64, mut probe: Probe) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
-        // A client that is about to time out also tries elements that are reserved for other clients.
+        // If the client is about to time out, it also competes for elements reserved for other blocked
+        // clients.
         let is_hurried =
             wait.nothing_tick.is_none() && wait.end_at(cx.env.now_tick + OFFER_TICKS).is_some();
         let Part { indexes, stage, .. } = wait.parts.get_mut(&number).expect("a part that looks");
@@ -224,8 +226,8 @@ impl Blocking {
         }
     }
 
-    /// Switches a blocked client to the older protocol ([`super::registrations`]) that runs its command
-    /// first, since a node of an older version cannot check the keys without popping.
+    /// Falls back to the older blocking protocol ([`super::registrations`]), which runs the command instead
+    /// of first checking its keys with a read. Older nodes lack that check.
     fn stop_probing(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         for (number, part) in std::mem::take(&mut wait.parts) {

@@ -29,7 +29,7 @@ pub(super) struct Registration {
     is_with_first: bool,
     /// Where this wait queue entry is: in this process, or at which other node.
     pub(super) at: Option<Via>,
-    /// True if the client must be queued at this key after the next run of its command finds nothing.
+    /// True if the client must join this key's wait queue once its command next finds no element.
     is_due: bool,
     is_on_its_way: bool,
 }
@@ -102,8 +102,8 @@ impl Blocking {
         let before =
             std::mem::replace(&mut registration.at, at).filter(|before| Some(*before) != at);
         cx.router.leave_queue(&cx.env, before, conn, number);
-        // Retry only if the node gave no final answer. A final error comes from a node of kvorum's first
-        // release, which has all keys in one shard and needs no extra wait queue entry.
+        // Retry unless the node gave a final answer. Only nodes of kvorum's first release answer this request
+        // with a final error. They keep all keys in one shard, so the client need not queue for each key.
         if !outcome.is_definite() {
             self.registration_woken(cx, conn, number);
         }

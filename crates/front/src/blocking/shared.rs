@@ -31,7 +31,7 @@ use crate::router::table::Owner;
 #[derive(Debug)]
 struct Try {
     number: u64,
-    /// The RESP version, and for a pop the shard that has the element. Only equal routes share a batch.
+    /// The RESP version and, for a pop, the shard with the element. Retries share a batch if these match.
     route: (Version, Option<GroupId>),
     /// The index of the key that a primary has reported to have an element.
     offered: usize,
@@ -52,7 +52,7 @@ struct Burst {
 pub(super) struct SharedTries {
     /// The retries of blocked commands that wait to be batched, in order of arrival.
     waiting: Vec<Try>,
-    /// The batches in flight, by the number that their first client has in the wait queues.
+    /// The batches in flight, by the wait-queue id of the first client in each.
     sent: BTreeMap<u64, Burst>,
     /// The most blocked commands in the next batch. It shrinks after a refusal, which may be due to size.
     window: usize,
@@ -140,7 +140,8 @@ impl Blocking {
         }
     }
 
-    /// Returns true if an attempt is still needed. Withdraws it if its client is gone, unblocked or paused.
+    /// Returns true if a blocked client's retry should be sent: not if the client is gone, unblocked or
+    /// paused.
     fn confirm_try(&mut self, cx: &mut Context, number: u64) -> bool {
         let Some(conn) = self.numbers.get(&number).copied() else {
             return false;
@@ -211,7 +212,7 @@ impl Blocking {
             shared.window = burst.waits.len().div_ceil(BURST_GROWTH);
         }
         shared.is_due = true;
-        // A refused batch is retried smaller. With one client it cannot shrink, so it is retried only once.
+        // If a batch of one client is refused, shrinking it cannot help, so allow only one more attempt.
         let refusals = if burst.waits.len() == 1 {
             SHARED_TRIES_REFUSED_MAX / 2
         } else {

@@ -18,7 +18,7 @@ use crate::router::table::Owner;
 
 #[derive(Debug)]
 pub(super) struct Wait {
-    /// The number that identifies this waiter at the primary.
+    /// The id of this blocked client in the primary's wait queues.
     pub(super) number: u64,
     pub(super) request_id: RequestId,
     pub(super) mode: PortMode,
@@ -26,7 +26,7 @@ pub(super) struct Wait {
     pub(super) args: ArgsBuf,
     /// The client's keys, grouped by shard; empty unless it [probes](super::probes) each shard for elements.
     pub(super) parts: Parts,
-    /// The indexes of the command's keys that its next run includes, chosen from the shards' probe results.
+    /// The indexes of the keys to include when the command next runs, given which shards have elements.
     pub(super) tried_indexes: Range<usize>,
     /// True if the blocking command has run at least once and found nothing.
     pub(super) has_run: bool,
@@ -39,8 +39,8 @@ pub(super) struct Wait {
     pub(super) is_tried: bool,
     /// Where the client is queued: in this process, or at which other node.
     pub(super) at: Option<Via>,
-    /// The tick at which a primary last found the keys empty, or was last asked whether the client still
-    /// waits. While `None`, the client must not get a null reply.
+    /// When the client's keys were last found empty, or its primary was last asked if it is still queued.
+    /// `None` until they were found empty; until then the client must not time out with a null reply.
     pub(super) nothing_tick: Option<u64>,
     /// If set, the wait ends for this reason when the current attempt finds nothing.
     pub(super) end: Option<End>,
@@ -130,7 +130,7 @@ impl Wait {
         cx.send_args(&call, args, slot, Owner::Wait(self.number));
     }
 
-    /// Records that an attempt found nothing. Only an attempt on all keys proves that they are all empty.
+    /// Records that the blocking command found no element. Its keys count as empty only if it tried them all.
     pub(super) fn found_nothing(&mut self, now_tick: u64) {
         (self.has_run, self.refusals) = (true, 0);
         if !self.probes() || self.tried_indexes.len() == self.blocked().keys().count() {

@@ -45,8 +45,9 @@ impl Clients {
         }
     }
 
-    /// Returns true if a large reply must become an error. A reply from another node cannot wait, so unread
-    /// replies may reach twice their memory budget. `@fast` reads are exempt: they mostly copy nothing.
+    /// Returns true if a large reply to a read must become an error, because unsent replies take twice their
+    /// memory budget. The margin is for replies from other nodes, which cannot wait. `@fast` reads are
+    /// exempt: they mostly copy nothing.
     #[inline]
     pub(super) fn refuses_large_reply(&self, request_id: RequestId) -> bool {
         !self.allowance.readers.is_empty()
@@ -58,8 +59,8 @@ impl Clients {
                 .is_some_and(|bytes| self.unread_bytes() / 2 > bytes)
     }
 
-    /// Returns the bytes of output that the clients with large replies have yet to read. A reply that waits
-    /// behind an unfinished earlier one does not count, or it could deny that earlier reply its memory.
+    /// Returns the unsent output of the clients with large replies. A reply that is queued behind an
+    /// unfinished one does not count, or it could keep the unfinished one from ever getting memory.
     fn unread_bytes(&self) -> usize {
         let readers = self
             .allowance

@@ -45,7 +45,7 @@ pub(crate) struct Client {
     pub(crate) user_made_ms: u64,
     /// True if the user's permissions have changed since MULTI.
     pub(super) has_new_permissions: bool,
-    /// The hash of the login password, and (`certified`) the name in the client's TLS certificate.
+    /// The hash of the password that the client logged in with. `certified` is its TLS certificate's name.
     pub(crate) password_hash: Vec<u8>,
     pub(crate) certified: Option<String>,
 
@@ -54,7 +54,7 @@ pub(crate) struct Client {
     /// True if the connection has requested a challenge to prove the cluster's secret. Routers of the first
     /// release never do.
     pub(crate) is_challenged: bool,
-    /// The random process id that another front end (0.3.0 or later) sent: [`crate::Config::incarnation`].
+    /// If the peer is another front end (0.3.0 or later): its process id, [`crate::Config::incarnation`].
     pub(crate) incarnation: Option<u64>,
     /// The key with which the connection has proved the cluster's secret. It then has no user.
     pub(crate) link_key: Option<[u8; 32]>,
@@ -66,12 +66,12 @@ pub(crate) struct Client {
     pub(crate) is_readonly: bool,
     /// True after KVORUM.ROUTED, by which a tool asks the node to route its requests.
     pub(crate) is_routed: bool,
-    /// The client's choice by KVORUM.ORDER, which overrides the setting `pipeline-order`.
+    /// True if the client's pipeline need only be ordered per key (KVORUM.ORDER). Overrides `pipeline-order`.
     pub(crate) orders_by_key: Option<bool>,
-    /// For another front end: the name and arrival time of each command in its unanswered batches.
+    /// If the peer is a front end: each command's name and arrival time in its batches, for the statistics.
     pub(crate) bursts: BTreeMap<u32, Vec<Stamp>>,
-    /// For another front end: the ids under which replicas will store the replies to its unanswered pops.
-    /// They are kept in case a pop has to be retried.
+    /// If the peer is a front end: the ids under which replicas will store the replies to its unanswered
+    /// pops. A pop is first tried as a read, and needs its id again if it must then write.
     pub(crate) tries: BTreeMap<u32, ReceiptId>,
     /// For another front end: the script texts that it has sent here, which its later requests may omit.
     pub(crate) texts: Option<Box<KeptTexts>>,
@@ -87,7 +87,7 @@ pub(crate) struct Client {
     /// The sequence number of a request that must be answered before later input is parsed.
     pub(crate) awaits: Option<u32>,
 
-    /// The pub/sub messages that must follow the reply to the request in `awaits`.
+    /// Pub/sub messages that are held back until the client has the reply to the request in `awaits`.
     pub(crate) late: Option<Box<OutBuf>>,
 
     /// The number of the client's subscriptions whose confirmations wait for the other nodes.
@@ -117,8 +117,8 @@ impl Client {
         self.origin != Origin::Client
     }
 
-    /// Returns true if the client has proved the secret, or is logged in with `~* +@all`. Any client can set
-    /// a name or request a challenge, so those identify a tool or front end only together with this check.
+    /// Returns true if the client has proved the cluster's secret, or its user has `~* +@all`. Anyone can
+    /// claim to be a tool or a front end, so such claims count only together with this check.
     pub(super) fn is_admin(&self) -> bool {
         self.connection.is_authenticated()
             && (self.restricted.as_ref()).is_none_or(|user| user.permissions.is_admin())
@@ -172,8 +172,8 @@ impl Client {
                     })
     }
 
-    /// Returns true if the client has exceeded its output limit. It is closed at the end of this loop
-    /// iteration, and gets no further reply: a hundred kilobytes of requests can ask for gigabytes.
+    /// Returns true if the client has exceeded its output limit, and is closed after this loop iteration. It
+    /// gets no replies until then, since a few pipelined requests could add gigabytes of output.
     pub(crate) fn is_overfull(&self) -> bool {
         self.is_deaf || self.connection.output_bytes() > OUTPUT_BYTES_MAX
     }
@@ -204,8 +204,9 @@ impl Client {
         self.queued_database.unwrap_or(self.profile.database)
     }
 
-    /// Returns true if a command needs no ACL permission at this port. A Sentinel port carries no ordinary
-    /// messages, and a user that could not subscribe there would miss every failover.
+    /// Returns true for PING and subscriptions at a Sentinel port, which need no ACL permission. That port
+    /// has only Sentinel's own messages, and a user who could not subscribe to them would miss every
+    /// failover.
     pub(crate) fn is_exempt(&self, spec: &Spec) -> bool {
         self.profile.mode == PortMode::Sentinel
             && matches!(

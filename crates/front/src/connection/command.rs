@@ -74,7 +74,6 @@ pub(crate) fn setinfo(profile: &mut Profile, args: Args<'_>) -> Result<(), Vec<u
     Ok(())
 }
 
-/// A predicate that selects clients for CLIENT KILL or CLIENT LIST.
 type Filter<'a> = Box<dyn Fn(&Profile) -> bool + 'a>;
 
 /// Parses one option of CLIENT KILL or LIST into a filter. `own` is the client that sent the command.

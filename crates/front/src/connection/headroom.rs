@@ -53,7 +53,7 @@ impl Clients {
         free.max(memory.granted)
     }
 
-    /// Returns half the free memory, ignoring unread replies: the size limit for data that is copied again.
+    /// Returns half the free memory, without subtracting unsent replies. It limits data that must be copied.
     pub(crate) fn half_of_headroom(&self) -> usize {
         (self.memory.headroom).map_or(usize::MAX, |bytes| bytes / 2)
     }

@@ -42,7 +42,8 @@ impl Held {
     pub(crate) fn refusal_if_overdue(&mut self, env: &Env) -> Option<RequestRefusal> {
         let refusal = match self.cause {
             Cause::Group(tick) => {
-                // Keep waiting while the group makes progress. A group that stands still is as good as down.
+                // Keep waiting while the Raft group makes progress. Without any, treat it as having no
+                // primary.
                 self.deadline_tick = self.deadline_tick.max(tick + env.config.deadline_ticks);
                 RequestRefusal::NO_PRIMARY
             }
@@ -59,8 +60,8 @@ impl Held {
     }
 }
 
-/// The state of CLIENT PAUSE. It pauses this process's own clients, but not the requests that other front
-/// ends forward, since those cannot go to another node.
+/// The state of CLIENT PAUSE. It affects this process's own clients, but not requests that other front ends
+/// forward, since only this node can serve those.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Pause {
     until_tick: u64,
@@ -105,7 +106,7 @@ impl Clients {
     pub(crate) fn hold(&mut self, held: Held) {
         let RequestId { conn, seq, .. } = held.request_id;
         if let Some(client) = self.get_mut(conn) {
-            // Insert by sequence number: a read that a shard handed back may predate the requests held here.
+            // Keep the order by sequence number: a read that a shard returned unexecuted may be the oldest.
             let is_older = |other: &Held| is_before(other.request_id.seq, seq);
             let at = client.held.partition_point(is_older);
             client.held.insert(at, held);
@@ -126,7 +127,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Makes a PUBLISH wait for its connection's earlier requests. A forwarded one has waited at its sender.
+    /// Makes a PUBLISH wait for its connection's earlier requests, unless the front end that sent it did so.
     pub(crate) fn keep_message_behind(&self, request_id: RequestId) -> Ran {
         match self.is_link(request_id.conn) {
             true => Ok(()),

@@ -32,7 +32,7 @@ pub(super) struct Permits {
     waiting: VecDeque<ConnId>,
 }
 
-/// Returns the process's memory divided by `divisor`, in whole MiB, clamped to the limits of a value.
+/// Returns the process's memory divided by `divisor`, in whole MiB, clamped to the allowed value sizes.
 fn share_of_memory(env: &Env, divisor: u64) -> usize {
     let bytes = env.config.memory_bytes.unwrap_or(u64::MAX) / divisor;
     (bytes >> 20 << 20).clamp(VALUE_BYTES_MAX as u64, STRING_BYTES_MAX as u64) as usize
@@ -95,7 +95,7 @@ impl Clients {
         }
     }
 
-    /// Revokes the permits for large requests that are no longer needed, and grants them to waiting clients.
+    /// Passes the permits to send a large request from the clients that have finished to those that wait.
     pub(crate) fn pass_permits_on(&mut self, env: &Env) {
         let mut holders = std::mem::take(&mut self.permits.holders);
         holders.retain(|conn| {

@@ -60,7 +60,7 @@ pub(crate) struct Clients {
     touched: Vec<ConnId>,
     /// The clients that were under backpressure or had unparsed input after a loop iteration in this tick.
     slowed: BTreeSet<ConnId>,
-    /// The clients with requests that cannot run yet, and (`retries_held`) whether to retry those now.
+    /// The clients with requests that cannot run yet. `retries_held` is true if those should be retried now.
     pub(crate) holding: BTreeSet<ConnId>,
     pub(crate) retries_held: bool,
     /// The clients that got a reply, and have further requests or input that waited for it.
@@ -112,8 +112,9 @@ impl Clients {
         Some(client)
     }
 
-    /// Records a request for the slow log and the hot keys. In `named` the keys are qualified by database. A
-    /// forwarded request was already recorded by the front end that sent it.
+    /// Records a request for the slow log and the hot-key statistics, unless another front end forwarded it
+    /// and so has done that. `named` is `args` with the keys in their internal form, which includes the
+    /// database.
     #[inline]
     pub(crate) fn observe(
         &mut self,
@@ -182,7 +183,8 @@ impl Clients {
         self.table.iter().filter_map(Option::as_deref)
     }
 
-    /// Returns the connections that CLIENT LIST shows. A standalone-style port hides routers and nodes.
+    /// Returns the connections for CLIENT LIST. The port that acts as a standalone Redis hides other front
+    /// ends.
     pub(crate) fn seen_at(&self, mode: PortMode) -> impl Iterator<Item = &Profile> {
         let is_seen = move |client: &&Client| mode != PortMode::Redis || !client.is_front_end();
         self.iter().filter(is_seen).map(|client| &client.profile)
@@ -194,8 +196,8 @@ impl Clients {
         self.notice_unstamped(conn, write);
     }
 
-    /// Like [`Self::notice`], but does not force later local reads to run a new ReadIndex round. That is for
-    /// MONITOR lines, which precede their command's effect anyway.
+    /// Like [`Self::notice`], but later local reads need no new ReadIndex round. It is for MONITOR lines,
+    /// which do not imply that their command has taken effect.
     pub(crate) fn notice_unstamped(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
         let (limits, is_full) = (self.output_limits, self.reply_room() == 0);
         let Some(client) = self.touch(conn).filter(|client| !client.is_deaf) else {
@@ -258,7 +260,7 @@ impl Clients {
 
     /// Marks the clients that do not read their replies, and retries all waiting requests and buffered input.
     pub(crate) fn tick(&mut self) {
-        // Drain the finished requests here too, in case the I/O loop sends no `Event::Moment` to trigger it.
+        // Update the slow log here too, in case the I/O loop sends no `Event::Moment`, which usually does it.
         self.log_slow();
         self.forget_done_readers();
         self.statistics.hot.tick();

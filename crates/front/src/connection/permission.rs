@@ -19,8 +19,8 @@ use crate::settings::LOADING;
 use crate::statistics::Stamp;
 use crate::users::Users;
 
-/// Returns true if a command name is a line of HTTP, as a web page can make a browser send with commands
-/// after it. As in Redis, such a connection is closed without a reply.
+/// Returns true if a command name is really part of an HTTP request, by which a malicious web page can make a
+/// browser smuggle in commands. As in Redis, such a connection is closed without a reply.
 pub(crate) fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }
@@ -40,8 +40,8 @@ pub(crate) fn proves_secret(spec: &Spec, args: Args<'_>) -> bool {
 }
 
 impl Client {
-    /// Returns the kind of Redis server to act as for a command. Even at the port for cluster clients, some
-    /// commands are routed to any shard, as for a standalone client.
+    /// Returns whether to act as a standalone Redis or as a cluster node for this command. Even at the port
+    /// for cluster clients, some commands are forwarded to their shard instead of redirected.
     #[inline]
     pub(crate) fn mode_for(&self, env: &Env, spec: &Spec) -> PortMode {
         let is_of_keys = || {
@@ -78,7 +78,7 @@ impl Client {
         } else if !catalog.is_closed() {
             return Some(LOADING);
         }
-        // A cluster that was closed to clients for a switchover still has all data, so it permits backups.
+        // A cluster closed for a switchover to its standby still has all data, so it permits backups.
         let is_refused =
             catalog.is_standby() || spec.group == Group::Search || standby::is_refused(spec, None);
         is_refused.then_some(standby::CLOSED.as_bytes())

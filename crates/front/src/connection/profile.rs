@@ -8,7 +8,7 @@ use crate::event::PortMode;
 /// Every configuration uses ticks of 10 ms.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// Redis leaves a client's fixed buffer out of `omem`, so a client that keeps up shows 0.
+/// The output that CLIENT LIST omits from `omem`, like Redis' fixed buffer. A fast client thus shows 0.
 const UNCOUNTED_OUTPUT_BYTES: usize = 16 << 10;
 
 /// The attributes of a connection, as CLIENT LIST shows them.

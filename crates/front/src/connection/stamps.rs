@@ -8,18 +8,18 @@ use kvorum_base::slot::{SLOT_COUNT, slot_of};
 
 #[derive(Default, Debug)]
 pub(crate) struct SlotStamps {
-    /// For each slot, the microsecond at which a client may last have seen a state newer than the local
-    /// replica's. Empty while `local-reads` is off.
+    /// For each slot, the last time (in microseconds) at which a client may have seen data that the local
+    /// replica lacks. A local read needs a later ReadIndex round. Empty while `local-reads` is off.
     by_slot: Vec<u64>,
     of_all: u64,
     now_us: u64,
-    /// True only under a deliberate bug that the tests must catch.
+    /// True if pub/sub messages do not force a new ReadIndex round: a deliberate bug that tests must catch.
     pub(crate) ignores_messages: bool,
 }
 
 impl SlotStamps {
-    /// Turns the recording of each slot's last use on or off. A switch marks all slots as just used, since
-    /// earlier uses were not recorded.
+    /// Turns on or off the recording of when each slot was last used. A change marks all slots as just used,
+    /// since earlier uses were not recorded.
     pub(crate) fn switch(&mut self, is_on: bool) {
         if is_on != self.is_on() {
             self.by_slot = vec![0; if is_on { SLOT_COUNT.into() } else { 0 }];
@@ -48,8 +48,8 @@ impl SlotStamps {
         self.of_all = self.now_us;
     }
 
-    /// Makes all later local reads wait for a new ReadIndex round when a message is delivered: the subscriber
-    /// may reread the changed key, and cache it.
+    /// Call it when a client is sent a message. Later local reads then need a new ReadIndex round, since the
+    /// message may announce a write, and the client may read that key and cache the value.
     #[inline]
     pub(crate) fn stamp_message(&mut self) {
         if !self.ignores_messages {
@@ -57,8 +57,8 @@ impl SlotStamps {
         }
     }
 
-    /// Returns the last time at which a client may have seen newer data in these keys' slots. A read from a
-    /// local replica needs a ReadIndex round that began later.
+    /// Returns the last time at which a client may have seen data in these keys' slots that the local replica
+    /// lacks. A read from that replica needs a ReadIndex round that began later.
     #[inline]
     pub(crate) fn latest<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> u64 {
         let stamps = names.map(|name| self.by_slot[usize::from(slot_of(name).get())]);

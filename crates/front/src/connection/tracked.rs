@@ -12,14 +12,14 @@ use crate::limits::{TRACKED_KEY_BYTES, TRACKED_READER_BYTES};
 
 #[derive(Default, Debug)]
 pub(super) struct TrackedKeys {
-    /// The clients that read each key. A closed one stays until the key is removed, or is read by a new
-    /// connection with the same index.
+    /// For each key, the tracking clients that have read it. A closed connection stays listed until the key
+    /// is removed, or until a new connection that reuses its table index reads the key.
     readers: ByName<BTreeSet<ConnId>>,
     bytes: usize,
-    /// The position of the last key that was evicted from the table, like a clock hand.
+    /// The table index at which the last key was evicted, as in the CLOCK algorithm.
     hand: usize,
-    /// The keys at lower table indexes than this may have changed unnoticed, and are yet to be invalidated.
-    /// Removing a key only lowers the indexes of others, so none escapes.
+    /// The number of keys at the start of the table that may have changed unnoticed, and must still be
+    /// invalidated. A removal only moves other keys towards the start, so none of these is missed.
     suspect_count: usize,
 }
 

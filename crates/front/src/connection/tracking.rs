@@ -67,7 +67,8 @@ enum Timing {
 enum Delay {
     /// The invalidation directly followed a read's reply, where some libraries lose it, so it is repeated.
     Repeat,
-    /// The invalidation goes with the reply to the client's write of this number, unless that reply is late.
+    /// The invalidation waits, for a limited time, for the reply to the client's own write that has this
+    /// sequence number.
     OwnWrite(u32),
 }
 
@@ -99,7 +100,7 @@ struct Unanswered {
     writes: bool,
     flushes: bool,
     invalidates_all: bool,
-    /// True for a blocking command. It may wait for ever, so invalidations are also sent ahead of its reply.
+    /// True for a blocking command. Its reply may never come, so invalidations must not only wait behind it.
     blocks: bool,
 }
 
@@ -110,7 +111,7 @@ pub(crate) enum Writer {
         conn: ConnId,
         has_named: bool,
     },
-    /// The key was not changed by any tracking client of this front end.
+    /// The writer is known, and is not a CLIENT TRACKING client of this front end.
     Other,
     Unknown,
 }
@@ -242,7 +243,7 @@ impl Clients {
         }
         self[conn].tracker = Some(tracker);
         if self.tracked.has_suspects() {
-            // Invalidate possibly changed keys faster than clients add new keys, so that this backlog drains.
+            // Invalidate the keys whose changes may have been missed, faster than clients add new keys.
             self.invalidate_suspects(2 * keys().count());
         }
         let bytes_max = config.buffer_limit(TRACKED_BYTES_MAX);
@@ -275,10 +276,11 @@ impl Clients {
         }
     }
 
-    /// Sends the invalidations that are queued behind unanswered requests now, and again after the replies.
+    /// Sends the invalidations that wait behind slow replies right away. They are repeated after those
+    /// replies.
     pub(crate) fn send_overdue_invalidations(&mut self) {
         for conn in self.tracked.clients.clone() {
-            // A refusal or a SUBSCRIBE confirmation may have released replies without their invalidations.
+            // First catch up on replies that a refusal or a SUBSCRIBE let out without their invalidations.
             self.release_replies(conn);
             let tracker = self.tracker(conn).expect("a tracking client");
             if !std::mem::take(&mut tracker.may_be_overdue) {
@@ -469,7 +471,8 @@ impl Clients {
             {
                 read.invalidates_all = true;
                 tracker.writing.clear();
-                // Also invalidate the keys of its pending writes: the client may yet cache older reads.
+                // Also invalidate the keys of the client's pending writes, since it may still cache older
+                // values.
                 for request in tracker.unanswered.values_mut() {
                     request.changed.append(&mut request.written);
                 }
@@ -480,7 +483,8 @@ impl Clients {
         }
     }
 
-    /// Sends an invalidation; `None` means all keys. A REDIRECT target that may not read a key gets `None`.
+    /// Invalidates `keys` at a client, or all keys if `None`. If its REDIRECT target may not read one of
+    /// them, all keys are invalidated instead (in BCAST mode, that key is omitted).
     fn send_invalidation(&mut self, conn: ConnId, mut keys: Option<Vec<&[u8]>>) {
         let Some(Tracker { options, .. }) = self.tracker(conn) else {
             return;
@@ -490,7 +494,8 @@ impl Clients {
         let count = keys.as_ref().map_or(0, Vec::len);
         for user in [conn, to]
             .iter()
-            // Hide keys that a recipient may not read, except from the client that has already read them.
+            // Omit keys that the client or its REDIRECT target may not read. Without BCAST the client itself
+            // has read them already, so only the target is checked.
             .filter(|hearer| is_broadcast || **hearer != conn)
             .filter_map(|conn| self.get(*conn)?.restricted.as_ref())
         {

@@ -58,9 +58,9 @@ pub(crate) struct Findings {
     awaited: usize,
     /// How many keys each database has, if all slots were counted.
     pub(crate) keys: Option<BTreeMap<i64, i64>>,
-    /// The INFO of each other node that has answered.
+    /// The `INFO` text from each other node that has answered.
     pub(crate) infos: Vec<String>,
-    /// The SHA-1 hashes of scripts that nodes of kvorum's first release know. They do not send the texts.
+    /// The SHA-1 hashes of requested scripts that nodes of kvorum's first release have, but cannot send.
     scripts: BTreeSet<Vec<u8>>,
     /// For each command such as CLIENT LIST, the results of the other processes that have answered.
     rows: BTreeMap<Argv, Rows>,
@@ -220,7 +220,7 @@ impl Fanout {
         self.findings[&conn].awaited == 0
     }
 
-    /// Sends a command such as CLIENT LIST to all nodes. One node, preferably this, relays it to routers.
+    /// Sends a command such as CLIENT LIST to all nodes. One (this process, if a node) relays it to routers.
     fn request_rows(
         &mut self,
         cx: &mut Context,
@@ -290,7 +290,7 @@ impl Fanout {
         });
     }
 
-    /// Records the end of one query to other nodes, and schedules a retry of the request that waits for it.
+    /// Records one node's answer through `note`, and schedules a retry of the request that waits for it.
     pub(super) fn found(
         &mut self,
         cx: &mut Context,
@@ -305,7 +305,7 @@ impl Fanout {
     }
 }
 
-/// Returns the data that a request needs from other nodes. In MULTI only scripts are fetched before EXEC.
+/// Returns what a request needs from other nodes. While queuing in MULTI, that is only missing scripts.
 fn needs_of(client: &mut Client, call: &Call<'_>, scripts: &Scripts) -> Needs {
     let mut needs = Needs::default();
     let mut add = |args: Args<'_>| {
@@ -322,7 +322,7 @@ fn needs_of(client: &mut Client, call: &Call<'_>, scripts: &Scripts) -> Needs {
         (_, Keys::Wrapped { at }) if call.args.len() > at + 2 => add(call.args.skip(at)),
         _ => add(call.args),
     }
-    // A wrapped CLIENT KILL (as in KVORUM.ONCE) will be refused, so do not send it to other processes.
+    // CLIENT KILL is refused inside a wrapper such as KVORUM.ONCE, so do not send it to other processes.
     if matches!(call.spec.keys, Keys::Wrapped { .. }) {
         needs.rows.clear();
     }

@@ -25,7 +25,7 @@ const NOT_UPGRADED: &str = "ERR this command works here once all nodes run this 
 #[derive(Debug)]
 pub(super) struct Copies {
     is_of_aof: bool,
-    /// The number of replicas that the client asks for, and (`least`) the lowest count of any shard so far.
+    /// The number of replicas that WAIT asks for. `least` is the lowest count that any shard has reported.
     wanted: u64,
     least: u64,
     timeout_ms: u64,
@@ -123,7 +123,7 @@ impl Fanout {
             || client.has_ended
             || client.connection.is_closing();
         if count < copies.wanted && !is_over {
-            // Poll again without backoff the first time: a healthy replica lags by less than a round trip.
+            // Repeat the first poll without backoff, since a healthy replica lags by less than a round trip.
             let is_first = call.args.get(3) == b"0" && outcome.is_definite();
             let waits = request.waits.max((!is_first).into());
             query(cx, &call, request.slot, place, waits);

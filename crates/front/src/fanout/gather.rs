@@ -155,7 +155,8 @@ impl Gather {
         }
     }
 
-    /// Builds the `-UNKNOWN` error of a split write: the counts of parts, and the keys not known to be done.
+    /// Builds the `-UNKNOWN` error for a write that was split by slot and may be only partly done. It says
+    /// how many parts succeeded, and lists the keys that may be unwritten.
     fn doubt(&self, done: usize, refused: usize) -> Vec<u8> {
         let all = self.parts.len();
         let mut text = Vec::from(format!(
@@ -175,7 +176,6 @@ impl Gather {
 }
 
 impl Fanout {
-    /// Splits a request by slot, and sends the parts.
     pub(crate) fn gather(&mut self, cx: &mut Context, call: &Call<'_>, goal: Goal) {
         cx.env.counters.splits += 1;
         self.send_phase(cx, call, Gather::new(call.spec, call.args, goal));

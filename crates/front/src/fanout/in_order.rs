@@ -20,7 +20,7 @@ const MALFORMED: &[u8] = b"ERR a node does not say how far its part of the range
 const TOO_LONG: &str =
     "ERR the reply would be too long: ask with a smaller LIMIT, and go on behind the last key";
 
-/// The results of a KVORUM.RANGE so far.
+/// The results so far of a KVORUM.RANGE, which reads keys in order from one shard after another.
 #[derive(Debug, Default)]
 pub(crate) struct InOrder {
     database: u8,
@@ -30,7 +30,8 @@ pub(crate) struct InOrder {
 }
 
 impl InOrder {
-    /// Adds a shard's reply, and returns the remaining query, if any. The outer `None` means malformed.
+    /// Adds a shard's reply. Returns the query for the remaining keys, if any, or `None` for a malformed
+    /// reply.
     fn add<'a>(&mut self, query: Query<'a>, reply: &'a [u8]) -> Option<Option<Query<'a>>> {
         let mut part = Elements::new(reply);
         part.array().filter(|len| *len == 2)?;

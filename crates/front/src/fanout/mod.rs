@@ -27,7 +27,7 @@ pub(crate) struct Fanout {
     gathers: Gathers,
     sweeps: BTreeMap<ConnId, Sweep>,
     in_order: BTreeMap<ConnId, InOrder>,
-    /// The nodes' answers for each client's present request.
+    /// For each client with a command such as INFO that needs data from all nodes: their answers so far.
     findings: BTreeMap<ConnId, Findings>,
     relays: rows::Relays,
     copies: BTreeMap<ConnId, copies::Copies>,

@@ -19,7 +19,7 @@ use crate::context::Context;
 use crate::limits::RELAY_TICKS_MAX;
 use crate::request::RequestId;
 
-/// Texts with a count for each: channels with their subscribers, or the lines of CLIENT LIST.
+/// Mergeable results of several processes: channels with subscriber counts, or the lines of CLIENT LIST.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Rows(pub(crate) BTreeMap<Vec<u8>, u64>);
 

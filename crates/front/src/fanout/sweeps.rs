@@ -63,8 +63,8 @@ enum Kind {
         keys: Vec<(i64, Vec<u8>)>,
         next: Option<i64>,
     },
-    /// Copies changed metadata (`catalog`) to all shards, and then sends the client `reply`. If the client
-    /// sent a flush, which has dropped the search indexes, the keys are flushed next instead.
+    /// Copies changed metadata (`catalog`) to all shards, and then sends the client `reply`. For a FLUSHALL
+    /// or FLUSHDB, whose metadata change drops the search indexes, the flush itself follows instead.
     Install {
         catalog: Vec<u8>,
         reply: Vec<u8>,
@@ -78,11 +78,11 @@ pub(crate) struct Sweep {
     args: ArgsBuf,
     /// The slots for which no shard has answered yet.
     left: SlotSet,
-    /// The number of keys counted or found, and (`found`) the found keys in RESP encoding.
+    /// The number of keys counted or matched so far. `found` has the matching keys, RESP-encoded.
     count: u64,
     found: Vec<u8>,
-    /// The sum of the shards' checksums of their key range bounds, which is 0 unless a moving key was missed
-    /// or seen twice; and (`tries`) how often the request was started.
+    /// The sum of the shards' checksums of their key range bounds. It is 0 unless a range moved during the
+    /// request, so that keys were missed or seen twice. `tries` counts the attempts.
     seam: i64,
     tries: u32,
 }
@@ -206,7 +206,7 @@ impl Sweep {
                 if is_between_shards {
                     *cursor = cursor_of(Slot(last + 1));
                 }
-                // This shard's slots are done. If the page is not full, go on to save the client a call.
+                // Stop here, unless this shard is finished and the page has room for keys from the next one.
                 if !(is_between_shards && has_time && self.count < wanted(self.args.as_args())) {
                     self.left = SlotSet::none();
                 }
@@ -354,8 +354,9 @@ impl Fanout {
                 sweep.left.remove(slot);
             }
         }
-        // If the shards' checksums of their key range bounds do not sum to zero, a moving key was missed or
-        // seen twice. That test needs all shards, and a cluster client's request reaches only some.
+        // Each shard returns a checksum of its key range bounds. If these do not cancel out, a range moved,
+        // and keys were missed or seen twice. A cluster client's request skips this test: it reaches only
+        // some shards.
         let has_gap = sweep.left.is_empty() && sweep.seam != 0 && call.mode == PortMode::Redis;
         if has_gap && !cx.env.config.planted.has(bugs::SEAMS_IGNORED) {
             sweep.begin_anew();
@@ -364,7 +365,7 @@ impl Fanout {
                 return self.sweep_failed(cx, &call, &sweep, &outcome);
             }
         }
-        // Renew the deadline after each shard's reply: flushing a single database may take many requests.
+        // Renew the deadline after each reply, since flushing one database may take many requests.
         if matches!(sweep.kind, Kind::Flush { .. } | Kind::Install { .. })
             || call.mode != PortMode::Redis
         {

@@ -26,8 +26,8 @@ pub(super) struct FeedPosition {
     pub(super) number: u64,
 }
 
-/// Who changed a key, for client tracking: the write with this unique id, or this cluster client. In both,
-/// the first number identifies the front end that sent the write.
+/// Who changed a key, for client tracking: a write with a unique id (`Receipt`), or a cluster client. The
+/// first field of both identifies the front end that sent the write.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) enum Author {
     #[default]

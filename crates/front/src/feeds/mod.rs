@@ -35,7 +35,7 @@ pub(crate) struct Feeds {
     followed: BTreeMap<GroupId, Feed>,
     /// The slots whose shards have been asked for their feed of changed keys, and have not answered yet.
     requested: BTreeSet<Slot>,
-    /// The ticks from which and until which this front end follows the change feeds.
+    /// The ticks at which this front end's subscription to the shards' changed keys began, and will end.
     since_tick: u64,
     until_tick: u64,
 }
@@ -49,8 +49,8 @@ struct Feed {
 }
 
 impl Feeds {
-    /// Subscribes to all shards' feeds of changed keys, or extends that. Returns true if a client can begin
-    /// to track: all shards have answered, or the wait for them has timed out.
+    /// Starts or prolongs the subscription to all shards' changed keys. Returns true if CLIENT TRACKING can
+    /// begin: all shards have answered, or the wait for them has timed out.
     fn want(&mut self, cx: &mut Context) -> bool {
         let now_tick = cx.env.now_tick;
         if std::mem::replace(&mut self.until_tick, now_tick + FEED_LINGER_TICKS) <= now_tick {
@@ -83,8 +83,8 @@ impl Feeds {
             .writers
             .retain(|_, (_, until_tick)| now_tick < *until_tick);
         let before = self.followed.len();
-        // Expire the feeds that were not renewed in time. Unlike a request deadline, this is not postponed
-        // for a busy shard: clients could meanwhile read new values from a follower or another shard.
+        // Drop the subscriptions to changed keys that were not renewed in time. A busy shard gets no extra
+        // time here: clients could read new values elsewhere while their caches keep the old ones.
         self.followed
             .retain(|_, feed| now_tick < feed.renewed_tick + FEED_SILENCE_TICKS);
         if self.followed.len() < before
@@ -140,7 +140,8 @@ impl Feeds {
         cx.clients.retries_held = true;
     }
 
-    /// Invalidates the keys in a batch of changes. That is right even if its feed is no longer followed.
+    /// Sends tracking clients invalidations for a shard's report of changed keys. That is correct even if
+    /// this front end has since unsubscribed from the shard's reports.
     pub(crate) fn receive(&mut self, cx: &mut Context, bytes: &[u8]) {
         let Ok(Batch { position, content }) = Batch::decode(bytes) else {
             return;
@@ -181,8 +182,8 @@ impl Feeds {
         cx.clients.invalidate(changes.collect());
     }
 
-    /// Returns true if CLIENT TRACKING ON must wait until all shards report their changed keys. Starting
-    /// earlier would soon flush the client's cache.
+    /// Returns true if CLIENT TRACKING ON must wait until this front end has subscribed to all shards'
+    /// changed keys. Otherwise the missing reports would soon invalidate the client's whole cache.
     pub(crate) fn delays_tracking(&mut self, cx: &mut Context, call: &Call<'_>) -> bool {
         call.args.get(2).eq_ignore_ascii_case(b"on") && !cx.env.is_upgrading && !self.want(cx)
     }

@@ -36,8 +36,9 @@ pub(crate) struct Sources {
 #[derive(Default, Debug)]
 struct Source {
     position: FeedPosition,
-    /// The Raft term and the shard's slots when this feed of changed keys began; a change restarts the feed.
-    /// Slots are compared by pointer, so that a slot which left and returned counts as a change.
+    /// The shard's Raft term and slots when this feed of changed keys began. If either changes, the feed
+    /// restarts. The slots are compared by pointer, so that a slot which left and returned counts as a
+    /// change.
     basis: Option<(Term, Arc<SlotSet>)>,
     /// The subscribed front ends (`None` for this one), each with the tick at which its subscription expires.
     subscribers: BTreeMap<Option<ConnId>, u64>,
@@ -50,8 +51,8 @@ impl Sources {
         self.all.contains_key(&group)
     }
 
-    /// Subscribes a front end to a shard's changed keys, or renews that. Returns an encoded empty batch,
-    /// which carries the number of the next batch.
+    /// Subscribes a front end to a shard's changed keys, or renews its subscription. Returns an empty report
+    /// of changes, which tells the subscriber the sequence number of the next report.
     pub(crate) fn subscribe(
         &mut self,
         env: &Env,
@@ -114,7 +115,8 @@ impl Sources {
         }
     }
 
-    /// Pushes this loop iteration's changed keys to other front ends, and returns the batches for this one.
+    /// Pushes the keys changed in this loop iteration to the other subscribed front ends. Returns the encoded
+    /// batches of changes that this front end itself subscribes to.
     ///
     /// They are sent before the replies to the writes. Otherwise a client that reads a key right after its
     /// write would often get an invalidation for that same write.

@@ -41,7 +41,7 @@ impl Front {
         let has_other_settings = differs(SETTING_ROW) || role(&before) != role(catalog);
         if has_other_users {
             self.acl.follow_catalog(&mut self.cx);
-            // The catalog's version is a timestamp, so it shows if the users predate this process's start.
+            // The catalog's version is a timestamp. Use it to tell if the users are older than this process.
             let up_ms = self.cx.env.now_tick * self.cx.env.config.tick_ms;
             self.follow_users(
                 before.version() == 0 && catalog.version() + up_ms < self.cx.env.wall.get(),
@@ -60,8 +60,8 @@ impl Front {
         }
     }
 
-    /// Gives each connection its user's new permissions, or closes it. `is_first` means that these users
-    /// predate this process, which has only now received them and so may have admitted clients wrongly.
+    /// After an ACL change, gives each connection its user's new permissions, or closes it. `is_first` means
+    /// that this process has only now received the cluster's users, and may have admitted clients wrongly.
     fn follow_users(&mut self, is_first: bool) {
         for conn in self.cx.clients.select(|client| client.link_key.is_none()) {
             let client = &mut self.cx.clients[conn];
@@ -109,14 +109,14 @@ impl Front {
                     .is_none_or(|(spec, args)| permissions.check(spec, args).is_ok())
     }
 
-    /// Closes a connection that has lost its permissions. It gets no more messages, however slowly it reads.
+    /// Closes a connection that has lost its permissions. Its messages stop at once, while its output drains.
     fn expel(&mut self, conn: ConnId) {
         self.pubsub.stop_listening(&mut self.cx, conn);
         self.monitors.end(conn);
         self.blocking.kill(&mut self.cx, conn);
     }
 
-    /// Rotates the cluster's secret: uses `key`, also accepts `other`, and closes connections with neither.
+    /// Rotates the cluster's secret to `key`, still accepting `other`. Closes connections that used neither.
     ///
     /// Closing a connection leaves its writes in doubt, so open ones prove the new secret in place.
     pub fn change_link_keys(&mut self, key: [u8; 32], other: Option<[u8; 32]>) {

@@ -117,8 +117,8 @@ impl Front {
         let (env, clients) = (&mut self.cx.env, &mut self.cx.clients);
         if bytes > VALUE_BYTES_MAX && !env.lacks_large_values {
             match clients.is_link(conn) {
-                // Another front end is sending it. Report being busy, so that the request does not time out
-                // there while it crosses a slow network.
+                // The large request comes from another front end. Report this node as busy, so that the
+                // sender's deadline does not pass during a slow transfer.
                 true => env.pause.note_busy(),
                 false => clients.request_permit(env, conn),
             }
@@ -221,7 +221,7 @@ impl Front {
         let may_publish =
             || spec.is_message() || matches!(spec.group, Group::Scripting | Group::Transactions);
         if client.profile.is_listening() && may_publish() {
-            // As in Redis, a client gets the reply before the message that it sent to itself.
+            // As in Redis, a subscriber that publishes gets its reply before its own message.
             (client.awaits, client.late) = (Some(call.request_id.seq), Some(Box::default()));
         }
         let with_permissions = client.with_permissions(spec, call.args);
@@ -272,7 +272,8 @@ impl Front {
             ..Call::new(held.request_id, mode, held.spec, args, held.deadline_tick)
         };
         held.cause = match held.cause {
-            // The request may belong to a MULTI that CLIENT KILL has discarded, so it must not run alone.
+            // This request waited for answers from other nodes. Meanwhile CLIENT KILL may have discarded the
+            // MULTI that it belongs to, and it must not run outside that transaction.
             Cause::Broadcast if client.connection.is_closing() => {
                 let text = "ERR the connection is being closed";
                 self.cx.clients.reply_error(held.request_id, text);

@@ -103,7 +103,7 @@ impl Front {
         self.run_or_hold(&call, groups);
     }
 
-    /// Runs KVORUM.AWAIT, by which another front end retries, queues, checks or removes a blocked client.
+    /// Runs KVORUM.AWAIT, by which another front end manages its blocked clients in this node's wait queues.
     pub(super) fn serve_await(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
         let Call {
             request_id, args, ..

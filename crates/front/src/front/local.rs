@@ -21,8 +21,8 @@ use crate::request::{Call, RequestId};
 use crate::router::table::Owner;
 
 impl Front {
-    /// Runs a command that needs no shard. The commands matched here change the connection's protocol state
-    /// or have long replies, so they write straight into the connection.
+    /// Runs a command that needs no shard. Those that change the connection's protocol state or have long
+    /// replies are handled here, where they can write straight into the connection.
     pub(super) fn run_local(&mut self, call: &Call<'_>, command: Is, groups: &mut dyn Groups) {
         let (request_id, mode, args) = (call.request_id, call.mode, call.args);
         let RequestId { conn, seq, .. } = request_id;
@@ -99,7 +99,8 @@ impl Front {
                 replies.ok();
             }
             Is::Routed => {
-                // Only bulk-loading tools send KVORUM.ROUTED, and they need an order only for each key.
+                // Only bulk loaders send KVORUM.ROUTED. Their commands on different keys may run in any
+                // order.
                 (client.is_routed, client.orders_by_key) = (true, Some(true));
                 replies.integer(env.ranges.ordered().into());
             }
@@ -196,7 +197,7 @@ impl Front {
                 "Router" => info::put_router(cx, &self.pipelines, &mut text),
                 _ => info::put_process(cx, section, client, &mut text),
             }
-            // Another front end gets raw counters, since it subtracts the values at its own last RESETSTAT.
+            // Another front end gets the raw totals, since it keeps its own baseline for CONFIG RESETSTAT.
             match section == "Stats" && !client.is_link() {
                 true => cx.clients.statistics.since_reset(&text, mode),
                 false => text,

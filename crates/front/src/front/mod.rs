@@ -154,7 +154,7 @@ impl Front {
         self.acl.known_users(&self.cx)
     }
 
-    /// Offers these as the cluster's initial users. They are ignored if it has or had users.
+    /// Proposes `users` as the cluster's initial ACL users. They are ignored if it has or had users.
     pub fn offer_users(&mut self, users: FirstUsers) {
         self.acl.offer_users(Some(users));
     }

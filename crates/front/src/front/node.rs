@@ -60,7 +60,8 @@ impl Front {
         self.cx.clients.get(to.conn).is_none()
     }
 
-    /// Returns the total bytes of replies so far. Copying them uses up a loop iteration's time budget.
+    /// Returns the total bytes of all replies so far, which count towards an event-loop iteration's work
+    /// limit.
     #[must_use]
     #[inline]
     pub fn reply_bytes(&self) -> u64 {
@@ -81,7 +82,7 @@ impl Front {
         self.cx.clients.memory.headroom = bytes.and_then(|bytes| usize::try_from(bytes).ok());
     }
 
-    /// Returns the free memory less the replies in transit, but at least enough for the largest value.
+    /// Returns the free memory less that of buffered replies, but at least enough for the largest value.
     #[must_use]
     #[inline]
     pub fn reply_room(&self) -> u64 {
@@ -167,7 +168,8 @@ impl Front {
         self.pubsub.take_published_count()
     }
 
-    /// Handles a broken connection to a node: it now gets all pub/sub messages, whatever its subscribers.
+    /// Call it when the connection to `node` breaks. Its report of subscribers is then no longer trusted, so
+    /// it is sent all pub/sub messages.
     pub fn peer_reset(&mut self, node: NodeId) {
         self.pubsub.peer_reset(node);
     }
@@ -260,7 +262,7 @@ impl Front {
         links::readdress(&mut self.cx, config);
     }
 
-    /// Adopts the node's table of the key ranges of ordered databases.
+    /// Adopts the node's table of key ranges, for the databases that are sharded by range.
     pub fn take_ranges(&mut self, table: &Arc<RangeTable>) {
         links::take_ranges(&mut self.cx, table);
     }
@@ -315,7 +317,7 @@ impl Front {
         let Some(sentinel) = &mut self.sentinel else {
             return;
         };
-        // A starting node names itself as master until it hears the others. That switch is not worth logging.
+        // At start-up a node names itself as master until it hears the others. Do not log that first switch.
         let has_settled = self.cx.env.ms_since(0) > 2 * seen.down_after_ms;
         let (was_cut_off, was_given_up) = (sentinel.is_cut_off(), sentinel.is_given_up());
         for (channel, text) in sentinel.observe(seen, self.cx.env.wall.get()) {
@@ -326,13 +328,13 @@ impl Front {
                 self.cx.env.effects.push(note);
             }
         }
-        // An older node would deliver the internal hello message to its subscribers.
+        // Send no Sentinel hello during an upgrade: an older node would deliver it to its subscribers.
         if !self.cx.env.is_upgrading {
             self.pubsub.send_sentinel_hello(&sentinel.hello());
         }
         let is_given_up = sentinel.is_given_up();
         if sentinel.is_cut_off() && !was_cut_off {
-            // Disconnect the clients, since most ask a Sentinel for the master only when they connect.
+            // This node is cut off. Disconnect its clients: most look for a new master only on reconnecting.
             self.blocking.close_redis_clients(&mut self.cx);
         }
         if is_given_up && !was_given_up {

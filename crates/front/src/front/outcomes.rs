@@ -20,7 +20,7 @@ use crate::pipeline::speculation::long::LongSpeculation;
 use crate::request::{Cause, Origin, ReplyTo};
 use crate::router::table::{Owner, SubRequest};
 
-/// The error for a transaction over shards. Redis' own text does not say what to do.
+/// The error for a cross-shard transaction during an upgrade. It adds advice to Redis' CROSSSLOT text.
 const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: transactions over shards \
     work once all nodes run this version (see 'kvorum ctl status'); nothing was executed";
 
@@ -28,7 +28,8 @@ const UNREAD: RequestRefusal =
     RequestRefusal::unavailable("TRYAGAIN the primary or the slot has changed; nothing was read");
 
 impl Front {
-    /// Answers a request that a shard runs. `write` also executes it, so it runs even for a closed client.
+    /// Answers a request that a shard runs. `write` also executes it, so is called even if the client has
+    /// left.
     #[inline]
     pub fn answer(&mut self, to: ReplyTo, write: impl FnOnce(&mut Replies<'_>)) {
         if self.cx.router.wait_queues.trying(to).is_none() {
@@ -179,8 +180,8 @@ impl Front {
             return self.settle();
         }
         if to.origin != Origin::Client && !spec.is_write() {
-            // Requeuing this forwarded read could put it after its client's later reads. Refuse it, so that
-            // the front end that sent it retries them in order.
+            // Another front end has forwarded this read. Requeued, it could run after its client's later
+            // reads, so refuse it: the sender retries them in order.
             return self.refuse(to, UNREAD);
         }
         self.cx.clients.hold(Held {
@@ -201,8 +202,8 @@ impl Front {
         }
     }
 
-    /// Hands new replies and outcomes to the components that wait for them. That must happen before a
-    /// client's next request runs, since the client may count on all effects of its last reply.
+    /// Does the follow-up work for answered requests, such as publishing a transaction's messages. It must be
+    /// done before a client's next request runs, which may rely on all effects of the previous one.
     #[inline]
     pub(super) fn settle(&mut self) {
         loop {
@@ -239,7 +240,7 @@ impl Front {
             {
                 cx.clients.reply_error(request_id, SEVERAL_SLOTS);
             }
-            // A node before 0.3.0 counts only its own subscribers, so add this router's.
+            // In its reply to PUBLISH, a node before 0.3.0 omits this router's subscribers, so add them.
             Owner::Message { heard }
                 if request
                     .via()

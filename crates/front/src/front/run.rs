@@ -51,8 +51,9 @@ impl Front {
             return Err(Cause::Pause);
         }
         if self.pubsub.withholds_for(&self.cx, request_id.conn) {
-            // Until a SUBSCRIBE is confirmed, only further subscription commands may run. Otherwise another
-            // client could see a later command's effect, and publish before the subscription is active.
+            // While the client's SUBSCRIBE is unconfirmed, only its subscription commands may run. Otherwise
+            // another client could see the effect of this client's next command, conclude that it has
+            // subscribed, and publish a message that it misses.
             Kind::of(spec.name.as_bytes()).ok_or(Cause::Earlier)?;
         } else if !(spec.is_of_shards() || spec.is_message() || may_overtake(spec))
             && (call.mode == PortMode::Redis || clients[request_id.conn].is_routed)
@@ -62,13 +63,14 @@ impl Front {
         Ok(())
     }
 
-    /// Runs a request, or returns why it must wait; then nothing of it has happened.
+    /// Runs a request. If it must wait instead, returns the reason, and the request has had no effect.
     pub(super) fn run(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let (request_id, spec, args) = (call.request_id, call.spec, call.args);
         self.check_turn(call)?;
         match spec.run {
-            // An older shard would call the option a syntax error. Feature level 1 is exempt, since a new
-            // cluster may just not have raised it yet.
+            // Refuse options that a shard which is not yet upgraded would call a syntax error. Skip this
+            // check at feature level 1, where a new cluster may be just because it has not yet raised its
+            // level.
             Run::Read(_)
                 if self.cx.env.level > 1 && !spec.knows_options(self.cx.env.level, args) =>
             {
@@ -194,8 +196,8 @@ impl Front {
             }
         }
         let waiting = self.pipelines.all_bytes(&self.cx);
-        // Refuse a large request once the requests in flight take half the free memory, since routing copies
-        // each. Small requests are exempt, and so is a lone one, which has passed the size limits.
+        // Routing copies each request, so refuse a large one if those in flight take half the free memory.
+        // With none in flight, the size limits that it has already passed are enough.
         let room = self.cx.clients.half_of_headroom();
         let bytes = args.payload_bytes();
         if waiting + bytes > REQUEST_BYTES_MAX || waiting > room && bytes >= SHARED_BYTES_MIN {
@@ -220,8 +222,8 @@ impl Front {
         self.settle();
     }
 
-    /// Sends one command unbatched. One over several slots goes to the shard of its first key, which locks
-    /// and fetches the other keys, unless it is a read that can be split.
+    /// Sends one command unbatched. A multi-slot read is split by slot if possible. Any other multi-slot
+    /// command normally goes to the shard of its first key, which locks and fetches the other keys.
     fn send_alone(&mut self, mut member: Member) {
         let call @ Call { spec, args, .. } = member.call();
         let owner = if spec.is_message() {
@@ -250,7 +252,7 @@ impl Front {
     pub(super) fn submit(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let origin = self.cx.clients[call.request_id.conn].origin;
         let to = ReplyTo::new(call.request_id, origin);
-        // Keep the request's id: a pop first runs as a read, and reruns as a write if it finds an element.
+        // A pop first runs as a read. Keep its id for the write that follows if it finds an element.
         if let Some(id) = call.receipt
             && Poll::at_primary(call.spec, call.args).is_some()
             && !self.cx.env.config.planted.has(bugs::POLL_LOSES_ID)
@@ -267,8 +269,8 @@ impl Front {
             Admission::Later(_, tick) if origin == Origin::Client => {
                 return Err(Cause::Group(tick));
             }
-            // Refuse a forwarded request instead of delaying it: many clients share that connection, and
-            // their own front end keeps their order.
+            // Refuse a request that another front end has forwarded, instead of delaying all the clients that
+            // share its connection. That front end keeps each client's requests in order.
             Admission::Later(text, _) => self.refuse(to, RequestRefusal::unavailable(text)),
             Admission::Alone => {
                 self.cx.clients.go_alone(call)?;
@@ -336,8 +338,8 @@ impl Front {
     }
 }
 
-/// Returns the key of the largest value in a transaction or an MSET, unless that value is small or belongs to
-/// the first key. The request runs at this key's shard, so the value need not be sent between shards.
+/// Returns the key whose shard should run a transaction or MSET, so that its largest value need not be sent
+/// between shards. `None` if that value is small, or belongs to the first key, which is the default.
 fn key_of_large_value<'a>(spec: &'static Spec, args: Args<'a>) -> Option<&'a [u8]> {
     if spec.keys != Keys::Transaction && merge_of(spec).is_none() {
         return None;
@@ -348,8 +350,8 @@ fn key_of_large_value<'a>(spec: &'static Spec, args: Args<'a>) -> Option<&'a [u8
     keys.filter(|name| name.as_ptr() < value.as_ptr()).last()
 }
 
-/// Returns true if a command need not wait for the earlier ones of its connection, since it shares no state
-/// with them. EXEC only builds a request from its queue, and that request waits in order.
+/// Returns true if a command need not wait for its connection's earlier ones, since it shares no state with
+/// them. EXEC qualifies because it only builds a request from the queued commands, which then waits its turn.
 fn may_overtake(spec: &Spec) -> bool {
     use NodeCommand::{
         ClientCaching, ClientReply, Discard, Exec, Multi, Ping, Script, Select, Unwatch,
@@ -371,7 +373,7 @@ fn may_overtake(spec: &Spec) -> bool {
     )
 }
 
-/// Validates a non-cluster client's keyless request, and refuses internal commands on slots or snapshots.
+/// Validates a non-cluster client's keyless request, and refuses commands that only nodes may send.
 fn check_keyless(spec: &'static Spec, args: Args<'_>) -> Result<(), Vec<u8>> {
     // Validate the request here, since a node of kvorum's first release checks transactions only partly.
     Operation::parse(spec, args)?;

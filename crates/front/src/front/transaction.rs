@@ -113,7 +113,8 @@ impl Front {
         Ok(())
     }
 
-    /// Runs the commands of a MULTI that need no shard. Returns a reply per command, empty if it needs one.
+    /// Runs those commands of a MULTI that need no shard. Returns their replies, and an empty one for each
+    /// other.
     fn answer_queued(
         &mut self,
         call: &Call<'_>,
@@ -199,8 +200,8 @@ impl Front {
         if rest.answers().is_some() {
             self.cx.clients.keep_message_behind(call.request_id)?;
         }
-        // A write from another front end is never delayed here. It needs no throttling, since a primary with
-        // a backlog of messages applies no entries.
+        // Throttle for pub/sub, except a write that another front end has forwarded. That is throttled
+        // anyway, since a primary applies no log entries while it has a backlog of messages.
         if rest.answers().is_some() || !self.cx.clients.is_link(call.request_id.conn) {
             self.pubsub.admit_message(&self.cx, call)?;
         }

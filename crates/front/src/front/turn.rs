@@ -39,7 +39,8 @@ impl Front {
             Event::Ended { conn } => {
                 if let Some(client) = self.cx.clients.touch(conn) {
                     client.has_ended = true;
-                    // A half-closed client has usually gone. End its wait, or a popped element is lost.
+                    // A client that half-closes has usually left. Unblock it, or it might pop an element that
+                    // is then lost.
                     self.blocking.end_wait(&mut self.cx, conn, End::TimeOver);
                 }
             }
@@ -151,7 +152,7 @@ impl Front {
         self.cx.clients.memory.passing_bytes += reader.partial_bytes();
         let Context { env, router, .. } = &mut self.cx;
         if reader.is_long() {
-            // Pause deadlines while a large reply arrives, or it and the replies after it could time out.
+            // Postpone deadlines while a large reply arrives, or its request and later ones could time out.
             env.pause.note_busy();
         }
         router.remote[id.index].reader = reader;
@@ -234,7 +235,7 @@ impl Front {
         if let Some(stall) = links::tick_pause(&mut self.cx) {
             self.pubsub.announce_pause(stall);
         }
-        // Recompute the memory of partly received replies, since a link that broke has dropped its own.
+        // Recount the bytes of partly received replies, since a broken connection to a node discards some.
         self.cx.clients.memory.passing_bytes = self.cx.router.remote.arriving_bytes();
         self.cx.clients.tick();
         self.cx.clients.pass_permits_on(&self.cx.env);
@@ -321,7 +322,7 @@ impl Front {
         self.pubsub.confirm_all(&mut self.cx);
         self.pipelines.give_up_speculations(&mut self.cx);
         self.cx.clients.give_up_held();
-        // Do it twice, since failing one sub-request of a multi-slot read may send that read's next ones.
+        // Fail them twice over, since the failure of one part of a multi-slot read may send further parts.
         for _ in 0..2 {
             self.cx.router.give_up_all(&mut self.cx.env);
             self.settle();

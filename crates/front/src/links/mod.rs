@@ -26,8 +26,8 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    /// Records the Raft groups that this node leads. Connected front ends get new terms or slots immediately,
-    /// and log indexes periodically.
+    /// Records the Raft groups that this node leads. Connected front ends are told at once if a term or a
+    /// group's slots have changed, but only periodically if a log has grown.
     pub(crate) fn set_led(&mut self, cx: &mut Context, led: Vec<Led>) {
         self.has_unreported_index |= cx.router.remote.own_led.as_ref() != Some(&led);
         let is_news = cx.router.follow_own_lead(&cx.env, led);
@@ -69,7 +69,7 @@ pub(crate) fn announce_catalog(cx: &mut Context) {
     push_to_routers(cx, push_catalog);
 }
 
-/// Records whether the cluster supports bursts of pipelined commands, and notifies routers of a change.
+/// Records whether the cluster supports batches of pipelined commands, and notifies routers of a change.
 pub(crate) fn set_bursts(cx: &mut Context, has_bursts: bool) {
     if has_bursts == cx.env.is_upgrading {
         cx.env.is_upgrading = !has_bursts;
@@ -92,8 +92,8 @@ pub(crate) fn set_level(cx: &mut Context, level: u32) {
     }
 }
 
-/// Updates how long this node has been [busy](crate::pause), which postpones request deadlines, and reports
-/// it to routers when due. Returns that time if the other nodes must be notified too.
+/// Updates how long this node has been [busy](crate::pause), which postpones request deadlines. Tells the
+/// routers periodically, and returns the delay if the other nodes must be told too.
 pub(crate) fn tick_pause(cx: &mut Context) -> Option<Stall> {
     let Context { env, clients, .. } = cx;
     let work_ms = (env.catalog.limits().work_ms).max(RequestLimits::default().work_ms);
@@ -121,8 +121,8 @@ fn push_to_routers(cx: &mut Context, push: fn(&mut Context, ConnId)) {
     }
 }
 
-/// Sends the cluster's state to a newly connected router, before any request. Empty metadata is sent too: the
-/// router may know users or settings that were removed while it was disconnected.
+/// Sends the cluster's state to a newly connected router, before it sends requests. The users and settings
+/// are sent even if there are none, since the router may remember some that were removed meanwhile.
 fn brief(cx: &mut Context, conn: ConnId) {
     if cx.env.catalog.version() > 0 {
         push_catalog(cx, conn);

@@ -21,14 +21,14 @@ use crate::limits::{EPOCH_PAUSE_TICKS_MAX, SHARED_KEYS_MAX, SHARING_PAUSE_TICKS}
 #[derive(Default, Debug)]
 pub(super) struct Epochs {
     paused_until_tick: u64,
-    /// How long this front end last avoided epochs (joint cross-shard batches of all front ends), and whether
-    /// its own batches failed during that time too.
+    /// The length of the last pause in merging this front end's cross-shard batches with those of the others.
+    /// `has_failed_alone` is true if its unmerged batches also failed during that pause.
     pause_ticks: u64,
     has_failed_alone: bool,
 }
 
 impl Epochs {
-    /// Returns a slot of the shard that runs the cross-shard batches of all front ends together (in epochs);
+    /// Returns a slot of the shard that merges and coordinates the cross-shard batches of all front ends;
     /// `None` if this front end should not send its batches there now.
     pub(super) fn home(&self, cx: &Context) -> Option<Slot> {
         let is_on = Rule::Epochs.holds_at(cx.env.level)
@@ -37,8 +37,8 @@ impl Epochs {
         cx.router.remote.slot_of_first_group().filter(|_| is_on)
     }
 
-    /// Keeps this front end's commands out of the joint batches of all front ends for a while, after repeated
-    /// refusals. The pause doubles if its commands also failed when sent separately.
+    /// After repeated refusals, stops merging this front end's batches with those of other front ends for a
+    /// while. The pause doubles if its unmerged batches failed during the previous pause.
     pub(super) fn pause(&mut self, env: &Env) {
         if env.now_tick >= self.paused_until_tick {
             self.pause_ticks = match std::mem::take(&mut self.has_failed_alone) {
@@ -49,7 +49,7 @@ impl Epochs {
         }
     }
 
-    /// Records that a batch was refused while sent apart from other front ends', so this one is at fault.
+    /// Records a refused batch that was not merged with other front ends' batches, so they are not the cause.
     pub(super) fn note_own_failure(&mut self, env: &Env) {
         self.has_failed_alone |= env.now_tick < self.paused_until_tick;
     }
@@ -71,8 +71,8 @@ pub(super) fn request_of<'a>(
             }
             epoch::put_fragment(&mut parts[at], fragment, member.spec, args);
         });
-        // List the slots of each multi-key command, since the coordinating shard parses no keys. It counts
-        // which slots are used together, so that they can be moved into one shard.
+        // List the slots of each multi-key command for the coordinating shard, which does not parse keys.
+        // That shard counts which slots are used together, so that they can be moved into one shard.
         let spots = split.spots(split.len() - 1..split.len());
         if (2..=SHARED_KEYS_MAX).contains(&spots.len()) {
             put_varint(&mut meetings, 2 * spots.len() as u64);

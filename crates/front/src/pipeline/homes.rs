@@ -22,14 +22,14 @@ pub(super) struct Contention {
     /// a single batch may be too small to show that clients contend for keys.
     recent: Vec<(u32, QueueId)>,
     until_tick: u64,
-    /// A key of the shard that coordinates all front ends' contended batches. A batch is routed by key, so
-    /// this one lets it reach that shard even if it has no key there itself.
+    /// A key in the one shard where all front ends run their batches while clients compete for keys. Batches
+    /// are routed by key, so this key is used to address that shard.
     home: Option<Vec<u8>>,
 }
 
 impl Contention {
-    /// Records the keys of a multi-client batch. If clients contend for keys, returns a key of the one shard
-    /// that coordinates all front ends' contended batches, so that the batch can be routed there.
+    /// Records the keys of a multi-client batch. If several clients use the same keys, returns a key by which
+    /// to route the batch to the one shard where all front ends run such batches.
     pub(super) fn common_home<'a>(
         &mut self,
         mut keys: impl Iterator<Item = (&'a [u8], QueueId)> + Clone,
@@ -58,8 +58,8 @@ impl Contention {
     }
 }
 
-/// Returns the key whose shard should coordinate a multi-shard batch: a key of the most used slot, which then
-/// needs no lock. If no slot stands out, it prefers a key whose primary is on this node.
+/// Returns a key whose shard should coordinate a multi-shard batch. It picks the most used slot, since the
+/// coordinator need not lock its own keys. If no slot stands out, it prefers one whose primary is this node.
 pub(super) fn own_home<'a>(
     members: impl Iterator<Item = &'a Member>,
     cx: &Context,

@@ -75,10 +75,11 @@ pub(super) struct Bursts {
     /// True if a joint batch of all front ends (an epoch) was refused in this tick. Retries wait a tick.
     was_epoch_refused: bool,
     contention: Contention,
-    /// Until this tick, scripts of different clients are not batched together, since one may run too long.
+    /// Until this tick, each client's scripts get their own batch, since a shared batch was refused. One of
+    /// its scripts may run too long.
     scripts_alone_until_tick: u64,
-    /// The queues whose commands need a shard that has no primary, to be retried at the next tick; and the
-    /// tick after which commands are no longer postponed for that reason.
+    /// The queues to retry at the next tick, because they need a shard that has no primary. Queues are
+    /// postponed for that reason only until `postpones_until_tick`.
     postponed: Vec<QueueId>,
     postpones_until_tick: u64,
 }
@@ -99,15 +100,16 @@ impl Bursts {
 
     pub(super) fn outlook(&self, env: &Env) -> Outlook {
         Outlook {
-            // Before this feature level, one full shard would fail the scripts of all clients in a batch.
+            // Share only once `Rule::Epochs` is in force. Before, one full shard fails every script in a
+            // batch.
             shares_scripts: env.now_tick >= self.scripts_alone_until_tick
                 && Rule::Epochs.holds_at(env.level),
             was_all_led: env.now_tick < self.postpones_until_tick,
         }
     }
 
-    /// Makes the next batch of this kind wait for the one just sent. A joint batch of all front ends
-    /// (`is_epoch`) waits only if several are in flight, since the coordinating shard merges them itself.
+    /// Makes the next batch for `route` wait until the one just sent is answered. With `is_epoch` it waits
+    /// only if several are in flight, since the shard that coordinates such batches merges them itself.
     fn wait_behind_last(&mut self, route: Route, is_epoch: bool, env: &Env) {
         let mut in_epochs = (self.sent.iter().rev()).filter(|(_, sent)| sent.split.is_some());
         let ahead = match is_epoch {
@@ -313,7 +315,8 @@ impl Pipelines {
         }
     }
 
-    /// Distributes a batch's replies to its clients. If it was cut short, only the first commands have run.
+    /// Gives a batch's replies to its clients. Missing replies at the end mean that those commands did not
+    /// run.
     fn answer_clients(&mut self, cx: &mut Context, ids: &[QueueId], replies: Vec<&[u8]>) {
         let mut replies = replies.into_iter();
         for id in ids {
@@ -369,7 +372,7 @@ impl Pipelines {
         self.queues.end_flight(id);
     }
 
-    /// Ends a batch of commands with an unknown outcome. Only reads after its last write are safe to retry.
+    /// Answers a client whose batch may or may not have run. Only the reads after its last write are retried.
     fn answer_in_doubt(&mut self, cx: &mut Context, id: QueueId, text: &[u8]) {
         let mut writes = self.queues[id]
             .burst()
@@ -388,8 +391,9 @@ impl Pipelines {
         });
     }
 
-    /// Calls `answer` for a client's commands in a batch until it returns `None`, and then returns the
-    /// position of that command. The PUBLISH commands between them stay queued, and are sent next.
+    /// Calls `answer` for each of a client's batched commands. If it returns `None`, stops and returns that
+    /// command's position. Any PUBLISH among the commands was not in the batch; it stays queued, to be sent
+    /// next.
     fn answer_burst(
         &mut self,
         cx: &mut Context,

@@ -67,7 +67,7 @@ pub(crate) struct Pipelines {
     speculations: Speculations,
 }
 
-/// Returns true if a client's commands keep their order over all keys.
+/// Returns true if all of a client's pipelined commands must run in order, not just those on the same key.
 pub(crate) fn keeps_order(env: &Env, client: &Client) -> bool {
     let by_setting = || env.tuning.get(Setting::PipelineOrder) == Some(1);
     let keeps_order = client.profile.mode == PortMode::Redis
@@ -92,7 +92,7 @@ impl Pipelines {
             deadline_tick,
             ..
         } = *call;
-        // NOLOOP needs the author of each change, which shards cannot report for a command inside a batch.
+        // CLIENT TRACKING NOLOOP must know who made each change, which shards cannot tell within a batch.
         let needs_author = spec.is_write()
             && cx.clients[request_id.conn]
                 .tracker
@@ -150,7 +150,7 @@ impl Pipelines {
         Ok(self.queues.assign(conn, slot, scope))
     }
 
-    /// Sends a batch for each idle queue. Stops at the first command that must go alone, and returns it.
+    /// Sends a batch from each idle queue. Returns early with any command that cannot be batched.
     pub(crate) fn send_bursts(&mut self, cx: &mut Context, groups: &dyn Groups) -> Option<Member> {
         while let Some(id) = self.queues.next_due() {
             self.refuse_stalled(cx, id, groups);
@@ -184,13 +184,13 @@ impl Pipelines {
         None
     }
 
-    /// Returns the deadline for a queue's next commands. Those behind a timed-out command get a short grace
-    /// period, since their shards may be healthy.
+    /// Returns the deadline for a queue's next commands. If they have used up their time waiting behind a
+    /// command that timed out, they get a short grace period, since their own shards may be healthy.
     fn flight_deadline(&self, cx: &Context, id: QueueId) -> u64 {
         self.queues[id].deadline_tick().max(grace_tick(&cx.env))
     }
 
-    /// Handles a reply. If the request was a queue's lone command in flight, the queue continues.
+    /// Handles a reply. If its request was sent unbatched from a pipeline queue, lets that queue send more.
     #[inline]
     pub(crate) fn maybe_end_flight(
         &mut self,
@@ -217,14 +217,15 @@ impl Pipelines {
         }
     }
 
-    /// Renews a queue's deadline after an answer. `cut` is how many commands ran, if not all. A closed client
-    /// gets no extra time: it may have reconnected, and its old writes must not run long after its new ones.
+    /// Renews a queue's deadline after an answer. If only some commands ran, `cut` is their count. A closed
+    /// client gets no extra time: it may have reconnected, and its old writes must not run long after its new
+    /// ones.
     fn note_progress(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
         let until_tick = cx.clients.get(id.0).map(|_| cx.env.deadline_tick());
         self.queues[id].progress(until_tick, cut);
     }
 
-    /// Refuses queued commands after a timeout, so that each need not wait in turn for a shard that is down.
+    /// After a command times out, refuses those queued behind it, so that they need not each time out too.
     fn refuse_stalled(&mut self, cx: &mut Context, id: QueueId, groups: &dyn Groups) {
         let (queue, is_gone) = (&mut self.queues[id], cx.clients.get(id.0).is_none());
         if is_gone && cx.env.has_passed(queue.deadline_tick()) {
@@ -346,15 +347,15 @@ impl Pipelines {
         self.queues.check();
     }
 
-    /// Returns the number of requests that are queued here or in flight in the router.
+    /// Returns the number of requests in the pipeline queues or on their way to shards.
     pub(crate) fn all_requests(&self, cx: &Context) -> usize {
         let queues = self.queues.ids().map(|id| &self.queues[id]);
-        // A batch in flight already counts once in the router, so leave out its first command.
+        // `cx.router` counts a batch in flight as one request, so subtract one from that batch's commands.
         let queued = queues.map(|queue| queue.members.len() - queue.in_flight().min(1));
         cx.router.len() + queued.sum::<usize>()
     }
 
-    /// Returns the bytes of the requests that are queued here or in flight in the router.
+    /// Returns the total bytes of the requests in the pipeline queues or on their way to shards.
     #[inline]
     pub(crate) fn all_bytes(&self, cx: &Context) -> usize {
         cx.router.bytes() + self.queues.bytes()
@@ -377,7 +378,7 @@ fn only_slot(env: &Env, call: &Call<'_>) -> Option<Slot> {
     Some(slot)
 }
 
-/// Returns the shard of a key, as far as known. A wrong guess only costs time.
+/// Returns the shard that probably has a key. A wrong guess makes the request slower, but not incorrect.
 fn shard_of(cx: &Context, name: &[u8], groups: &dyn Groups) -> Shard {
     shard_of_slot(cx, cx.env.ranges.slot_of(name), groups)
 }

@@ -27,9 +27,10 @@ pub(super) enum Plan {
 pub(super) enum Sharing {
     /// Commands such as SET or MSET that split by shard. All front ends send them to one coordinating shard.
     Epoch,
-    /// Commands and transactions that fit no other kind. Only the clients of one front end share the batch.
+    /// A batch of the commands and transactions that fit no other variant, from one front end's clients.
     Commands,
-    /// Scripts with only a few keys, all declared, and small transactions. Their values may cross shards.
+    /// A batch of small transactions, and of scripts with few keys, all declared. One of these may need
+    /// values from several shards.
     Scripts,
     /// Commands that need a slot which no shard serves just now. They are planned again at the next tick.
     Later,
@@ -47,7 +48,7 @@ pub(super) struct Outlook {
 /// A summary of the first commands of a queue, as a candidate for one batch.
 #[derive(Clone, Copy, Default)]
 struct Prefix {
-    /// The number of queued commands that the batch spans, including each PUBLISH that it skips.
+    /// The number of queued commands that the batch spans, counting each PUBLISH, which is sent separately.
     len: usize,
     /// The number of groups of consecutive commands that go to the same shard. A multi-shard command counts
     /// as several groups, and counting stops beyond [`STRETCHES_MAX`].
@@ -73,8 +74,8 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Ou
         return alone();
     }
     let (stretch, all) = prefixes(queue, cx, groups);
-    // A multi-shard read that conflicted with a write is retried a few times before it uses the Raft log: the
-    // write may in fact have preceded the read.
+    // A multi-shard read that seemed to conflict with a write is retried a few times before it goes through
+    // the Raft log. The conflict may be spurious: the write may have come before the read.
     let may_read = |prefix: Prefix| {
         !prefix.needs_log && (prefix.stretches == 1 || queue.conflicts <= READ_TRIES_MAX)
     };
@@ -104,8 +105,8 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
     let members = || (queue.members.range(..prefix.len)).filter(|member| member.role.is_some());
     let keys = || members().flat_map(Member::keys);
     let (remote, ranges) = (&cx.router.remote, &cx.env.ranges);
-    // If a key's shard has no primary, do not share a batch: other clients would wait for it too. But first
-    // wait briefly for one, since unbatched clients of a hot key would block each other for seconds.
+    // If a key's shard has no primary, do not batch this client with others, who would have to wait too. But
+    // first wait briefly for an election: unbatched clients of a hot key block each other for seconds.
     let is_led = |name| remote.group_of(ranges.slot_of(name)).is_some();
     if !remote.are_all_slots_led() && !keys().all(is_led) {
         let may_wait = outlook.was_all_led && !cx.env.has_passed(queue.deadline_tick());
@@ -123,8 +124,8 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
         epoch::may_join(member.spec, member.args.as_args(), role)
             || cx.env.config.planted.has(bugs::EPOCH_TRIES_WATCH) && !splits(member)
     };
-    // Keys that are sharded by range stay out of the joint batches of all front ends (epochs), since those
-    // bypass the counting of each range's load.
+    // A batch that is merged with those of other front ends (`Epoch`) is not counted in the load statistics
+    // of key ranges. So keys that are sharded by range must not join one.
     let is_ordered = ranges.ordered() != 0 && keys().any(|name| ranges.is_ordered(name));
     match !prefix.needs_values && !is_ordered && members().all(may_join) {
         true => Some(Sharing::Epoch),
@@ -146,8 +147,8 @@ fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix
             continue;
         };
         cost += member.cost();
-        // End the batch before it would reorder pub/sub messages: PUBLISH, transactions and scripts each
-        // publish theirs at a different moment.
+        // End the batch before a command whose pub/sub messages could overtake earlier ones. Messages from
+        // PUBLISH, transactions and scripts are sent at different stages of a batch.
         let reorders = match role {
             Role::Finding => {
                 passes_message || has_messages || member.has_messages && all.finds_keys

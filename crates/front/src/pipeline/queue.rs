@@ -63,7 +63,7 @@ impl Member {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Flight {
     None,
-    /// One request, which has left the queue.
+    /// A single unbatched request, which has been removed from the queue.
     Alone {
         seq: u32,
         shard: Shard,
@@ -82,11 +82,12 @@ pub(super) struct Queue {
     pub(super) window: usize,
     /// The number of consecutive reads over shards that have conflicted with a write.
     pub(super) conflicts: u8,
-    /// How often in a row this queue's commands were refused in a batch that several front ends shared.
+    /// How often in a row this queue's commands were refused in a batch merged with other front ends'
+    /// batches.
     pub(super) refusals: u8,
-    /// True if the next reads are not batched with other clients' reads, so that they may wait for a lock.
+    /// True if the next reads get a batch of their own, in which they can wait for a locked key.
     pub(super) reads_alone: bool,
-    /// True if this queue has ever held a command that might run speculatively, without a Raft log entry.
+    /// True if this queue has ever held a command that may be tried as a read, without a Raft log entry.
     pub(super) has_candidates: bool,
     /// How many commands in a row have joined this connection-wide queue although a per-key queue would do.
     guests: usize,
@@ -115,8 +116,8 @@ impl Queue {
         }
     }
 
-    /// Returns true if this connection-wide queue accepts the next command. It also accepts a few that could
-    /// use a per-key queue, since switching to those queues means waiting until this one is empty.
+    /// Returns true if this queue, the connection's main one, accepts the next command. It also accepts a few
+    /// that could use per-key queues (`goes_by_key`), which they could join only once this one is empty.
     pub(super) fn takes(&mut self, goes_by_key: bool, fits_burst: bool) -> bool {
         self.guests = if goes_by_key { self.guests + 1 } else { 0 };
         !goes_by_key || fits_burst && self.guests <= MAIN_QUEUE_GUESTS_MAX
@@ -126,12 +127,13 @@ impl Queue {
         self.members[0].deadline_tick.max(self.until_tick)
     }
 
-    /// Extends the deadline of the queue's commands to this tick, unless it is later already.
+    /// Postpones the timeout of the queue's commands to at least `until_tick`.
     pub(super) fn extend_deadline(&mut self, until_tick: u64) {
         self.until_tick = self.until_tick.max(until_tick);
     }
 
-    /// Returns how many leading commands of the queue the batch in flight spans, including each PUBLISH.
+    /// Returns how many commands at the queue's front are in flight as a batch, counting any PUBLISH among
+    /// them.
     pub(super) fn in_flight(&self) -> usize {
         match self.flight {
             Flight::Burst(count) => count,
@@ -149,7 +151,8 @@ impl Queue {
         self.members.split_off(self.in_flight())
     }
 
-    /// Records an answered batch, and raises the batch size limit. `cut` counts the commands run, if not all.
+    /// Records an answered batch, and raises the batch size limit. If only some commands ran, `cut` is their
+    /// count.
     pub(super) fn progress(&mut self, until_tick: Option<u64>, cut: Option<usize>) {
         (self.until_tick, self.stalls) = (until_tick.unwrap_or(self.until_tick), 0);
         (self.reads_alone, self.refusals) = (false, 0);
@@ -160,8 +163,8 @@ impl Queue {
         (self.stalls, self.stall) = (self.stalls + 1, Some((shard, reason)));
     }
 
-    /// After a timeout, returns the error for the queued commands, and the shard whose commands get it. After
-    /// repeated timeouts the shard is `None`, and all commands get the error.
+    /// Takes the error from this queue's last timeout, and the shard that caused it. Only that shard's queued
+    /// commands should fail, or all of them (`None`) after several timeouts in a row.
     pub(super) fn take_stall(&mut self) -> Option<(Option<Shard>, Reason)> {
         let (shard, reason) = self.stall.take()?;
         Some(((self.stalls == 1).then_some(shard), reason))

@@ -30,19 +30,19 @@ pub(super) enum Scope {
 
 pub(super) type QueueId = (ConnId, Scope);
 
-/// The index of a connection's per-shard and per-slot queues, for pipelines that are ordered only by key.
+/// Tracks which queue each slot uses, on a connection whose commands need only be ordered per key.
 #[derive(Default, Debug)]
 struct ByKey {
     of_slot: BTreeMap<Slot, Scope>,
-    /// The queue of each request that is in flight alone, by sequence number.
+    /// The queue that each unbatched request in flight came from, by the request's sequence number.
     of_request: BTreeMap<u32, Scope>,
 }
 
-/// All pipeline queues. Invariant: a queue with nothing in flight has commands, and is in `due`.
+/// All queues of pipelined commands. Each has commands in flight, or has some to send and is listed in `due`.
 #[derive(Default, Debug)]
 pub(super) struct Queues {
-    /// The queues by connection index, since each command looks its queue up several times. An index may
-    /// still hold the queues of closed connections.
+    /// The queues, in a vector by connection index for fast lookup. Indexes are reused, so an entry may also
+    /// hold the queues of closed connections.
     places: Vec<BTreeMap<QueueId, Box<Queue>>>,
     by_key: BTreeMap<ConnId, ByKey>,
     due: VecDeque<QueueId>,
@@ -126,7 +126,7 @@ impl Queues {
         }
     }
 
-    /// Removes the first command of a queue, to be sent alone, and marks it as in flight.
+    /// Removes and returns a queue's first command, to be sent unbatched, and marks it as in flight.
     pub(super) fn begin_alone(&mut self, id: QueueId, shard: Shard, deadline_tick: u64) -> Member {
         let queue = &mut self[id];
         let member = queue.members.pop_front().expect("a first member");
@@ -145,7 +145,7 @@ impl Queues {
         }
     }
 
-    /// Returns the queue that may have sent this request, which has just been answered.
+    /// Given a request that was just answered, returns the pipeline queue that may have sent it.
     #[inline]
     pub(super) fn answered(
         &mut self,

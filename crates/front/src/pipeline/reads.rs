@@ -46,7 +46,7 @@ struct Part {
     readers: Vec<usize>,
     /// The keys' versions before the read, to detect concurrent writes. Only used while old nodes remain.
     versions: Option<Vec<u8>>,
-    /// The replies to the reads that have run; `None` if the shard has refused.
+    /// This shard's replies to the reads that it ran; `None` if it refused the request.
     replies: Option<ArgsBuf>,
     /// For each read, whether its keys have changed or are unavailable, if such flags were requested.
     flags: Vec<u8>,
@@ -57,7 +57,7 @@ struct Part {
 struct Reader {
     id: QueueId,
     members: Range<usize>,
-    /// The number of shards that the client reads, and (`awaited`) of those that have not answered.
+    /// The number of shards that this client reads from. `awaited` of them have not answered yet.
     parts: usize,
     awaited: usize,
 }
@@ -124,7 +124,7 @@ impl Reading {
         });
     }
 
-    /// Stores a shard's answer to its reads. Returns the shard's last applied entry, if it has reported one.
+    /// Stores the replies of shard `at`. Returns the position of its last applied log entry, if it sent that.
     fn take_answer(&mut self, at: usize, answers: &Answers<'_>) -> Option<Point> {
         let part = &mut self.parts[at];
         let bytes = answers.replies.iter().map(|reply| reply.len()).sum();
@@ -136,7 +136,7 @@ impl Reading {
                 None,
             ),
             (None, Some((flags, point))) if self.has_points => (flags.to_vec(), Some(point)),
-            // A node too old to detect concurrent writes in this way has run none of the reads.
+            // An older node that cannot report its last applied entry has run none of the reads.
             (None, None) if self.has_points => return None,
             (None, _) => (answers.versions.to_vec(), None),
         };
@@ -366,7 +366,7 @@ impl Pipelines {
         let queue = &mut self.queues[id];
         let (conflicts, was_alone) = (queue.conflicts, queue.reads_alone);
         match halt {
-            // Other clients' reads may have filled the batch's reply. Retry alone, so as not to starve.
+            // Other clients may have used up the batch's reply limit. Retry alone, so as not to starve.
             Some(Halt::Refused | Halt::Missing(_)) if reading.readers.len() > 1 => {
                 queue.reads_alone = true;
             }
@@ -388,7 +388,8 @@ impl Pipelines {
         self.queues.end_flight(id);
     }
 
-    /// Answers a client's reads in order, up to one whose key changed during the read or that has no reply.
+    /// Answers a client's reads in order. Stops at the first that has no reply, or whose key changed
+    /// meanwhile.
     fn answer_reads(
         &mut self,
         cx: &mut Context,

@@ -41,7 +41,7 @@ pub(super) struct Spot {
 #[derive(Default, Debug)]
 pub(super) struct Split {
     pub(super) parts: Vec<Part>,
-    /// The shard and command that each key of the batch went to. A command without keys has one entry too.
+    /// For each key in the batch, the shard and sub-command that it went to. A keyless command has one entry.
     spots: Vec<Spot>,
     /// For each command, the end of its entries in `spots`.
     ends: Vec<u32>,
@@ -68,7 +68,7 @@ impl Split {
         self.ends.len()
     }
 
-    /// Returns the positions of the keys of these commands.
+    /// Returns where each key of these commands was sent: to which shard, and in which sub-command.
     pub(super) fn spots(&self, members: Range<usize>) -> &[Spot] {
         let end_of = |count: usize| count.checked_sub(1).map_or(0, |at| self.ends[at] as usize);
         &self.spots[end_of(members.start)..end_of(members.end)]
@@ -98,7 +98,7 @@ impl Split {
         let spots = &self.spots[start..];
         let step = match member.spec.keys {
             Keys::Range { step, .. } if !is_whole(spots) && merge_of(member.spec).is_some() => step,
-            // Send the whole command to one shard, which checks for itself that it has all the keys.
+            // Do not split this command. Its first key's shard gets it, and checks that it has all the keys.
             _ => {
                 let first = spots[0];
                 self.parts

@@ -18,8 +18,8 @@ pub(super) struct Window {
     cost_answered: usize,
     /// When a batch was last answered, plus the request timeout. No queued client times out before this tick.
     deadline_tick: u64,
-    /// True if no batch was answered for a whole request timeout. The shards then count as down rather than
-    /// busy, so throttling stops, and the queued commands are sent in order to fail.
+    /// True if no batch was answered for a whole request timeout. The shards are then assumed to be down, not
+    /// busy. Throttling stops, so that the queued commands get their errors instead of waiting.
     is_stalled: bool,
 }
 
@@ -37,7 +37,8 @@ impl Window {
         self.cost_in_flight < self.cost_answered.max(BURST_COST_MAX / 2) || self.is_stalled
     }
 
-    /// Returns the later deadline that throttled clients get, if the shards have answered a batch recently.
+    /// Returns the extended timeout for clients that wait to send a batch; `None` if none was answered
+    /// lately.
     pub(super) fn renewed_deadline(&self) -> Option<u64> {
         (self.cost_answered > 0).then_some(self.deadline_tick)
     }
@@ -46,7 +47,8 @@ impl Window {
         self.cost_in_flight += cost;
     }
 
-    /// Records the end of a batch. If it ran, `next_deadline` is the deadline of a request that begins now.
+    /// Records that a batch is no longer in flight. If it ran, `next_deadline` is now plus the request
+    /// timeout.
     pub(super) fn ended(&mut self, cost: usize, next_deadline: Option<u64>) {
         self.cost_in_flight -= cost;
         if let Some(tick) = next_deadline {

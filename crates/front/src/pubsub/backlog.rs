@@ -17,7 +17,8 @@ pub(super) struct Backlog {
     own: VecDeque<Message>,
     from_peers: VecDeque<Message>,
     bytes: usize,
-    /// Own and other nodes' messages alternate, so that a flood from other nodes does not stall writes here.
+    /// True if the next message comes from `from_peers`. The two queues alternate, since writes here wait for
+    /// `own` to drain, and must not be stalled by a flood from other nodes.
     is_turn_of_peers: bool,
     /// True if a message was dropped since `from_peers` was last empty.
     has_dropped: bool,
@@ -58,7 +59,7 @@ impl Backlog {
         };
         self.has_dropped &= !self.from_peers.is_empty();
         if self.is_empty() {
-            // Frees the capacity of the queues.
+            // Free the memory of the now empty queues.
             *self = Self::default();
         }
         Some(message)

@@ -45,8 +45,8 @@ impl Confirmations {
         self.waiting.is_empty()
     }
 
-    /// Builds a SUBSCRIBE confirmation, and withholds it until the other nodes have acknowledged the batch of
-    /// subscriptions numbered `epoch`.
+    /// Builds a SUBSCRIBE confirmation, and withholds it until the other nodes know of the subscription,
+    /// which they show by acknowledging the sequence number `epoch`.
     pub(super) fn withhold(
         &mut self,
         cx: &mut Context,
@@ -77,8 +77,8 @@ impl Confirmations {
         });
     }
 
-    /// Sends the SUBSCRIBE confirmations whose subscriptions all nodes have acknowledged (up to the batch
-    /// `epoch`), and those that have waited until every node's earlier subscriber counts have expired.
+    /// Confirms each SUBSCRIBE that all other nodes now know of, which is those numbered up to `epoch`. Also
+    /// confirms those that have waited so long that no node still trusts this node's older subscriber counts.
     pub(super) fn release(&mut self, cx: &mut Context, epoch: u64) {
         while let Some(first) = self.waiting.front()
             && (first.epoch <= epoch || cx.env.ms_since(first.since_tick) >= CONFIRMATION_MS_MAX)

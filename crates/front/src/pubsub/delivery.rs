@@ -24,8 +24,8 @@ pub struct Peer {
 pub struct Delivery {
     pub to: Vec<NodeId>,
     pub messages: Vec<Message>,
-    /// True if the messages may be dropped on a congested connection. Other deliveries are a few bytes, and
-    /// may be appended to the frame that carries the droppable ones to the node.
+    /// True if the messages may be dropped on a congested connection. If false, they are only a few bytes,
+    /// and may be appended to the network frame that carries the droppable messages for the same node.
     pub may_be_dropped: bool,
 }
 

@@ -14,7 +14,7 @@ use super::names::Names;
 use crate::limits::LISTENER_BYTES_MAX;
 use crate::request::RequestId;
 
-/// A router client's SUBSCRIBE that waits for a node to confirm it.
+/// At a router: a client's SUBSCRIBE that waits for a node to confirm it.
 #[derive(Debug)]
 pub(super) struct Pending {
     pub(super) seq: u32,

@@ -107,7 +107,7 @@ pub enum Weight {
     Nobody,
     /// One client: an ordinary connection.
     One,
-    /// The clients of a router, which subscribes and unsubscribes once for each of them.
+    /// Any number of clients: the connection is a router's, which subscribes once for each of its clients.
     Counted,
 }
 

@@ -116,7 +116,7 @@ pub(crate) struct PubSub {
     is_congested: bool,
     /// True if a PUBLISH waits until the backlog of undelivered messages is gone.
     has_held_publisher: bool,
-    /// Acknowledgements of other nodes' subscriber counts, and requests for their full lists, yet to be sent.
+    /// Unsent answers to other nodes' subscriber reports: acknowledgements, and requests for a full report.
     answers: Vec<Delivery>,
     published_count: u64,
     /// The tick until which another node wants keyspace notifications.
@@ -124,7 +124,7 @@ pub(crate) struct PubSub {
 }
 
 impl PubSub {
-    /// Delays a PUBLISH if this loop iteration has no time for it. One that has waited goes before new ones.
+    /// Delays a PUBLISH if this event-loop iteration's work limit is used up. Delayed ones go first later.
     pub(crate) fn admit_message(&mut self, cx: &Context, call: &Call<'_>) -> Ran {
         if cx.env.is_router() || !self.is_congested && (call.was_held || self.has_time()) {
             return Ok(());
@@ -151,8 +151,9 @@ impl PubSub {
         }
     }
 
-    /// At a node: returns the number of receivers with which to answer a PUBLISH. A cluster client gets only
-    /// those at this node, as in a Redis Cluster. So does a router before 0.3.0, which adds its own.
+    /// At a node: returns the subscriber count with which to answer a PUBLISH. A cluster client gets only
+    /// this node's count, as in Redis Cluster. So does a router older than 0.3.0, which adds its own
+    /// subscribers.
     pub(crate) fn reached(&self, cx: &Context, call: &Call<'_>, args: Args<'_>) -> u64 {
         if call.mode == PortMode::Redis
             || cx
@@ -296,7 +297,7 @@ impl PubSub {
         self.is_congested || !self.backlog.is_empty()
     }
 
-    /// Returns the total work spent on pub/sub messages so far. One unit is one byte of pattern matching.
+    /// Returns the total work spent on pub/sub so far, in units of the cost of matching one pattern byte.
     fn steps(&self) -> u64 {
         self.delivery_steps + self.listeners.steps() + self.subscriber_counts.steps()
     }
@@ -359,7 +360,8 @@ impl PubSub {
         std::mem::take(&mut self.published_count)
     }
 
-    /// Ticks the subscriber reports. Each heartbeat requests a full list from nodes whose reports had a gap.
+    /// Runs the timers for exchanging subscriber counts. Asks for a full report from nodes whose updates it
+    /// missed.
     pub(crate) fn tick_counts(&mut self, env: &Env) {
         let is_heartbeat_due =
             env.ms_since(0) % SUBSCRIBER_COUNTS_HEARTBEAT_MS < env.config.tick_ms;
@@ -405,7 +407,7 @@ impl PubSub {
                     sentinel.receive(text, cx.env.wall.get());
                 }
             }
-            // An older node does not say why it is busy, so assume a large request.
+            // An older node does not say why it is busy, so assume that it is receiving a large request.
             BUSY => cx
                 .env
                 .pause
@@ -419,8 +421,8 @@ impl PubSub {
         }
     }
 
-    /// Applies another node's report of its subscriber counts, and acknowledges it if asked, with that node's
-    /// process id and batch number (8 bytes each). A malformed report is ignored, as if it were lost.
+    /// Applies another node's report of its subscriber counts. If asked to, acknowledges it by echoing the
+    /// sender's process id and sequence number (8 bytes each). A malformed report is treated as lost.
     fn receive_report(&mut self, env: &Env, from: NodeId, report: &[u8], has_lease: bool) {
         if let Ok(Some((incarnation, epoch))) =
             self.subscriber_counts.receive(env, from, report, has_lease)
@@ -457,7 +459,7 @@ impl PubSub {
         }
 
         if owner == Owner::Client && channel == SCRIPTS_FLUSHED {
-            // A later SCRIPT LOAD must not overtake the flush.
+            // Delay the client's next requests, so that a SCRIPT LOAD cannot overtake this SCRIPT FLUSH.
             cx.clients[call.request_id.conn].awaits = Some(call.request_id.seq);
         }
         cx.send(call, kvorum_base::Slot::default(), owner);

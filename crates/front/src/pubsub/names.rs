@@ -63,7 +63,8 @@ impl<T: Default> Names<T> {
             || self.notifications.is_on() && self.patterns.may_match_prefix(KEY_EVENT_PREFIX)
     }
 
-    /// Returns the map's values for a message's channel, then for each matching pattern, with the pattern.
+    /// Returns the values stored under a message's channel and under each pattern that matches it. The latter
+    /// come with their pattern.
     pub(super) fn reached_by(
         &self,
         message: &Message,
@@ -71,7 +72,7 @@ impl<T: Default> Names<T> {
         self.matching(message.is_of_shard, &message.channel, &message.text)
     }
 
-    /// Returns the values that a PUBLISH or SPUBLISH with these arguments would reach.
+    /// Returns the values stored under the channel of this PUBLISH or SPUBLISH, and under matching patterns.
     pub(super) fn reached_by_request(&self, args: Args<'_>) -> impl Iterator<Item = &T> {
         let is_of_shard = args.get(0).eq_ignore_ascii_case(b"spublish");
         self.matching(is_of_shard, args.get(1), args.get(2))

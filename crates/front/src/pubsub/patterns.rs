@@ -45,7 +45,7 @@ impl PatternIndex {
         // A stack of subtrees to search, each with the offsets in `channel` at which it may start to match.
         let (mut first, mut trees) = (Some((self, 0..1)), Vec::new());
         while let Some((root, starts)) = first.take().or_else(|| trees.pop()) {
-            // Visit each node only at its earliest match, which leaves the most channel bytes for the rest.
+            // Match each tree node only at its earliest offset, which leaves the most of `channel` to match.
             let mut seen = BTreeSet::new();
             for start in starts {
                 let (mut next, mut end) = (Some(root), start);

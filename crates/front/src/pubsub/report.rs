@@ -26,12 +26,14 @@ pub(super) struct Header {
     pub(super) lease: Option<Lease>,
 }
 
-/// The part of a report that lets its receiver skip the messages for which the sender has no subscriber.
+/// The optional part of a node's report of its subscriber counts. With it, the receiver may for a while stop
+/// forwarding the messages for which the sender has no subscriber.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Lease {
     /// True if the sender's subscriber counts continue in further reports.
     pub(super) is_unfinished: bool,
-    /// The number of the sender's batch of new subscriptions that the receiver should acknowledge, or 0.
+    /// The sequence number that the receiver should acknowledge, so that the sender can confirm the SUBSCRIBE
+    /// commands that this report includes; 0 if no acknowledgement is wanted.
     pub(super) epoch: u64,
     /// The sender's monotonic clock, by which the receiver detects a delayed report.
     pub(super) sent_us: u64,

@@ -24,7 +24,7 @@ pub(super) struct Shards {
 
 impl Shards {
     fn of(mut all: Vec<&Led>) -> Self {
-        // Of two primaries of one group the later term counts.
+        // If two nodes claim to lead the same group, keep the one with the higher term.
         all.sort_by_key(|led| (led.leadership.group, Reverse(led.leadership.term)));
         all.dedup_by_key(|led| led.leadership.group);
         let mut index_of_slot = vec![u16::MAX; SLOT_COUNT.into()];
@@ -99,7 +99,7 @@ impl Remote {
         self.shards.take();
     }
 
-    /// Returns the last log entry of a slot's primary, which a test-only bug mistakes for an applied entry.
+    /// Returns the last log entry of a slot's primary. Only a deliberate bug for the tests uses it.
     pub(crate) fn end_of_log(&self, slot: Slot) -> Option<Point> {
         let led = self.all_led().find(|led| led.slots.contains(slot))?;
         let Leadership { group, term, index } = led.leadership;

@@ -52,7 +52,7 @@ impl Remote {
         link.put_text(&args, Awaited::Challenge, env.now_tick);
     }
 
-    /// Sends HELLO and CLIENT SETNAME to a newly connected node. kvorum's first release needs the password.
+    /// Sends HELLO and CLIENT SETNAME to a node, with the password if asked: kvorum's first release needs it.
     fn introduce(&mut self, env: &Env, index: u32, gives_password: bool) {
         let name = if env.is_router() {
             "kvorum-router"
@@ -69,7 +69,8 @@ impl Remote {
         link.put_text(&["CLIENT", "SETNAME", name], Awaited::Nobody, env.now_tick);
     }
 
-    /// Answers a node's challenge with proof of the cluster's secret. The first release has no challenge.
+    /// Sends the request that turns a connection into a link, with proof of the cluster's secret if the node
+    /// has sent a `challenge`. Nodes of kvorum's first release send none.
     fn open(&mut self, env: &Env, index: u32, challenge: Option<&[u8]>) {
         let port = env.is_router().then(|| env.config.http_port.to_string());
         // A router may get the new secret before the nodes do, so alternate keys after each failure.
@@ -204,7 +205,7 @@ impl Remote {
 
     /// Logs that a node has refused a link, and returns `why`.
     fn refused(&self, env: &mut Env, index: u32, why: String) -> String {
-        // The link reconnects twice a second, and the operator needs the reason only once.
+        // Log each reason only once, since a refused connection is retried twice a second.
         if self[index].reason != why {
             let note = format!("{} refuses a router's link: {why}", self.address(index));
             env.effects.push(Effect::Note(note));
@@ -214,8 +215,8 @@ impl Remote {
 
     fn opened(&mut self, env: &mut Env, index: u32) -> Result<(), String> {
         match self[index].login_error.take() {
-            // The node refused this router's password. Fail the link, or the router would go on accepting
-            // that wrong password from its own clients.
+            // The node refused the password that this router was started with. Close the connection, or the
+            // router would go on accepting that wrong password from its own clients.
             Some(why) if env.is_router() && !self.is_password_outdated => {
                 return Err(self.refused(env, index, why));
             }
@@ -299,7 +300,8 @@ impl Remote {
         })
     }
 
-    /// At a router: enables each cluster feature as soon as one node reports it; others may learn it later.
+    /// At a router: enables each cluster feature that any node has reported, even if others do not know it
+    /// yet.
     fn follow_rules(&self, env: &mut Env) {
         if env.is_router() {
             env.is_upgrading = !self.links.iter().any(|link| link.takes_bursts);

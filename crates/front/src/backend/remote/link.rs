@@ -44,7 +44,7 @@ impl Way {
 pub(super) enum State {
     #[default]
     Down,
-    /// The shell is establishing the connection.
+    /// The I/O loop is establishing the connection.
     Dialling,
     Greeting,
     Up,
@@ -59,7 +59,7 @@ pub(crate) enum Awaited {
     Opening {
         is_numbered: bool,
     },
-    /// A re-authentication with a new cluster secret, numbered among those on this connection.
+    /// A re-authentication with a new cluster secret. Holds its sequence number on this connection.
     Renewal(u32),
     Map,
     /// The cluster's time, which was requested at this microsecond of the monotonic clock.
@@ -67,7 +67,7 @@ pub(crate) enum Awaited {
     /// A `PING` that left at this microsecond.
     Probe(u64),
     Request(Ticket, &'static Spec),
-    /// A check whether the blocked client with this number is still in the node's wait queues.
+    /// The request asks whether the blocked client with this id is still in the node's wait queues.
     Still(u64),
     Nobody,
 }
@@ -96,12 +96,13 @@ pub(crate) struct Link {
     pub(crate) led: Option<Vec<Led>>,
     /// The error with which the node refused the password. Proving the cluster's secret may still succeed.
     pub(super) login_error: Option<String>,
-    /// The node's authentication challenge. `key` is the key that it accepted, `offered` the last one tried.
+    /// The node's login challenge. `key` is the HMAC key that the node accepted, `offered` the last one
+    /// tried.
     pub(super) challenge: Vec<u8>,
     pub(super) key: Option<[u8; 32]>,
     pub(super) offered: Option<[u8; 32]>,
     pub(super) offers: u32,
-    /// The request number of the next answer, once the node has sent that number.
+    /// The number of the request that the next reply answers, if the node has already announced it.
     pub(super) number: Option<u32>,
     /// Whether the node pushes the commands that scripts call, for MONITOR; `None` if it cannot.
     pub(super) pushes_calls: Option<bool>,
@@ -113,7 +114,7 @@ pub(crate) struct Link {
     pub(crate) reader: ReplyReader,
     /// The script texts that were already sent on this link.
     pub(super) texts: SentTexts,
-    /// The tick of the node's last bytes, or of the first unanswered request if that is later.
+    /// When the node last sent any bytes, or when the first unanswered request was sent if that is later.
     pub(crate) contact_tick: u64,
     /// The number of consecutive connection failures, their last cause, and the earliest tick to reconnect.
     pub(super) failures: u32,

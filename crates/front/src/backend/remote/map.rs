@@ -50,7 +50,8 @@ impl Map {
         self.redirect_ticks[at] = now_tick;
     }
 
-    /// Records a range from a CLUSTER SLOTS sent at `asked_tick`, except for slots redirected since.
+    /// Records `node` as the owner of the slots `first..=last`, from a CLUSTER SLOTS sent at `asked_tick`.
+    /// Skips the slots for which a newer MOVED has arrived.
     pub(crate) fn record_range(&mut self, first: u16, last: u16, node: NodeAt, asked_tick: u64) {
         for at in usize::from(first)..=usize::from(last) {
             if self.redirect_ticks[at] < asked_tick {

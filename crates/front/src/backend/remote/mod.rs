@@ -61,24 +61,23 @@ struct Node {
     is_alias: bool,
 }
 
-/// A node as a front end sees it.
+/// The state of a front end's connections to one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeStatus {
     pub address: String,
     pub links_up: usize,
-    /// The number of unanswered requests on those links.
+    /// The number of unanswered requests on the connections to this node.
     pub unanswered: usize,
 }
 
-/// The nodes that a front end knows, and its links to them.
 #[derive(Default, Debug)]
 pub(crate) struct Remote {
     nodes: Vec<Node>,
-    /// The node of this process, to which there is no link.
+    /// The node that runs in this process, if any. The front end needs no connection to it.
     pub(crate) own: Option<NodeAt>,
     /// The groups that this process's node leads, once it has reported them.
     pub(crate) own_led: Option<Vec<Led>>,
-    /// True once a non-cluster client has needed routing. Until then a node's front end connects to no other.
+    /// True once a non-cluster client has needed routing. Until then a node opens no links to other nodes.
     pub(crate) are_needed: bool,
     /// True once any link has been up. A router has then received the ACL users.
     pub(crate) was_reached: bool,
@@ -88,7 +87,7 @@ pub(crate) struct Remote {
     pub(crate) wants_calls: bool,
     /// This process's free memory for replies, if it is so low that the nodes must know it.
     pub(crate) headroom: Option<usize>,
-    /// For each host name, the IP address at which some node last reached it. DNS may have an older one.
+    /// For each host name, the IP address at which a node last reached it, in case DNS is outdated.
     pub(crate) ips: BTreeMap<String, String>,
     links: Vec<Link>,
     /// The pending connection attempts, and (`touched`) the links that may have output.
@@ -97,8 +96,8 @@ pub(crate) struct Remote {
     pub(crate) map: Map,
     /// A cache of the group of each slot, built on demand from the groups that the nodes lead.
     shards: OnceCell<Shards>,
-    /// The last applied log entry that each shard has reported. It is cleared when a connection breaks, since
-    /// a rebuilt cluster would reuse the group ids.
+    /// The last applied log entry that each shard has reported. This is cleared when a connection breaks,
+    /// since the cluster may have been recreated meanwhile with the same group ids.
     pub(crate) points: BTreeMap<Shard, Point>,
     pub(crate) time: TimeBounds,
     /// When the slot map was last requested, and the link on which that request is unanswered.
@@ -280,8 +279,8 @@ impl Remote {
         }
     }
 
-    /// Picks a link to a replica of the slot, round-robin. The replica gets a ReadIndex from its primary, so
-    /// its answer is as fresh. Links that are down, full or silent are skipped, so no read waits for one.
+    /// Picks a connection to a replica of the slot, round-robin, skipping any that is down, full or silent.
+    /// The replica's reads are not stale, since it gets a ReadIndex from its primary.
     pub(crate) fn replica_link(
         &mut self,
         slot: Slot,
@@ -385,7 +384,7 @@ impl Remote {
         }
     }
 
-    /// Returns the status of each other node. Unused replica ports are only aliases, and are omitted.
+    /// Returns the status of each other node. Omits addresses, such as replica ports, that were never needed.
     pub(crate) fn status(&self) -> Vec<NodeStatus> {
         let links = self.links[1..].chunks(LINKS_PER_NODE as usize);
         let all = self.nodes.iter().zip(links);

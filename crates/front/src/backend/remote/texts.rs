@@ -34,7 +34,8 @@ impl OriginalArgs {
     }
 }
 
-/// Encodes `args`, which end with `request`, without known script texts; `None` to send them unchanged.
+/// Encodes `args` without the script texts that the receiver has; `None` to send them unchanged. `request` is
+/// the command itself, which forms the end of `args`.
 ///
 /// The receiver expands everything that it reads immediately. So with many `unanswered` requests the texts
 /// stay in, and the socket applies backpressure.

@@ -17,11 +17,12 @@ pub(crate) struct TimeBounds {
     last: Option<Exchange>,
     /// How far the wall clock was ahead of the monotonic clock at the last tick, in milliseconds.
     wall_offset_ms: u64,
-    /// Until this tick a node may not have noticed that its peers' clocks have stepped.
+    /// After a clock jump, the tick until which the nodes may not have noticed it, so their time is
+    /// unreliable.
     unsettled_until_tick: u64,
 }
 
-/// A node's reply, with the monotonic clock before the request and after the reply.
+/// The time that a node has reported, and the local monotonic clock at the request and at the reply.
 #[derive(Debug)]
 struct Exchange {
     time: UnixMillis,

@@ -124,7 +124,7 @@ impl Tag {
         }))
     }
 
-    /// Combines this tag with the reply that follows it into an outcome.
+    /// Combines this outcome kind (done, refused or unknown) with the reply that the node sent after it.
     pub(crate) fn with(self, reply: &[u8]) -> Outcome<'_> {
         let text = reply[1..].strip_suffix(b"\r\n").unwrap_or(&reply[1..]);
         match self {
@@ -184,7 +184,7 @@ pub(crate) fn read_led(elements: &mut Elements<'_>, before: &[Led]) -> Option<Ve
     read.collect()
 }
 
-/// Returns true if two reports differ in a group, a term or slots, and not just in log indexes.
+/// Returns true if two lists of the Raft groups that a node leads differ in more than their log indexes.
 pub(crate) fn is_other_lead(one: &[Led], other: &[Led]) -> bool {
     fn essence(led: &Led) -> impl PartialEq {
         (led.leadership.group, led.leadership.term, &led.slots)
@@ -211,8 +211,8 @@ impl ReplyReader {
         self.partial.len() > VALUE_BYTES_MAX || self.is_dropping
     }
 
-    /// Continues an unfinished reply that may take `room` bytes, and returns it once it is complete. Advances
-    /// `data` past the consumed bytes. `Err` says why the link must be closed.
+    /// Appends `data` to an unfinished reply, and returns the reply once it is complete. `room` is its size
+    /// limit. Advances `data` past the consumed bytes. `Err` says why the link must be closed.
     pub(crate) fn finish(
         &mut self,
         data: &mut &[u8],
@@ -228,7 +228,7 @@ impl ReplyReader {
         if self.is_dropping {
             self.scanner.discard(&mut self.partial);
         }
-        // Do not cap the buffer at `room`: that limit may rise later, and reallocating would copy the reply.
+        // Let the buffer grow past `room`: that limit may rise later, and reallocating would copy the reply.
         reserve_within(&mut self.partial, data.len(), REPLY_BYTES_MAX);
         self.partial.extend_from_slice(data);
         let Some(len) = self.scanner.advance(&self.partial).or(Err(INVALID))? else {

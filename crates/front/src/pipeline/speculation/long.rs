@@ -50,7 +50,8 @@ pub struct LongSpeculation {
     requests: Requests,
     fetched: Fetched,
     views: Views,
-    /// The script's result, and true if no key that it read changed during the ReadIndex round before it ran.
+    /// The script's result, and whether the keys that it read were equal before and after the ReadIndex
+    /// round.
     result: Option<(Run, bool)>,
 }
 
@@ -104,7 +105,8 @@ impl LongSpeculation {
 }
 
 impl Speculations {
-    /// Snapshots each local replica for a long script and starts a ReadIndex round, or makes the script wait.
+    /// Prepares a long script for another thread: snapshots each local replica, and starts a ReadIndex round.
+    /// If no thread is free or a replica is in use, queues the script instead.
     pub(super) fn freeze(&mut self, cx: &mut Context, number: u64, groups: &mut dyn Groups) {
         if self.long.active.len() >= LONG_SPECULATIONS_MAX || !groups.show_keys() {
             return self.long.waiting.push_back(number);
@@ -186,7 +188,7 @@ impl Speculations {
         }
     }
 
-    /// Requeues the speculations that wait to start a long run.
+    /// Retries the long scripts that were waiting to be run on another thread.
     pub(crate) fn retry_long_runs(&mut self) {
         self.due.append(&mut self.long.waiting);
     }

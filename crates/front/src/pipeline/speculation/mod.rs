@@ -83,7 +83,7 @@ struct Speculation {
     request_id: RequestId,
     deadline_tick: u64,
     requests: Requests,
-    /// The replies to the commands on other nodes' keys, as last fetched from those nodes.
+    /// The results of this script's reads of keys at other nodes, from the latest fetch.
     fetched: Fetched,
     /// The local replicas that had a ReadIndex round after the requests arrived, with their applied indexes.
     current: Vec<(GroupId, Index)>,
@@ -99,7 +99,7 @@ struct Speculation {
 #[derive(Default, Debug)]
 struct Round {
     awaited: usize,
-    /// The script's tentative result, which is sent if the awaited answers show that its keys are unchanged.
+    /// The script's tentative result. The client gets it once the keys that it read prove to be unchanged.
     run: Option<Run>,
     has_conflict: bool,
     /// The reads in each batch sent to other nodes, and (`fetched`) the replies so far.
@@ -117,7 +117,7 @@ type Ending = Result<Vec<Vec<u8>>, GivenUp>;
 pub(super) struct Speculations {
     all: BTreeMap<u64, Box<Speculation>>,
     last_number: u64,
-    /// The ids of the requests that are ready for their next optimistic run outside the Raft log.
+    /// The ids of the scripts and transactions that are ready to be tried as reads, outside the Raft log.
     due: VecDeque<u64>,
     ended: VecDeque<(Box<Speculation>, Ending)>,
     long: LongRuns,
@@ -228,8 +228,8 @@ impl Speculations {
         self.shared.close();
     }
 
-    /// Decides what follows a run outside the Raft log: fetching keys, validating its reads, replying, or
-    /// using the log after all. `is_confirmed` means that its reads need no validation.
+    /// Decides what follows a script's run outside the Raft log: fetch missing keys, check that its reads are
+    /// current, reply, or fall back to the log. With `is_confirmed` its reads are known to be current.
     fn judge(
         &mut self,
         cx: &mut Context,
@@ -256,8 +256,8 @@ impl Speculations {
                         continue;
                     }
                     one.request_round(cx, number, index, reads.slot);
-                    // Let other scripts share this ReadIndex request, unless its client is gone, in which
-                    // case the request will be dropped.
+                    // Let other scripts share this ReadIndex request, unless this script's client has
+                    // disconnected: the request is then dropped unanswered.
                     if cx.clients.get(one.request_id.conn).is_some() {
                         self.shared.open(reads.group, waiter);
                     }
@@ -276,7 +276,8 @@ impl Speculations {
         }
     }
 
-    /// Checks that the keys read by a run are unchanged in a replica that has just had a ReadIndex round.
+    /// Checks that the keys which a script has read outside the Raft log are unchanged in `replica`, which a
+    /// ReadIndex round has just shown to be up to date.
     fn confirm(&mut self, cx: &mut Context, waiter: Waiter, replica: Replica<'_>) {
         let (number, index) = waiter;
         let Some(one) = self.all.get_mut(&number) else {
@@ -302,7 +303,7 @@ impl Speculations {
         let Some(one) = self.all.get_mut(&number) else {
             return;
         };
-        // If a shard was merely unavailable, do not count that against running this script without the log.
+        // An unavailable shard is not the script's fault, so do not stop trying the script as a read.
         let is_passing = outcome.reason() == Some(&Reason::Unavailable);
         let fits = |reply: &&[u8]| cx.clients.may_gather(self.bytes + reply.len());
         let (reply, failure) = (
@@ -317,8 +318,8 @@ impl Speculations {
             );
         }
         if std::ptr::eq(spec, &raw const CONFIRM) {
-            // A ReadIndex request comes here only if it failed. The script runs again, and avoids a replica
-            // that lags or has lost its primary.
+            // A successful ReadIndex round is handled elsewhere, so this one failed. Rerun the script,
+            // avoiding a replica that lags or has lost its primary.
             one.round.has_conflict = true;
         } else {
             let fetches = std::mem::take(&mut one.round.fetches[index as usize]);
@@ -388,7 +389,7 @@ impl Speculations {
 }
 
 impl Speculation {
-    /// Counts the work of a run outside the Raft log as load on the first request's keys, for rebalancing.
+    /// Counts the work of a script run outside the Raft log as load on its first request's keys.
     fn count_work(&self, run: &Run, groups: &mut dyn Groups) {
         let (spec, args) = &self.requests.all[0];
         let is_routed = matches!(self.asker, Requester::Queue(_));
@@ -416,8 +417,8 @@ impl Speculation {
             })
     }
 
-    /// Sends the owning nodes all reads that a speculative script has made of remote keys. Reads that were
-    /// fetched earlier are repeated, so that all values from one shard are of the same moment.
+    /// Asks other nodes for the keys that a script, run outside the Raft log, tried to read but lacks here.
+    /// Earlier reads are sent again, so that all values from one shard are from the same moment.
     fn fetch(&mut self, cx: &mut Context, number: u64, run: &Run, groups: &dyn Groups) {
         if run.reads.remote.is_empty() {
             return;
@@ -468,7 +469,7 @@ impl Speculation {
         cx.send_request(request);
     }
 
-    /// Builds a sub-request, and counts it among the answers that this run waits for.
+    /// Builds a request to a shard for a script that runs outside the log, and counts its answer as awaited.
     fn sub_request(
         &mut self,
         number: u64,

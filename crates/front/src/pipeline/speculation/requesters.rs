@@ -102,7 +102,8 @@ impl GivenUp {
     }
 }
 
-/// Parses the result of requests that another node has tried to run as reads, outside the Raft log.
+/// Parses another node's answer to requests that it tried to run as reads, outside the Raft log: their
+/// replies, or the details of why it gave up.
 pub(super) fn read_ending(Answers { replies, versions }: Answers<'_>) -> Ending {
     if !replies.is_empty() {
         return Ok(replies.into_iter().map(<[u8]>::to_vec).collect());
@@ -167,7 +168,7 @@ impl Pipelines {
         true
     }
 
-    /// Starts running the commands of another front end's validated KVORUM.LINK TRY outside the Raft log.
+    /// Tries another front end's commands as reads, outside the Raft log. `call` is a valid KVORUM.LINK TRY.
     pub(crate) fn speculate_for_link(&mut self, cx: &Context, call: &Call<'_>, stamps: Vec<Stamp>) {
         let members = burst::members(call.args);
         let requests = Requests {
@@ -226,7 +227,8 @@ impl Pipelines {
         true
     }
 
-    /// Runs ready requests outside the Raft log. Under MONITOR they use the log, or each rerun would show.
+    /// Tries the pending scripts and transactions as reads, outside the Raft log. While MONITOR is on
+    /// (`is_watched`) they go through the log instead, since MONITOR would show every retry.
     pub(crate) fn speculate(
         &mut self,
         cx: &mut Context,
@@ -337,8 +339,8 @@ impl Pipelines {
     fn answer_flight(&mut self, cx: &mut Context, id: QueueId, replies: &[Vec<u8>]) {
         let count = self.queues[id].in_flight();
         let cut = Some(replies.len()).filter(|ran| *ran < count);
-        // The batch stopped at a pop that had to write. Record that, so that busy workers' pops soon go
-        // straight to the Raft log instead of being tried as reads first.
+        // The batch was tried as reads, and stopped at a pop that found an element and so must write. Record
+        // that, so that pops which keep finding elements go straight to the Raft log.
         let busy = cut.and_then(|ran| self.queues[id].members[ran].give_up_poll());
         if let Some(poll) = busy {
             self.speculations.writers.note_strike(poll);
@@ -356,7 +358,8 @@ impl Pipelines {
         self.queues.end_flight(id);
     }
 
-    /// Falls back to the Raft log: the queue plans again, and no longer tries its first command as a read.
+    /// Handles a failed attempt to run a queue's commands as reads. They are requeued, and the one that
+    /// caused the attempt will go through the Raft log.
     fn leave_to_log(&mut self, id: QueueId, given_up: GivenUp) {
         let count = self.queues[id].in_flight();
         let mut flight = self.queues[id].members.range_mut(..count);
@@ -379,8 +382,8 @@ impl Pipelines {
 }
 
 impl Member {
-    /// Decides whether to try this command as a read, without the Raft log, given where its keys are. An
-    /// unpipelined single-shard pop is not tried: its primary can see directly whether there is an element.
+    /// Decides whether to try this command as a read, without the Raft log. A pop on one shard is not tried
+    /// if it is alone (`is_lone`), since the primary can see directly whether there is an element.
     fn settle_prospect(&mut self, is_lone: bool, cx: &Context, groups: &dyn Groups) {
         let spans = |names: &mut dyn Iterator<Item = &[u8]>| {
             let mut shards = names.map(|name| shard_of(cx, name, groups));
@@ -404,14 +407,15 @@ impl Member {
         };
     }
 
-    /// Sends a pop through the Raft log instead of trying it as a read. Returns its hash; `None` for no pop.
+    /// If this is a pop, stops trying it as a read and returns its fingerprint. Otherwise returns `None`.
     fn give_up_poll(&mut self) -> Option<Fingerprint> {
         Poll::of(self.spec, self.args.as_args())?;
         self.prospect = Prospect::None;
         Some(fingerprint(&self.call()))
     }
 
-    /// Returns true if this script's trial run used undeclared keys in other shards. Otherwise forgets them.
+    /// Returns true if this script, when tried as a read, used undeclared keys in other shards. If not, drops
+    /// the recorded list of those keys.
     pub(crate) fn must_borrow(&mut self, cx: &Context, groups: &dyn Groups) -> bool {
         let Some(learnt) = self.learnt.take() else {
             return false;
@@ -423,8 +427,8 @@ impl Member {
         must_borrow
     }
 
-    /// Returns a no-op script that declares the keys which this script used without declaring them. Sent just
-    /// before it in a batch, it gets all those keys locked at once.
+    /// Returns a no-op script that declares the keys which this script was seen to use without declaring
+    /// them. It is put before this script in the batch, so that all those keys are locked in advance.
     pub(crate) fn borrowing(&self) -> Option<(&'static Spec, ArgsBuf)> {
         let names = self.learnt.as_ref()?.as_args();
         let args = names.behind(&["EVAL_RO", BORROWS, &names.len().to_string()]);

@@ -7,25 +7,25 @@ use std::collections::BTreeMap;
 
 use kvorum_base::GroupId;
 
-/// Identifies one wait for a ReadIndex round: the number of a script that ran outside the Raft log, and the
-/// index of a replica among those that the script has read.
+/// Identifies a wait for a ReadIndex round: the id of a script that ran outside the Raft log, and an index
+/// into the list of replicas that it read.
 pub(super) type Waiter = (u64, u32);
 
 #[derive(Default, Debug)]
 pub(super) struct SharedRounds {
     /// The unsent ReadIndex requests: the Raft group, the script that asked, and the scripts that joined it.
     open: Vec<(GroupId, Waiter, Vec<Waiter>)>,
-    /// For each sent ReadIndex request, keyed by the script that made it: the other scripts that share it.
+    /// For each ReadIndex request in flight, by the script that sent it: the other scripts that wait for it.
     closed: BTreeMap<Waiter, Vec<Waiter>>,
 }
 
 impl SharedRounds {
-    /// Lets other speculations join a ReadIndex request that is about to be sent.
+    /// Lets other scripts that run outside the log share a ReadIndex request that is about to be sent.
     pub(super) fn open(&mut self, group: GroupId, requester: Waiter) {
         self.open.push((group, requester, Vec::new()));
     }
 
-    /// Adds a speculation to a group's unsent ReadIndex request. Returns false if there is none.
+    /// Lets a script share a Raft group's unsent ReadIndex request. Returns false if there is none.
     pub(super) fn join(&mut self, group: GroupId, waiter: Waiter) -> bool {
         let found = self.open.iter_mut().find(|(other, ..)| *other == group);
         found.map(|(.., joined)| joined.push(waiter)).is_some()

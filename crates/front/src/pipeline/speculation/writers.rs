@@ -16,8 +16,8 @@ use crate::request::Call;
 /// After this many failed tries to run a script as a read (strikes), it goes straight to the Raft log.
 const STRIKES_TO_SKIP: u8 = 3;
 
-/// A checksum under which similar requests are remembered as likely to write. It covers a script's text or
-/// name; for a pop, the connection and command name; otherwise the first key. A collision only costs time.
+/// A checksum that identifies similar requests, to remember which ones tend to write. It hashes a script's
+/// text or name, a pop's connection and command name, or else the first key. A collision only costs time.
 pub(super) type Fingerprint = u32;
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -62,7 +62,8 @@ impl Record {
 }
 
 impl Writers {
-    /// Returns true if a script should be tried as a read now. One that often writes gets one try at a time.
+    /// Returns true if a script should be tried as a read now. One that often writes is tried only
+    /// occasionally.
     pub(super) fn admits(&mut self, script: Fingerprint) -> bool {
         let Some(record) = self.records.get_mut(&script) else {
             return true;
@@ -88,7 +89,8 @@ impl Writers {
 
     pub(super) fn note_strike(&mut self, script: Fingerprint) {
         if self.records.len() >= WRITERS_MAX && !self.records.contains_key(&script) {
-            // Evict the record that follows this one in the map. The keys are checksums, so that is random.
+            // Evict the script with the next fingerprint. Those are checksums, so the choice is in effect
+            // random.
             let next = self.records.range(script..).chain(&self.records).next();
             let forgotten = next.map_or(script, |(other, _)| *other);
             self.records.remove(&forgotten);
