@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The counter of bad records that were left out.
 pub(crate) const SKIPPED_RECORDS: &str = "bad_records_skipped";
 
-/// Sums by name, in the order of their names. Adding saturates.
+/// A job's named counters, sorted by name. Adding saturates.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Counters(BTreeMap<String, i64>);
@@ -21,7 +21,6 @@ impl Counters {
         Self::default()
     }
 
-    /// Adds to the counter of this name, which begins at zero.
     pub fn add(&mut self, name: &str, amount: i64) {
         if let Some(sum) = self.0.get_mut(name) {
             *sum = sum.saturating_add(amount);

@@ -52,8 +52,9 @@ impl Error {
         Self::BadRecord(message.into())
     }
 
-    /// Adds the position of a record or a key to the error. `--skip-bad` then no longer skips it. A shell
-    /// command's failure gets no position, since the command reads ahead.
+    /// Adds the position of a record or a key to the error, after which `--skip-bad` no longer skips it. A
+    /// shell command's failure gets no position: the command reads ahead, so the current record may be
+    /// innocent.
     pub(crate) fn at(self, location: impl fmt::Display) -> Self {
         match self {
             Self::BadRecord(message) => Self::Lasting(format!("{message}, at {location}")),
@@ -99,7 +100,6 @@ impl std::error::Error for Error {
     }
 }
 
-/// Returns the beginning of a record or a key, in quotes, for a message.
 pub(crate) fn excerpt(text: &[u8]) -> String {
     let shown = String::from_utf8_lossy(&text[..text.len().min(EXCERPT_BYTES)]);
     let more = if text.len() > EXCERPT_BYTES {

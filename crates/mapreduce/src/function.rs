@@ -17,17 +17,18 @@ use crate::error::{Error, Result};
 /// One record of the input.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
-    /// The file, as it was named.
+    /// The name of the input file, as the user gave it.
     pub source: &'a str,
     /// Where the record starts in the file, in bytes of its unpacked content.
     pub offset: u64,
-    /// The part before the first tab (`kv`), the key field (`json`), or nothing.
+    /// By format: the part before the first tab (`kv`), the key field (`json`), or empty for the others.
     pub key: &'a [u8],
-    /// The line without its end, the part after the tab, the value field, or the whole file.
+    /// Depending on the input format: the line without its line end, the part after the tab (`kv`), the value
+    /// field (`json`), or the whole file.
     pub value: &'a [u8],
 }
 
-/// Turns records into pairs.
+/// A map function, which turns input records into key-value pairs.
 pub trait Map {
     /// Maps one record.
     ///
@@ -64,7 +65,6 @@ pub trait Reduce {
     }
 }
 
-/// The destination of emitted pairs.
 pub(crate) trait Sink {
     fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<()>;
 
@@ -80,7 +80,7 @@ pub(crate) trait Sink {
     }
 }
 
-/// The output of a map or reduce function.
+/// The handle through which a map or reduce function emits its output.
 pub struct Emit<'a> {
     pub(crate) sink: &'a mut dyn Sink,
     pub(crate) counters: &'a mut Counters,
@@ -95,8 +95,8 @@ impl Emit<'_> {
         self.sink.pair(key, value)
     }
 
-    /// Adds to this key's sum. That is like emitting the number with a combiner that sums, but uses a table
-    /// of the map task, so a frequent key costs only a look-up.
+    /// Adds to this key's sum. The result is the same as emitting the number with a combiner that sums, but
+    /// the sums are kept in a hash table in the map task, so a frequent key costs only a lookup.
     ///
     /// # Errors
     /// If it cannot be written.
@@ -112,7 +112,6 @@ impl Emit<'_> {
         self.sink.line(line)
     }
 
-    /// Adds to a counter of the job.
     pub fn count(&mut self, name: &str, amount: i64) {
         self.counters.add(name, amount);
     }
@@ -162,7 +161,7 @@ impl Values<'_> {
 pub struct Setup {
     /// The parameters of the job, `--param NAME=VALUE`.
     pub params: BTreeMap<String, String>,
-    /// The index of the split or partition.
+    /// The task's index: of its input split for a map, of its partition for a reduce.
     pub index: u32,
     /// How many partitions there are.
     pub reducers: u32,
@@ -206,7 +205,6 @@ pub(crate) fn count(text: &[u8]) -> Option<u64> {
     Some(count)
 }
 
-/// Parses a decimal integer.
 pub(crate) fn number(text: &[u8]) -> Result<i128> {
     if let Some(count) = count(text) {
         return Ok(i128::from(count));
@@ -222,7 +220,6 @@ pub(crate) fn number(text: &[u8]) -> Result<i128> {
     })
 }
 
-/// Writes a number in decimal digits.
 pub(crate) fn decimal(mut number: u64, digits: &mut [u8; 20]) -> &[u8] {
     let mut at = digits.len();
     loop {

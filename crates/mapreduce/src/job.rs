@@ -24,12 +24,12 @@ pub(crate) enum Program {
     App(String),
     /// Commands for the shell.
     Streaming {
-        /// Reads lines, and writes lines key TAB value.
+        /// The map command, which reads lines and writes `key TAB value` lines.
         map: String,
-        /// Reads sorted lines key TAB value, and writes lines of the output. Without one, the lines of each
-        /// map are an output file.
+        /// The reduce command, which reads sorted `key TAB value` lines and writes the output lines. If there
+        /// is none, each map task's lines become an output file.
         reduce: Option<String>,
-        /// Like the reduce, but runs on parts of the map output.
+        /// The combiner: a command like `reduce` that pre-aggregates parts of a map task's output.
         combine: Option<String>,
     },
 }
@@ -52,9 +52,9 @@ impl Program {
 /// The original flags and scripts of a job, for `--resume` to compare.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Origin {
-    /// `--input`, as `input::name` encodes it.
+    /// The paths given with `--input`, each encoded as text by `input::name`.
     pub(crate) inputs: Vec<String>,
-    /// `--reducers`; an app may have a number of its own.
+    /// The value of `--reducers` as given, even if the app overrides it with a number of its own.
     pub(crate) reducers: Option<u32>,
     /// A checksum of each file that a command names.
     pub(crate) scripts: BTreeMap<String, u32>,
@@ -66,8 +66,9 @@ impl Origin {
     }
 }
 
-/// The description of a job. It never changes: it is the first record of the journal. Its MAC is checked by
-/// serializing it again, so a field that older versions lack must be omitted when it is empty.
+/// The immutable description of a job, which is the first record of its journal. Its MAC is checked against a
+/// fresh serialization, so a field that older versions lack must be omitted when empty, or their MACs would
+/// fail.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Job {
     pub(crate) program: Program,
@@ -93,8 +94,8 @@ pub(crate) struct Job {
     pub(crate) attempts_max: u32,
     /// Whether stragglers get a second attempt.
     pub(crate) backups: bool,
-    /// The output directory, if the job's journal is kept in a cluster, so that a later coordinator finds it.
-    /// Every process of the job reaches it under this name.
+    /// The output directory, under a path that is valid for every process of the job. It is set only if the
+    /// job's journal is kept in a cluster, so that a later coordinator can find the directory.
     #[serde(default, skip_serializing_if = "is_nowhere")]
     pub(crate) output: PathBuf,
     /// The store to which the results are also written as keys, if any.
@@ -121,7 +122,6 @@ impl Job {
         Cutter::new(self.format, self.dialect.clone(), &self.params)
     }
 
-    /// Returns the app's name or the map command, for messages.
     pub(crate) fn program_name(&self) -> &str {
         match &self.program {
             Program::App(name) => name,
@@ -135,7 +135,7 @@ pub(crate) fn part_name(reduce: u32) -> String {
 }
 
 /// The paths of a job's files. All are in the output directory, so that renames stay on one file system. If
-/// the results are objects, it is a temporary directory.
+/// the results go to an object store, a temporary directory takes its place.
 ///
 /// | path | what |
 /// |---|---|
@@ -188,7 +188,6 @@ impl Layout {
         self.files().join(attempt.to_string())
     }
 
-    /// Returns the path of a map attempt's skipped bad records.
     pub(crate) fn skipped_by(&self, attempt: AttemptId) -> PathBuf {
         self.files().join(format!("{attempt}.skipped"))
     }

@@ -12,7 +12,8 @@ use crate::job::Layout;
 use crate::store::JobId;
 use crate::store::client::Store;
 
-/// The bytes of task logs that a coordinator stores whole in the cluster's memory. Later logs are truncated.
+/// A coordinator stores task logs in the cluster in full until they total this size, and later ones
+/// truncated.
 const STORED_BYTES_MAX: usize = 16 << 20;
 /// The bytes that are kept of a truncated log's end.
 const END_BYTES: usize = 2 << 10;
@@ -36,7 +37,7 @@ impl AttemptLog {
     }
 }
 
-/// The coordinator's account of the logs that it has written.
+/// The coordinator's record of the task logs that it has stored, and of the warnings that it has shown.
 #[derive(Default)]
 pub(crate) struct Logs {
     stored: BTreeMap<AttemptId, usize>,
@@ -107,7 +108,7 @@ pub(crate) fn in_folder(layout: &Layout) -> Result<Vec<AttemptLog>> {
 pub(crate) fn in_store(store: &mut Store, id: &JobId, count: usize) -> Result<Vec<AttemptLog>> {
     let index = store.get(&id.key("logs"))?.unwrap_or_default();
     let index = String::from_utf8_lossy(&index);
-    // A write that was retried after an unknown outcome lists a name twice.
+    // Deduplicate the names: an append that was retried after an unknown outcome may have run twice.
     let names: BTreeSet<&str> = index.lines().rev().take(count).collect();
     let mut logs = Vec::new();
     for names in Vec::from_iter(names).chunks(PAGE_LOGS) {

@@ -73,7 +73,7 @@ impl Number {
             return None;
         }
         let large: BigDecimal = text.parse().ok()?;
-        // Prefer the small form: a big-number term would slow down all later additions to its sum.
+        // Prefer `Small` if the value fits: adding one `Large` would slow down all later additions to a sum.
         let (digits, scale) = large.as_bigint_and_scale();
         Some(match (digits.to_i128(), u32::try_from(scale)) {
             (Some(digits), Ok(scale)) => Self::Small(digits, scale),
@@ -81,7 +81,7 @@ impl Number {
         })
     }
 
-    /// Adds the number with these digits and this scale.
+    /// Adds the number `digits / 10^scale`.
     #[inline(always)]
     pub(crate) fn add_digits(&mut self, digits: i64, scale: u32) {
         if let Self::Small(sum, own_scale) = self
@@ -115,7 +115,7 @@ impl Number {
         ))
     }
 
-    /// Digits and scale without zeros at the end of the fraction, if the digits are few.
+    /// Returns the digits and the number of decimals without trailing zeros, if the digits fit an `i64`.
     fn shortest(&self) -> Option<(i64, u32)> {
         let &Self::Small(digits, mut scale) = self else {
             return None;

@@ -27,13 +27,12 @@ pub(crate) const TABLE_RULES: u32 = 1;
 /// The size limit of a frame. Even a job of a hundred thousand maps stays below it.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// A message from a worker.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ToCoordinator {
     Hello {
         version: u32,
-        /// The worker's [`TABLE_RULES`]. Release 0.3.0 sends none.
+        /// The worker's revision of the rules for reading tables, [`TABLE_RULES`]. Release 0.3.0 sends none.
         #[serde(default)]
         table_rules: u32,
         pid: u32,
@@ -79,11 +78,10 @@ pub(crate) struct Input {
     pub(crate) place: String,
 }
 
-/// A message from the coordinator.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ToWorker {
-    /// The job, without its splits.
+    /// Accepts the worker, and sends it the job's description without the list of input splits.
     Welcome(Box<Job>),
     Refused(String),
     Map {
@@ -138,7 +136,7 @@ pub(crate) fn receive<M: DeserializeOwned>(from: &mut impl Read) -> io::Result<O
     if len > FRAME_BYTES_MAX {
         return Err(io::Error::other(format!("a frame of {len} bytes")));
     }
-    // The buffer grows as bytes arrive, so that a length alone allocates no memory.
+    // Grow the buffer as bytes arrive, so that a false length prefix cannot allocate much memory.
     let mut text = Vec::new();
     if from.take(len as u64).read_to_end(&mut text)? < len {
         return Err(io::ErrorKind::UnexpectedEof.into());

@@ -25,7 +25,7 @@ use std::collections::VecDeque;
 
 use kvorum_kv::Change;
 
-/// The length of a window: request latencies are collected once per window.
+/// The period, called a window, at which request latencies are collected to throttle background work.
 pub(crate) const WINDOW_TICKS: u64 = 10;
 /// The number of `WINDOW_TICKS` periods over which request latency is averaged: one second in all.
 const MEASURE_WINDOWS: u64 = 10;
@@ -60,7 +60,7 @@ pub(crate) enum Chore {
     Move,
     /// Snapshots and old entries for replicas that are behind.
     CatchUp,
-    /// Snapshot files.
+    /// Writing snapshot files.
     Snapshot,
     /// Freeing memory, and maintaining the key index and search indexes. Measured in about nanoseconds.
     Upkeep,
@@ -72,7 +72,7 @@ impl Chore {
     /// Returns how many bytes (nanoseconds for `Upkeep`) of this work cost as much as a byte of a slot move.
     fn per_byte(self) -> u64 {
         match self {
-            // Snapshot files are also written beyond the budget, as needed to keep pace with the log.
+            // Snapshot files may also exceed the budget, if that is needed to keep up with the log's growth.
             Self::Move | Self::Snapshot => 1,
             Self::CatchUp | Self::Upkeep => 8,
         }
@@ -88,7 +88,7 @@ pub struct CpuTime {
     pub used_us: u64,
 }
 
-/// The client load on a node in one window.
+/// The client load on a node during one period of `WINDOW_TICKS`.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Foreground {
     /// The number of reads and writes. `took_us` is the sum of their latencies.
@@ -151,8 +151,8 @@ impl Background {
     pub(crate) fn follow_cpu(&mut self, time: CpuTime) {
         let available_us = time.elapsed_us * time.capacity_us / SECOND_US;
         self.is_cpu_full = 100 * time.used_us > FULL_PERCENT * available_us;
-        // Under a CPU quota slot moves cost extra, but only as far as the quota has not already made the node
-        // miss ticks, and with them the budget that each tick grants.
+        // Under a CPU quota, slot moves are charged extra against the budget. Ticks that the quota made the
+        // node miss already granted no budget, so the surcharge counts only the time of the ticks that ran.
         let ticked_us = (1000 * std::mem::take(&mut self.ticked_ms)).min(time.elapsed_us);
         self.surcharge_percent = (100 * ticked_us / available_us.max(1)).saturating_sub(100);
     }
@@ -174,7 +174,8 @@ impl Background {
         } else {
             0
         };
-        // Clients that all wait for one stall look idle too, so lift the rate limit only after a second.
+        // Lift the rate limit on background work only after a second of idleness. For a moment, clients that
+        // all wait for the same stall look idle too.
         if is_idle && (self.rate.is_none() || self.idle_windows >= MEASURE_WINDOWS) {
             (self.rate, self.measure) = (None, Measure::default());
             return;

@@ -35,7 +35,7 @@ kvorum_base::bugs! {
     READ_OVERTAKES_POLL = "read-overtakes-poll",
     /// The texts of scripts are left out of snapshots.
     TEXTS_NOT_IN_SNAPSHOT = "texts-not-in-snapshot",
-    /// A primary omits a script's text from an entry although it last logged that text in an earlier term.
+    /// A primary omits a script's text from an entry as already logged, though that was in an earlier term.
     TEXTS_OUTLIVE_TERM = "texts-outlive-term",
     /// The keys staged for an incoming slot move are left out of snapshots.
     STAGING_NOT_IN_SNAPSHOT = "staging-not-in-snapshot",
@@ -43,7 +43,7 @@ kvorum_base::bugs! {
     FOLLOWER_READS_UNASKED = "follower-reads-unasked",
     /// A node executes a shard manager's order that it had refused, or that is older than one it accepted.
     STALE_ORDER_EXECUTED = "stale-order-executed",
-    /// A replica that was deleted is made again when the old order is repeated.
+    /// A deleted replica is created again if the shard manager repeats the old order that created it.
     DELETED_REPLICA_MADE_AGAIN = "deleted-replica-made-again",
     /// The shard manager's state is left out of snapshots.
     MANAGER_NOT_IN_SNAPSHOT = "manager-not-in-snapshot",
@@ -63,29 +63,32 @@ kvorum_base::bugs! {
     LENDS_AT_FIRST_LEVEL = "lends-at-first-level",
     /// A primary reports that a write did not happen, and then runs a delayed copy of it.
     DENIED_WRITE_RUNS = "denied-write-runs",
-    /// A replica restored from a snapshot reports that a write did not happen, since it has no cached reply.
+    /// A replica restored from a snapshot takes a missing cached reply as proof that a write did not happen.
     RECEIPTS_TAKEN_FOR_COMPLETE = "receipts-taken-for-complete",
     /// A replica that lost its state stops requesting a snapshot once the first chunk has arrived.
     STATE_ASKED_ONCE = "state-asked-once",
-    /// A node counts the replicas of a retired shard until the next change of slots.
+    /// A node keeps a removed shard in its view of the cluster until some slot next changes its owner.
     RETIRED_SHARD_KEPT = "retired-shard-kept",
-    /// A primary refuses a request as above its feature level without confirming that it still leads.
+    /// A primary refuses a request that needs a higher feature level, without confirming that it still leads.
     LEVEL_REFUSAL_UNCONFIRMED = "level-refusal-unconfirmed",
     /// The check of incoming requests ignores a rise in feature level that is logged but not yet applied.
     LEVEL_IN_LOG_IGNORED = "level-in-log-ignored",
-    /// A shard that borrows keys learns of slot moves between other shards only from the shard manager.
+    /// A shard that borrows keys from others ignores the slot moves that other replicas on its node know.
     OTHER_MOVES_IGNORED = "other-moves-ignored",
-    /// A primary evicts nothing for as long as the keys of another shard look colder.
+    /// A primary keeps leaving eviction to a shard with colder keys, even if that shard's eviction has
+    /// stalled.
     STALLED_EVICTION_WAITS = "stalled-eviction-waits",
     /// A new primary answers OOM before it knows whether eviction can free enough memory.
     ROOM_UNKNOWN_REFUSED = "room-unknown-refused",
-    /// Reads with bounded staleness measure the age of the last ReadIndex in ticks, which a pause stops.
+    /// Reads with bounded staleness measure the last ReadIndex's age in ticks, which stop if the process
+    /// does.
     ROUND_AGES_BY_TICKS = "round-ages-by-ticks",
     /// A read with bounded staleness ignores the lock on its key.
     LOCAL_READ_PASSES_LOCK = "local-read-passes-lock",
     /// A restarted node takes its leaderships back before it has built its search indexes.
     LEADS_WITHOUT_INDEXES = "leads-without-indexes",
-    /// A restarted node allows an upgrade before it has applied the shard manager's log.
+    /// A restarted node lets feature levels rise before applying the shard manager's log, which may forbid
+    /// it.
     OLD_CATALOG_TRUSTED = "old-catalog-trusted",
     /// When two wall clocks disagree, a node always trusts the earlier one.
     LOWER_CLOCK_TRUSTED = "lower-clock-trusted",
@@ -109,8 +112,8 @@ kvorum_base::bugs! {
     REPORT_BEFORE_SYNC = "report-before-sync",
     /// A restarted node forgets the log positions that nodes have reported as synced.
     EVIDENCE_NOT_KEPT = "evidence-not-kept",
-    /// A node started from an old copy of its disk escapes detection by writing as many batches as it lacks.
+    /// A node started on an old copy of its disk goes undetected once its log has regrown to the old length.
     EVIDENCE_OF_ANY_LIFE = "evidence-of-any-life",
-    /// A suspended node does not report the groups in which it has voted.
+    /// A node suspended for outdated data does not report the groups in which it has voted with that data.
     WRONG_VOTE_UNTOLD = "wrong-vote-untold",
 }

@@ -170,19 +170,21 @@ impl Clocks {
             [lower, upper] if upper - lower <= CLOCKS_AGREE_MS => {
                 let carried = self.anchor.map(|anchor| anchor.at(self.now_us));
                 let time = carried.map_or(lower, |time| time.clamp(lower, upper));
-                // The trusted time is still right. Storing it anew would round off some time at each tick.
+                // Keep the trusted time if it is still right. Storing it anew each tick would add up rounding
+                // errors.
                 if carried == Some(time) {
                     return None;
                 }
                 time
             }
-            // Two clocks disagree. Keep the trusted time: adopting the nearer clock would follow its drift.
+            // The only two clocks disagree. Keep the trusted time: adopting the nearer one would follow its
+            // drift.
             [_, _] if self.anchor.is_some() => return None,
             [lower, upper] if upper - lower <= skew_ms_max => lower,
             [lower, upper] if wrong == Some(lower) => upper,
             [lower, upper] if wrong == Some(upper) => lower,
-            // Trust the later clock if the earlier one is far behind the log's last timestamp. A delayed
-            // reading can be behind too, so the later clock must also be the nearer one to that timestamp.
+            // Trust the clock that is ahead if the other is far behind the log's last timestamp. Network
+            // delay also makes a clock look behind, so the one ahead must also be nearer to that timestamp.
             [lower, upper] if logged - lower > skew_ms_max.max(upper - logged) => upper,
             [lower, upper] => return Some(upper - lower),
             _ => known[(known.len() - 1) / 2],
@@ -219,8 +221,8 @@ impl Clocks {
         self.middle(nodes, now_tick).map(|(lower, _)| lower)
     }
 
-    /// Returns how far this node's clock is from the median of all clocks. With an even number, the median is
-    /// the span between the middle two, unless [`Self::trusted`] picks a point in it.
+    /// Returns how far this node's clock is from the median of all clocks. With an even number of clocks, any
+    /// time between the middle two counts as the median, unless [`Self::trusted`] singles one out.
     pub(crate) fn skew_ms(
         &self,
         nodes: impl Iterator<Item = NodeId>,
@@ -258,7 +260,8 @@ impl Clocks {
         (known.len() * 2 > total).then(|| self.middle_of(known))
     }
 
-    /// Returns the two middle clocks, or twice one time between them that [`Self::trusted`] supports.
+    /// Returns the two middle values of the `known` clocks. If there is a [`Self::trusted`] time, it narrows
+    /// that span to a single time, which is returned twice.
     fn middle_of(&self, mut known: Vec<UnixMillis>) -> (UnixMillis, UnixMillis) {
         known.sort_unstable();
         let (lower, upper) = (known[(known.len() - 1) / 2], known[known.len() / 2]);

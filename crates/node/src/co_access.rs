@@ -35,12 +35,12 @@ type Pair = (Slot, Slot);
 pub(crate) struct CoAccess {
     is_on: bool,
     /// A bit set of the databases that are sharded by key range. Their keys are not counted: they change
-    /// slots as ranges split and join, and a few ranges would all end up on one shard.
+    /// slots as ranges split and join, and with few ranges all would be pulled onto one shard.
     ordered: u16,
     /// The number of requests per slot in this window. Empty until the first request.
     uses: Vec<u32>,
-    /// For each busy slot, the bit length of its request count in the last window. The scale is coarse so
-    /// that slots with similar use keep their order. Empty if no slot is busy.
+    /// For each busy slot, its request count in the last counting window, as a logarithm (the bit length).
+    /// The coarse scale keeps the ranking of similarly busy slots stable. Empty if no slot is busy.
     ranks: Vec<u8>,
     pairs: BTreeMap<Pair, u32>,
     /// The pairs of slots that many requests used together in the last window.
@@ -56,7 +56,8 @@ pub(crate) struct CoAccess {
 }
 
 impl CoAccess {
-    /// Counts a cross-shard request. `hauled` is the slot of a large value that it copied here, if any.
+    /// Counts a cross-shard request's slots. `hauled` is the slot of a large value that it had to copy, if
+    /// any.
     pub(crate) fn count<'a>(
         &mut self,
         names: impl Iterator<Item = &'a [u8]>,
@@ -89,7 +90,8 @@ impl CoAccess {
         }
     }
 
-    /// Counts a request that was refused for copying too much between shards. On a single shard it could run.
+    /// Notes a request that was refused for copying too much between shards. That alone is reason enough to
+    /// move its slots onto one shard, where it could run.
     pub(crate) fn count_too_large<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) {
         if self.take_slots(slots_of(names, self.ordered)) {
             self.haul(self.slots[0], HAULS_MIN);
@@ -156,9 +158,9 @@ impl CoAccess {
         self.large_since = large.map(|(pair, _)| (*pair, since(pair))).collect();
     }
 
-    /// Adds the slot pairs reported since `since_tick` to `reported`. A pair between which large values are
-    /// copied waits for newer reports of slot sizes: the values may be new, and their slot would be moved as
-    /// if it were empty.
+    /// Adds the slot pairs reported since `since_tick` to `reported`. A pair that exchanges large values is
+    /// held back unless it was known before the slot sizes were reported (`sizes_tick`). The values may be
+    /// new, and their slot would be moved as if it were empty.
     pub(crate) fn add_to(&self, reported: &mut ReportedState, since_tick: u64, sizes_tick: u64) {
         let fresh = self
             .reports
@@ -205,8 +207,8 @@ impl CoAccess {
     }
 }
 
-/// Returns the pairs to report: none unless some pair spans two shards. The pairs that already share a shard
-/// are included so that a move does not separate them.
+/// Returns the pairs of slots used together to report to the shard manager: none unless some pair spans two
+/// shards. Pairs that already share a shard are included so that a slot move does not separate them.
 fn news_of(found: BTreeMap<Pair, Reason>, cluster: &State) -> Vec<Meeting> {
     let is_apart = |pair: &Pair| cluster.wanted(pair.0) != cluster.wanted(pair.1);
     if !found.keys().any(is_apart) {

@@ -12,7 +12,7 @@ use crate::background::{Background, Chore};
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Compactions {
     pub finished: u64,
-    /// True if the last compaction skipped much data because copy-on-write snapshots shared it.
+    /// True if the last defragmentation of memory skipped much data that copy-on-write snapshots shared.
     pub was_partial: bool,
 }
 

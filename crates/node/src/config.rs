@@ -63,17 +63,17 @@ pub struct Config {
     pub timeout_units: u64,
     /// The bytes that cost as much as a round trip between shards; see [`crate::limits::ROUND_TRIP_BYTES`].
     pub round_trip_bytes: u64,
-    /// The work from which an entry is applied on another thread; see [`crate::limits::PARALLEL_UNITS_MIN`].
-    /// With `None` only slow commands are.
+    /// The estimated work from which a log entry is applied on a worker thread; see
+    /// [`crate::limits::PARALLEL_UNITS_MIN`]. With `None`, only slow commands move to such a thread.
     pub parallel_units_min: Option<u64>,
-    /// Cheaper commands stay on the event loop; see [`crate::limits::PARALLEL_COMMAND_UNITS_MIN`].
+    /// Commands of less estimated work never go to a worker thread; see
+    /// [`crate::limits::PARALLEL_COMMAND_UNITS_MIN`].
     pub parallel_command_units_min: u64,
     /// How long a removed shard stays after its last slot has left, so that continuous backup can catch up.
     pub retirement_delay_ticks: u64,
     /// The limit on the memory of all local replicas' data (`maxmemory`), in bytes; `None` for no limit.
     pub memory_bytes_max: Option<u64>,
-    /// How far this node's wall clock may be from the median before it refuses to lead, in
-    /// milliseconds.
+    /// How far this node's wall clock may be from the median of all nodes' before it refuses to lead.
     pub clock_skew_ms_max: u64,
     pub log: crate::log::LogOptions,
     /// The log growth that triggers a snapshot. The default is [`crate::limits::SNAPSHOT_AFTER_LOG_BYTES`].
@@ -106,7 +106,8 @@ pub struct Config {
     pub background_bytes_min: u64,
     /// The window for counting which slots are used together; see [`crate::limits::MEETING_TICKS`].
     pub meeting_ticks: u64,
-    /// The requests per window that make two slots a frequent pair; see [`crate::limits::MEETINGS_MIN`].
+    /// How many requests per counting window must use two slots together before the slots are moved onto one
+    /// shard; see [`crate::limits::MEETINGS_MIN`].
     pub meetings_min: u32,
     /// The thresholds for splitting and joining key ranges, in databases that are sharded by key range.
     pub ranges: RangeLimits,
@@ -126,7 +127,8 @@ impl Config {
     pub(crate) fn of_front(&self) -> kvorum_front::Config {
         let address = |member: &Member| kvorum_front::address(&member.host, member.port);
         let own = &self.members[&self.node];
-        // Derive a value that is unique to this start: unguessable, yet reproducible in the simulator.
+        // Derive the front end's id for this start. It must be unguessable, yet reproducible in the
+        // simulator.
         let life = [self.node.0, self.incarnation].map(u64::to_le_bytes);
         let drawn = kvorum_front::proof(&self.links.salt, life.as_flattened());
         kvorum_front::Config {
@@ -179,7 +181,6 @@ impl From<&Addresses> for Member {
 pub struct GroupSpec {
     pub group: GroupId,
     pub slots: Arc<SlotSet>,
-    /// The group's replicas, and the node that hosts each.
     pub replicas: BTreeMap<ReplicaId, NodeId>,
     /// The node that should host the primary when all are healthy, to spread primaries evenly; `None` for
     /// any.
@@ -231,7 +232,8 @@ pub(crate) fn node_name(cluster: ClusterId, node: NodeId) -> String {
     format!("{:016x}{:024x}", cluster.get(), node.get())
 }
 
-/// Returns the size limit of one encoded command, which must fit in an entry after an almost full batch.
+/// Returns the size limit of one encoded command. A log entry holds a batch of commands, and must have room
+/// for one more command even when that batch is almost full.
 pub(crate) fn command_bytes_max(config: &Config) -> usize {
     let room = config.log.entry_bytes_max as usize - ENTRY_OVERHEAD_BYTES;
     ENTRY_BYTES_MAX.min(room - batch_bytes(config))

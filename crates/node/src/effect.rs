@@ -84,7 +84,7 @@ pub enum Effect {
         /// The number in the snapshot file's name.
         number: u64,
     },
-    /// Load a state from the disk on another thread, and answer with `Event::StateLoaded`.
+    /// Load a replica's state from the disk on another thread, and answer with `Event::StateLoaded`.
     LoadState(Box<Reload>),
     /// Read a part of a segment on another thread, call [`LogRead::decode`], and answer with
     /// `Event::LogRead`.
@@ -151,7 +151,7 @@ pub enum Level {
     Info,
     /// An operator should investigate.
     Warn,
-    /// Something is broken.
+    /// An error: something is broken.
     Error,
 }
 

@@ -17,8 +17,8 @@ use crate::long_step::LongStep;
 /// One input to a node. Borrowed bytes are read during the call and not kept.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// An event for the front end, on a connection from a client or to another node. Ticks, clocks, the end
-    /// of a turn and shutdown reach the front end through the node's own events instead.
+    /// A socket event for the front end (the layer that serves clients and proxies their requests). Ticks,
+    /// clock readings, `EndOfTurn` and shutdown reach it through the node's own events instead.
     Front(kvorum_front::Event<'a>),
     /// One frame of a peer, without its length prefix. Owned: entries are kept as slices of it.
     Peer {
@@ -67,7 +67,7 @@ pub enum Event<'a> {
     },
     /// The result of an `Effect::ReadLog`.
     LogRead(Box<LogRead>),
-    /// The contents of the graph files that an `Effect::GraphFiles` requested.
+    /// The contents of the files of vector search graphs that an `Effect::GraphFiles` asked to load.
     GraphsLoaded(Box<LoadedGraphs>),
     /// The result of loading a shard's state: deferred at the start ([`crate::replay`]), or requested by
     /// `Effect::LoadState`.
@@ -81,8 +81,9 @@ pub enum Event<'a> {
     /// One tick of protocol time has passed. After a process pause, all missed ticks count as one, and queued
     /// frames are delivered first. Otherwise every pause would cause an election.
     Tick,
-    /// New readings of the monotonic and wall clocks ([`kvorum_front::Event::Clocks`]). Also sent between
-    /// reading a peer's socket and delivering its frames.
+    /// New readings of the monotonic and wall clocks ([`kvorum_front::Event::Clocks`]). Also sent after
+    /// reading a peer's socket and before delivering its frames, so that their timestamps are compared with a
+    /// fresh reading.
     Clocks(u32, UnixMillis),
     /// An operator's request.
     Control(Control),
@@ -115,7 +116,7 @@ pub enum Control {
         /// The highest term seen at any replica of the shard manager.
         term: Term,
     },
-    /// Let a node that was suspended for starting with outdated data run again, so it can be recovered.
+    /// Lift the suspension of a node that was started with outdated data, so that it can be recovered.
     Pardon,
     /// A copy of the shard manager's state. It is ignored if the node knows a newer one.
     Cluster(Arc<kvorum_cluster::State>),
@@ -124,8 +125,8 @@ pub enum Control {
     /// Stop applying the log before this command, unless its entry is already being applied. Older binaries
     /// must not open the data directory afterwards.
     Pause(LogPosition),
-    /// End the pause before this command, and run it.
+    /// End the pause in applying the log before this command, and run the command.
     Resume(LogPosition),
-    /// End the pause before this command, and skip the command.
+    /// End the pause in applying the log before this command, and skip the command.
     Skip(LogPosition),
 }

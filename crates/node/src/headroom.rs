@@ -24,7 +24,7 @@ pub(crate) struct Headrooms {
     own: Option<u64>,
     /// The free memory that each other node last reported, and the tick of that report.
     reported: BTreeMap<NodeId, (u64, u64)>,
-    /// The memory that the front end had free for replies at the end of the last turn.
+    /// The memory that was free for replies to clients at the end of the last event-loop turn.
     reply_room: Option<u64>,
     of_links: LinkHeadrooms,
 }
@@ -62,7 +62,7 @@ impl Headrooms {
         }
     }
 
-    /// Returns the memory available to a read that runs outside the log.
+    /// Returns the memory available to a read that is served directly, not through a log entry.
     pub(crate) fn of_reads(&self) -> Headroom {
         Headroom::of(self.reply_room.unwrap_or(u64::MAX))
     }
@@ -73,7 +73,7 @@ impl Headrooms {
         reported.chain(self.own).min().unwrap_or(u64::MAX)
     }
 
-    /// Returns the memory available to an entry that `nodes` apply, and whose replies go to `receivers`.
+    /// Returns the memory available for running a log entry on `nodes`, and for its replies to `receivers`.
     pub(crate) fn of_entry(
         &self,
         nodes: impl Iterator<Item = NodeId>,

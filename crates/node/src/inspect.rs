@@ -47,12 +47,12 @@ impl Node {
         })
     }
 
-    /// Returns whether [`Self::inspect`] shows the keys of all replicas. If not, it will after a few turns.
+    /// Asks for the keys of all replicas to be visible to [`Self::inspect`], even during work on other
+    /// threads. Returns whether they are; if not, they will be after a few event-loop turns.
     pub fn show_keys(&mut self) -> bool {
         kvorum_front::Groups::show_keys(&mut self.store)
     }
 
-    /// Returns whether the local replica has paused apply before the command at `position`.
     #[must_use]
     pub fn is_paused_before(&self, position: LogPosition) -> bool {
         (self.store.groups.by_id(position.group))
@@ -66,7 +66,8 @@ impl Node {
             .is_some_and(|group| group.has_reached(position, self.wal()))
     }
 
-    /// Returns whether the local log lends or borrows keys, or moves slots, at or after `position`.
+    /// Returns whether any log entry from `position` on involves another shard, by lending keys or moving
+    /// slots.
     #[must_use]
     pub fn deals_with_others_from(&self, position: LogPosition) -> bool {
         (self.store.groups.by_id(position.group))
@@ -77,7 +78,8 @@ impl Node {
         self.store.groups.iter().map(|group| group.id)
     }
 
-    /// Returns the shard manager's open orders whose outcome this node can prove, each with that outcome.
+    /// Returns the shard manager's unfinished orders whose outcome this node knows for sure, with that
+    /// outcome.
     #[must_use]
     pub fn evidence(&self) -> Vec<(OrderNumber, Outcome)> {
         let store = &self.store;
@@ -87,7 +89,7 @@ impl Node {
         }
     }
 
-    /// Returns the recoveries from quorum loss that local logs record and the manager's state lacks.
+    /// Returns the forced recoveries from quorum loss that local logs record and the shard manager lacks.
     #[must_use]
     pub fn recoveries(&self) -> Vec<Command> {
         recoveries(&self.store.groups, &self.store.env)
@@ -105,7 +107,7 @@ impl Node {
         self.store.lost.as_deref()
     }
 
-    /// Returns the reason why this node is suspended although its log is undamaged, if it is.
+    /// Returns why this node is suspended (barred from all Raft groups) despite an undamaged log, if it is.
     #[must_use]
     pub fn suspension(&self) -> Option<&str> {
         self.store.shared.peers.witness.suspension()

@@ -17,10 +17,12 @@ pub const ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + (64 << 10);
 /// wait behind them, on the network and the disks.
 pub(crate) const PARTS_IN_FLIGHT: usize = 4;
 
-/// Request deadlines pause while the parts of an oversized write arrive, unless none has for this many ticks.
+/// While the parts of an oversized write (split over several log entries) arrive, request deadlines are
+/// paused. The pause ends if no part has arrived for this many ticks.
 pub(crate) const PART_TIMEOUT_TICKS: u64 = 200;
 
-/// Ticks that a slot move with a huge element waits, so that peers learn that its source node may stall.
+/// Ticks that a slot move waits before handling a huge element, so that peers first learn that this may stall
+/// the source node.
 pub(crate) const STALL_NOTICE_TICKS: u64 = 5;
 
 /// The number of copies of an oversized command (logged in parts) that a replica holds while applying it. The
@@ -38,13 +40,13 @@ pub const BATCH_BYTES_EAGER: usize = 64 << 10;
 /// forwarded them. Otherwise a primary without followers collects writes until it is out of memory.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 128 << 20;
 
-/// The milliseconds past its expiry time during which a key or field may be read before a log entry expires
-/// it. Later reads wait for that entry. Without this margin, each read on a busy shard would need an extra
+/// For this many milliseconds past its expiry time, a key or hash field may still be read. Later reads wait
+/// for the log entry that deletes it. Without this margin, each read on a busy shard would need an extra
 /// lookup of its keys to check their expiry.
 pub const EXPIRY_LATE_MS_MAX: u64 = 20;
 
-/// The milliseconds past a key's expiry time until which reads wait for the entry that expires it. After that
-/// they return the key as the log has it, so reads continue when no entry can be committed.
+/// Reads of an expired key wait for the log entry that deletes it, but only until this many milliseconds past
+/// the expiry time. Then they return the key as it is, so that reads continue when no entry can be committed.
 pub const EXPIRY_WAIT_MS_MAX: u64 = 1000;
 
 /// The bytes of entries that a leader caches in memory for lagging followers. A follower further behind is
@@ -54,28 +56,30 @@ pub const LOG_CACHE_BYTES: u64 = 64 << 20;
 /// The bytes of recent entries that every replica keeps in memory, for its followers if it becomes leader.
 pub const LOG_RECENT_BYTES: u64 = 1 << 20;
 
-/// While a node loads shards from disk, their estimated size leaves at least 1/this of its memory limit free.
+/// While a node loads shards from disk, their estimated size counts as used memory, but is capped so that the
+/// memory limit divided by this stays free.
 pub(crate) const LOADING_ROOM_DIVISOR: u64 = 16;
 
-/// The most long reads in progress on a node; all share one budget per turn. Further reads wait, and are
-/// refused with TRYAGAIN at their deadline, or immediately if they cannot wait.
+/// The most reads that run in time slices on a node at once; all share one budget per event-loop turn.
+/// Further reads wait, and get TRYAGAIN at their deadline, or immediately if they cannot wait.
 pub const LONG_READS_MAX: usize = 1024;
 
-/// The memory limit of all long reads together: a few KEYS replies, or old versions of long strings. Beyond
-/// it large reads wait or get TRYAGAIN, and large searches continue one at a time.
+/// The memory limit of all reads that run in time slices, enough for a few KEYS replies or old versions of
+/// long strings. Beyond it large reads wait or get TRYAGAIN, and large searches continue one at a time.
 pub const LONG_READS_BYTES_MAX: u64 = 512 << 20;
 
 /// The work, in about nanoseconds, that a read does before it yields to others. Most reads finish within it.
 pub const READ_UNITS_AT_ONCE: u64 = kvorum_kv::limits::BEGIN_UNITS;
 
-/// A read of at most this many estimated nanoseconds costs no more than other commands, and is not "long".
+/// A read estimated at up to this many nanoseconds costs no more than other commands, so it is not counted as
+/// a long read (one that is run in time slices).
 pub const SHORT_READ_UNITS: u64 = 2_000;
 
 /// Ticks without an applied entry after which writes stop waiting for a replica to remove expired data.
 pub(crate) const EXPIRY_STALL_TICKS: u64 = 100;
 
-/// Ticks for which a node's report that it is behind in removing expired keys is valid. Writes that need
-/// memory wait this long after it has caught up, until the nodes have reported their free memory.
+/// Ticks for which a node's report that it is behind in deleting expired keys stays valid. So writes that
+/// need memory keep waiting this long after it has caught up, which gives it time to report the freed memory.
 pub(crate) const EXPIRY_REPORT_TICKS: u64 = 15;
 
 /// The work budget of one event-loop turn for applying entries, in estimated nanoseconds: 20 ms. Reads get an
@@ -130,46 +134,50 @@ pub const MOVE_CONTACT_TICKS: u64 = 10;
 /// Ticks without an acknowledgement after which the chunks of a move are sent again.
 pub const MOVE_RETRY_TICKS: u64 = 30;
 
-/// Ticks after which a step of a move is proposed again if it has not been applied.
+/// Ticks after which a slot move's log command is proposed again if it has not been applied.
 pub const MOVE_PROPOSE_TICKS: u64 = 20;
 
-/// Ticks between the source's queries for the progress of a move's target.
+/// Ticks between the queries in which a slot move's source shard asks the target for its progress.
 pub const MOVE_QUERY_TICKS: u64 = 20;
 
-/// Ticks for which a slot move may block its slots. Then the source asks the target to abort the move.
+/// Ticks for which a slot move may block access to its slots before the source shard asks the target to
+/// abort.
 pub const MOVE_SEAL_TICKS: u64 = 200;
 
 /// The uncommitted bytes above which a slot move's target accepts no chunk: its own writes come first.
 pub const MOVE_UNCOMMITTED_BYTES: usize = 1 << 20;
 
-/// Ticks for which one attempt of a blocking command waits for other shards. Then its front end checks that
-/// the client is still connected: an element popped for a client that has gone is lost.
+/// Ticks for which one attempt of a blocking command waits for other shards. Before the next attempt the
+/// client's node checks that it is still connected, since an element popped for a gone client is lost.
 pub const BLOCKED_TRY_TICKS: u64 = 40;
 
-/// A cross-shard request runs at the shard of a value this large: an extra hop costs less than borrowing it.
+/// A cross-shard request that uses a value this large runs at that value's shard. The extra network hop costs
+/// less than copying the value.
 pub const HOME_AT_BYTES: u64 = 32 << 10;
 
 /// The bytes of a collection that take about as long to copy to another shard as one round trip that sends
 /// commands to the collection's shard instead.
 pub const ROUND_TRIP_BYTES: u64 = 8 << 10;
 
-/// Sets the size from which commands may be sent to a value's shard, instead of copying the value: for a
-/// collection it is [`ROUND_TRIP_BYTES`] divided by this, and for a string multiplied by this.
+/// A cross-shard request may send its commands to a large value's shard instead of copying the value. A
+/// collection is large from [`ROUND_TRIP_BYTES`] divided by this, a string from that multiplied by this.
 pub(crate) const ROUND_TRIP_VALUES_MAX: u64 = 4;
 
-/// The most requests of one shard that send commands to the same large key of another shard at a time: one
-/// runs, and one is next.
+/// A cross-shard request may send commands to a large key on another shard, instead of copying the key. At
+/// most this many requests of one shard do so for the same key at a time: one runs, and one is next.
 pub(crate) const REQUESTING_RIVALS_MAX: u64 = 2;
 
-/// Round trips to other shards' large values after which a request copies them here, to meet its deadline.
+/// A request that has made this many round trips to large values on other shards copies the values to its own
+/// shard instead, to meet its deadline.
 pub(crate) const ROUND_TRIPS_MAX: u64 = 64;
 
-/// The size from which copying a value between shards is avoided: batched commands run singly instead, and
-/// the slots are moved onto one shard. Before feature level 4, a transaction sends its commands to such a
-/// value.
+/// Values of this size or more are not copied between shards if that can be avoided: pipelined commands that
+/// use one run singly, not as a batch, and the slots involved are moved onto one shard. Below feature level
+/// 4, a transaction sends its commands to such a value's shard.
 pub const TRIAL_BYTES: u64 = 1 << 20;
 
-/// The most bytes of keys borrowed from another shard in one log entry. More would delay its other writes.
+/// The most bytes of keys borrowed from another shard in one log entry. More would delay the borrower's
+/// writes.
 pub const LOAN_CHUNK_BYTES: usize = 1 << 20;
 
 /// Ticks between scans of the keys lent between shards, to return idle keys and forget returned ones.
@@ -192,7 +200,7 @@ pub const KEPT_LARGE_BYTES: u64 = 16 << 10;
 /// for them back, so their reads of these keys would otherwise stay blocked.
 pub const KEPT_TICKS_MAX: u64 = 100;
 
-/// Ticks for which a read waits for a lock at a follower. Then it is redirected to the primary.
+/// Ticks for which a read at a follower waits for a locked key. Then it is redirected to the primary.
 pub const LOCKED_AT_FOLLOWER_TICKS: u64 = 30;
 
 /// The most requests that wait for locked or borrowed keys in one group: each turn may scan them all. More
@@ -217,20 +225,22 @@ pub const REPORT_TICKS: u64 = 100;
 /// Ticks after which the shard manager resends its state to a node that has not reported having it.
 pub const STATE_RETRY_TICKS: u64 = 100;
 
-/// Ticks after which a node resends an order's outcome that the shard manager's state does not show yet.
+/// Ticks after which a node again reports the outcome of an order that the shard manager has not yet
+/// recorded.
 pub const EVIDENCE_TICKS: u64 = 100;
 
 /// The most slots whose sizes a node reports to the shard manager.
 pub const LARGE_SLOTS_MAX: usize = 1024;
 
-/// The most slots that are reported only for being much larger than the other slots of their shard.
+/// The most slots that a node reports to the shard manager only for being much larger than others of their
+/// shard.
 pub const HEAVY_SLOTS_MAX: usize = 256;
 
 /// The length in ticks of a window in which a node counts which slots are used together.
 pub const MEETING_TICKS: u64 = 100;
 
-/// The requests per window that must use two slots together before they are moved onto one shard. Fewer
-/// cross-shard requests cost less than fragmenting the slot map.
+/// How many requests per counting window must use two slots together before the slots are moved onto one
+/// shard. With fewer, the cross-shard requests cost less than a fragmented slot map would.
 pub const MEETINGS_MIN: u32 = 10;
 
 /// Two slots are moved onto one shard only if, for each of them, at least one in this many of its cross-shard
@@ -249,20 +259,21 @@ pub const MEETING_PAIRS_MAX: usize = 4096;
 /// The most slot pairs that a node reports to the shard manager per window. Pairs that span shards go first.
 pub const MEETINGS_REPORTED_MAX: usize = 1024;
 
-/// The transfers of values of [`TRIAL_BYTES`] or more after which two slots belong on one shard. A single
-/// RENAME is not a pattern.
+/// Two slots are moved onto one shard once values of [`TRIAL_BYTES`] or more were copied between them this
+/// many times. A single RENAME should not be enough.
 pub const HAULS_MIN: u32 = 3;
 
-/// Windows without a large value's transfer between two slots after which earlier transfers are forgotten.
+/// The count of large values copied between two slots is reset after this many counting windows without one.
 pub const HAUL_WINDOWS: u32 = 60;
 
-/// The most commands that the shard manager proposes for one plan.
+/// The most commands that the shard manager proposes in one round of planning.
 pub const PLAN_COMMANDS_MAX: usize = 64;
 
-/// The longest backoff of the shard manager after all commands of a plan were refused.
+/// The shard manager's longest backoff after a round of planning in which all commands were refused.
 pub const PLAN_PAUSE_TICKS_MAX: u64 = 1000;
 
-/// The size at which a peer frame is closed, so that the peer can process it while the rest is in transit.
+/// The size at which a frame of messages to a peer is ended and a new one begun, so that the peer can process
+/// the first while the rest is in transit.
 pub const FRAME_BYTES_TARGET: usize = 4 << 20;
 
 /// A follower that waits for its state accepts entries up to this many times [`LOG_CACHE_BYTES`]. Then it
@@ -273,7 +284,8 @@ pub(crate) const LOADING_CACHE_FACTOR: u64 = 4;
 /// are retransmissions, and are dropped.
 pub(crate) const INTAKE_MESSAGES_MAX: usize = 80;
 
-/// The most ticks for which a backlogged follower delays an AppendEntries that the others have not committed.
+/// The most ticks for which a backlogged follower holds back an AppendEntries whose entries are not yet
+/// committed.
 pub(crate) const INTAKE_UNCOMMITTED_TICKS: u64 = 5;
 
 /// The most received snapshot chunks that wait for the disk. Beyond it the sender waits.
@@ -282,14 +294,15 @@ pub(crate) const UNWRITTEN_CHUNKS_MAX: u64 = 16;
 /// A follower abandons an incoming snapshot after this many maximum election timeouts without a chunk.
 pub(crate) const RECEIVER_IDLE_ELECTIONS: u64 = 5;
 
-/// A follower that catches up counts as absent after this many seconds without progress. Otherwise one
-/// hanging disk would stop its leader from freeing the log of all groups.
+/// A follower that is catching up counts as down after this many seconds without progress. Otherwise one
+/// hanging disk would stop its leader from freeing the log, which all groups on the node share.
 pub const CATCH_UP_TIMEOUT_SECONDS: u64 = 60;
 
 /// Writes are throttled after this many consecutive seconds in which a follower's lag has not shrunk.
 pub(crate) const THROTTLE_AFTER_SECONDS: u64 = 3;
 
-/// The seconds for which writes stay throttled for a follower. Then their natural rate is measured again.
+/// The seconds for which writes stay throttled for a lagging follower, before their full rate is measured
+/// again.
 pub(crate) const THROTTLE_SECONDS: u64 = 15;
 
 /// A primary keeps entries in memory until its own disk has them, even if the others have committed them.
@@ -304,7 +317,7 @@ pub const SNAPSHOT_RETRY_TICKS: u64 = 1000;
 pub const HOME_ENTRIES_BEHIND_MAX: u64 = 64;
 
 /// The most argument bytes of the reads queued in one group. Beyond it reads wait, or get TRYAGAIN if a proxy
-/// forwarded them. A request with a script's hash is queued with the script's whole text.
+/// forwarded them. A call of a script by its hash counts with the script's whole text.
 pub const READS_BYTES_MAX: usize = 256 << 20;
 
 /// A leadership transfer that the shard manager has ordered is reported as failed after this many maximum
@@ -325,13 +338,14 @@ pub const FAREWELL_TICKS: u64 = 50;
 /// The chunk size of a snapshot in transfer, in bytes: small enough not to stall the event loop.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
-/// The chunk size of a snapshot file: the least that gets its own fsync. The log's fsyncs wait behind it.
+/// The chunk size of a snapshot file, and the smallest amount that gets its own fsync. The log's fsyncs have
+/// to wait for that of a chunk.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 
-/// A new snapshot starts when this many log bytes have come since the last, or as many as the last
-/// snapshot has, whichever is more: so the bytes written are at most about twice those of the log.
-/// With 64 MiB instead of 256 three nodes on two cores lost a third of their pipelined writes to
-/// snapshots of a state of 170 MB; a restart reads 256 MiB of log in about a second.
+/// A snapshot is taken when the log has grown since the last one by this many bytes, or by that snapshot's
+/// size if that is more. So snapshots at most about double the bytes written. At 64 MiB, three nodes on two
+/// cores with a 170 MB state lost a third of their pipelined write throughput. Replaying 256 MiB takes about
+/// a second.
 pub const SNAPSHOT_AFTER_LOG_BYTES: u64 = 256 << 20;
 
 /// The most bytes of entries after its snapshot that an idle group copies to the newest log segment, so that
@@ -376,18 +390,19 @@ pub const WALK_KEYS: u64 = 2048;
 /// If writers outpace a range split or join, one entry moves up to this many times [`WALK_KEYS`] keys.
 pub(crate) const WALK_FACTOR_MAX: u64 = 16;
 
-/// The longest split key that a primary chooses, in bytes: all nodes receive it every second. A range whose
-/// middle keys share a longer prefix is not split.
+/// The longest key that a primary picks as the boundary when splitting a range, since all nodes receive it
+/// every second. A range whose middle keys share a longer prefix is not split.
 pub const BOUND_BYTES_MAX: usize = 1024;
 
 /// A command that takes more estimated nanoseconds than this is rolled back, and rerun on another thread.
 pub const TIMEOUT_UNITS: u64 = 20_000_000;
 
-/// Request deadlines pause once a worker thread has applied one batch for this many ticks. On a machine that
-/// is short of CPU the thread can take seconds, while the idle event loop counts every tick.
+/// Request deadlines pause once a worker thread has spent this many ticks applying one batch. With little CPU
+/// that can take seconds, during which the idle event loop would tick on and time requests out.
 pub const PARALLEL_STEP_TICKS: u64 = 20;
 
-/// The most messages about lent keys queued while a worker thread has the shard. Senders retry the rest.
+/// The most messages about keys lent between shards that are queued while the shard is busy on a worker
+/// thread. Further ones are dropped, and their senders retry.
 pub(crate) const AWAY_MESSAGES_MAX: usize = 256;
 
 /// The apply work, in about nanoseconds, after which a snapshot is due, since a restart would repeat it.
@@ -396,15 +411,15 @@ pub(crate) const SNAPSHOT_AFTER_UNITS: u64 = 5_000_000_000;
 /// For a large state, [`SNAPSHOT_AFTER_UNITS`] is raised to this many nanoseconds per byte of the state.
 pub(crate) const SNAPSHOT_AFTER_UNITS_PER_BYTE: u64 = 100;
 
-/// The consecutive seconds for which a wall clock must be skewed before it counts as wrong. A stall of any
-/// node looks the same for a moment.
+/// The consecutive seconds for which a wall clock must be skewed before it counts as wrong. A node that
+/// stalls briefly also looks skewed.
 pub(crate) const SKEWED_SECONDS_MIN: u64 = 3;
 
-/// For a request with more keys than this, lock checks are skipped while it must wait for another reason.
+/// A request with more keys than this is not checked against key locks while it has to wait anyway.
 pub(crate) const FEW_KEYS: usize = 64;
 
-/// A request with more keys reserves the whole shard while it waits for locks. Otherwise each scan of the
-/// waiting requests would check every one of its keys.
+/// A request with more keys than this reserves the whole shard, not single keys, while it waits for locks.
+/// Otherwise each scan of the waiting requests would check every one of its keys.
 pub(crate) const MANY_KEYS: usize = 20_000;
 
 /// A stalled node may be silent for this many extra election timeouts. Reading, planning or answering a
@@ -414,7 +429,8 @@ pub(crate) const GRACE_ELECTIONS: u64 = 4;
 /// The memory that is counted for a receipt (the stored reply to a write), in addition to the reply.
 pub const RECEIPT_BYTES: usize = 48;
 
-/// The replies cached for a front end are dropped once it has not written for this many request timeouts.
+/// The replies that a shard keeps for a proxy's retries are dropped once that proxy has sent no write for
+/// this many request timeouts.
 pub const RECEIPT_DEADLINES: u64 = 12;
 
 /// Once a shard has been added to the cluster, ranges are split until there are this many per shard.
@@ -435,17 +451,17 @@ pub const SHORT_OF_DISK_TICKS: u64 = 10;
 
 /// Eviction begins when free memory is below a node's limit divided by this, so that writes seldom wait.
 pub const EVICTION_MARGIN_DIVISOR: u64 = 32;
-/// The cap on the free memory that eviction maintains. It need not exceed the writes that can be in flight.
+/// The cap on the memory that eviction keeps free. More than the writes in flight could fill is of no use.
 pub const EVICTION_MARGIN_BYTES_MAX: u64 = 64 << 20;
 
 /// The most bytes of keys and values that a plain write adds to the keyspace per byte of the command.
 pub const WRITE_GROWTH_MAX: u64 = 32;
 
-/// Eviction picks its victims among this many coldest keys per thousand. Fewer would make the search longer.
+/// Eviction picks keys among the coldest this many per thousand. A smaller share would take longer to find.
 pub const COLD_PER_MILLE: u64 = 80;
 /// The number of random keys that eviction samples to find the threshold of [`COLD_PER_MILLE`].
 pub const EVICTION_SAMPLES: u64 = 512;
-/// Ticks between two samples of the eviction threshold.
+/// Ticks between two samplings of keys that determine how cold a key must be to be evicted.
 pub const EVICTION_PLAN_TICKS: u64 = 5;
 
 /// The most keys that a primary checks for eviction in one turn: about half a millisecond.
@@ -453,33 +469,37 @@ pub const EVICTION_CHECKS_PER_TURN: usize = 16_384;
 /// The size limit of one command that lists keys to evict. It is applied in one turn.
 pub const VICTIMS_BYTES_MAX: usize = 64 << 10;
 
-/// The most key reads per tick that a replica reports to the others for eviction. More count only locally.
+/// The most key reads per tick that a replica reports to the other replicas, for their LRU/LFU statistics.
+/// Further reads are counted only locally.
 pub const REPORTED_READS_PER_TICK: usize = 16_384;
 
-/// The least ticks between two reports of a node's shard sizes to a node that hosts only some of the shards.
+/// The least ticks between two reports of a node's shard sizes to a peer that hosts only some of those
+/// shards.
 pub const HOLDINGS_TICKS: u64 = 3;
-/// How many times a node sends unchanged shard sizes in the time after which a receiver forgets them. Two of
-/// these reports may be lost.
+/// Receivers forget a node's report of its shard sizes after a timeout. The node repeats an unchanged report
+/// this many times within that timeout, so that two may be lost.
 pub const HOLDINGS_REPEATS: u64 = 4;
 
 /// Ticks between two samples of the sizes of a replica's evictable keys.
 pub const WEIGHING_TICKS: u64 = 100;
 
-/// If a node stays over its limit this long without shrinking, each primary evicts its own coldest keys.
+/// If a node stays over its memory limit for this many ticks without shrinking, each primary evicts its own
+/// coldest keys, however cold those of other shards are.
 pub const EVICTION_STALL_TICKS: u64 = 100;
 
 /// Ticks between two lowerings of the memory limit, to evict more while the process is nearly out of memory.
 pub const LOWERING_TICKS: u64 = 100;
-/// Ticks for which a lowered memory limit stays: ten minutes, as the next snapshot needs the same memory.
+/// Ticks for which a memory limit stays lowered after the process nearly ran out of memory: ten minutes,
+/// since the next snapshot will need the same memory again.
 pub const LOWERED_LIMIT_TICKS: u64 = 60_000;
 
 /// The most keys whose access statistics a replica sends to another node in one tick.
 pub const BRIEFED_KEYS_PER_TICK: usize = 8192;
-/// Ticks for which a replica waits for the next message with the access statistics of its keys.
+/// Ticks for which a replica waits for another node's next message with the LRU/LFU statistics of its keys.
 pub const BRIEFING_TIMEOUT_TICKS: u64 = 100;
 
-/// Write batches are pipelined if the quickest commit takes at least this many microseconds. Below that, the
-/// extra fsyncs and messages cost more time than they save.
+/// Several batches of writes may be uncommitted at once if even the quickest commit takes this many
+/// microseconds. With faster commits, the extra fsyncs and messages cost more time than they save.
 pub(crate) const FAR_COMMIT_US: u64 = 700;
 
 /// ReadIndex rounds may overlap if the quickest takes at least this many microseconds. They need no fsync.
@@ -495,11 +515,12 @@ pub(crate) const LAGGING_PAUSE_TICKS: u64 = 100;
 /// nanoseconds than this. That is several times the cost of handing the shard to that thread.
 pub const PARALLEL_UNITS_MIN: u64 = 100_000;
 
-/// Commands of fewer estimated nanoseconds stay on the event loop however many they are, unless the operator
-/// has set a number of threads. Moving a SET and its reply between two cores costs more than running it.
+/// Commands estimated at fewer nanoseconds than this never go to a worker thread, however many they are,
+/// unless the operator has set a thread count. Moving a SET between two cores costs more than running it.
 pub const PARALLEL_COMMAND_UNITS_MIN: u64 = 10_000;
 
-/// Ticks after a client has listed keys during which they stay readable while a worker thread has the shard.
+/// Normally a shard's keys cannot be read while a worker thread has the shard. For this many ticks after a
+/// client has listed keys, they are kept readable.
 pub(crate) const SHOWN_KEYS_TICKS: u64 = 50;
 
 /// The most confirmed ReadIndex rounds that a replica remembers until their indexes are applied.
@@ -515,20 +536,22 @@ pub(crate) const LOCAL_READS_TURN_DIVISOR: u64 = 4;
 /// The work on search indexes per event-loop iteration while clients are active. It adds to their latency.
 pub(crate) const INDEX_UNITS_PER_TURN: u64 = 25_000;
 
-/// The work on search indexes in a turn of an idle node. It bounds the delay of the next request.
+/// The work on search indexes per event-loop turn on an idle node. It bounds the next request's delay.
 pub(crate) const INDEX_UNITS_PER_IDLE_TURN: u64 = 500_000;
 
-/// Search indexes may exceed the memory limit by at most that limit divided by this. A cache is always at its
-/// limit, and evicts only after the indexes have grown.
+/// Search indexes may exceed the memory limit by at most that limit divided by this. They need the slack
+/// since a store used as a cache is always at its limit, and evicts only after the indexes have grown.
 pub(crate) const INDEX_OVERDRAFT_DIVISOR: u64 = 32;
 
-/// When free memory is below the limit divided by this, search indexes purge their tombstones and leave none.
+/// When free memory is below the memory limit divided by this, search indexes purge their tombstones and stop
+/// creating new ones.
 pub(crate) const INDEX_RESERVE_DIVISOR: u64 = 8;
 
-/// How long a restarted node delays taking leaderships to build its indexes. A build may never catch up.
+/// The longest that a restarted node puts off leading in order to build its search indexes. The limit is
+/// needed because a build may never catch up.
 pub(crate) const INDEX_WAIT_MS_MAX: u64 = 3_600_000;
 
-/// Two wall clocks agree if they are at most this far apart. A reading lags by its frame's network delay.
+/// Two wall clocks count as agreeing if they are at most this far apart, which allows for network delay.
 pub(crate) const CLOCKS_AGREE_MS: u64 = 100;
 
 /// A peer's clock that seems at most this far behind this node's counts as equal: frames carry whole
@@ -539,8 +562,8 @@ pub(crate) const CLOCK_ROUNDING_MS: u64 = 2;
 /// many ticks. Even an idle peer sends several frames in each window.
 pub(crate) const CLOCK_WINDOW_TICKS: u64 = 100;
 
-/// The seconds for which a live node's client port must be unreachable before the node is notified. A
-/// restarted node is dialled again within one second.
+/// The seconds for which a live node's client port must be unreachable before that node is told. This
+/// outlasts the one second within which a restarted node is dialled again.
 pub(crate) const UNREACHED_SECONDS_MIN: u64 = 3;
 
 /// The seconds for which a report of an unfit node or unreachable port is valid. It is repeated every second.
@@ -559,8 +582,9 @@ pub(crate) const SLOW_SYNC_KEEP_MS: u64 = 60_000;
 /// for an election timeout.
 pub(crate) const HAND_OVER_DOUBLINGS_MAX: u32 = 5;
 
-/// The most bytes for one shard, plus [`EPOCH_FRAGMENT_COST`] per command, in an epoch (the merged pipelined
-/// writes of all front ends): some milliseconds of work. Further writes wait for the next epoch.
+/// Pipelined writes from all nodes are merged into cross-shard batches ("epochs"). This limits one shard's
+/// part of such a batch, in bytes plus [`EPOCH_FRAGMENT_COST`] per command, to some milliseconds of work.
+/// Further writes wait for the next batch.
 pub(crate) const EPOCH_COST_MAX: usize = kvorum_front::limits::BURST_COST_MAX;
 
 /// The cost, beyond its bytes, of a pipelined command in a cross-shard batch: locking and finding its key.

@@ -20,7 +20,7 @@ pub enum LongStep {
 #[derive(Debug)]
 pub struct ShardStep {
     pub(crate) group: GroupId,
-    /// The id of this step, unique on the node.
+    /// The id of this job for a worker thread, unique on the node.
     pub(crate) ticket: u64,
     pub(crate) is_parallel: bool,
     pub(crate) shard: Box<Shard>,
@@ -48,7 +48,8 @@ pub(crate) struct Results {
 }
 
 impl LongStep {
-    /// Returns whether this job only spreads load to another core. It is then short, and may be queued.
+    /// Returns whether this job leaves the event loop only to use another core, not because it is slow. Such
+    /// a job is short, and may wait in a queue.
     #[must_use]
     pub fn is_parallel(&self) -> bool {
         matches!(self, Self::Shard(step) if step.is_parallel)

@@ -38,18 +38,18 @@ use crate::store::backend::questions::leaderships;
 use crate::store::backend::reach::is_followed;
 use crate::topology::voter_nodes;
 
-/// All groups and clients of one machine, as a state machine.
+/// The deterministic state machine of one server: all its Raft groups and client connections.
 #[derive(Debug)]
 pub struct Node {
     pub(crate) store: Store,
     clients: Clients,
-    /// The tick since which only connected clients have delayed the shutdown.
+    /// During a shutdown, the tick since which the node has stayed up only to redirect connected clients.
     farewell_since: Option<u64>,
-    /// True if the last turn emitted its log writes and messages early, and has yet to apply entries.
+    /// True if the last event-loop turn sent its log writes and messages early, and has yet to apply entries.
     owes_apply: bool,
-    /// The group that comes first in the next turn.
+    /// The index of the group that is served first in the next event-loop turn.
     first_group: usize,
-    /// How often the socket of a client or a link has delivered bytes.
+    /// How many socket reads have delivered bytes to the front end (the layer that serves clients).
     socket_reads: u64,
 }
 
@@ -191,7 +191,8 @@ impl Node {
         }
     }
 
-    /// Lets the front end continue its waiting requests. Returns whether there were any.
+    /// Lets the front end (the layer that serves clients) continue its waiting requests. Returns whether
+    /// there were any.
     fn advance_front(&mut self) -> bool {
         self.hand_over_notices();
         let (store, front) = (&mut self.store, &mut self.clients.front);
@@ -205,9 +206,9 @@ impl Node {
         has_work
     }
 
-    /// Emits the log batch and the frames before entries are applied, so that disk and peers work meanwhile.
-    /// Applying a batch takes as long as syncing the next; in sequence, they would halve a busy shard's
-    /// throughput. Returns whether the turn ends here, with entries left to apply.
+    /// Emits log writes and peer messages before applying entries, so that disk and peers work meanwhile.
+    /// Applying takes as long as an fsync, so doing them in sequence would halve a busy shard's throughput.
+    /// Returns true if this event-loop turn ends here, leaving entries to apply in the next.
     fn hands_out_first(&mut self, effects: &mut Vec<Effect>) -> bool {
         if std::mem::take(&mut self.owes_apply) || !self.store.serving() {
             return false;
@@ -333,8 +334,8 @@ impl Node {
         effects.push(Effect::Stop(Box::new(StopReason::Shutdown)));
     }
 
-    /// Returns whether a stopping node should stay up to redirect its remaining clients. The new leader may
-    /// not be known yet, and then requests wait for it.
+    /// Returns whether a stopping node should stay up to redirect its remaining clients. That includes
+    /// waiting with their requests until the new leader is known.
     fn says_farewell(&mut self) -> bool {
         let alone = |group: &Replica| group.raft.membership().voters.len() == 1;
         if self.clients.front.connections() == 0 || self.store.groups.iter().any(alone) {
@@ -345,7 +346,7 @@ impl Node {
         self.clients.front.held() > 0 || now_tick - since < FAREWELL_TICKS
     }
 
-    /// Removes all states after the node's last turn, so that shutdown need not wait seconds to free them.
+    /// Takes all shards' data out of the stopped node, so that shutdown need not spend seconds freeing it.
     pub fn take_states(&mut self) -> Discarded {
         let groups = self.store.groups.iter_mut();
         Discarded::new(

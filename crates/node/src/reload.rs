@@ -7,14 +7,15 @@ use kvorum_raft::{Entry, Payload};
 use crate::config::Config;
 use crate::log::{Recovered, RecoveredGroup};
 
-/// The input for a `Replay` that reloads a state, which was dropped to free memory for an incoming snapshot.
+/// The input for a `Replay` that reloads a replica's state from disk. The state was dropped, for example to
+/// free memory for an incoming snapshot that then did not complete.
 #[derive(Debug)]
 pub struct Reload {
     pub(crate) config: Config,
     pub(crate) group: GroupId,
     /// The group's Raft state, without entries. The shard is replayed up to its commit index.
     pub(crate) found: RecoveredGroup,
-    /// The terms of the entries after its snapshot, each with its first index.
+    /// The terms of the log entries after the group's snapshot, each with the index at which it begins.
     pub(crate) terms: Vec<(Index, Term)>,
 }
 

@@ -33,8 +33,9 @@ pub fn kept_bytes(config: &Config) -> u64 {
     (config.log_cache_bytes.min(config.buffer_bytes) / 8).min(LOG_RECENT_BYTES)
 }
 
-/// Marks the replicas whose states are loaded after the start, and returns the input for their [`Replay`]. A
-/// paused replica is only marked. `file_bytes` gives the size of a group's largest snapshot file.
+/// Picks the replicas whose states are loaded only after the node has started, and returns the input for
+/// their [`Replay`]. Paused ones are marked but left out. `file_bytes` gives a group's largest snapshot file
+/// size.
 #[must_use]
 pub fn leave_for_later(
     config: &Config,
@@ -74,7 +75,7 @@ pub fn needed_snapshots(recovered: &Recovered) -> BTreeMap<GroupId, u64> {
         .collect()
 }
 
-/// The second pass over the log at startup, which applies the old committed entries.
+/// The second pass over the log at startup. It applies the committed entries that the first pass found.
 #[derive(Debug)]
 pub struct Replay {
     recovered: Recovered,
@@ -83,7 +84,7 @@ pub struct Replay {
     config: Config,
 }
 
-/// The progress of one group in applying its old committed entries at startup.
+/// One Raft group's progress in replaying its committed log entries at startup.
 #[derive(Debug)]
 struct Replaying {
     /// The state being rebuilt; `None` without a readable snapshot.
@@ -148,7 +149,8 @@ impl Replay {
                 continue;
             };
             for entry in entries {
-                // Index and term tell an entry from one that was replaced (Raft's Log Matching).
+                // Skip entries that a later leader overwrote: index and term identify an entry (Log
+                // Matching).
                 let next = found.entries[needed.clone()].first_mut();
                 let Some(next) =
                     next.filter(|next| (next.index, next.term) == (entry.index, entry.term))
@@ -160,17 +162,19 @@ impl Replay {
                     let is_known = entry::level(&entry) <= Some(self.config.level_max.into());
                     assert!(is_known, "an entry of a newer program");
                     shard.replay(&entry, &self.config.precautions);
-                    // Drop pinned snapshots: they could double memory use, which nothing monitors yet.
+                    // Drop the snapshots that replayed commands pinned. They could double memory use,
+                    // unchecked at startup.
                     drop(shard.take_view_contents());
                 } else {
-                    // A replica without a state must still keep the entries that it has acknowledged.
+                    // Without a state the entry cannot be applied, but it was acknowledged, so keep its data.
                     *next = entry;
                 }
             }
         }
     }
 
-    /// Returns the input for [`crate::Node::start`]; `None` if entries that recovery had found were missing.
+    /// Returns the input for [`crate::Node::start`]; `None` if this pass missed entries that recovery had
+    /// found.
     #[must_use]
     pub fn finish(mut self) -> Option<(Recovered, Snapshots)> {
         if !self.is_done() {
@@ -192,7 +196,8 @@ impl Replay {
     }
 
     /// Returns the result for [`crate::Event::StateLoaded`] of each group that was loaded in the background.
-    /// The node may have freed the entries of a group that it no longer needs; that must not fail the others.
+    /// Groups fail individually, since the node may meanwhile have freed the log of one that it no longer
+    /// needs.
     #[must_use]
     pub fn finish_late(mut self) -> Snapshots {
         self.groups.retain(|id, group| {

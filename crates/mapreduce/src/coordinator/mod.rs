@@ -169,7 +169,6 @@ impl Coordinator {
         }
     }
 
-    /// Handles one event, and appends the resulting effects to `effects`.
     pub fn step(&mut self, event: Event, effects: &mut Vec<Effect>) {
         if self.outcome.is_some() {
             return;
@@ -275,7 +274,7 @@ impl Coordinator {
             .is_some_and(|task| task.failures + 1 >= self.rules.attempts_max)
     }
 
-    /// Returns the address that serves this map attempt's output, if that is accepted and a worker keeps it.
+    /// Returns the address of the worker that serves this map attempt's output, if the attempt was accepted.
     #[must_use]
     pub fn place_of(&self, map: AttemptId) -> Option<&str> {
         let task = self.maps.get(map.task.index as usize)?;
@@ -283,7 +282,8 @@ impl Coordinator {
         (stands && !task.place.is_empty()).then_some(&task.place)
     }
 
-    /// Returns this coordinator's epoch: 1 for the job's first, and higher after each takeover.
+    /// Returns this coordinator's epoch (like a Raft term): 1 for the job's first, higher after each
+    /// takeover.
     #[must_use]
     pub fn epoch(&self) -> u32 {
         self.epoch
@@ -391,7 +391,7 @@ impl Coordinator {
         let task = self.task(id.task);
         let was_done = task.winner().is_some();
         let took = task.take(id).map(|attempt| now - attempt.started);
-        // Only an attempt that still holds its lease may win.
+        // Only the output of an attempt that still holds its lease may be accepted.
         let holds_lease = took.is_some();
         let wins_by_bug = late || unfenced && task.state == State::Open;
         if !holds_lease && !wins_by_bug {
@@ -430,7 +430,6 @@ impl Coordinator {
         self.chosen.push_back((seq, id));
     }
 
-    /// Ends a failed attempt: discards its files, and counts the failure.
     fn give_up(&mut self, id: AttemptId, error: &str, effects: &mut Vec<Effect>) {
         let keep = self.planted.has(bugs::LOST_COUNTERS_KEPT);
         let attempts_max = self.rules.attempts_max;

@@ -43,7 +43,6 @@ impl Coordinator {
         }
     }
 
-    /// Assigns tasks to waiting workers, as long as there are both.
     pub(super) fn hand_out(&mut self, effects: &mut Vec<Effect>) {
         if !self.epoch_is_durable || self.outcome.is_some() {
             return;

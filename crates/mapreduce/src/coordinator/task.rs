@@ -3,7 +3,6 @@
 use super::types::{AttemptId, TaskId, WorkerId};
 use crate::counters::Counters;
 
-/// A running attempt at a task.
 #[derive(Clone, Debug)]
 pub(super) struct Attempt {
     pub(super) id: AttemptId,
@@ -14,14 +13,12 @@ pub(super) struct Attempt {
     /// The tick at which the attempt last made progress.
     pub(super) advanced: u64,
     pub(super) units: u64,
-    /// The counters that the attempt has reported so far.
     pub(super) counters: Counters,
 }
 
-/// The state of a task.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum State {
-    /// No attempt has won yet.
+    /// No attempt's output has been accepted yet.
     Open,
     /// This attempt's output is accepted, but that choice is not durable. Nothing depends on it yet.
     Chosen(AttemptId),

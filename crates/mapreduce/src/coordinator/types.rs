@@ -9,7 +9,7 @@ use crate::counters::Counters;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// Reads a split of the input.
+    /// A map task, which reads one split (piece) of the input.
     Map,
     /// Reads one partition of all map outputs.
     Reduce,
@@ -52,7 +52,7 @@ pub struct AttemptId {
     pub task: TaskId,
     /// The epoch (like a Raft term) of the coordinator that assigned the attempt.
     pub epoch: u32,
-    /// The attempt's number within that epoch.
+    /// The attempt's serial number among those that the coordinator of that epoch has assigned.
     pub number: u32,
 }
 
@@ -174,13 +174,13 @@ pub enum Effect {
     Discard(AttemptId),
     /// Rename the output of this reduce attempt to its final name; then send [`Event::Published`].
     Publish(AttemptId),
-    /// All outputs are published: write `_SUCCESS`, then send [`Event::Sealed`].
+    /// All outputs have their final names: write `_SUCCESS`, then send [`Event::Sealed`].
     Seal,
     /// The job is over; release the workers.
     End(Outcome),
 }
 
-/// A fact of the job that outlives its coordinator.
+/// A record in the job's journal: a fact that a later coordinator needs when it takes over.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Record {
@@ -206,7 +206,7 @@ pub enum Record {
 /// How a job ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// Every output is published.
+    /// Every reduce task's output file has its final name.
     Succeeded,
     /// A task failed too often, or the job was killed.
     Failed(String),
@@ -235,7 +235,7 @@ pub struct Status {
     /// The map tasks that are durably finished.
     pub maps_done: u32,
     pub reduces: u32,
-    /// Reduces whose output is published.
+    /// The reduce tasks whose output file has its final name.
     pub reduces_done: u32,
     pub running: u32,
     /// The task attempts that this coordinator has assigned.

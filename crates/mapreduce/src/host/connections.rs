@@ -52,7 +52,7 @@ pub(crate) struct Door {
     pub(crate) secret: Secret,
     /// A label of what the connection is for. The handshake's MAC covers it, so both sides must agree.
     pub(crate) purpose: String,
-    /// Plain for a job on one machine, whose connections never leave it.
+    /// The TLS settings. TLS is off for a job on one machine, whose connections never leave it.
     pub(crate) tls: &'static Tls,
 }
 

@@ -64,8 +64,8 @@ struct Driver {
     outcome: Option<Outcome>,
 }
 
-/// Runs a job to its end, with `workers` processes of its own. Returns `None` if another coordinator takes
-/// over.
+/// Coordinates a job to its end, and starts `workers` local worker processes for it. Returns `None` if
+/// another coordinator takes over.
 ///
 /// # Errors
 /// If the job fails, or its directory or its store does.
@@ -450,7 +450,7 @@ impl Driver {
         Input { attempt, place }
     }
 
-    /// Removes an attempt's files, if any. Leftovers go later with the folders of the job and its workers.
+    /// Removes an attempt's files, if any. Any that remain are deleted later with the job's working folders.
     fn discard(&mut self, attempt: AttemptId) {
         let kept_by_workers = self.ledger.tenure().is_some() && attempt.task.phase == Phase::Map;
         if !kept_by_workers {
@@ -484,7 +484,7 @@ impl Driver {
         }
     }
 
-    /// Gives a reduce's accepted output its final name. For a `kv://` output, also writes its keys.
+    /// Gives a reduce task's accepted output its final name. For a `kv://` output, also stores it as keys.
     fn publish(&mut self, winner: AttemptId) -> Result<()> {
         match (self.results.publish(winner)?, &self.exporter) {
             (Event::Published(reduce), Some(exporter)) => {

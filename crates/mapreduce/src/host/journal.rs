@@ -72,7 +72,6 @@ impl Journal {
         Ok((this, *job, records))
     }
 
-    /// Buffers a record for the next sync.
     pub(crate) fn append(&mut self, record: Record) -> Result<()> {
         self.put(&Line::Record(record))
     }

@@ -5,14 +5,13 @@ use crate::error::Result;
 use crate::host::journal::Journal;
 use crate::store::tenure::Tenure;
 
-/// A job's records, open for writing.
+/// A job's journal, open for writing: a local file, or keys in the cluster.
 pub(crate) enum Ledger {
     File(Journal),
     Store(Box<Tenure>),
 }
 
 impl Ledger {
-    /// Buffers a record for the next sync.
     pub(crate) fn append(&mut self, record: Record) -> Result<()> {
         match self {
             Self::File(journal) => journal.append(record),
@@ -31,7 +30,6 @@ impl Ledger {
         }
     }
 
-    /// Returns the coordinator's lease on the job, if the job's journal is kept in a cluster.
     pub(crate) fn tenure(&mut self) -> Option<&mut Tenure> {
         match self {
             Self::File(_) => None,

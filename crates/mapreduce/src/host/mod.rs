@@ -61,12 +61,10 @@ pub(crate) struct Request {
     pub(crate) query: Query,
     /// `--key-fields` and `--partition-fields`.
     pub(crate) fields: Option<(u32, u32)>,
-    /// Whether no progress is shown.
     pub(crate) is_silent: bool,
 }
 
 impl Request {
-    /// Returns the options for cutting the input into splits.
     pub(crate) fn cut(&self, format: Format) -> Plan {
         Plan {
             format,
@@ -112,7 +110,6 @@ pub(crate) struct Report {
     pub(crate) checksums: BTreeMap<String, u32>,
 }
 
-/// A job that is ready to be run.
 pub(crate) struct Begun {
     pub(crate) layout: Layout,
     pub(crate) job: Job,
@@ -182,7 +179,6 @@ fn make_output<T>(output: &Path, fill: impl FnOnce(&Layout) -> Result<T>) -> Res
     Ok(filled)
 }
 
-/// Resumes the unfinished job in this folder.
 pub(crate) fn resume(output: &Path) -> Result<Begun> {
     let layout = Layout::new(&folder_of(output));
     let (journal, job, records) = Journal::open(&layout.journal())?;
@@ -252,7 +248,7 @@ fn refuse_existing(output: &Path) -> Result<()> {
     }))
 }
 
-/// Makes the names in a directory durable.
+/// Fsyncs a directory.
 pub(crate) fn sync_directory(path: &Path) -> Result<()> {
     let directory = fs::File::open(path).map_err(Error::io(format!("open {}", path.display())))?;
     directory

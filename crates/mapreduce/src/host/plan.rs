@@ -25,7 +25,7 @@ const SAMPLES: u64 = 200;
 const SAMPLE_BYTES: u64 = 16 << 10;
 /// The number of map tasks per worker if the input is keys. With several each, the load evens out.
 pub(crate) const TASKS_PER_WORKER: u32 = 4;
-/// How many input files of the app `count` are checked for being a table, and how many rows of each.
+/// How many input files the `count` app inspects to see whether they are tables, and how many rows of each.
 const TABLES_CHECKED: usize = 100;
 const ROWS_CHECKED: usize = 20;
 /// The least memory per worker; less has no room for the buffers.
@@ -109,7 +109,7 @@ fn plan_records(request: &Request, app: Option<&App>, job: &mut Job) -> Result<(
     if let Some(app) = app {
         check_params(app, job)?;
     }
-    // This makes the cluster keep snapshots of its keys, so all checks that may fail come before it.
+    // For key input this makes the cluster hold snapshots, so all checks that may fail come before it.
     job.splits = match &request.inputs[..] {
         [input] if reads_keys(request) => {
             view::take(&input.to_string_lossy(), request.workers * TASKS_PER_WORKER)?
@@ -158,7 +158,7 @@ fn format_of(request: &Request, app: Option<&App>) -> Format {
 
 fn splits_of_files(request: &Request, job: &Job) -> Result<Vec<Split>> {
     let format = job.format;
-    // A shell command cannot see where one file ends and the next begins, so some need a task per file.
+    // A shell command sees one stream. Give it one file per task if it wants whole files or their names.
     let needs_one_file = match &job.program {
         Program::Streaming { map, .. } => format == Format::Whole || scripts::needs_file(map),
         Program::App(_) => false,
@@ -180,7 +180,7 @@ pub(crate) fn files(inputs: &[PathBuf], output: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Refuses flags that would have no effect, or would lose a column.
+/// Refuses `--separator`, `--header` and `--encoding` where they would have no effect or lose a column.
 fn check_dialect(request: &Request, app: Option<&App>, job: &Job) -> Result<()> {
     let dialect = &request.dialect;
     if request.inputs.iter().all(|input| is_url(input)) && !dialect.is_default() {
@@ -231,11 +231,11 @@ fn maybe_check_tables(request: &Request, app: Option<&App>, job: &Job) -> Result
     Ok(())
 }
 
-/// Detects a table whose separator or header the user has not named. Other apps would fail at its first row,
-/// but the app `count` would accept every line and give a wrong result.
+/// Checks whether the input looks like a table for which `--separator` or `--header` is missing. Other apps
+/// would fail at its first row, but `count` would accept every line and give a wrong result.
 fn check_table(chunk: &Chunk, request: &Request, job: &Job) -> Result<()> {
     let (mut lines, mut values, mut numbers) = (Vec::new(), Vec::new(), Vec::new());
-    // Ignore errors: the map will meet them again.
+    // Ignore read errors here: the map task will run into them again and report them.
     let _ = records(
         &Split(vec![place(chunk, 0)]),
         &mut job.cutter(),
@@ -372,7 +372,7 @@ fn sample(app: &App, job: &Job) -> Result<Vec<Vec<u8>>> {
     Ok(keys.0)
 }
 
-/// Returns a short part of a chunk from `offset` on, as a sample. A compressed file is read from its start.
+/// Returns a short sample of a chunk, from `offset` on. A compressed file is sampled from its start.
 fn place(chunk: &Chunk, offset: u64) -> Chunk {
     if chunk.packing != Packing::Plain {
         return chunk.clone();

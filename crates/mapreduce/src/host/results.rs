@@ -18,7 +18,7 @@ use crate::objects::output::{Objects, release};
 pub(crate) struct Results {
     layout: Layout,
     objects: Option<Objects>,
-    /// The objects that existed when this coordinator began.
+    /// The names of the output objects that were in the object store when this coordinator began.
     there: BTreeSet<String>,
 }
 
@@ -54,7 +54,7 @@ impl Results {
         }
     }
 
-    /// Names the paths that the user must remove to forget a failed job.
+    /// Returns the paths that the user must delete to clear away a failed job, for an error message.
     pub(crate) fn remains(&self) -> String {
         let (name, folder) = (self.name(), self.layout.output());
         if name == folder || !folder.exists() {
@@ -75,8 +75,8 @@ impl Results {
         self.layout.part(reduce)
     }
 
-    /// Gives a reduce's accepted output its final name. If its file is gone and the final name exists, an
-    /// earlier coordinator has done so.
+    /// Renames a reduce task's accepted output file to its final name. If the file is gone and the final name
+    /// exists, an earlier coordinator has already renamed it.
     pub(crate) fn publish(&self, winner: AttemptId) -> Result<Event> {
         let reduce = winner.task.index;
         if let Some(objects) = &self.objects {
@@ -118,7 +118,7 @@ impl Results {
         }
     }
 
-    /// Joins the bad records of these maps into one file.
+    /// Concatenates the bad input records that these map attempts have skipped into one file.
     fn join_skipped(&self, maps: &[AttemptId], epoch: u32) -> std::io::Result<()> {
         let fresh = self.layout.job().join(format!("skipped-{epoch}"));
         let mut all = fs::File::create(&fresh)?;
@@ -177,7 +177,6 @@ impl Results {
     }
 }
 
-/// Removes a folder with all that is in it, if it is there.
 pub(crate) fn remove_folder(path: &Path) -> Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

@@ -44,7 +44,7 @@ impl Site {
     }
 }
 
-/// Returns the label that the MAC in a handshake with this job's coordinator covers.
+/// Returns the label that ties a handshake to this job: worker and coordinator include it in the MAC.
 pub(crate) fn purpose(id: &JobId) -> String {
     format!("job {id}")
 }
@@ -147,7 +147,7 @@ pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
     if tenure.is_held(&records)? {
         return Ok(None);
     }
-    // The first coordinator may have died before it added the job to the index.
+    // The job's first coordinator may have died before it added the job to the cluster's list of jobs.
     if records.is_empty() {
         tenure.list()?;
     }
@@ -166,6 +166,6 @@ pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
 }
 
 fn coordinate(begun: Begun, id: &JobId, site: &Site, progress: Progress) -> Result<Option<Report>> {
-    // Start no workers: those of the cluster find the job.
+    // Start no worker processes: the cluster's standing workers will find the job by themselves.
     driver::run(begun, &site.door(id), Recipe::default(), 0, progress)
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
 
-/// The job fails after this many workers in a row have died before their hello.
+/// The job fails after this many worker processes in a row have died before connecting.
 const STILLBORN_MAX: u32 = 5;
 /// How long to wait for a worker's exit status after its connection breaks.
 const CORONER_TIMEOUT: Duration = Duration::from_millis(100);
@@ -21,7 +21,6 @@ pub(crate) struct Recipe {
     pub(crate) output: PathBuf,
 }
 
-/// The workers that this host has started.
 pub(crate) struct Workers {
     recipe: Recipe,
     wanted: u32,
@@ -43,7 +42,6 @@ impl Workers {
         Ok(this)
     }
 
-    /// Records that the worker with this process id has connected.
     pub(crate) fn joined(&mut self, pid: u32) {
         self.stillborn = 0;
         if let Some((_, joined)) = self
@@ -98,7 +96,7 @@ impl Workers {
         Ok(())
     }
 
-    /// Returns why this process's connection has ended, after a short wait for its exit status.
+    /// Returns why the worker process `pid` has disconnected, after a short wait for its exit status.
     pub(crate) fn cause_of_death(&mut self, pid: u32) -> String {
         let began = Instant::now();
         let ours = self

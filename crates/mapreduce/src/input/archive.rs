@@ -18,7 +18,6 @@ use crate::input::split::Chunk;
 /// The members that identify an office document, which is a zip archive too.
 const OFFICE: [&str; 2] = ["[Content_Types].xml", "META-INF/manifest.xml"];
 
-/// A file in an archive.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Member {
     pub(crate) name: String,

@@ -12,7 +12,7 @@ use csv_core::{ReadFieldResult, Reader, ReaderBuilder, Terminator};
 
 use crate::input::cells::{CellKind, Cells, Span};
 
-/// The bytes that are searched in one step: one for each bit of a mask.
+/// The number of bytes that the CSV parser scans at once: one for each bit of a 64-bit mask.
 const BLOCK_BYTES: usize = 64;
 
 /// Why some bytes do not begin with a row.
@@ -147,7 +147,7 @@ impl Parser {
         }
     }
 
-    /// Returns true if the quote that begins a cell is a part of its text.
+    /// Returns true if the `"` that begins this cell is literal text, and does not open a quoted cell.
     fn has_literal_quotes(&self, bytes: &[u8]) -> bool {
         if !allows_bare_quotes(self.separator) {
             return false;
@@ -183,7 +183,7 @@ impl Parser {
         }
         let written = bytes[..len].trim_ascii_end();
         self.copy.truncate(self.copy.len() - (len - written.len()));
-        // A correct cell is its text with each quote doubled, between two more quotes.
+        // Check the quoting by length: a valid cell is its text, with each quote doubled, inside two quotes.
         let text = &self.copy[start..];
         let quotes = memchr::memchr_iter(b'"', text).count();
         if written.ends_with(b"\"") && written.len() == text.len() + quotes + 2 {

@@ -138,7 +138,6 @@ impl<F: Frame> Read for Frames<F> {
     }
 }
 
-/// Skips zeros, and returns true if more data follows.
 fn skip_zeros(stream: &mut Stream) -> io::Result<bool> {
     loop {
         let bytes = match stream.fill_buf() {
@@ -167,7 +166,7 @@ impl Read for Unending {
 /// Converts text of another encoding to UTF-8. An invalid character is an error, and is not replaced.
 struct Recoded {
     stream: Stream,
-    /// `None` after the end of the text.
+    /// The decoder of the source encoding; `None` once the whole stream is decoded.
     decoder: Option<Decoder>,
     text: Cursor<Vec<u8>>,
     offset: usize,

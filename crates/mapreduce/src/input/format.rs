@@ -156,7 +156,7 @@ impl Cutter {
         matches!(self.format, Format::Kv | Format::Json) && line.iter().all(fills)
     }
 
-    /// Returns true if the value of a line is an empty cell or a JSON `null`.
+    /// Returns true if `value`, taken from `line`, is a missing value: an empty cell or a JSON `null`.
     pub(crate) fn is_null(&self, line: &[u8], value: &[u8]) -> bool {
         match (self.format, value.trim_ascii()) {
             (Format::Json, b"" | b"null") => true,
@@ -175,7 +175,7 @@ impl Cutter {
         }
     }
 
-    /// Returns true if parameters choose the key or the value.
+    /// Returns true if the job's parameters name the field that becomes a record's key or value.
     pub(crate) fn names_fields(&self) -> bool {
         self.key.is_some() || self.value.is_some()
     }

@@ -75,7 +75,7 @@ impl Kind {
             .filter(|byte| matches!(byte, 2..=6 | 14..=26))
             .count();
         let has_zero = head.contains(&0);
-        // Ctrl-Z ends the text files of DOS.
+        // One control character is allowed if it is Ctrl-Z, which ends DOS text files.
         let has_controls = controls > usize::from(head.contains(&0x1a));
         let is_utf8 = !std::str::from_utf8(head).is_err_and(|error| error.error_len().is_some());
         // Plain text may begin with a printable signature such as `ORC`, so require binary bytes too.

@@ -63,7 +63,6 @@ pub(crate) fn files(inputs: &[PathBuf], output: Option<&Path>) -> Result<Vec<Pat
     Ok(walk.files)
 }
 
-/// Returns the error for a folder that holds the partial results of an unfinished job.
 pub(crate) fn unfinished(folder: &str) -> Error {
     Error::new(format!(
         "{folder} holds the output of a job that has not succeeded: finish that job, or leave it out of \
@@ -119,7 +118,8 @@ impl Walk {
         self.visit(path, named)
     }
 
-    /// Adds a file or folder. A path without content is an error if the user has `named` it, else skipped.
+    /// Adds a file or folder to the inputs. A dangling link, a pipe or the like is an error if the user has
+    /// `named` it, and is otherwise skipped.
     fn visit(&mut self, path: &Path, named: bool) -> Result<()> {
         let meta = match fs::metadata(path) {
             Ok(meta) => meta,
@@ -183,8 +183,8 @@ fn entries(folder: &Path, wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>>
     Ok(paths)
 }
 
-/// Finds the paths below `at` that match the parts of a pattern. The crate `glob` would silently skip names
-/// that are not UTF-8. `hidden` gets the paths that only their hidden name excludes.
+/// Finds the paths below `at` that match a glob pattern's components. `hidden` collects those that are left
+/// out only for having a hidden name. The `glob` crate is not used, since it silently skips non-UTF-8 names.
 fn expand(
     at: &Path,
     parts: &[&OsStr],

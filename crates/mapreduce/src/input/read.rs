@@ -68,8 +68,8 @@ impl fmt::Display for RecordOrigin<'_> {
 pub(crate) type EachRecord<'a> =
     dyn FnMut(&RecordOrigin<'_>, Result<Record<'_>>) -> Result<()> + 'a;
 
-/// Calls `each` for every record of a split, in order. Returns how many bytes of content were read. Records
-/// beyond half of `memory_bytes` are errors.
+/// Calls `each` for every record of a map task's input, in order. Returns how many decoded bytes were read. A
+/// record larger than half of `memory_bytes` is an error.
 pub(crate) fn records(
     split: &Split,
     cutter: &mut Cutter,
@@ -103,7 +103,8 @@ pub(crate) fn open(chunk: &Chunk, dialect: &Dialect) -> Result<Box<dyn Read>> {
 }
 
 /// Returns the offset of the first line after a file's header, and the header's last non-blank line. The
-/// header may reach into any chunk. If it is all blank, it extends to the first non-blank line.
+/// header is read from the file's start, whichever chunk this is. An all-blank one extends to the first
+/// non-blank line.
 pub(crate) fn header(chunk: &Chunk, cutter: &Cutter) -> Result<(u64, Vec<u8>)> {
     let dialect = &cutter.dialect;
     let Some(lines @ 1..) = dialect.header else {
@@ -187,7 +188,6 @@ fn whole_file(
     Ok(read as u64)
 }
 
-/// Calls `each` for the records in a chunk of a CSV file.
 fn rows(
     chunk: &Chunk,
     separator: u8,
@@ -213,7 +213,6 @@ fn rows(
     })
 }
 
-/// Returns the number of the line at an offset of a plain file.
 pub(crate) fn line_at(chunk: &Chunk, offset: u64) -> Result<u64> {
     let mut reader = source::open(chunk, 0, offset)?.take(offset);
     let (mut block, mut line) = (vec![0; READ_BYTES_MAX], 1);

@@ -159,13 +159,12 @@ impl Rows {
         self.window.offset() + self.len as u64
     }
 
-    /// Returns true if the current row is within `LOOKAHEAD_BYTES` of the end of the file.
     #[inline]
     pub(crate) fn is_near_end(&self) -> bool {
         self.window.is_at_end() && self.window.unread().len() - self.len < LOOKAHEAD_BYTES
     }
 
-    /// Returns true if the end of the file is near, and all rows up to it pass a test.
+    /// Returns true if the end of the file is near, and `passes` accepts all remaining rows.
     pub(crate) fn ends_with_only(&self, passes: impl Fn(Cells<'_>) -> bool) -> bool {
         if !self.is_near_end() {
             return false;

@@ -26,7 +26,8 @@ pub(crate) struct Head {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Passes the head of each input to `each`, in order. Collecting them all could fill the memory.
+/// Passes each input's metadata and first bytes to `each`, in order. Returning them all could fill the
+/// memory.
 pub(crate) fn heads(
     paths: &[PathBuf],
     mut each: impl FnMut(&Path, Head) -> Result<()>,
@@ -72,7 +73,7 @@ pub(crate) fn open(chunk: &Chunk, from: u64, until: u64) -> Result<Box<dyn Sourc
     }
     let what = || Error::io(format!("read {}", shown(path)));
     let file = open_file(path).map_err(|error| {
-        // If the folder is missing too, this worker may lack a mount that others have.
+        // Report the file as deleted only if its folder exists. Otherwise this worker may just lack a mount.
         let has_folder = path.with_file_name(".").exists();
         match error.kind() {
             io::ErrorKind::NotFound if has_folder => changed(path, "is gone"),
@@ -89,8 +90,8 @@ pub(crate) fn open(chunk: &Chunk, from: u64, until: u64) -> Result<Box<dyn Sourc
     Ok(Box::new(file))
 }
 
-/// Converts a failed read's error. Unless the file or object store caused it, it comes from decoding, and a
-/// retry would fail again.
+/// Converts the error of a failed read. If it does not wrap an error of the file or the object store, it
+/// comes from decompression or decoding, and is marked as permanent.
 pub(crate) fn failure(name: &str, offset: u64, error: io::Error) -> Error {
     error.downcast::<Error>().unwrap_or_else(|error| {
         Error::Lasting(format!(

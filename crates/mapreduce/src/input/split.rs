@@ -49,7 +49,7 @@ pub(crate) struct Chunk {
     pub(crate) start: u64,
     /// The end offset, exclusive.
     pub(crate) end: u64,
-    /// The state of the file when the job began. Keys of a store have none.
+    /// The file's size, mtime and identity when the job began; `None` for keys read from the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stamp: Option<Stamp>,
     /// Which member, if the file is an archive.
@@ -61,7 +61,6 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
-    /// Creates a chunk for all of an uncompressed input of this size.
     pub(crate) fn plain(path: PathBuf, size: u64) -> Self {
         Self {
             path,
@@ -74,7 +73,7 @@ impl Chunk {
         }
     }
 
-    /// Returns the first bytes of a whole file; all of it if it cannot be cut.
+    /// Shortens a whole-file chunk to its first `bytes`, unless the file must be decoded from its start.
     pub(crate) fn front(&self, bytes: u64) -> Self {
         let mut front = self.clone();
         if self.packing == Packing::Plain {
@@ -109,7 +108,6 @@ impl Split {
             .any(|chunk| crate::keys::url::is_url(&chunk.path))
     }
 
-    /// Describes the split's files for a message.
     pub(crate) fn describe(&self) -> String {
         let Some(first) = self.0.first() else {
             return "nothing".to_owned();

@@ -18,7 +18,7 @@ pub(crate) struct Stamp {
     pub(crate) modified_ns: i64,
     /// The device of a file. Machines that share a file may number devices and inodes differently.
     pub(crate) device: u64,
-    /// The inode of a file, the entity tag of an object.
+    /// The inode of a local file, or the ETag of an object in an object store.
     pub(crate) identity: String,
 }
 

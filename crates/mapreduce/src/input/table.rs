@@ -13,7 +13,8 @@ fn is_number(text: &[u8]) -> bool {
     Number::of_input(text).is_ok()
 }
 
-/// The separator of these first lines of a file, if they look like a table with numbers and without tabs.
+/// Returns the likely cell separator if a file's first lines look like a table with numbers, but have no
+/// tabs.
 pub(crate) fn suspected_separator(lines: &[Vec<u8>], is_csv: bool) -> Option<char> {
     let fits = |separator: &u8| {
         let rows = lines
@@ -33,7 +34,7 @@ pub(crate) fn suspected_separator(lines: &[Vec<u8>], is_csv: bool) -> Option<cha
         .map(char::from)
 }
 
-/// Counts the leading values that look like a header: a few lines of words above lines with numbers.
+/// Returns how many of the first `values` look like header lines: words only, above lines with numbers.
 pub(crate) fn suspected_titles(values: &[Vec<u8>]) -> usize {
     let has_number = |value: &Vec<u8>| value.split(|byte| *byte == b'\t').any(is_number);
     let above = values.iter().take_while(|value| !has_number(value)).count();

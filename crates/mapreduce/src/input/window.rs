@@ -42,7 +42,6 @@ impl Window {
         &self.bytes[self.used..self.filled]
     }
 
-    /// Returns true if the file ends with the unread bytes.
     pub(super) fn is_at_end(&self) -> bool {
         self.over
     }
@@ -51,7 +50,8 @@ impl Window {
         self.unread().len() == self.bytes_max
     }
 
-    /// Doubles the unread bytes if it can, so that a long row is not parsed again after every read.
+    /// Reads until the unconsumed bytes have doubled, if possible, so a long row is not reparsed after each
+    /// read.
     pub(super) fn read_ahead(&mut self) -> std::io::Result<()> {
         let wanted = (2 * self.unread().len()).clamp(1, self.bytes_max);
         while !self.over && self.unread().len() < wanted {

@@ -158,7 +158,7 @@ impl SlotMap {
     }
 }
 
-/// Why a command did not cover all slots.
+/// Why `cover` could not get every slot's owner to execute a command.
 enum Uncovered {
     /// The node at this address refused, with this error.
     Refused(String, String),
@@ -175,9 +175,9 @@ impl From<Uncovered> for Error {
     }
 }
 
-/// Sends a command that names slots to their owners, until each slot is covered by one reply. `args` builds
-/// the request with a given number, without the slots. No number is reused, so a request with an unknown
-/// outcome can be told from the next. `done` gets each request's number, node and covered slots.
+/// Sends a command with a list of slots to the slots' owners, until a reply has covered each slot. `args`
+/// builds the request, without the slots, from a request number. No number is reused, so a request with an
+/// unknown outcome can be told from the next. `done` gets each request's number, node and covered slots.
 ///
 /// Slots may move meanwhile. A covered slot is never named again, and a moving one is waited for, so each is
 /// covered once. Returns the sum of the replies' checksums: unless that is zero, keys of a database with

@@ -137,7 +137,6 @@ pub(crate) fn entries(chunk: &Chunk, mut each: impl FnMut(&Entry<'_>) -> Result<
     }
 }
 
-/// Returns the first and the last slot of the chunk of a snapshot that this URL names.
 fn ends_of(url: &Url) -> Option<(&str, &str)> {
     let slots = std::str::from_utf8(url.get("slots")?).ok()?;
     slots.split_once('-')

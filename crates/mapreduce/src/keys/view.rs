@@ -27,7 +27,7 @@ const LIFE: Duration = Duration::from_secs(600);
 const RENEWAL: Duration = Duration::from_secs(60);
 /// The maximum number of attempts to snapshot all shards while keys keep moving between their slots.
 const TRIES_MAX: u32 = 16;
-/// The pretended size of a map task's range of keys. It limits the bytes that are sampled from that range.
+/// The nominal size of a map task's range of keys, whose real size is unknown. It limits the bytes sampled.
 const SAMPLE_BYTES: u64 = 16 << 10;
 
 /// The names of shard snapshots that together have every key once, each with its slots.
@@ -93,7 +93,7 @@ fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Views> {
         if matches!(seams, Ok(0)) {
             return Ok(views);
         }
-        // Release these snapshots, or the retries would use up the few that a shard allows.
+        // Release these snapshots before the retry, since each shard allows only a few at a time.
         for (view, _) in &views {
             notify_holder(store, nodes, view, &["DROP"]);
         }
@@ -115,7 +115,7 @@ fn find_a_key(splits: &[Split], url: &Url) -> Result<()> {
     Err(Error::new(format!("no key of the store matches {url}")))
 }
 
-/// Cuts a shard snapshot's slots into ranges with `each` of them; the last may have fewer. A range may span
+/// Cuts a shard snapshot's slots into ranges of `each` slots; the last may have fewer. A range may also span
 /// slots of other shards, which is harmless: this snapshot has no keys there.
 fn stretches(slots: &SlotSet, each: u16) -> Vec<(u16, u16)> {
     let slots: Vec<u16> = slots.iter().map(|slot| slot.get()).collect();
@@ -123,7 +123,7 @@ fn stretches(slots: &SlotSet, each: u16) -> Vec<(u16, u16)> {
     slots.chunks(usize::from(each)).map(ends).collect()
 }
 
-/// Keeps the shard snapshots that a running job reads from expiring, on a thread of its own.
+/// A thread that keeps renewing the shard snapshots which a running job reads, so that they do not expire.
 pub(crate) struct Keeper {
     /// A message here releases the snapshots; dropping the sender only stops the renewals.
     end: Sender<()>,
@@ -146,7 +146,6 @@ impl Keeper {
         (!views.is_empty()).then(|| Self::of_views(views))
     }
 
-    /// Starts renewing these shard snapshots, each given by its name and the nodes of its cluster.
     pub(super) fn of_views(views: BTreeMap<String, Vec<String>>) -> Self {
         let (end, ended) = channel();
         let thread = std::thread::spawn(move || {
@@ -203,7 +202,7 @@ fn is_settled(store: &mut Store, nodes: &[String], request: &[&[u8]]) -> bool {
     for node in nodes {
         match query_primary(store, node, request) {
             Some(Reply::Simple(_)) => return true,
-            // This node has no replica of the shard that has the snapshot.
+            // An error reply: the node has no replica of the snapshot's shard, so try the next node.
             Some(_) => {}
             None => all_answer = false,
         }

@@ -53,13 +53,13 @@ const MAKE_HASH: &[u8] = b"\
 /// The kvorum cluster into which a job writes its results as keys. Stored in the job's description.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Target {
-    /// The URL as the user gave it: `kv://HOST:PORT/?prefix=PREFIX`.
+    /// The output URL as the user gave it: `kv://HOST:PORT/?prefix=PREFIX`.
     url: String,
-    /// The unique prefix of the names of this job's fences, which block the writes of a replaced coordinator.
+    /// The unique name prefix of this job's fencing tokens, which block the writes of a replaced coordinator.
     job: String,
     /// When the cluster forgets this job's fencing tokens and refuses its writes, in Unix milliseconds.
     until_ms: u64,
-    /// Whether the results are rows, which become hashes.
+    /// True if the results are table rows, each of which is stored as a Redis hash.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_rows: bool,
 }
@@ -137,7 +137,6 @@ impl Exporter {
     }
 }
 
-/// One coordinator's client for writing results to the store.
 struct Writer {
     target: Target,
     prefix: Vec<u8>,
@@ -327,7 +326,6 @@ impl Writer {
         Ok((replies, error.is_some()))
     }
 
-    /// Sends some keys of a batch to one node.
     fn send_to(
         &mut self,
         node: &str,
@@ -395,7 +393,7 @@ fn set_string(key: &[u8], value: &[u8], fence: [&[u8]; 3]) -> Request {
 /// the key to a marker by a fenced SET, and a script replaces the marker, if it is there, by the hash.
 fn set_hash(key: &[u8], fields: &[Vec<u8>], fence: [&[u8]; 3]) -> Request {
     let script = [b"EVAL", MAKE_HASH, b"1", key, fence[0]].map(<[u8]>::to_vec);
-    // No watched keys, and two commands.
+    // The arguments `0` and `2` say that the transaction watches no keys and has two commands.
     let mut request: Request = vec!["KVORUM.EXEC".into(), "0".into(), "2".into()];
     for command in [set_string(key, fence[0], fence), [&script, fields].concat()] {
         request.push(command.len().to_string().into());

@@ -105,7 +105,7 @@ fn walk(
             .any(|name| name == wanted)
     };
     if has(output::SUCCESS) {
-        // Read only the listed results: the folder may also hold files of discarded attempts.
+        // Read only the files that `_SUCCESS` lists: the folder may also hold those of discarded attempts.
         if let Some(names) = output::manifest(bucket, folder)? {
             listing.objects = names;
         }

@@ -27,12 +27,11 @@ use crate::worker::pulse::Pulse;
 pub(crate) const SUCCESS: &str = "_SUCCESS";
 pub(super) const OWNER: &str = "_job";
 
-/// Where the results of a job go.
+/// The folder in an object store to which a job writes its results.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Objects {
     /// The URL of the output folder.
     pub(crate) url: String,
-    /// The job's unique name.
     pub(crate) job: String,
 }
 
@@ -71,7 +70,6 @@ pub(crate) fn release(url: &str) -> Result<()> {
     }
 }
 
-/// Returns the logs in this folder, with the names of their attempts.
 pub(crate) fn logs(url: &str) -> Result<Vec<(String, Vec<u8>)>> {
     let (bucket, folder) = open(url)?;
     let (folder, mut logs) = (below(&folder, LOGS), Vec::new());
@@ -178,8 +176,8 @@ impl Objects {
         }
     }
 
-    /// Writes the report, which names these objects. An existing one must be from an earlier coordinator of
-    /// this job.
+    /// Writes the job's report, which lists the output objects `files`, as `_SUCCESS`. If that exists
+    /// already, it must have been written by an earlier coordinator of this job.
     ///
     /// # Errors
     /// If it is another job's, which began and ended between this job's check of the folder and its claim.

@@ -14,7 +14,6 @@ const BLOCK_BYTES: u64 = 4 << 20;
 /// The bytes per request beyond the end of a task's chunk, where only the rest of a line is needed.
 const REST_BYTES: u64 = 64 << 10;
 
-/// Reads an object from some offset on.
 pub(crate) struct ObjectReader {
     bucket: Bucket,
     key: String,

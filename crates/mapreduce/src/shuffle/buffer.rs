@@ -21,7 +21,7 @@ use crate::worker::pulse::Pulse;
 
 /// The size limit of the buffer that holds a map task's emitted keys and values. Its offsets are `u32`.
 const ARENA_BYTES_MAX: usize = u32::MAX as usize;
-/// The size limit of a pair, whatever the memory, since a block must hold it whole.
+/// The size limit of a key-value pair, however much memory there is, since it must fit in one file block.
 const PAIR_BYTES_MAX: usize = 512 << 20;
 /// The size limit of the key buffer in a map task's table of sums by key. Its offsets are `u32`.
 const SUMS_BYTES_MAX: usize = 1 << 30;
@@ -39,7 +39,7 @@ struct Entry {
 
 const ENTRY_BYTES: usize = std::mem::size_of::<Entry>();
 
-/// The pairs of one map attempt.
+/// The sort buffer for the key-value pairs that one map attempt emits.
 pub(crate) struct MapBuffer<'a> {
     partitioner: &'a Partitioner,
     combine: Option<Box<dyn Reduce>>,
@@ -57,7 +57,8 @@ pub(crate) struct MapBuffer<'a> {
 }
 
 impl<'a> MapBuffer<'a> {
-    /// Creates a buffer of about `memory_bytes`, whose sorted pairs end up in the file `path`.
+    /// Creates a sort buffer of about `memory_bytes` for key-value pairs, which end up sorted in the file
+    /// `path`.
     pub(crate) fn new(
         partitioner: &'a Partitioner,
         combine: Option<Box<dyn Reduce>>,
@@ -124,7 +125,8 @@ impl<'a> MapBuffer<'a> {
 
     fn create_run(&self) -> Result<RunWriter> {
         let mut run = RunWriter::create(&self.path, self.partitioner.count_of_map())?;
-        // The app `group` emits binary, unsorted records: lz4 would take long and save little.
+        // Skip lz4 for the built-in `group` app: its unsorted binary records would compress slowly and
+        // poorly.
         run.compresses = !matches!(self.partitioner, Partitioner::Buckets(_));
         Ok(run)
     }
@@ -212,7 +214,7 @@ impl<'a> MapBuffer<'a> {
         Ok(())
     }
 
-    /// Merges the spills through the combiner into a new file, which replaces the old one.
+    /// Merges the spilled segments of `run` through the combiner into a new file, which replaces it.
     fn merge(&mut self, run: &RunFile) -> Result<()> {
         let combine = self.combine.as_mut().expect("only with a combiner");
         let path = self.path.with_extension("merge");
@@ -233,7 +235,6 @@ impl<'a> MapBuffer<'a> {
     }
 }
 
-/// Calls a reduce function for every key of a merge.
 pub(crate) fn reduce_all(
     reduce: &mut dyn Reduce,
     merge: &mut Merge,
@@ -272,7 +273,7 @@ fn reduce_key(
         .map_err(|error| error.at(format_args!("the key {}", excerpt(key))))
 }
 
-/// The values of a merge. Each one that is read counts as progress of the attempt.
+/// Passes a merge's values to a reduce function, and counts each one as progress of the task attempt.
 struct Counted<'a> {
     merge: &'a mut Merge,
     pulse: &'a Pulse,
@@ -318,7 +319,7 @@ struct InMemory<'a> {
     arena: &'a [u8],
     entries: &'a [Entry],
     next: usize,
-    /// The end of the current key's entries.
+    /// The index in `entries` just past the current key's last pair.
     until: usize,
 }
 

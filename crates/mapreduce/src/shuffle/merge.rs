@@ -30,12 +30,11 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Returns the segments of a task's own file with one partition.
+    /// Returns the segments of a scratch file that this task wrote itself, which has only one partition.
     pub(crate) fn of_scratch(run: &RunFile) -> Vec<Self> {
         Self::of_partition(run, 0)
     }
 
-    /// Returns the segments of one partition in a file of this attempt.
     pub(crate) fn of_partition(run: &RunFile, partition: u32) -> Vec<Self> {
         run.segments(partition)
             .map(|reader| Self {
@@ -119,7 +118,6 @@ impl Merge {
         &self.key
     }
 
-    /// Advances the segment at the top of the heap to its next pair, and restores the heap order.
     fn advance_top(&mut self) -> Result<()> {
         let index = self.heap[0].1;
         let source = &mut self.sources[index as usize];

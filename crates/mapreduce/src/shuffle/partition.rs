@@ -41,7 +41,7 @@ impl Partitioner {
         if self.is_per_map() { 1 } else { self.count() }
     }
 
-    /// Key and value of a line that a map or a combiner has written.
+    /// Splits a line that a map or combiner command has written into its key and its value.
     pub(crate) fn split<'a>(&self, line: &'a [u8]) -> (&'a [u8], &'a [u8]) {
         match self {
             Self::Fields { key, .. } => split_fields(line, *key),

@@ -29,7 +29,7 @@ const BLOCK_HEAD_BYTES: usize = 12;
 /// The size at which a block is closed: large enough for lz4, small enough that a merge of many segments fits
 /// into little memory.
 pub(crate) const BLOCK_BYTES: usize = 64 << 10;
-/// The size limit of a block, which fits the largest pair. A greater length means damage.
+/// The size limit of a block, large enough for the largest key-value pair. A greater length means damage.
 const BLOCK_BYTES_MAX: usize = 1 << 30;
 
 /// A byte range of a map's output file that holds sorted pairs of one partition.
@@ -97,12 +97,11 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Returns the largest number of segments in any partition.
     pub(crate) fn depth(&self) -> usize {
         self.index.iter().map(Vec::len).max().unwrap_or(0)
     }
 
-    /// Writes the index; the file is complete.
+    /// Completes the file by writing its index of segments.
     pub(crate) fn finish(mut self) -> Result<RunFile> {
         let mut index = Vec::new();
         put_varint(&mut index, self.index.len() as u64);
@@ -220,7 +219,6 @@ impl RunFile {
         })
     }
 
-    /// Returns the segments of a partition, in their order.
     pub(crate) fn places(&self, partition: u32) -> &[Segment] {
         self.index
             .get(partition as usize)
@@ -258,7 +256,6 @@ fn read_index(bytes: &[u8]) -> Result<Vec<Vec<Segment>>, kvorum_base::Malformed>
     Ok(index)
 }
 
-/// Reads the pairs of a segment, a block at a time.
 pub(crate) struct SegmentReader {
     file: Arc<File>,
     /// Where the next block starts, and where the segment ends.

@@ -10,7 +10,7 @@
 //!
 //! The table's order never escapes, since its output is sorted.
 
-/// The initial number of slots; always a power of two.
+/// The initial number of slots in the hash table of sums; always a power of two.
 const SLOTS_MIN: usize = 1 << 10;
 const SLOT_BYTES: usize = std::mem::size_of::<Slot>();
 /// The number of short keys that are looked up together: few enough to stay in the nearest cache.
@@ -22,7 +22,7 @@ struct Slot {
     word: u64,
     /// The offset of the key in `arena`, the buffer that holds all keys of the table.
     at: u32,
-    /// Length of the key plus one; zero: the slot is free.
+    /// The length of the key plus one, or zero if this slot of the hash table is free.
     len_and_one: u32,
     sum: u64,
 }
@@ -80,7 +80,8 @@ impl Sums {
         self.pending = pending;
     }
 
-    /// Adds an amount to a key's sum, inserting the key if it is new. `key` is empty if it fits in `one`.
+    /// Adds `one.amount` to a key's sum, inserting the key if it is new. `key` is empty if `one.word` holds
+    /// it.
     fn look_up(&mut self, one: Pending, key: &[u8]) {
         if self.used * 2 >= self.slots.len() {
             self.grow();

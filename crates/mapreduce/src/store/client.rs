@@ -130,7 +130,7 @@ impl Store {
         }
     }
 
-    /// Appends to a value; twice, if a retry follows an unknown outcome.
+    /// Appends to a key's value. That may happen twice, if the request is retried after an unknown outcome.
     pub(crate) fn append(&mut self, key: &str, value: &[u8]) -> Result<()> {
         self.query(key, &[b"APPEND", key.as_bytes(), value])
             .map(drop)

@@ -19,7 +19,7 @@ pub(crate) struct Standing {
     /// The coordinator's epoch: 1 for the job's first, and higher after each takeover.
     pub(crate) epoch: u32,
     pub(crate) address: String,
-    /// The coordinator's process id, on the machine of that address.
+    /// The coordinator's process id, on the machine that `address` names.
     pub(crate) pid: u32,
     /// The app's name, or the map command.
     pub(crate) program: String,
@@ -158,7 +158,7 @@ pub(crate) fn names(store: &mut Store) -> Result<Vec<JobId>> {
     let text = String::from_utf8_lossy(&text);
     let mut seen = BTreeSet::new();
     let ids = text.lines().filter_map(|line| JobId::parse(line).ok());
-    // A write that was retried after an unknown outcome lists a name twice.
+    // Deduplicate the names: an append that was retried after an unknown outcome may have run twice.
     Ok(ids.filter(|id| seen.insert(id.clone())).collect())
 }
 
@@ -224,7 +224,7 @@ pub(crate) fn kill(mut store: Store, id: &JobId) -> Result<()> {
     tenure.append(Record::Failed {
         reason: reason.clone(),
     });
-    // If another coordinator has taken over meanwhile, it will find the kill request.
+    // The sync returns false if a coordinator has taken over meanwhile. That one will see the kill request.
     if tenure.sync()? {
         tenure.finish(&Finish::Failed { reason })?;
     }

@@ -17,12 +17,12 @@ use crate::store::jobs::{Seen, inspect, look_for, names};
 
 /// The maximum number of jobs in the list, counted from the newest.
 const LISTED_MAX: usize = 100;
-/// How long an answer is cached.
+/// How long the JSON for a web page about jobs is cached.
 const AGE: Duration = Duration::from_secs(1);
 /// How long the store may be unreachable before a page reports that.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An answer: JSON, `None` if there is no such job, or why the store does not answer.
+/// The JSON for a web page about jobs, `None` if there is no such job, or why the store did not answer.
 type Answer = Result<Option<String>, String>;
 
 pub struct Jobs(Mutex<Reader>);
@@ -35,9 +35,10 @@ impl fmt::Debug for Jobs {
 
 struct Reader {
     store: Store,
-    /// The cache of the listed jobs that have ended.
+    /// The cached states of finished jobs, for the list of jobs.
     over: BTreeMap<JobId, Seen>,
-    /// The last answer for each job name, or for the list, with its time.
+    /// The cached JSON for each job, or under `None` for the list of jobs, with the time at which it was
+    /// read.
     answers: BTreeMap<Option<String>, (Instant, Answer)>,
 }
 

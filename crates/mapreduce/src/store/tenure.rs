@@ -15,17 +15,17 @@ use kvorum_secret::{MAC_LEN, Secret, from_hex, random, to_hex};
 
 /// The number of positions in a job's journal that one request reads.
 const PLACES_AT_ONCE: u64 = 64;
-/// The number of renewals within one lease period.
+/// How many times a coordinator renews its lease within one lease period.
 const RENEWALS_PER_LEASE: u32 = 4;
 
-/// The value at one position of a job's log. `by` is unique to one run of a coordinator, which recognises its
-/// own writes by it.
+/// The value stored at one position of a job's journal. `by` identifies the coordinator run that wrote it, so
+/// that a coordinator can recognise its own writes.
 #[derive(Serialize, Deserialize)]
 struct StoredBatch {
     by: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     job: Option<Box<Job>>,
-    /// The MAC of the job's description, by its creator's secret, in hexadecimal digits.
+    /// The MAC of the job's description, keyed with the secret of the job's creator, in hexadecimal.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     seal: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -48,7 +48,7 @@ fn described(job: &Job) -> Result<Vec<u8>> {
     serde_json::to_vec(job).map_err(|error| Error::new(error.to_string()))
 }
 
-/// The news that a coordinator finds when it renews its lease.
+/// What a coordinator learns from the store when it renews its lease on the job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum News {
     Nothing,
@@ -65,7 +65,7 @@ pub(crate) struct Tenure {
     by: String,
     /// The journal position of the next batch of records; all earlier ones are known.
     next: u64,
-    /// The MAC that is stored with the job's description.
+    /// The MAC of the job's description, which is stored along with it.
     seal: String,
     pending: Vec<Record>,
     lease: Duration,
@@ -104,8 +104,8 @@ impl Tenure {
         Ok((this, job, records))
     }
 
-    /// Returns true if the job's creator held the secret. Otherwise anyone who can write to the store could
-    /// have workers run any command.
+    /// Returns true if the job's MAC proves that its creator knew the secret. Without this check, anyone who
+    /// can write to the store could have workers run any command.
     pub(crate) fn is_sealed(&self, job: &Job, secret: &Secret) -> Result<bool> {
         let parts = [self.id.as_str().as_bytes(), &described(job)?];
         Ok(from_hex::<MAC_LEN>(&self.seal).is_some_and(|seal| secret.verify(SEAL, &parts, &seal)))
@@ -149,7 +149,6 @@ impl Tenure {
         self.store.set_for(&key, self.by.as_bytes(), self.lease)
     }
 
-    /// Buffers a record for the next sync.
     pub(crate) fn append(&mut self, record: Record) {
         self.pending.push(record);
     }
@@ -215,7 +214,6 @@ pub(crate) fn epoch_of(records: &[Record]) -> u32 {
     records.iter().filter_map(epoch).max().unwrap_or(0)
 }
 
-/// Reads the job, its records, and the first empty position.
 pub(crate) fn read(store: &mut Store, id: &JobId) -> Result<Found> {
     let (mut job, mut seal) = (None, String::new());
     let mut records = Vec::new();

@@ -92,7 +92,6 @@ fn environment(job: &Job, attempt: AttemptId, split: Option<&Split>) -> Environm
     environment
 }
 
-/// Everything that it takes to start a command, once or several times.
 #[derive(Clone, Default)]
 pub(crate) struct Launch {
     command: String,
@@ -180,7 +179,6 @@ impl Launch {
     }
 }
 
-/// Appends a line of a command's input.
 pub(crate) fn put_line(key: Option<&[u8]>, value: &[u8], input: &mut Vec<u8>) {
     if let Some(key) = key {
         input.extend_from_slice(key);
@@ -366,13 +364,12 @@ impl Drop for Child {
     }
 }
 
-/// Joins the thread that reads a pipe, and returns its result.
 fn join<T>(thread: &mut Option<JoinHandle<io::Result<T>>>) -> io::Result<T> {
     let result = thread.take().and_then(|thread| thread.join().ok());
     result.unwrap_or_else(|| Err(io::Error::other("the pipe was not read to its end")))
 }
 
-/// A combiner: one process for each sorted part of a partition.
+/// A combiner that is a shell command. It runs as a new process for each sorted part of a partition.
 pub(crate) struct Combiner {
     launch: Launch,
     child: Option<Child>,
@@ -407,7 +404,8 @@ fn emit_lines(lines: &[u8], out: &mut Emit<'_>) -> Result<()> {
     lines
         .split(|byte| *byte == b'\n')
         .try_for_each(|line| out.line(line))
-        // Do not let `--skip-bad` skip this error: the output may belong to other records.
+        // Do not let `--skip-bad` skip this: the faulty output may stem from a record other than the current
+        // one.
         .map_err(|error| match error {
             Error::BadRecord(reason) => {
                 Error::Lasting(format!("the output of a command: {reason}"))

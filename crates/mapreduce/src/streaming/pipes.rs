@@ -10,8 +10,8 @@ use crate::worker::pulse::Pulse;
 
 /// The bytes at the end of standard error that a failure's message shows.
 const TAIL_BYTES: usize = 4 << 10;
-/// The end marker that the worker itself writes to standard error, since a stray process may keep the pipe
-/// open.
+/// The marker that the worker writes to a finished command's standard error, to end the reading. EOF may
+/// never come, since a stray child process can keep the pipe open.
 pub(super) const END: &str = "kvorum-command-ended\n";
 
 /// What a command wrote to standard error: counters, the last bytes, and its pipeline stages' failures.
@@ -58,11 +58,13 @@ pub(super) fn forward_lines(
     to.send(block).map_err(io::Error::other)
 }
 
-/// Reads standard error up to [`END`]. Lines other than counters and statuses go into the log, if `logged`.
+/// Reads a shell command's standard error up to the marker [`END`]. If `logged`, lines go into the attempt's
+/// log, except those that report counters or statuses.
 pub(super) fn listen(mut from: impl Read, pulse: &Pulse, logged: bool) -> io::Result<Errors> {
     let (mut errors, mut block) = (Errors::default(), Vec::new());
     while read_more(&mut from, &mut block, pulse)? {
-        // Of an unfinished line, keep enough to hold the beginning of a pipeline stage's failure report.
+        // Process whole lines. Without a line end, hold back the tail, where a failure report may be
+        // starting.
         let whole = memchr::memrchr(b'\n', &block)
             .map_or(block.len().saturating_sub(TAIL_BYTES), |end| end + 1);
         for line in block[..whole].split_inclusive(|byte| *byte == b'\n') {

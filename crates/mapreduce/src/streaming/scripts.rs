@@ -10,7 +10,7 @@ use crate::streaming::shell::words;
 
 /// The size limit of a file that is read as a script. A larger file is compared only by size and mtime.
 const SCRIPT_BYTES_MAX: u64 = 8 << 20;
-/// The common suffixes of the environment variables about a map's input file.
+/// The environment variables about a map task's input file, without their optional prefix `mapreduce_`.
 const VARIABLES: [&str; 3] = ["map_input_file", "map_input_start", "map_input_length"];
 
 /// Returns a checksum of each file that these commands name, by its path.
@@ -40,7 +40,7 @@ pub(crate) fn needs_file(command: &str) -> bool {
 fn mentions_variable(text: &str, depth: u32) -> bool {
     let mentions =
         |script: Vec<u8>| mentions_variable(&String::from_utf8_lossy(&script), depth - 1);
-    // Data files and compiled programs have too many words to try each as a file name.
+    // Look for further script names only in a small text: data files and binaries have too many words.
     let may_name = depth > 0 && text.len() < 64 << 10;
     VARIABLES.iter().any(|name| text.contains(name))
         || (may_name

@@ -13,9 +13,10 @@ use crate::streaming::{Child, Launch};
 
 /// The size of a batch of records in memory.
 const BATCH_BYTES: usize = 2 << 20;
-/// A command that fails on this many first records, and on an empty input, is taken to fail on any input.
+/// If a command fails on each of the first this many records, and on empty input, it counts as always
+/// failing.
 const HOPELESS_RECORDS: usize = 8;
-/// The time limit of a search for a bad record that is not to be skipped, only named in the error.
+/// The time limit for finding the record that makes a command fail, if it is only wanted for the error text.
 const NAMING_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A record as the command gets it.
@@ -34,7 +35,8 @@ pub(crate) struct Culprit {
     pub(crate) reason: String,
 }
 
-/// A bisection for the records that a command fails on. It returns [`Error::Abandoned`] to stop the input.
+/// A bisection for the input records that make a shell command fail. Once it needs no more records, it stops
+/// the code that feeds them by returning [`Error::Abandoned`].
 pub(crate) struct Search {
     launch: Launch,
     culprits: Vec<Culprit>,
@@ -54,8 +56,9 @@ impl Sink for Nowhere {
 }
 
 impl Search {
-    /// Returns the bad records among those that `feed` adds, in their order: at most one more than `allowed`.
-    /// Returns none if the command fails on any input, or does not fail again.
+    /// Bisects the records that `feed` adds, and returns those that make the command fail, in order and at
+    /// most `allowed + 1`. Returns none if the command fails whatever its input, or if the failure does not
+    /// recur.
     pub(crate) fn run(
         launch: &Launch,
         allowed: u64,

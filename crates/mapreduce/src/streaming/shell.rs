@@ -20,7 +20,7 @@ struct Token<'a> {
     text: &'a str,
 }
 
-/// Returns the pipelines of a line, as far as its syntax is known.
+/// Parses a shell command line into pipelines. Stops at the first syntax that the parser does not know.
 pub(super) fn pipelines(line: &str) -> Vec<Pipeline<'_>> {
     let mut parser = Parser {
         tokens: tokens(line).into(),
@@ -31,7 +31,7 @@ pub(super) fn pipelines(line: &str) -> Vec<Pipeline<'_>> {
     pipelines
 }
 
-/// Returns the words of a line, without quotes, and without the files that it writes by `>`, `-o` or `tee`.
+/// Returns a command line's words, unquoted, except the files that it writes by `>`, `-o` or `tee`.
 pub(super) fn words(line: &str) -> Vec<String> {
     let (mut words, mut written) = (Vec::new(), Vec::new());
     let (mut before, mut in_tee) = ("", false);
@@ -114,7 +114,7 @@ pub(super) struct Pipeline<'a> {
 }
 
 impl Pipeline<'_> {
-    /// Returns true if the pipeline's exit status may become that of the enclosing group.
+    /// Returns true if the pipeline's exit status may become that of the compound command around it.
     pub(super) fn may_end_group(&self) -> bool {
         CLOSERS.contains(&self.next[0]) || matches!(self.next[0], "&&" | "else" | "elif")
     }
@@ -128,7 +128,7 @@ pub(super) struct Stage<'a> {
     /// The command's words without quotes and redirections; none for a group.
     pub(super) words: Vec<String>,
     pub(super) redirects_errors: bool,
-    /// The pipelines inside a group.
+    /// The pipelines inside this stage, if it is a compound command such as `{ ...; }`.
     pub(super) inner: Vec<Pipeline<'a>>,
 }
 
@@ -164,7 +164,6 @@ impl Stage<'_> {
 /// A parser of shell syntax. Its methods return `None` at syntax that they do not know.
 struct Parser<'a> {
     tokens: VecDeque<Token<'a>>,
-    /// Where the last token that was taken ends.
     end: usize,
 }
 
@@ -179,7 +178,8 @@ impl<'a> Parser<'a> {
         Some(token.text)
     }
 
-    /// Parses pipelines up to the end of their group. `tested` is true if they begin as a condition.
+    /// Parses pipelines up to the end of their compound command. `tested` is true within the condition of an
+    /// `if` or a loop.
     fn list(&mut self, depth: usize, mut tested: bool, into: &mut Vec<Pipeline<'a>>) -> Option<()> {
         loop {
             match self.peek() {
@@ -240,7 +240,8 @@ impl<'a> Parser<'a> {
             if word == "<<" {
                 return None;
             } else if word == "(" {
-                // A function is defined. Its callers may test its status, so its body stays as it is.
+                // This defines a shell function. Leave its body unchanged, since its callers may test its
+                // status.
                 self.take();
                 self.take().filter(|next| *next == ")")?;
                 self.stage(depth + 1)?;

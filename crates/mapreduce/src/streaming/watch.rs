@@ -12,7 +12,7 @@ pub(super) const FAILED: &str = "kvorum-stage-failed:";
 const GREPS: [&str; 8] = [
     "grep", "egrep", "fgrep", "zgrep", "bzgrep", "xzgrep", "zstdgrep", "rg",
 ];
-/// Other programs whose status 1 is the answer "no".
+/// The programs, besides `GREPS`, whose exit status 1 means "false" and is no failure.
 const TESTS: [&str; 6] = ["[", "test", "diff", "cmp", "expr", "read"];
 /// The messages of Python, xargs and others about a closed pipe, before they exit with their own status.
 const BROKEN_PIPE: [&str; 4] = ["broken pipe", "epipe", "sigpipe", "signal 13"];
@@ -46,14 +46,14 @@ pub(super) fn watched(line: &str) -> String {
     text + &line[from..]
 }
 
-/// How the command line uses the exit status of the group around a pipeline.
+/// How a shell command line uses the exit status of the compound command that contains a pipeline.
 #[derive(Clone, Copy, Default)]
 struct Around {
     /// True if the enclosing shell group writes to a pipe, so its exit status is checked as a stage's.
     reported: bool,
     /// True if `&&` or `||` follows the enclosing shell group, such as `( ... )`.
     tested: bool,
-    /// True if `|| true` follows the group.
+    /// True if `|| true` follows the enclosing shell group.
     excused: bool,
 }
 
@@ -87,7 +87,8 @@ impl Watcher {
         let last = &pipeline.last;
         around.tested |= matches!(pipeline.next[0], "&&" | "||");
         around.excused |= matches!(pipeline.next, ["||", "true" | ":"]);
-        // `|| true` excuses all stages, unless one is a `grep`: then it is only meant for "no match".
+        // `|| true` turns off the failure checks of all stages. With a `grep` among them it does not, since
+        // it is then assumed to be meant only for "no match".
         if !around.excused || pipeline.writers.iter().chain([last]).any(is_grep) {
             for stage in &pipeline.writers {
                 self.writer(stage);
@@ -95,7 +96,7 @@ impl Watcher {
         }
         self.list(&last.inner, around);
         if is_grep(last) && !around.tested && !self.reads_status {
-            // Wrapping puts the stage in a subshell, where `exec` would not end the shell, so add `exit`.
+            // `wrap` runs the stage in a subshell, where `exec` would not end the outer shell, so add `exit`.
             let exit = if last.is_run_by("exec") { "exit; " } else { "" };
             self.wrap(last, "kvorum_no $? 0", exit);
         }
@@ -166,8 +167,9 @@ fn may_end_in_test(group: &Stage<'_>) -> bool {
 pub(super) struct Verdict {
     /// The status of the first stage that has failed for certain.
     failed: Option<i32>,
-    /// The exit statuses of pipeline stages that may have failed on a broken pipe. Each counts as a failure
-    /// unless the next stage has closed its input, since EPIPE may also come from a socket.
+    /// The exit statuses of pipeline stages that may have died of a broken pipe. That is harmless only if the
+    /// next stage turns out to have closed its input. Otherwise it is a failure: EPIPE can also come from a
+    /// socket.
     doubts: Vec<i32>,
 }
 

@@ -36,7 +36,6 @@ pub(super) struct Detected {
 /// One of the first non-empty rows of a CSV file, which are examined to find its header.
 struct FrontRow {
     line: u64,
-    /// The offset after the row.
     end: u64,
     cells: Vec<String>,
 }
@@ -95,7 +94,6 @@ pub(super) fn detect(chunk: &mut Chunk, dialect: &Dialect, wanted: &[Column]) ->
     })
 }
 
-/// Returns the first whole lines of a file.
 fn front(chunk: &Chunk, dialect: &Dialect) -> Result<Vec<u8>> {
     let mut reader = BufReader::new(read::open(&chunk.front(FRONT_BYTES), dialect)?);
     let mut text = Vec::new();
@@ -109,8 +107,8 @@ fn front(chunk: &Chunk, dialect: &Dialect) -> Result<Vec<u8>> {
     Ok(text)
 }
 
-/// Guesses an encoding; `None` for UTF-8, even with a few damaged characters, since another would garble the
-/// rest.
+/// Guesses the encoding of a text. Returns `None` if it is mostly valid UTF-8: a few damaged characters are
+/// better than garbling all the others with a wrong encoding.
 fn guess_encoding(text: &[u8]) -> Option<&'static str> {
     str::from_utf8(text).err()?;
     let (mut valid, mut invalid) = (0, 0);
@@ -173,7 +171,7 @@ fn csv(
         return Ok((Syntax::Json, Vec::new()));
     };
     let header = &rows[0];
-    // A column without a name counts if it has data.
+    // Include trailing columns without a name in the header if any row has data in them.
     let width = rows
         .iter()
         .map(FrontRow::width)
@@ -198,7 +196,7 @@ fn csv(
         shape.body = header.end;
         shape.header = (width > 1).then(|| (titles[0].clone(), checksum(&header.cells)));
     }
-    // No column name from the flags confirms that this row is the header.
+    // The header is only a guess if the flags name no column to confirm it. Warn if it looks unusual.
     if wanted.is_empty() && dialect.header.is_none() && (header.line > 1 || header.has_numbers()) {
         warn(&format!(
             "{location} is read as the header: name another line with --header N, or none with 0"
@@ -244,7 +242,8 @@ fn best_header(rows: &[FrontRow], wanted: &[Column], is_named: bool) -> Option<(
             .iter()
             .filter(|other| other.0 <= len && other.1 >= width)
             .count();
-        // The first cell counts as filled, since a data frame's index column has no name.
+        // When scoring a row as the header, count its first cell as filled: data frames export their index
+        // column without a name.
         let filled = 1 + row.cells[1..]
             .iter()
             .filter(|cell| !cell.is_empty())
@@ -259,8 +258,9 @@ fn best_header(rows: &[FrontRow], wanted: &[Column], is_named: bool) -> Option<(
             width,
             fitting_rows,
         };
-        // Below a likely header, a row with just one wanted column name is data. But if the row above has
-        // numbers and this one has none, that was a title such as `Sales, 2024`.
+        // A row below a likely header is data, unless it has several wanted column names, or it has no
+        // numbers while that likely header has some. Then the earlier row was only a title, such as `Sales,
+        // 2024`.
         if score.wanted_names > 1
             || likely.is_none_or(|above| above.has_numbers() && !row.has_numbers())
         {
@@ -273,7 +273,7 @@ fn best_header(rows: &[FrontRow], wanted: &[Column], is_named: bool) -> Option<(
     best
 }
 
-/// Gives each column a name of its own, and checks that each wanted name means one column.
+/// Makes the header's titles into unique column names, and checks that each `wanted` name matches just one.
 fn column_names(titles: &[String], wanted: &[Column]) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for (number, title) in (1..).zip(titles) {

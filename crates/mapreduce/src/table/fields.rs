@@ -26,7 +26,7 @@ pub(super) struct Fields<'a> {
     spans: Vec<Span>,
     /// For each column, whether any document had it.
     pub(super) found: Vec<bool>,
-    /// The names of all fields so far, if they are wanted.
+    /// The names of all fields in the documents read so far; `None` unless they are being collected.
     pub(super) names: Option<Vec<String>>,
 }
 
@@ -41,7 +41,6 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Returns the last document's cells, one for each column.
     pub(super) fn cells(&self) -> Cells<'_> {
         Cells {
             bytes: &self.bytes,

@@ -21,10 +21,9 @@ use crate::table::query::{Query, name_pairs};
 use crate::table::row::{Column, Row, RowMap};
 use crate::worker::pulse::Pulse;
 
-/// The index of the right table. A value begins with the index of its table.
+/// The index of the join's right table. Each value that a map emits begins with the index of its table.
 const RIGHT: u8 = 1;
 
-/// Returns the columns of `--on` in the left and in the right table.
 pub(super) fn key_columns(query: &Query) -> Result<[Vec<Column>; 2]> {
     if query.on.is_empty() {
         return Err(Error::new(
@@ -114,7 +113,7 @@ impl RowMap for JoinMap {
 
 pub(crate) struct JoinReduce<'a> {
     writer: Writer,
-    /// In a left join, the right half of a row without a match.
+    /// In a left join, the encoded empty cells that stand in for the right table if a left row has no match.
     nulls: Option<Vec<u8>>,
     matches: Matches,
     cells: Vec<u8>,
@@ -181,7 +180,7 @@ impl Reduce for JoinReduce<'_> {
     }
 }
 
-/// The right rows of one key: the first in memory, the others in a file.
+/// The rows of the join's right table that have one key. They spill to a file beyond `bytes_max`.
 struct Matches {
     memory: Vec<u8>,
     bytes_max: usize,

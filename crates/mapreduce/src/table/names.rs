@@ -22,7 +22,7 @@ pub(crate) fn position(names: &[impl AsRef<str>], name: &str) -> Option<usize> {
 /// Adds the names of one header or document to those of the earlier ones.
 pub(crate) fn unite(all: &mut Vec<String>, names: &[impl AsRef<str>]) {
     for name in names.iter().map(AsRef::as_ref) {
-        // `ID` beside `id` is a column of its own.
+        // Names match ignoring case, but if one header has both `ID` and `id`, they are two columns.
         let is_another =
             |known: &String| known != name && names.iter().any(|other| other.as_ref() == known);
         if position(all, name).is_none_or(|at| is_another(&all[at])) {

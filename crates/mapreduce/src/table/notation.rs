@@ -27,7 +27,7 @@ pub(crate) enum Notation {
 }
 
 impl Notation {
-    /// Returns the digits and the scale of a short, unambiguous number.
+    /// Parses a short number whose notation is unambiguous. Returns its digits and its number of decimals.
     #[inline]
     pub(crate) fn read_short(self, text: &[u8]) -> Option<(i128, u32)> {
         let mark = if self == Self::Comma { b',' } else { b'.' };

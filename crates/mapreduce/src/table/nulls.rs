@@ -28,7 +28,7 @@ pub(super) fn is_common_placeholder(text: &[u8]) -> bool {
 pub(super) struct Nulls {
     /// Whether the common placeholders, such as `NA` and `NULL`, count as empty.
     pub(super) common: bool,
-    /// The texts of `--null`.
+    /// The texts that `--null` names as placeholders for a missing value.
     pub(super) named: Vec<String>,
 }
 

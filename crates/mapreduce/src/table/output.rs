@@ -17,7 +17,7 @@ pub(crate) enum OutputFormat {
     /// JSON Lines: an object for each row
     #[value(alias = "jsonl")]
     Json,
-    /// The name of a hash as a JSON string, a tab, and its fields as a JSON object.
+    /// A line per Redis hash: its key as a JSON string, a tab, and its fields as a JSON object.
     #[value(skip)]
     Hashes,
 }
@@ -102,8 +102,8 @@ impl Writer {
     }
 }
 
-/// Returns the cells of a key with colons between them. Among several cells, `:` and `%` are escaped as in a
-/// URL, so that no two keys get one name.
+/// Returns the name of the Redis hash for an output row: the cells of its key, joined by colons. If there are
+/// several cells, `:` and `%` are escaped as in a URL, so that no two keys get the same name.
 fn hash_name(key: &[u8], serial: Option<u64>) -> Vec<u8> {
     let parts: Vec<_> = key_parts(key).map(String::from_utf8_lossy).collect();
     let mut names: Vec<String> = match &parts[..] {
@@ -154,7 +154,7 @@ fn put_csv(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
-/// Returns true if a spreadsheet would compute this cell. An apostrophe in front makes it text there.
+/// Returns true if a spreadsheet would treat this cell as a formula. A leading apostrophe prevents that.
 fn is_formula(text: &[u8]) -> bool {
     match text.trim_ascii_start() {
         [b'=' | b'@', ..] => true,

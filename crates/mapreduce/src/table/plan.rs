@@ -29,10 +29,10 @@ use crate::table::{join, names};
 const ONE_FILE_BYTES_MAX: u64 = 64 << 20;
 /// The number of inputs that are sampled concurrently. An object store answers each request slowly.
 const SAMPLERS: usize = 16;
-/// The number of inputs whose first rows are computed as a trial before the job begins.
+/// The number of inputs on whose first rows the job is tried out before it really starts.
 const DRY_RUNS: usize = 32;
 
-/// The part of a job's record that is about tables.
+/// The part of a job's description that is specific to jobs on tables (`group` and `join`).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct TableJob {
     pub(crate) operation: Operation,
@@ -43,7 +43,8 @@ pub(crate) struct TableJob {
 }
 
 impl TableJob {
-    /// Returns the oldest [version of the table rules](crate::wire::TABLE_RULES) that this job needs.
+    /// Returns the lowest [version of the rules for reading tables](crate::wire::TABLE_RULES) that a worker
+    /// must know to run this job.
     pub(crate) fn rules_min(&self, splits: &[Split]) -> u32 {
         let has_new_cells = self.tables.iter().flatten().any(|column| {
             !column.nulls.is_empty() || matches!(column.content, Content::Dates | Content::Times)
@@ -58,7 +59,7 @@ impl TableJob {
     }
 }
 
-/// Completes a job with its tables, splits and partitions.
+/// Plans a job on tables (`group` or `join`): fills in its columns, input splits and partitioner.
 pub(crate) fn plan(operation: Operation, request: &Request, job: &mut Job) -> Result<()> {
     check_flags(request)?;
     let mut planner = Planner {
@@ -96,7 +97,7 @@ fn check_flags(request: &Request) -> Result<()> {
     }))
 }
 
-/// The columns of each table, and the splits of all.
+/// The columns of each table, and the map tasks' inputs for all tables together.
 type Planned = (Vec<Vec<Column>>, Vec<Split>);
 
 struct Planner<'a> {
@@ -194,7 +195,8 @@ impl<'a> Planner<'a> {
             }
             tables.push(columns);
         }
-        // Put the right table first: a reduce gets values in split order, and must buffer a key's right rows.
+        // Put the right table's splits first. A reduce task gets values in split order, and must have
+        // buffered a key's right rows before its left rows arrive.
         let sides = sides.into_iter().zip(&tables).rev();
         let splits = sides
             .flat_map(|(samples, columns)| self.splits(samples, columns))
@@ -275,7 +277,8 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Fails if no JSON document has this column. Reads on until one has it, so a typo costs a full read.
+/// Fails if no JSON document has this column. Reads beyond the samples until one does, so a typo costs a full
+/// read.
 fn find_column(sampler: &Sampler<'_>, samples: &mut [Sample], column: usize) -> Result<()> {
     let name = &sampler.wanted[column].name;
     if samples.iter().any(|sample| sample.found[column]) {

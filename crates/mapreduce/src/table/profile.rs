@@ -5,17 +5,17 @@ use crate::table::notation::readings;
 use crate::table::nulls::is_common_placeholder;
 use crate::table::row::{Content, has_leading_zero, integer_part};
 
-/// Counts of the cells of a column that are neither empty nor a placeholder.
+/// Counts of a column's cells by kind. Empty cells and placeholders such as `NA` are not counted.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Profile {
     pub(super) cells: u64,
     integers: u64,
     numbers: u64,
-    /// Digits with a leading zero, such as postal codes.
+    /// The number of cells with digits and a leading zero, such as postal codes.
     codes: u64,
     dates: u64,
     times: u64,
-    /// Amounts with units, and dates in forms that are not read.
+    /// The number of cells that sort badly as text: amounts with units, and dates in unsupported forms.
     misleading: u64,
     pub(super) date_evidence: OrderEvidence,
 }
@@ -37,7 +37,7 @@ impl Profile {
         } else if matches!(text, [b'1' | b'2', _, _, _, b'-' | b'/', _, _])
             && text[..4].iter().all(u8::is_ascii_digit)
         {
-            // `2011-12` may be a month or a sports season. Both sort correctly as text, so count nothing.
+            // `2011-12` may be a month or a sports season. Either sorts correctly as text, so treat it so.
         } else if let Some(timestamp) = Timestamp::parse(text) {
             self.dates += u64::from(timestamp.has_date);
             self.times += u64::from(!timestamp.has_date);
@@ -76,12 +76,12 @@ impl Profile {
         }
     }
 
-    /// Returns true if most cells are numbers, codes, dates or times, so that a text like `NA` is no value.
+    /// Returns true if most cells are numbers, codes, dates or times, so that `NA` must mean a missing value.
     pub(super) fn is_mostly_digits(self) -> bool {
         (self.numbers + self.codes + self.dates + self.times) * 2 > self.cells
     }
 
-    /// Returns true if the order of the texts is probably not the order that the user means.
+    /// Returns true if sorting the column as text would probably surprise the user, as with numbers or dates.
     pub(super) fn misleads_as_text(self) -> bool {
         self.numbers + self.dates + self.times > 0 || self.misleading * 2 > self.cells
     }

@@ -82,7 +82,7 @@ impl Query {
         !self.on.is_empty()
     }
 
-    /// Returns a column of an input, in which the texts of `--null` are empty cells.
+    /// Returns the description of the input column `name`, in which the texts of `--null` count as empty.
     pub(super) fn column(&self, name: &str) -> Column {
         let texts =
             |list: &String| split_line(list.as_bytes(), b',').unwrap_or_else(|| vec![list.clone()]);
@@ -97,7 +97,8 @@ impl Query {
         }
     }
 
-    /// Refuses the flags that would have no effect. `None` stands for any other app and for commands.
+    /// Refuses flags that do not apply to `operation`, which is `None` for any job other than `group` or
+    /// `join`.
     pub(crate) fn check(&self, operation: Option<Operation>) -> Result<()> {
         let (group, join) = (Operation::Group, Operation::Join);
         let flags = [
@@ -165,7 +166,7 @@ pub(super) fn quoted_name(text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// The left and right names in an argument of `--on`. Quotes may stand around a name, or around a pair.
+/// Parses an argument of `--on` into (left, right) column names. Quotes may enclose a name or a whole pair.
 pub(super) fn name_pairs(mut text: &str) -> Option<Vec<[String; 2]>> {
     fn name<'a>(text: &'a str, ends: &[char]) -> (String, &'a str) {
         quoted_name(text).unwrap_or_else(|| {

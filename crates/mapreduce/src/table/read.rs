@@ -19,10 +19,10 @@ use crate::table::notation::Notation;
 use crate::table::row::{Column, Row};
 use crate::table::totals::{self, Extra, may_be_label};
 
-/// For each kind of row that does not look like data: a warning about the first, and how many there are.
+/// For each kind of non-data row, such as totals: a warning about the first such row, and their count.
 type Extras = BTreeMap<&'static str, (String, u64)>;
 
-/// How one input is written.
+/// The format of one input of a table: its syntax, encoding, number notation and column positions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Layout {
     /// Which table of the job the input belongs to. Only a join has two.
@@ -48,11 +48,12 @@ pub(super) enum Syntax {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct CsvShape {
     pub(super) separator: u8,
-    /// The offset after the header.
+    /// The byte offset at which the data rows begin, after the header row.
     pub(super) body: u64,
-    /// The number of cells in a row. More may follow if they are empty.
+    /// The number of cells in a row. A row may have more if the extra ones are empty.
     pub(super) width: usize,
-    /// The header's first name and the [`checksum`] of all. Files that `cat` has joined repeat the header.
+    /// The first column name in the header row, and the [`checksum`] of all its names. They identify repeated
+    /// header rows, which occur in files that were concatenated with `cat`.
     pub(super) header: Option<(String, u32)>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) skips_totals: bool,
@@ -145,7 +146,6 @@ pub(crate) trait Visitor {
     fn failed(&mut self, location: &RecordOrigin<'_>, error: Error) -> Result<()>;
 }
 
-/// Reads the chunks of one table's input.
 pub(crate) struct TableReader<'a> {
     columns: &'a [Column],
     pub(super) fields: Fields<'a>,
@@ -178,7 +178,7 @@ impl<'a> TableReader<'a> {
             .collect()
     }
 
-    /// Returns a note for the user, if texts such as `NA` were read as empty although `--null` omits them.
+    /// Returns a note for the user if texts such as `NA`, though not listed in `--null`, were read as empty.
     fn note_on_placeholders(&self) -> Option<String> {
         let found = self
             .columns

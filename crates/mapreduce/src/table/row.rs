@@ -15,7 +15,7 @@ use crate::table::key::{KEY_SEPARATOR, is_ascii};
 use crate::table::notation::Notation;
 use crate::table::nulls::{Nulls, is_common_placeholder};
 
-/// The first byte of U+0300 in UTF-8. Text without a later character is in composed form already.
+/// The first UTF-8 byte of U+0300, the first combining accent. Text with only lower bytes is already NFC.
 const FIRST_ACCENT_BYTE: u8 = 0xcc;
 
 /// The kind of a column's content, judged by the first rows of the inputs.
@@ -29,7 +29,7 @@ pub(crate) enum Content {
     Numbers,
     /// Mostly dates, with or without a time.
     Dates,
-    /// Mostly times of day or durations.
+    /// The column holds mostly times of day or durations.
     Times,
     Text,
 }
@@ -51,7 +51,7 @@ impl AsRef<str> for Column {
     }
 }
 
-/// The map of an app on tables.
+/// The map function of the built-in apps on tables, `group` and `join`.
 pub(crate) trait RowMap {
     /// Maps one row. A row that is a bad record must leave no trace in the output.
     fn map(&mut self, row: &Row<'_>, out: &mut Emit<'_>) -> Result<()>;
@@ -97,7 +97,7 @@ impl<'a> Row<'a> {
         is_placeholder
     }
 
-    /// Returns the cell of a column as the input has it, also if it is a placeholder.
+    /// Returns a column's cell as written in the input, even if it is a placeholder such as `NA`.
     #[inline(always)]
     pub(super) fn written_cell(&self, column: usize) -> Cell<'a> {
         self.cells.get(self.positions[column].unwrap_or(usize::MAX))
@@ -114,7 +114,7 @@ impl<'a> Row<'a> {
         })
     }
 
-    /// Returns the text with composed accents, so that texts that look the same are equal.
+    /// Returns a cell's text in Unicode NFC, so that texts that look the same are equal.
     pub(super) fn text(&self, column: usize) -> Result<Cow<'a, [u8]>> {
         let text = self.utf8(column)?;
         if text.bytes().all(|byte| byte < FIRST_ACCENT_BYTE) || unicode_normalization::is_nfc(text)
@@ -124,7 +124,8 @@ impl<'a> Row<'a> {
         Ok(text.nfc().collect::<String>().into_bytes().into())
     }
 
-    /// The key of these columns. A single plain cell is its own key; any other key is built in `buffer`.
+    /// Returns the row's key from these columns. A lone ASCII cell is borrowed; other keys are built in
+    /// `buffer`.
     #[inline(always)]
     pub(super) fn key<'b>(&self, columns: &[usize], buffer: &'b mut Vec<u8>) -> Result<&'b [u8]>
     where
@@ -144,8 +145,8 @@ impl<'a> Row<'a> {
         Ok(buffer)
     }
 
-    /// Returns a cell of ASCII text as a key. `12.0` is `12` in a column of integers: some programs write all
-    /// integers that way once a cell is empty.
+    /// Returns a cell as a key, if it is ASCII text. In a column of integers `12.0` becomes `12`, since some
+    /// programs write all of a column's integers that way if one of its cells is empty.
     #[inline(always)]
     fn plain_key(&self, column: usize) -> Option<&'a [u8]> {
         let Cell { text, kind } = self.cell(column);
@@ -208,7 +209,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Returns the nanoseconds of a cell that must be a date if `is_date`, and else a time.
+    /// Parses a cell as a date if `is_date`, or else as a time, and returns its value in nanoseconds.
     pub(super) fn timestamp(&self, column: usize, is_date: bool) -> Result<i128> {
         let text = self.cell(column).text;
         let read = match Timestamp::parse(text).filter(|found| found.has_date == is_date) {

@@ -59,7 +59,7 @@ impl Sample {
         }
     }
 
-    /// Records the positions of these columns in the layout.
+    /// Records in `self.layout` the position that each of these columns has in this input's rows.
     pub(super) fn locate(&mut self, columns: &[Column]) {
         let position = |(at, column): (usize, &Column)| match self.has_documents() {
             true => Some(at),
@@ -73,9 +73,9 @@ impl Sample {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
     FirstRows,
-    /// Until a row has a value in the column with this index.
+    /// Read until a row has a value in the column with this index.
     Column(usize),
-    /// Until a date in the column with this index reveals whether the day or the month comes first.
+    /// Read until a date in the column with this index reveals whether the day or the month comes first.
     DateOrder(usize),
     All,
 }
@@ -84,7 +84,7 @@ pub(super) struct Sampler<'a> {
     pub(super) job: &'a Job,
     pub(super) table: usize,
     pub(super) wanted: &'a [Column],
-    /// The wanted columns that may be read as numbers.
+    /// The indexes in `wanted` of the columns that may be read as numbers.
     pub(super) numeric: &'a [usize],
     pub(super) query: &'a Query,
     pub(super) progress: ProgressBar,
@@ -153,7 +153,8 @@ impl Sampler<'_> {
         sample.layout.notation = self.query.decimal.unwrap_or(match &sample.layout.syntax {
             Syntax::Csv(shape) => tally.evidence.notation(shape.separator == b';'),
             Syntax::Json => tally.evidence.notation(false),
-            // Do not guess decimal point or comma for keys: each task's random share could guess differently.
+            // If the input is keys of the store, do not guess between decimal point and comma: each task gets
+            // a random share of the keys, and could guess differently.
             Syntax::Keys => Notation::Plain,
         });
         if sample.has_documents() {

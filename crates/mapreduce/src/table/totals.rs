@@ -19,7 +19,7 @@ const CLEAR_LABELS: [&str; 8] = [
     "totale",
     "totaal",
 ];
-/// The first or last word of a total's label.
+/// The words that mark a row as a total if they begin or end its label.
 const LABEL_WORDS: [&str; 25] = [
     "total",
     "totals",
@@ -93,7 +93,7 @@ pub(super) enum Extra {
     ClearTotal,
     /// Probably a total, but it may be the row of a company named Total.
     LikelyTotal,
-    /// A label with other words, such as `Oslo Total` or `Dim Sum`. The row is never left out.
+    /// The label has other words too, as in `Oslo Total` or `Dim Sum`, so it may be a name. The row is kept.
     NameOrTotal,
     Footnote,
 }
@@ -101,7 +101,7 @@ pub(super) enum Extra {
 /// A fast pre-check for a total's label: false for nearly every other text, and cheap enough for every row.
 #[inline(always)]
 pub(super) fn may_be_label(text: &[u8]) -> bool {
-    /// Indexed by a hash value of three bytes: whether a word like `total` begins, or ends, with them.
+    /// A filter, indexed by the hash of three bytes: whether any of `LABEL_WORDS` begins, or ends, with them.
     static ENDS: [[bool; 2]; 1 << 12] = {
         let (mut ends, mut at) = ([[false; 2]; 1 << 12], 0);
         while at < LABEL_WORDS.len() {
@@ -126,7 +126,7 @@ pub(super) fn may_be_label(text: &[u8]) -> bool {
     ENDS[hash(first)][0] || ENDS[hash(last)][1] || matches!(last[2], b':' | b'*' | b' ')
 }
 
-/// Judges the current row of a table with `width` columns.
+/// Returns whether the current row looks like a total or a footnote; `None` for data. `width` counts columns.
 pub(super) fn classify(rows: &Rows, cells: Cells<'_>, width: usize) -> Option<Extra> {
     if width < 2 {
         return None;
@@ -157,7 +157,7 @@ fn lower_case(text: &[u8]) -> String {
     String::from_utf8_lossy(text).trim().to_lowercase()
 }
 
-/// Returns true for a label in the first filled cell or in the second column, followed only by amounts.
+/// Returns true if a row has a total's label in its first non-empty or second cell, and then only amounts.
 fn is_total(cells: Cells<'_>, accepts_label: fn(&[u8]) -> bool) -> bool {
     let first = cells.texts().take_while(|text| text.is_empty()).count();
     [first, 1].into_iter().any(|at| {
@@ -214,7 +214,7 @@ fn has_clear_label(cells: Cells<'_>) -> bool {
         && texts.all(|text| readings(text) != [None, None])
 }
 
-/// Returns true for a footnote. A lone name followed by empty cells is data: its values are missing.
+/// Returns true if a row is a footnote. A row with just a name and empty cells is data with missing values.
 fn is_note(cells: Cells<'_>, width: usize) -> bool {
     let text = lower_case(cells.get(0).text);
     let (word, rest) = text.split_at(text.find([':', ' ']).unwrap_or(text.len()));

@@ -17,8 +17,8 @@ use crate::streaming::Child;
 use crate::streaming::search::{Culprit, Search, Suspect};
 use crate::worker::task::Task;
 
-/// In plain lines, the encoding is checked for this many bytes at the start of a file, and then once in
-/// `CHECKED_EVERY` lines: checking all would slow the fastest jobs down.
+/// In text input, UTF-8 validity is checked for this many bytes at the start of a file, and then for one line
+/// in `CHECKED_EVERY`. Checking every line would slow the fastest jobs down.
 const CHECKED_BYTES: u64 = 16 << 10;
 const CHECKED_EVERY: u64 = 64;
 
@@ -171,7 +171,6 @@ impl Task<'_> {
     }
 }
 
-/// Returns the error for a bad record that may not be skipped.
 fn too_many(reason: &str, place: &str, allowed: u64) -> Error {
     Error::Lasting(match allowed {
         0 => format!("{place}: {reason}"),
@@ -179,7 +178,7 @@ fn too_many(reason: &str, place: &str, allowed: u64) -> Error {
     })
 }
 
-/// The map of a split whose only record is skipped.
+/// A map function that does nothing. It is used if the only record of a task's input is skipped.
 struct Idle;
 
 impl Map for Idle {

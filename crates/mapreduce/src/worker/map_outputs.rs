@@ -32,7 +32,8 @@ use crate::worker::station::Station;
 use kvorum_secret::Secret;
 use kvorum_tls::blocking::Stream;
 
-/// The label that the MAC in a handshake between workers covers.
+/// The label that workers include in their handshake's MAC, so that it is valid only for fetching map
+/// outputs.
 const PURPOSE: &str = "outputs of maps";
 /// The timeout for connecting, and for each read. A slower worker counts as gone, and its maps run again.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -119,7 +120,6 @@ pub(crate) fn folder(dir: &Path, job: &JobId) -> PathBuf {
     dir.join(job.as_str())
 }
 
-/// Fetches the map outputs for one reduce attempt.
 pub(crate) struct Fetcher<'a> {
     station: &'a Station,
     attempt: AttemptId,
@@ -127,7 +127,6 @@ pub(crate) struct Fetcher<'a> {
     /// The unlinked temporary file that holds the fetched segments.
     file: Option<Arc<File>>,
     len: u64,
-    /// The buffer for copying from a connection to the file.
     bytes: Vec<u8>,
 }
 

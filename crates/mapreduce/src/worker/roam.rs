@@ -71,8 +71,8 @@ fn make_private_dir(dir: &Path) -> std::io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
-/// Locks a directory for this worker, and removes an earlier worker's map outputs, which no coordinator knows
-/// at this worker's address.
+/// Locks a directory for this worker, and deletes the map outputs that an earlier worker left there. No
+/// coordinator would ask this worker for them.
 fn settle_in(dir: &Path) -> Result<File> {
     let what = || Error::io(format!("use {}", dir.display()));
     make_private_dir(dir).map_err(what())?;
@@ -156,14 +156,14 @@ impl Roamer<'_> {
         }
     }
 
-    /// Starts a coordinator, unless one that was started here still runs. It exits by itself if another
-    /// worker's was faster.
+    /// Starts a coordinator process for the job, unless one that this worker started still runs. The process
+    /// exits by itself if another worker's coordinator has taken the job first.
     fn start_coordinator(&mut self, id: &JobId) -> Result<()> {
         if self.started.contains_key(id) {
             return Ok(());
         }
         let program = std::env::current_exe().map_err(Error::io("find this executable"))?;
-        // The address of this worker with any port.
+        // The coordinator listens on this worker's host, at any free port.
         let host = self.place.rsplit_once(':').map_or("", |(host, _)| host);
         let mut command = Command::new(program);
         command

@@ -33,7 +33,7 @@ use kvorum_tls::blocking::Stream;
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONTACT_PAUSE: Duration = Duration::from_millis(20);
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
-/// The number of renewals within one lease period.
+/// How many times a worker renews its lease within one lease period.
 const BEATS_PER_LEASE: u32 = 5;
 /// The label that the MAC in a handshake with a coordinator on the same machine covers.
 pub(crate) const LOCAL_PURPOSE: &str = "job on this machine";
@@ -50,15 +50,13 @@ pub(crate) struct Contact {
 pub(crate) enum AtEnd {
     /// The process exits.
     Exit,
-    /// The worker searches for another job.
+    /// The worker's session returns, and the worker looks for another job.
     Return,
 }
 
-/// The state that a session's threads share.
 struct Shared {
     stream: Mutex<Stream>,
     at_work: Mutex<Option<(AttemptId, Arc<Pulse>)>>,
-    /// The connection has ended.
     over: AtomicBool,
 }
 
@@ -68,7 +66,7 @@ impl Shared {
         wire::send(&mut *stream, message)
     }
 
-    /// Sends the log if it has changed. It stays locked meanwhile, so that no older text follows a newer one.
+    /// Sends the attempt's log if it has changed. Its lock is held meanwhile, so versions are sent in order.
     fn maybe_send_log(&self, attempt: AttemptId, pulse: &Pulse) {
         let mut log = pulse.log();
         if let Some(news) = log.news(attempt) {
@@ -223,8 +221,8 @@ pub(crate) fn session(
         std::thread::spawn(move || renew(&shared, lease / BEATS_PER_LEASE));
     }
     let result = work(&job, apps, station, &shared, &orders);
-    // Closing the connection ends the other threads: the lease thread soon, and the reader immediately, so
-    // that it passes on no more tasks.
+    // Closing the connection ends the other threads. The one that renews the lease ends soon, and the one
+    // that reads the coordinator's messages immediately, so it passes on no more tasks.
     shared.over.store(true, Ordering::SeqCst);
     if let Ok(stream) = shared.stream.lock() {
         let _ = stream.socket().shutdown(std::net::Shutdown::Both);
@@ -233,7 +231,7 @@ pub(crate) fn session(
     result
 }
 
-/// Reads the coordinator's messages until the connection ends. Returns true if it announced the end.
+/// Reads the coordinator's messages until the connection ends. Returns true if one said that the job is over.
 fn receive(
     reader: &mut BufReader<Stream>,
     shared: &Shared,
@@ -267,8 +265,8 @@ fn receive(
     }
 }
 
-/// Cancels an attempt, and exits the process if it still runs after `timeout`. Only the first call acts: a
-/// running task is detected by the reference count of `pulse`, which a second call would raise.
+/// Cancels an attempt, and exits the process if it still runs after `timeout`. Only the first call starts a
+/// timer, since a second timer's reference to `pulse` would be mistaken for the task still running.
 fn insist(pulse: Arc<Pulse>, timeout: Duration) {
     if !pulse.abandon() {
         return;

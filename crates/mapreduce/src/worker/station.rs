@@ -30,7 +30,7 @@ pub(crate) struct Own {
 }
 
 impl Station {
-    /// Keeps all files in the job's folder.
+    /// Sets up a worker that keeps all its files in the job's folder.
     pub(crate) fn local(layout: Layout) -> Self {
         Self {
             layout,
@@ -39,7 +39,7 @@ impl Station {
         }
     }
 
-    /// Creates file locations with reduce outputs in the job's folder, and other files on the worker's disk.
+    /// Sets up a worker that writes reduce outputs to the job's folder, and all other files to its own disk.
     pub(crate) fn with(layout: Layout, own: Own) -> Self {
         let sends_results = objects::is_url(layout.output());
         Self {
@@ -49,7 +49,8 @@ impl Station {
         }
     }
 
-    /// Returns the address that serves this worker's map outputs; empty if they are in the job's folder.
+    /// Returns the address that serves this worker's map outputs; empty if others read them from the job's
+    /// folder.
     pub(crate) fn place(&self) -> &str {
         self.own.as_ref().map_or("", |own| &own.place)
     }

@@ -88,7 +88,6 @@ fn layout_of(chunk: &Chunk) -> Result<&Layout> {
     chunk.layout.as_ref().ok_or_else(missing)
 }
 
-/// Gives the rows of one chunk of input to a map.
 struct Mapper<'a, 'b, M> {
     map: &'a mut M,
     out: &'a mut Emit<'b>,

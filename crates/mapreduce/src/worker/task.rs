@@ -148,9 +148,9 @@ impl Task<'_> {
         Ok(counters)
     }
 
-    /// Opens one merge of all map outputs for this partition. If the segments are too many for the memory,
-    /// they are first merged into fewer, larger ones, in their order, so that equal keys keep theirs. That
-    /// happens as soon as they are too many, which bounds the open files.
+    /// Opens a k-way merge of all map outputs for this partition. Whenever more segments are open than the
+    /// memory allows, they are merged into fewer, larger ones, which also bounds the open files. Segments are
+    /// merged in order, so pairs with equal keys keep their order.
     fn open_inputs(&self, inputs: &[Input], counters: &mut Counters) -> Result<Merge> {
         let partition = if self.job.partitioner.is_per_map() {
             0
@@ -197,7 +197,6 @@ impl Task<'_> {
         Merge::new(sources)
     }
 
-    /// Returns readers of one map's segments for a partition: from a local file, or fetched from its worker.
     fn readers(
         &self,
         input: &Input,

@@ -54,19 +54,20 @@ struct Begun {
 
 #[derive(Default, Debug)]
 pub(crate) struct LongReads {
-    /// The memory that other large reads left available at the end of the last turn.
+    /// The memory available to these reads, as measured at the end of the last event-loop turn.
     room_bytes: Option<u64>,
     queues: BTreeMap<Pipeline, VecDeque<Begun>>,
     count: usize,
-    /// The most memory that all reads together may hold.
+    /// The sum of the upper bounds on the memory of the reads in progress.
     bytes: u64,
-    /// The value of [`Begun::growth_rank`] for the next read that grows large.
+    /// A counter that numbers long reads in the order in which they grow large; see [`Begun::growth_rank`].
     growth_ranks: u64,
     /// The pipeline that runs first in the next turn.
     next: Pipeline,
     /// The work spent on beginning reads in this turn, in estimated nanoseconds.
     spent: u64,
-    /// The expected work of all reads begun so far. A search has no estimate, and counts as one time slice.
+    /// The estimated work of all reads begun so far. A search, which has no estimate, counts as one time
+    /// slice.
     begun_units: u64,
 }
 
@@ -132,7 +133,7 @@ impl LongReads {
         self.is_empty() || self.count < LONG_READS_MAX && fits
     }
 
-    /// Returns whether a read that could also wait for a later turn should begin now.
+    /// Returns whether a read should begin now rather than wait for a later event-loop turn.
     fn admits(&self, work: &dyn Work) -> bool {
         let units = work.units();
         let is_soon_done = units <= READ_UNITS_AT_ONCE;
@@ -140,8 +141,8 @@ impl LongReads {
         units <= SHORT_READ_UNITS || has_time && (is_soon_done || self.has_room(work))
     }
 
-    /// Advances each pipeline's reads by its share of the turn, so that a short read does not wait for the
-    /// whole of a long one.
+    /// Gives the reads of each client pipeline an equal share of this event-loop turn, so that a short read
+    /// does not wait for the whole of a long one.
     pub(crate) fn go_on(&mut self, front: &mut Front) {
         self.room_bytes = Some(front.room_for_long_reads(self.bytes));
         let spent = std::mem::take(&mut self.spent).min(BEGIN_UNITS_PER_TURN + READ_UNITS_AT_ONCE);
@@ -225,8 +226,8 @@ impl Clients {
         read.has_time(env) && self.front.is_choked(read.to)
     }
 
-    /// Answers or begins a ReadIndex read. If the read must be retried in the next turn, returns the tick
-    /// from which its wait counts.
+    /// Answers a read whose read index is applied, or begins it if it is long. If the read must be retried in
+    /// the next event-loop turn, returns the tick from which its timeout counts.
     #[inline]
     pub(crate) fn answer_read(
         &mut self,
@@ -249,7 +250,8 @@ impl Clients {
             return None;
         }
         if !self.long_reads.queues.contains_key(&to.pipeline()) {
-            // Check the budget before beginning a search: that work is lost if the search must then wait.
+            // Check this turn's budget before setting up a search: the setup is wasted if the search must
+            // wait.
             let is_too_late =
                 search::is_shard_search(spec) && self.long_reads.spent >= BEGIN_UNITS_PER_TURN;
             let work = (!is_too_late).then(|| begin_contained(|| begin(keyspace, args)));
@@ -258,8 +260,8 @@ impl Clients {
                 return None;
             }
         } else if to.origin == Origin::Client {
-            // A read queued behind its own client's reads has no deadline, as in Redis. A forwarded read has
-            // one: by then its front end may have abandoned it.
+            // A direct client's read that waits behind its own earlier reads never times out, as in Redis. A
+            // forwarded read does, since the forwarding node may have given up on it.
             return Some(env.now_tick);
         }
         if !read.has_time(env) {
@@ -270,7 +272,8 @@ impl Clients {
 }
 
 impl ReadyRead<'_> {
-    /// Returns false if the read would time out in the next tick, misleadingly blaming a lost quorum.
+    /// Returns false if the read would time out in the next tick. The timeout error would wrongly blame a
+    /// lost quorum.
     fn has_time(self, env: &Env) -> bool {
         env.now_tick + 1 < self.since_tick + env.deadline_ticks()
     }

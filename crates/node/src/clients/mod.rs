@@ -21,7 +21,7 @@ pub(crate) const MOVING: &str = "TRYAGAIN the slot is being moved to another sha
 pub(crate) const DISSOLVED: &str =
     "TRYAGAIN these commands cannot run together now; nothing was done";
 
-/// A read whose read index is applied, and which is not answered yet.
+/// A read that may now run, since the replica has applied the log up to the result of ReadIndex.
 #[derive(Clone, Copy)]
 pub(crate) struct ReadyRead<'a> {
     pub(crate) to: ReplyTo,
@@ -60,7 +60,8 @@ impl Clients {
         }
     }
 
-    /// Answers the client, if any. Returns a copy of the reply to cache for failovers, unless it is too long.
+    /// Answers the client, if any. Returns a copy of the reply, unless it is too long, to be cached in case
+    /// the request is retried after a failover.
     pub(crate) fn send(&mut self, draft: Draft, to: Option<ReplyTo>) -> Option<Vec<u8>> {
         let front = &mut self.front;
         match to {
@@ -87,7 +88,7 @@ impl Clients {
         (!draft.is_cut).then_some(draft.stored)
     }
 
-    /// Answers the request, or returns the keys that it needs before it can run.
+    /// Answers a request from the result of running it, or returns the keys that it must first get access to.
     pub(crate) fn answer(
         &mut self,
         ran: Ran,
@@ -120,7 +121,7 @@ impl Clients {
     }
 }
 
-/// Encodes a command for an entry. `Err` if its arguments are wrong or it does not fit.
+/// Encodes a command for a log entry. Fails if its arguments are wrong, or it exceeds `bytes_max`.
 pub(crate) fn encode(
     operation: &Operation<'_>,
     out: &mut Vec<u8>,
@@ -152,7 +153,8 @@ pub(crate) enum OrElse {
 }
 
 impl OrElse {
-    /// Returns a redirect to the primary. If none is known, a forwarded request gets an error and is retried.
+    /// Returns a redirect to the primary. If none is known, a cluster client gets the reply that `self`
+    /// names, and a proxied request gets an error, after which the proxy retries.
     pub(crate) fn redirect(
         self,
         config: &Config,

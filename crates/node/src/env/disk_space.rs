@@ -35,7 +35,7 @@ pub(crate) struct DiskSpace {
 
 #[derive(Default, Debug)]
 struct Shortage {
-    /// Ticks since the shortage became known, starting at 1.
+    /// Ticks since this node learned that the other node is short of disk space, starting at 1.
     ticks: u64,
     /// Ticks until the report expires, unless it is repeated.
     believed_ticks: u64,
@@ -51,7 +51,7 @@ impl DiskSpace {
         self.room != DiskRoom::Plenty
     }
 
-    /// Returns whether disk space has been short for so long that all writes accepted earlier are proposed.
+    /// Returns whether the disk shortage is old enough that all writes accepted before it have been proposed.
     pub(crate) fn is_long_short(&self) -> bool {
         self.short_ticks > SHORT_OF_DISK_TICKS
     }
@@ -145,8 +145,9 @@ impl Env {
         !self.disk_space.others.is_empty() && !self.has_majority_with_space(raft, peers)
     }
 
-    /// Returns whether new entries must not add data, for lack of disk space. Writes accepted before the
-    /// shortage are exempt: apply could only refuse them with `OOM`, which names the wrong cause.
+    /// Returns whether new entries must be marked as not allowed to add data, for lack of disk space. That
+    /// starts with a delay, to spare writes accepted before the shortage: they would fail with a misleading
+    /// `OOM`.
     pub(crate) fn must_not_grow(&self, raft: &Raft, peers: &Peers) -> bool {
         let space = &self.disk_space;
         space.is_long_short()

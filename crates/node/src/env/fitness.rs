@@ -99,7 +99,8 @@ impl Env {
         out: &mut Outbox,
     ) {
         let (config, now_tick) = (&self.config, self.now_tick);
-        // At feature level 1 followers exchange no messages, so they lack a third clock to break a tie.
+        // At feature level 1 (the oldest protocol) followers do not talk to each other. They see only their
+        // own and the leader's clock, and cannot tell which is right.
         let mut compares_clocks = u32::from(config.level_max) > crate::config::LEVEL_FIRST;
         compares_clocks &= !config.planted.has(bugs::LOWER_CLOCK_TRUSTED);
         if compares_clocks {
@@ -120,7 +121,7 @@ impl Env {
         let fitness = &mut self.fitness;
         fitness.bad_disk_seconds =
             (fitness.bad_disk_seconds + u64::from(is_due)) * u64::from(has_bad_disk);
-        // Report a fault only if it lasts, but a recovery immediately: this node may want its primaries back.
+        // Announce a fault only if it lasts, but a recovery at once, so this node can regain its leaderships.
         let mut is_fit = fitness.is_fit();
         is_fit |= self.config.planted.has(bugs::UNFITNESS_UNTOLD);
         if is_fit && fitness.has_said_unfit || !is_fit && is_due {
@@ -144,8 +145,8 @@ impl Env {
         {
             let seconds = earlier.get(node).map_or(1, |seconds| seconds + 1);
             self.fitness.unreached.insert(*node, seconds);
-            // Notify the unreachable node only once the feature level has this message. An older shard
-            // manager would keep giving the node back the leaderships that it hands over.
+            // Tell the node only if the cluster's feature level includes this message. It makes the node give
+            // up its leaderships, which an older shard manager would keep giving back.
             if seconds >= UNREACHED_SECONDS_MIN
                 && peers.level_in_use >= level_of(&PeerMessage::PortUnreachable)
             {
@@ -177,8 +178,8 @@ impl Env {
         }
     }
 
-    /// Returns how far this node's wall clock lags the only other known one, if the lag is above the allowed
-    /// skew and both nodes believe their own clock.
+    /// If only one other node's wall clock is known, returns how far this node's lags behind it, provided
+    /// that the lag exceeds the allowed skew and that neither node doubts its own clock.
     fn lag_behind_fit_node(&self, peers: &Peers) -> Option<u64> {
         let (config, now_tick) = (&self.config, self.now_tick);
         let nodes = config.members.keys().copied();

@@ -25,7 +25,7 @@ pub(crate) struct Env {
     pub(crate) now_tick: u64,
     /// The monotonic time in microseconds; see [`kvorum_front::Front::now_us`].
     pub(crate) now_us: u64,
-    /// Ticks by which deadlines are extended because shards were busy.
+    /// The ticks during which request deadlines were paused, because a shard was busy with slow work.
     pub(crate) paused_ticks: u64,
     stalls: Stalls,
     /// Until this tick a shard's keys stay readable while a worker thread has it, since a client lists keys.
@@ -131,12 +131,10 @@ impl Env {
             || peers.silent_ticks(node, self.now_tick) < self.config.node_dead_ticks
     }
 
-    /// Returns whether a group has a known primary whose node does not count as down.
     pub(crate) fn reaches_primary_of(&self, group: GroupId, peers: &Peers) -> bool {
         (peers.primary_of(group)).is_some_and(|node| self.is_in_contact(node, peers))
     }
 
-    /// Returns whether a frame from `node` has arrived recently enough that it does not count as down.
     pub(crate) fn is_in_contact(&self, node: NodeId, peers: &Peers) -> bool {
         peers.silent_ticks(node, self.now_tick) <= self.silent_ticks_max()
     }

@@ -62,7 +62,7 @@ impl Env {
         self.grace_for(ticks.max(self.stalls.own_ticks))
     }
 
-    /// Returns the extra ticks before a follower campaigns, or a leader without a quorum steps down.
+    /// Returns extra ticks for election and quorum timeouts, while a huge request stalls a node involved.
     pub(crate) fn election_grace_ticks(&self, raft: &Raft) -> u64 {
         let members = raft.membership().nodes.iter();
         let awaited =
@@ -73,7 +73,7 @@ impl Env {
             .unwrap_or(0)
     }
 
-    /// Returns the extra ticks of silence that are tolerated after a pause of `paused_ticks`.
+    /// Returns the extra ticks of silence that are tolerated from a node that has stalled for `paused_ticks`.
     pub(crate) fn grace_for(&self, paused_ticks: u64) -> u64 {
         (GRACE_ELECTIONS * u64::from(self.config.election_ticks_max)).min(10 * paused_ticks)
     }

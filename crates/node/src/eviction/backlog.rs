@@ -23,7 +23,7 @@ impl Backlogs {
         (self.0).retain(|_, tick| now_tick < *tick + EXPIRY_REPORT_TICKS);
     }
 
-    /// Returns the groups with a backlog of expired data on `node`.
+    /// Returns the groups that are behind in deleting expired data on `node`.
     pub(crate) fn on(&self, node: NodeId) -> impl Iterator<Item = GroupId> {
         (self.0.keys()).filter_map(move |(at, group)| (*at == node).then_some(*group))
     }

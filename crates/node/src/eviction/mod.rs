@@ -60,7 +60,7 @@ impl Eviction {
         self.by_database[usize::from(database_of(name))].ranking() == Some(Ranking::Lfu)
     }
 
-    /// Reads the policies from the front end's catalog. Returns whether they have changed.
+    /// Reloads the eviction policies from the cluster-wide settings. Returns whether they have changed.
     pub(crate) fn follow(&mut self, front: &Front, config: &Config) -> bool {
         self.catalog_version = front.catalog().version();
         let policies = front.tuning().policies(config.policies);

@@ -15,11 +15,11 @@ const BUCKETS_MIN: usize = 16;
 const RESIZED_BUCKETS_PER_TICK: usize = 8192;
 /// The number of keys whose access statistics fit in one hash-table bucket, which is one cache line.
 const WAYS: usize = 7;
-/// Accesses are counted exactly up to here, then probabilistically: a count of 255 takes 300,000 accesses.
+/// LFU counts are exact up to this value, then probabilistic: a count of 255 takes 300,000 accesses.
 const EXACT_COUNT_MAX: u8 = 16;
 /// A key's access count (for LFU) falls by one for each minute without an access.
 const DECAY_TICKS: u32 = 6000;
-/// When eviction ranks keys, it divides a key's idle time by its access count, but by at most this.
+/// For eviction, a key's idle time is divided by its access count. This is the cap on that divisor.
 const TIMEOUT_MAX: u8 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,7 +34,8 @@ impl Use {
         count: 0,
     };
 
-    /// Returns the idle time, scaled down for a repeatedly used key: a scan must not evict such keys.
+    /// Returns the idle time, scaled down for a repeatedly used key, so one-off reads of many keys do not
+    /// evict it.
     #[inline]
     pub(crate) fn staleness(self) -> u64 {
         (u64::from(self.idle_ticks) + 1) * u64::from(u8::MAX / self.count.clamp(1, TIMEOUT_MAX))

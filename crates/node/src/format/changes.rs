@@ -31,7 +31,8 @@ pub fn encode(old: &[u8], new: &[u8]) -> Option<Vec<u8>> {
     // The end of the encoded part of `new`, the search position, and the end of the last match in `old`.
     let (mut done, mut at, mut copied_to) = (0, 0, 0);
     while let Some(block) = new.get(at..at + BLOCK_BYTES) {
-        // Among equal blocks, prefer the first one after the last copy: it most likely matches further.
+        // If `old` has this block several times, prefer the first occurrence after the previous match: that
+        // one most likely continues to match.
         let next = blocks.partition_point(|other| *other < (block, copied_to));
         let near = [next, next.wrapping_sub(1)]
             .into_iter()
@@ -75,7 +76,8 @@ pub fn apply(old: &[u8], changes: &[u8]) -> Result<Vec<u8>, Malformed> {
     Ok(new)
 }
 
-/// Returns the largest state that a delta may produce from `old`, or a tiny one could allocate gigabytes.
+/// Returns the largest state that a delta may produce from `old`. Without a limit, a tiny delta could make
+/// the decoder allocate gigabytes.
 fn bytes_max(old: &[u8]) -> usize {
     2 * old.len()
 }

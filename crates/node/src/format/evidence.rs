@@ -36,9 +36,9 @@ pub struct SyncReport {
     pub own: Watermark,
     /// The position at which the sender's log ended when its process started.
     pub found: u64,
-    /// The highest log position that the receiver has reported to the sender as synced.
+    /// The highest log position that this frame's receiver has earlier reported to its sender as synced.
     pub of_receiver: Watermark,
-    /// True if the sender is suspended, and takes part in no group.
+    /// True if the sender is suspended for having outdated data, and takes part in no Raft group.
     pub is_suspended: bool,
 }
 
@@ -52,7 +52,7 @@ pub struct Evidence {
     pub watermarks: BTreeMap<NodeId, Watermark>,
     /// The replicas that were on this node when its suspension was lifted, and are not recovered yet.
     pub barred: BTreeSet<ReplicaId>,
-    /// The reason why this node is suspended, if it is.
+    /// The reason why this node is suspended (barred from all Raft groups), if it is.
     pub suspension: Option<String>,
 }
 

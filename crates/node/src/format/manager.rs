@@ -54,12 +54,12 @@ pub struct Led {
 pub struct Report {
     /// The version of the shard manager's state that the sender has; 0 for none.
     pub held: Index,
-    /// The groups that the sender leads, sorted by id.
+    /// The Raft groups that the sender leads, sorted by id.
     pub led: Vec<Led>,
     /// The members of the groups in `led` that do not answer, by node id, with their silence in milliseconds.
     pub silent: Vec<(NodeId, u64)>,
-    /// The sizes of large slots of the groups in `led`: so large that a few would fill one slot move. Only
-    /// slots that have to move, or are much larger than the others, are listed.
+    /// The sizes of some slots of the groups in `led`: those so large that a few reach the size limit of a
+    /// slot move, if they have to move or are much larger than the other slots.
     pub slots: Vec<(Slot, u64)>,
     /// The nodes that have reported to the sender that they lost acknowledged data, sorted by id.
     pub lost: Vec<NodeId>,
@@ -88,24 +88,24 @@ pub enum ManagerMessage {
     Report(Report),
     /// The shard manager's state, encoded.
     State(Bytes),
-    /// A delta from a shard manager's state that the receiver was sent earlier to a newer state.
+    /// A delta that turns a version of the shard manager's state, sent earlier, into a newer one.
     StateChanges {
-        /// The version (newness) of the old state.
+        /// The version of the state to which the changes apply.
         old: Index,
-        /// The version (newness) of the new state.
+        /// The version of the state that results from the changes.
         new: Index,
         /// The changes, as in [`super::changes`].
         changes: Bytes,
     },
-    /// The sender could not apply changes, and needs the whole state.
+    /// The sender could not apply a delta, and needs the shard manager's whole state.
     WantsState,
     /// The pairs of slots that the sender's requests use together, sorted.
     Meetings(Vec<Meeting>),
     /// The sender has this version of the catalog (users, functions, settings and index definitions).
     HasCatalog(u64),
-    /// The sender has an older catalog, and requests the current one.
+    /// The sender has an older catalog (users, functions, settings, indexes), and requests the current one.
     WantsCatalog,
-    /// A catalog, encoded.
+    /// The encoded catalog of users, functions, settings and index definitions.
     Catalog(Bytes),
     /// The key ranges of the shards that the sender leads, encoded.
     Ranges(Bytes),
@@ -126,7 +126,7 @@ pub fn message_bytes(message: &ManagerMessage) -> usize {
             NUMBERS_BYTES + 30 * report.led.len() + 20 * pairs + 10 * report.lost.len()
         }
         ManagerMessage::Meetings(meetings) => NUMBERS_BYTES + 11 * meetings.len(),
-        // Load reports are rare enough to be encoded just for measuring.
+        // Load reports are rare, so simply encode this one to find its size.
         ManagerMessage::Load(load) => {
             let mut bytes = Vec::new();
             put_load(&mut bytes, load);
@@ -233,7 +233,7 @@ fn put_meetings(out: &mut Vec<u8>, meetings: &[Meeting]) {
     }
 }
 
-/// Reads a message.
+/// Decodes a message to or from the shard manager.
 ///
 /// # Errors
 /// If the bytes are not a valid message.

@@ -216,14 +216,15 @@ pub enum Wish {
     ReadIndex,
     /// A leadership transfer to this replica.
     Leadership,
-    /// A leadership transfer to this replica as the preferred primary, as soon as that is convenient.
+    /// A leadership transfer to this replica, which is the preferred primary, whenever that is convenient.
     Home,
 }
 
 /// Returns a close upper bound on a message's encoded size. It is cheap, since it serves to split frames.
 #[must_use]
 pub fn bytes(message: &PeerMessage) -> usize {
-    /// The two kind bytes, the four ids of a Raft message, and the numbers of the longest body.
+    /// A bound on a Raft message's fixed fields: two kind bytes, four ids, and at most six numbers in its
+    /// body.
     const NUMBERS_BYTES: usize = 1 + 4 * VARINT_BYTES_MAX + 1 + 6 * VARINT_BYTES_MAX;
     const VARINT_BYTES_MAX: usize = 10;
     let message = match message {
@@ -256,7 +257,7 @@ pub fn bytes(message: &PeerMessage) -> usize {
 /// If the frame would have 4 GiB or more.
 #[must_use]
 pub fn encode(header: &PeerHeader, messages: &[PeerMessage]) -> Vec<Bytes> {
-    // Enough capacity for most frames, which would otherwise reallocate three times.
+    // Preallocate for most frames' headers and small messages, to save three reallocations.
     let mut head = Vec::with_capacity(192);
     head.resize(PREFIX_BYTES + FIXED_BYTES, 0);
     let mut chunks = vec![Bytes::new()];

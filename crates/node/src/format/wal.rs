@@ -62,10 +62,10 @@ use super::membership::{membership_len, put_membership, read_base_membership};
 
 pub const RECORD_HEADER_BYTES: usize = 25;
 
-/// The part of a record's length that is not payload.
+/// The header bytes that a record's length field counts in addition to the payload.
 const COUNTED_HEADER_BYTES: usize = 17;
 
-/// The bytes of a checkpoint without its membership.
+/// The encoded size of a checkpoint record, not counting its Raft membership.
 const CHECKPOINT_BYTES: usize = 8 + 16 + 24 + 8 + 8;
 
 /// A reference to a snapshot file, and the last entry that it covers.
@@ -80,8 +80,8 @@ pub struct SnapshotRef {
 }
 
 impl SnapshotRef {
-    /// Returns whether this file is newer than `older` and covers at least as much, so `older` can be
-    /// deleted. Files are deleted by number, so a lower number never replaces a higher one.
+    /// Returns whether this snapshot file makes `older` unnecessary: it covers at least as much, and has a
+    /// higher file number. The number matters because old files are deleted by number.
     #[must_use]
     pub fn replaces(&self, older: &Self) -> bool {
         self.number > older.number && self.index >= older.index
@@ -323,7 +323,8 @@ impl Sink for Vec<u8> {
     }
 }
 
-/// Appends a record. `seed` ties its checksum to its position in the log; `scratch` is a reusable buffer.
+/// Encodes a record. `seed` makes its checksum depend on its place in the log; `scratch` is a reusable
+/// buffer.
 pub fn encode(
     out: &mut impl Sink,
     seed: u32,

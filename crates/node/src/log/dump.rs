@@ -12,7 +12,7 @@ use crate::format::wal::Placed;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DumpLine {
-    /// A batch begins.
+    /// A batch (the records of one write to the log) begins.
     Batch {
         /// The byte offset in the segment.
         offset: u32,

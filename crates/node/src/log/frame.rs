@@ -186,13 +186,13 @@ impl Sink for FrameWriter {
 enum Sector {
     /// The sector was written since the segment's file was last recycled.
     Written,
-    /// The sector was not written since the segment's file was last recycled.
+    /// The sector was not written since the segment's file was last recycled, so it holds no current data.
     Lacking,
-    /// The sector is corrupt: its stamp is invalid, or names a later segment.
+    /// The sector is corrupt: the segment id stamped at its start is invalid, or is that of a later segment.
     Wrong,
 }
 
-/// Classifies the sector at offset `at` by its stamp. A sector that the file's end cuts off is `Lacking`.
+/// Classifies the sector at offset `at` by the segment id in its header. One cut off by EOF is `Lacking`.
 fn sector_at(bytes: &[u8], at: usize, sector: usize, segment: SegmentId) -> Sector {
     let Some(bytes) = bytes.get(at..at.saturating_add(sector)) else {
         return Sector::Lacking;
@@ -218,7 +218,6 @@ pub(crate) struct BatchHeader {
     pub(crate) seq: BatchSeq,
     /// The last batch that was durable before this one was written.
     pub(crate) synced: BatchSeq,
-    /// The location of the previous batch.
     pub(crate) previous: Spot,
     /// The size of the records in bytes.
     pub(crate) length: usize,
@@ -283,7 +282,8 @@ pub(crate) struct Stop {
     pub(crate) offset: u32,
     /// True if any sector was written at or after `offset`. If not, the segment simply ends there.
     pub(crate) begun: bool,
-    /// The corruption found in the batch at `offset`, if that batch lacks no sector.
+    /// The corruption found in the batch at `offset`; `None` if a sector is unwritten, which means a torn
+    /// write.
     pub(crate) damage: Option<String>,
 }
 
@@ -329,7 +329,8 @@ pub(crate) struct SegmentReader<'a> {
     origin: u32,
     address: BatchAddress,
     pub(crate) proofs: Proofs,
-    /// If set, only these groups' records are decoded, and sectors are not verified. For rereading the log.
+    /// If set, only these groups' records are decoded, and sector headers are not checked. This is for
+    /// rereading a log that recovery has already read, or that this process has written.
     pub(crate) only: Option<Vec<GroupId>>,
     stop: Option<Stop>,
 }
@@ -403,7 +404,7 @@ impl<'a> SegmentReader<'a> {
             frame,
             sector: header.sector,
         };
-        // Read the records before checking the sector headers: this brings them into the CPU cache.
+        // Decode the records first, so that the check of the sector headers finds them in the CPU cache.
         let records = read_records(content, &self.address, &header, self.only.as_deref());
         if self.only.is_none() {
             self.check_stamps(at..end, header.sector)?;
@@ -416,7 +417,8 @@ impl<'a> SegmentReader<'a> {
         })
     }
 
-    /// Checks that all sectors of a batch were written. A missing one makes it a torn write, not corruption.
+    /// Checks each sector's header to see that the whole batch was written. If one was not, the batch counts
+    /// as a torn write, not as corruption.
     fn check_stamps(
         &self,
         frame: Range<usize>,
@@ -477,7 +479,8 @@ impl<'a> Content<'a> {
         self.frame.len() / self.sector * (self.sector - STAMP_BYTES)
     }
 
-    /// Returns the content bytes in `range`, as one slice per sector.
+    /// Returns the batch's bytes in `range`, whose offsets do not count sector headers, as a slice per
+    /// sector.
     fn parts(self, mut range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         let room = self.sector - STAMP_BYTES;
         let mut start = range.start / room * self.sector + STAMP_BYTES + range.start % room;
@@ -498,7 +501,8 @@ impl<'a> Content<'a> {
     }
 }
 
-/// Decodes a batch's records, each into its own buffer, so that cached entries do not pin other groups' data.
+/// Decodes a batch's records, each into its own buffer, so a cached entry does not keep the whole batch
+/// alive.
 fn read_records(
     content: Content<'_>,
     address: &BatchAddress,

@@ -21,11 +21,12 @@ use super::SegmentId;
 use super::frame::Spot;
 use crate::format::wal::SnapshotRef;
 
-/// Consecutive entries that one read of a segment finds.
+/// Consecutive entries of a group that lie close enough in one segment to be fetched by one disk read.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub(super) segment: SegmentId,
-    /// The byte range of the batches with these entries. The end is 0 until the last batch is complete.
+    /// The segment's byte range with the batches that hold these entries. Its end is 0 while one is
+    /// unfinished.
     pub(super) offsets: Range<u32>,
     first: Index,
     pub(super) last: Index,
@@ -65,8 +66,8 @@ impl EntryIndex {
         self.runs.clear();
     }
 
-    /// Indexes the entries of a batch. They replace all entries from the first one's index on. Batches that
-    /// begin within `run_bytes` of each other are grouped, to be read from the disk together.
+    /// Records where the entries of one log write are. They replace all entries from the first one's index
+    /// on. Writes that begin within `run_bytes` of each other are grouped, to be read from the disk together.
     pub(super) fn append(
         &mut self,
         spot: Spot,
@@ -79,7 +80,8 @@ impl EntryIndex {
         match first.index.prev() {
             previous if self.term_at(previous).is_some() => self.truncate(previous),
             previous if previous == snapshot.index => self.restart(previous, snapshot.term),
-            // The previous entry's term is unknown, so no AppendEntries can carry this entry. Start after it.
+            // An AppendEntries for this entry would need the unknown previous term, so index only the later
+            // ones.
             _ => self.restart(first.index, first.term),
         }
         let base = self.base;
@@ -142,7 +144,8 @@ impl EntryIndex {
         })
     }
 
-    /// Returns the last index up to `index` with a term of at most `term_max`, if later entries are indexed.
+    /// Returns the last index up to `index` whose term is at most `term_max`; `None` unless this entry index
+    /// covers the entry after it.
     pub(crate) fn last_not_newer(&self, index: Index, term_max: Option<Term>) -> Option<Index> {
         let newer = term_max.and_then(|most| self.terms.iter().find(|(_, term)| *term > most));
         let found = match newer {
@@ -161,7 +164,7 @@ impl EntryIndex {
             .collect()
     }
 
-    /// Returns the run (entries read together) with the entry after `index`, or the oldest if that is gone.
+    /// Returns the [`Run`] that holds the entry after `index`, or the oldest one if that entry is gone.
     pub(super) fn run_after(&self, index: Index) -> Option<&Run> {
         self.runs
             .get(self.runs.partition_point(|run| run.last <= index))

@@ -17,10 +17,10 @@ use super::index::EntryIndex;
 use super::{LogOptions, SegmentId};
 use crate::format::wal::{Checkpoint, Placed, Record, SnapshotRef};
 
-/// The precision to which the bytes logged since a snapshot are known.
+/// The granularity, in bytes, at which the amount of log written since a snapshot is tracked.
 const MARK_BYTES: u64 = 64 << 10;
 
-/// One read of old entries covers about a segment's size divided by this.
+/// One disk read of old entries for a lagging follower covers about a segment's size divided by this.
 const RUNS_PER_SEGMENT: u32 = 16;
 
 /// Consecutive entries of a group in one segment.
@@ -45,7 +45,7 @@ pub(crate) struct GroupMirror {
     last: Index,
     commit: Index,
     spans: VecDeque<Span>,
-    /// The total bytes of all entries ever written. `marks` samples this count at some indexes.
+    /// The total bytes of all entries ever written. `marks` holds earlier values of this total, by log index.
     bytes: u64,
     bytes_at_snapshot: u64,
     marks: VecDeque<(Index, u64)>,
@@ -106,8 +106,8 @@ impl GroupMirror {
         self.commit
     }
 
-    /// Returns the sequence number that `record` gets as the group's next record. A checkpoint repeats the
-    /// last number: it adds nothing new, and each restart writes an extra one.
+    /// Returns the sequence number that `record` gets as the group's next record. A checkpoint reuses the
+    /// last number, since it only restates the group's state and each restart writes an extra one.
     pub(crate) fn sequence_of(&self, record: &Record) -> u64 {
         match record {
             Record::Checkpoint(_) => self.sequence,
@@ -129,12 +129,11 @@ impl GroupMirror {
             .map(|span| span.last)
     }
 
-    /// Returns roughly how many bytes were written for entries after the newest snapshot.
     pub(crate) fn bytes_since_snapshot(&self) -> u64 {
         self.bytes - self.bytes_at_snapshot
     }
 
-    /// Updates the group's summary with one record.
+    /// Updates this in-memory summary of a Raft group's log with one more record of that log.
     fn apply(&mut self, spot: Spot, record: &Record, run_bytes: u32) -> Result<(), &'static str> {
         let (segment, _) = spot;
         match record {
@@ -282,11 +281,12 @@ impl GroupMirror {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Mirror {
     pub(crate) groups: BTreeMap<GroupId, GroupMirror>,
-    /// The number of the last shard manager's order that this node has executed or refused for good.
+    /// The number of the last order from the shard manager that this node has executed or finally refused.
     pub(crate) orders: OrderNumber,
     /// True if checkpoints are not verified, so that the simulator's injected bugs can write wrong ones.
     lenient: bool,
-    /// The span of log bytes that one read for a follower covers; see [`EntryIndex::append`].
+    /// The size of the piece of the log that is read at once for a lagging follower; see
+    /// [`EntryIndex::append`].
     run_bytes: u32,
 }
 
@@ -350,8 +350,8 @@ impl Mirror {
         }
     }
 
-    /// Initializes a group from its checkpoint in the oldest segment. Any entries after its snapshot count as
-    /// missing, until a later record replaces or covers them.
+    /// Initializes a group from its checkpoint in the oldest segment. Entries between its snapshot and that
+    /// checkpoint count as missing, until a later record rewrites them or a snapshot covers them.
     pub(crate) fn begin_with(&mut self, group: GroupId, sequence: u64, checkpoint: &Checkpoint) {
         let mut mirror = GroupMirror::from_checkpoint(checkpoint);
         mirror.sequence = sequence;

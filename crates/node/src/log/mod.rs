@@ -59,7 +59,8 @@ pub(crate) use recover::entries_in;
 pub use recover::{Cut, Damage, Recovered, RecoveredGroup, Recovery, fuzz};
 pub use segments::{Blocker, Durable, Log, Room};
 
-/// The number of a batch in a node's log, from 1. A restart reuses those of batches not known to be synced.
+/// The sequence number of a batch (one write and fsync) in a node's log, from 1. After a restart, the numbers
+/// of batches that are not known to be synced are used again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BatchSeq(pub u64);
 
@@ -75,7 +76,8 @@ impl fmt::Debug for BatchSeq {
     }
 }
 
-/// The id of a segment, from 1. A recycled file gets a new id. Each sector records it, to expose old data.
+/// The id of a log segment, from 1. A recycled file gets a new id. Each sector is stamped with the id, so
+/// that leftovers from the file's earlier use can be recognised.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SegmentId(pub u32);
 
@@ -103,14 +105,16 @@ pub struct LogOptions {
     pub segment_bytes: u32,
     /// The disk's unit of atomic writes: 512, or 4096 where that is certain.
     pub sector_bytes: u32,
-    /// The most bytes of records in one batch, checkpoints not counted; also of one record.
+    /// The most bytes of records in one log write, not counting checkpoint records. Also the limit for one
+    /// record.
     pub batch_bytes_max: u32,
     /// The size limit of an encoded entry. [`Log::record`] only asserts it, since an entry that Raft has
     /// accepted cannot be refused any more. So it is checked where entries come in: a client's command at
     /// admission, before it is proposed; a peer's entries when its message is read. The entries that a node
     /// proposes by itself are far smaller.
     pub entry_bytes_max: u32,
-    /// The space for the checkpoints that open each segment: about 80 bytes per group, plus 17 per member.
+    /// The space reserved at the start of each segment for checkpoints of all groups' Raft state: about 80
+    /// bytes per group, plus 17 per member.
     pub checkpoint_bytes_max: u32,
     /// The log size above which idle groups must release their old segments ([`Log::blockers`]).
     pub target_bytes: u64,

@@ -31,7 +31,6 @@ pub struct LogRead {
 }
 
 impl LogRead {
-    /// Returns the segment and the byte range that the I/O layer must read.
     #[must_use]
     pub fn position(&self) -> (SegmentId, Range<u32>) {
         (self.segment, self.offsets.clone())
@@ -57,7 +56,7 @@ impl LogRead {
         self.result.as_ref().err().map(String::as_str)
     }
 
-    /// Returns the wanted entries up to the first unreadable batch. The last batch may not be written yet.
+    /// Returns the wanted entries up to the first unreadable batch, which may simply not be written yet.
     fn wanted_entries(&self, bytes: &[u8]) -> Vec<Entry> {
         let reader = SegmentReader::at(self.salt, self.segment, self.offsets.start, bytes);
         let mut wanted = Vec::new();

@@ -48,7 +48,8 @@ impl Log {
         self.push(GroupId(0), Record::Orders(upto), None);
     }
 
-    /// Returns the number of the last finished order to this node, whether its record is written or queued.
+    /// Returns the number of the last finished order from the shard manager, even if its record is only
+    /// queued.
     #[must_use]
     pub fn orders(&self) -> OrderNumber {
         self.orders
@@ -96,8 +97,8 @@ impl Log {
         }
     }
 
-    /// Queues an append, in several records where one would not fit a batch. A torn one leaves a
-    /// prefix of the entries, which is what a slower disk would have left.
+    /// Queues an append, split into several records if it exceeds one batch. A crash in between leaves a
+    /// prefix of the entries, which is harmless: a slower disk could have left the same.
     fn push_append(&mut self, group: GroupId, seq: PersistSeq, mut entries: Vec<Entry>) {
         assert!(!entries.is_empty(), "group {group}: an append of nothing");
         let room = self.options.batch_bytes_max as usize - RECORD_HEADER_BYTES;
@@ -123,13 +124,14 @@ impl Log {
         }
     }
 
-    /// Returns a group's last written commit index, or its snapshot's. The replica once applied that far.
+    /// Returns a group's last written commit index, or else its snapshot's index. The replica had applied
+    /// that far.
     pub(crate) fn hinted_commit(&self, group: GroupId) -> Index {
         (self.mirror.groups.get(&group)).map_or(Index::ZERO, |mirror| mirror.commit())
     }
 
-    /// Notes a group's commit index. It is written with the next batch, but causes none. After a restart, the
-    /// entries up to it can be applied immediately.
+    /// Notes a group's commit index, so that a restart can apply the entries up to it immediately. The index
+    /// is written along with the next batch of records, but does not trigger a write itself.
     pub fn hint_commit(&mut self, group: GroupId, index: Index) {
         self.commits.insert(group, index);
     }

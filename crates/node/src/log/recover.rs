@@ -77,7 +77,6 @@ pub struct Cut {
     pub offset: u32,
 }
 
-/// The Raft state of one group, as recovered from the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecoveredGroup {
     pub replica: ReplicaId,
@@ -86,7 +85,7 @@ pub struct RecoveredGroup {
     /// The snapshot that the entries follow. Number 0 is the empty state, which has no file.
     pub snapshot: SnapshotRef,
     pub membership: Arc<Membership>,
-    /// The entries above the snapshot, without a gap.
+    /// The log entries after the snapshot, without a gap.
     pub entries: Vec<Entry>,
     /// A lower bound on the commit index; never above the last entry.
     pub commit: Index,
@@ -128,7 +127,7 @@ pub(super) fn entries_of(
 #[derive(Debug)]
 pub struct Recovered {
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
-    /// The number of the last shard manager's order that this node has executed or refused for good.
+    /// The number of the last order from the shard manager that this node has executed or finally refused.
     pub orders: OrderNumber,
     /// The node's start count when it last wrote a segment; 0 if it never did.
     pub incarnation: u64,
@@ -145,11 +144,11 @@ pub(super) struct Resume {
     pub(super) tail: Vec<(Spot, Placed)>,
     /// The number of the next batch to write. Batches that may not have been synced are rewritten from it on.
     pub(super) next: BatchSeq,
-    /// The number after the last batch found.
+    /// The sequence number that follows that of the last batch found in the log.
     pub(super) end: BatchSeq,
     /// The location of the batch before `next`.
     pub(super) previous: Spot,
-    /// The location of the batch before `end`.
+    /// The location of the last batch found, whose number is just below `end`.
     pub(super) last: Spot,
     /// All segments up to the last one that was written.
     pub(super) segments: Vec<SegmentId>,
@@ -176,12 +175,11 @@ impl Recovered {
         }
     }
 
-    /// Returns the last batch that was found. No earlier process has synced a later one.
+    /// Returns the number of the last batch in the recovered log. No later one was ever synced here.
     pub(crate) fn last_batch(&self) -> BatchSeq {
         BatchSeq(self.resume.end.0 - 1)
     }
 
-    /// Returns roughly how many bytes of entries follow a group's snapshot.
     pub(crate) fn bytes_since_snapshot(&self, group: GroupId) -> u64 {
         let mirror = self.resume.mirror.groups.get(&group);
         mirror.map_or(0, |mirror| mirror.bytes_since_snapshot())
@@ -238,7 +236,8 @@ impl Image {
                     return Err(format!("group {group}: entry {next} is missing"));
                 }
                 if entry.term < term {
-                    // Terms must not fall: a stale log suffix must not count in an election.
+                    // A lower term here is a leftover of an overwritten log, and must not count in an
+                    // election.
                     let fallen = entry.term;
                     return Err(format!(
                         "group {group}: entry {next} of term {fallen} after {term}"
@@ -280,14 +279,15 @@ pub struct Recovery {
     held: VecDeque<(SegmentId, Batch)>,
     /// The number that the next batch must have; `None` before the first batch is read.
     next: Option<BatchSeq>,
-    /// The location of the last batch known to be synced. Initially, that of the first batch's predecessor.
+    /// The location of the last batch known to be synced. At first, that of the batch before the oldest one.
     proven: Spot,
     proofs: Proofs,
-    /// Where reading each segment stopped since the last valid batch, and the batch expected there.
+    /// For each segment since the last valid batch: the batch number expected, and where and why reading
+    /// stopped.
     stops: Vec<(SegmentId, BatchSeq, Stop)>,
     incarnation: u64,
     last_fed: Option<SegmentId>,
-    /// The first segment above a gap in the segment numbers, until a valid segment header has been read.
+    /// The first segment after a gap in the segment numbers. Cleared once a valid segment header is read.
     gap: Option<SegmentId>,
     segments: Vec<SegmentId>,
     /// The length of `segments` up to the last segment that was written.
@@ -296,8 +296,8 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Starts a recovery. If `started`, the directory's manifest records a log, so an empty one is damage.
-    /// Only the salt of the options matters; segments of any size can be read.
+    /// Starts a recovery. `started` says that the data directory's manifest records a log, so finding none is
+    /// damage. Segments of any size can be read: the options' salt is all that must match.
     #[must_use]
     pub fn new(options: &LogOptions, started: bool) -> Self {
         let mut image = Image::default();
@@ -428,7 +428,6 @@ impl Recovery {
         Ok(())
     }
 
-    /// Returns the location of the last valid batch read so far.
     fn last_spot(&self) -> Spot {
         let last = self.held.back();
         last.map_or(self.proven, |(segment, batch)| (*segment, batch.offset))

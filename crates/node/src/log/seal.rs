@@ -154,7 +154,8 @@ impl Log {
             );
         }
         if self.recovered_left > 0 {
-            // Records rewritten after recovery get one notice for all of them: `Durable::Started`.
+            // A record rewritten after recovery gets no durability notice: `Durable::Started` covers them
+            // all.
             self.recovered_left -= 1;
         } else {
             self.note_outcome(group, &record, seq);
@@ -214,9 +215,9 @@ impl Log {
         Some(Record::Append(old.cloned().collect()))
     }
 
-    /// Writes the noted commit indexes. No record may be pending, since a commit index refers to the group's
-    /// newest log. If a pending append replaces entries 17 and 18 and "committed up to 18" were written
-    /// first, a crash between the two would get the old entries applied.
+    /// Writes the commit indexes from `hint_commit`. No other record may still be queued: if a queued append
+    /// replaced entries 17 and 18 and "committed up to 18" were written first, a crash between the two writes
+    /// would make the restart apply the replaced entries.
     fn write_commits(&mut self, writer: &mut FrameWriter, mut left: usize) {
         while let Some((group, index)) = self.commits.pop_first() {
             let Some(mirror) = self.mirror.groups.get(&group) else {

@@ -60,7 +60,7 @@ pub enum Durable {
     Created { group: GroupId },
     /// The group's removal is durable. Only now may its snapshot files be deleted.
     Removed { group: GroupId },
-    /// The record that the shard manager's orders to this node are finished up to this number is durable.
+    /// The log durably records that the shard manager's orders to this node are finished up to this number.
     Orders(OrderNumber),
 }
 
@@ -87,7 +87,7 @@ pub(super) struct Pending {
     pub(super) group: GroupId,
     pub(super) record: Record,
     pub(super) len: usize,
-    /// The number to report to the group's Raft when this record is durable.
+    /// The sequence number with which the group's Raft is told that this record has become durable.
     pub(super) seq: Option<PersistSeq>,
 }
 
@@ -95,8 +95,9 @@ pub(super) struct Pending {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Room {
     Ready,
-    /// The next segment is being created and the current one is nearly full, so new writes should wait.
-    /// Entries from other nodes may still be queued, since a primary limits its unacknowledged entries.
+    /// The next segment is being created and the current one is nearly full, so new client writes should
+    /// wait. Entries from other nodes' leaders are still accepted, since each limits its unacknowledged
+    /// entries.
     Soon,
     /// The next segment could not be created, or the log is closed. New writes must be refused.
     None,
@@ -109,7 +110,7 @@ pub(super) enum Ahead {
     Wanted,
     Requested,
     Ready,
-    /// The disk was full, and no retry is in progress.
+    /// The disk was too full to create the segment's file, and no retry is in progress.
     Refused,
 }
 
@@ -131,12 +132,12 @@ pub struct Log {
     /// Commit indexes that were noted and not yet written.
     pub(super) commits: BTreeMap<GroupId, Index>,
     pub(super) recorded: BTreeMap<GroupId, Recorded>,
-    /// The number of the last shard manager's order that this node has executed or refused for good.
+    /// The number of the last order from the shard manager that this node has executed or finally refused.
     pub(super) orders: OrderNumber,
     pub(super) next: BatchSeq,
     pub(super) previous: Spot,
     pub(super) outstanding: Option<BatchSeq>,
-    /// True if the write of the outstanding batch found the disk full.
+    /// True if writing the batch of records that is in flight failed because the disk is full.
     pub(super) waits_for_room: bool,
     /// The notices to report once the outstanding batch is synced.
     pub(super) outcome: Vec<Durable>,
@@ -296,9 +297,9 @@ impl Log {
         self.waits_for_room |= self.outstanding == Some(batch);
     }
 
-    /// Requests a refused segment again, with the next [`Self::seal`]. Space can appear at any time, so the
-    /// node does this about once a second. The disk counts as full until the answer: otherwise each retry
-    /// would admit writes, which would use up the space reserved for elections.
+    /// Asks again, at the next [`Self::seal`], for a segment that a full disk refused. The node does this
+    /// about once a second, since space may be freed. Until the answer the disk still counts as full, or each
+    /// retry would admit writes that use up the space reserved for elections.
     pub fn request_again(&mut self) {
         if self.ahead == Ahead::Refused {
             self.ahead = Ahead::Wanted;
@@ -351,15 +352,15 @@ impl Log {
         self.is_started() && !self.writable()
     }
 
-    /// Returns the bytes at a segment's end that are kept for votes and compaction until the next is ready.
+    /// Returns the bytes at a segment's end that only votes and compaction may use until the next one exists.
     fn reserve(&self) -> usize {
         self.options.segment_bytes as usize / 8
     }
 
     /// Returns the groups whose entries pin the oldest segment, if the log is above its target size or the
-    /// disk is full. Each should copy its entries forward ([`Self::carry`]) or take a snapshot. A group with
-    /// such a record queued is left out. The list is empty while a segment is being created: only the outcome
-    /// shows whether a copy fits.
+    /// disk is full. Each should copy its entries forward ([`Self::carry`]) or take a snapshot. Groups that
+    /// have already queued either are left out. The list is empty while a new segment is being created, since
+    /// whether a copy fits depends on the success of that.
     #[must_use]
     pub fn blockers(&self) -> Vec<Blocker> {
         let above = (self.is_tight || self.bytes() > self.options.target_bytes)
@@ -388,7 +389,7 @@ impl Log {
         self.refused
     }
 
-    /// Returns whether a queued record will release old segments of this group.
+    /// Returns whether a queued record, once written, will end this group's need for old log segments.
     fn is_cleaning(&self, group: GroupId) -> bool {
         let of_group = self.pending.iter().filter(|pending| pending.group == group);
         of_group.map(|pending| &pending.record).any(|record| {
@@ -402,9 +403,9 @@ impl Log {
         })
     }
 
-    /// Returns whether a record of `len` bytes certainly fits the next batch, even without a next segment.
-    /// Until that is ready, half of the remaining space is kept for other records: a large record that did
-    /// not fit would block all records behind it, including votes.
+    /// Returns whether a record of `len` bytes certainly fits the next batch. While the next segment is not
+    /// ready, only half of the remaining space counts, since a large record that did not fit would block all
+    /// records behind it, including votes.
     pub(super) fn has_room_for(&self, len: usize) -> bool {
         let mut most = self.options.batch_bytes_max as usize;
         if self.ahead != Ahead::Ready {
@@ -440,8 +441,8 @@ impl Log {
         mirror.map_or(0, |mirror| mirror.bytes_since_snapshot())
     }
 
-    /// Returns whether records wait only for the next segment to be created. To their writers that looks like
-    /// an unresponsive disk, although no batch is in flight.
+    /// Returns whether queued records wait only for the next segment file to be created. To the Raft groups
+    /// that looks like an unresponsive disk, although no write is in flight.
     #[must_use]
     pub fn waits_for_segment(&self) -> bool {
         let being_made = matches!(self.ahead, Ahead::Wanted | Ahead::Requested) && !self.refused;

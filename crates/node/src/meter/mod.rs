@@ -49,7 +49,7 @@ const SAMPLES: usize = 512;
 const KEYS_MAX: usize = 64;
 const KEY_BYTES_MAX: usize = 512;
 
-/// The node's counters since its start, which the cost model needs in addition to the requests.
+/// Event counts since the node's start, for estimating the CPU work that is not the execution of commands.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Activity {
     pub(crate) socket_reads: u64,
@@ -61,13 +61,13 @@ pub(crate) struct Activity {
     pub(crate) upkeep_units: u64,
 }
 
-/// The group and the keyspace of the replica that did the work.
+/// The Raft group and the keyspace of the replica to which some CPU work is attributed.
 pub(crate) type WorkOrigin<'a> = (GroupId, &'a Keyspace);
 
-/// The route by which a read came to a replica.
+/// How a read reached its replica: from this node's own proxy or not, and at the primary or a follower.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader {
-    /// True if the read came from this node's own front end, which reads at any local replica.
+    /// True if this node's own proxy issued the read, which it may send to any local replica.
     pub(crate) is_local: bool,
     pub(crate) is_at_primary: bool,
 }
@@ -110,7 +110,7 @@ pub(crate) struct Meter {
     executed_units: u64,
     /// The number of reads that replicas here have served for clients that this node proxies.
     local_reads: u64,
-    /// The counters and the total work at the beginning of the current interval.
+    /// The node's activity counters and its total work when the current measurement interval began.
     before: (Activity, u64),
     samples: Vec<Sample>,
     /// The most recent measured intervals, the newest last.
@@ -180,8 +180,8 @@ impl Meter {
         }
     }
 
-    /// Counts an applied command of size `bytes`. `has_sender` is true if a cluster client or another front
-    /// end sent it to this node.
+    /// Counts the work of an applied command of size `bytes`. `has_sender` is true if this node also received
+    /// the request, from a cluster client or another node's proxy, and so had to parse and answer it.
     #[inline]
     pub(crate) fn count_write(
         &mut self,
@@ -271,7 +271,8 @@ impl Meter {
                 primary,
             },
         });
-        // Too many samples: the load has risen, or no CPU measurement has ended the interval. Sample less.
+        // Lower the sampling rate if samples pile up, because the load has risen or the CPU measurement that
+        // normally ends a sampling interval has not come.
         if self.samples.len() > SAMPLES && self.samples.len().is_multiple_of(SAMPLES) {
             self.quantum *= 4;
         }

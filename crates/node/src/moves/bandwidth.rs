@@ -33,8 +33,8 @@ impl Bandwidth {
         self.balance > 0
     }
 
-    /// Returns whether `bytes` may be retransmitted after `waited_ticks`. A move whose target is down must
-    /// leave the bandwidth to the others.
+    /// Returns whether a slot move may retransmit `bytes` after waiting `waited_ticks`. The limit keeps a
+    /// move whose target is down from using up the other moves' bandwidth.
     pub(crate) fn may_repeat(&self, bytes: usize, waited_ticks: u64) -> bool {
         let earned = self
             .bytes_per_tick
@@ -43,7 +43,8 @@ impl Bandwidth {
         self.has_room() && bytes as u64 <= earned / REPEATED_PART
     }
 
-    /// Returns the size limit of a chunk. Under a low rate limit, a full chunk would be a second's worth.
+    /// Returns the size limit of a slot move's chunk. It is lower under a low rate limit, where a full chunk
+    /// could use up a second's bandwidth.
     pub(crate) fn chunk_bytes_max(&self) -> usize {
         self.saved_max().min(MOVE_CHUNK_BYTES as i64) as usize
     }

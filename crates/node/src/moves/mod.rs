@@ -12,8 +12,8 @@ use kvorum_shard::moves::Moves;
 pub(crate) struct Moving {
     pub(crate) orders: order::MoveOrders,
     pub(crate) bandwidth: bandwidth::Bandwidth,
-    /// Each local replica's record of its slot moves, as its log has decided them, copied at the last tick.
+    /// A copy, as of the last tick, of each local replica's applied state of slot moves.
     pub(crate) decided: Vec<std::sync::Arc<Moves>>,
-    /// Move messages between two groups on this node.
+    /// Messages about slot moves between two groups that are both on this node.
     pub(crate) loopback: Vec<crate::format::moves::MoveMessage>,
 }

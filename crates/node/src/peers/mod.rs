@@ -45,17 +45,17 @@ struct Peer {
     /// The tick at which the peer became known as a member.
     known_tick: u64,
     contact_tick: Option<u64>,
-    /// The highest feature level that the peer can apply; `None` before its first frame.
+    /// The highest feature level (protocol version) that the peer supports; `None` before its first frame.
     level: Option<u16>,
     hold: Hold,
     /// The highest start count that the peer has reported.
     incarnation: u64,
     lost: bool,
-    /// True if a link to the peer has broken since its last frame.
+    /// True if a connection to the peer has broken since the last frame arrived from it.
     is_reset: bool,
     /// True if a frame was sent to the peer since the last round of keep-alive frames.
     is_spoken_to: bool,
-    /// True if the peer gets a keep-alive frame in this turn, even without a message.
+    /// True if the next flush sends the peer a keep-alive frame, even if no message is queued for it.
     is_greeted: bool,
 }
 
@@ -77,9 +77,9 @@ pub(crate) struct Peers {
     own: NodeId,
     peers: BTreeMap<NodeId, Peer>,
     header: PeerHeader,
-    /// True if a peer has ever reported that its memory is full. Until then writes skip that check.
+    /// True if a peer has ever reported that its memory is full. Until then, writes need not check the peers.
     was_any_full: bool,
-    /// True if this node has lost acknowledged data. It only reports that, and forwards pub/sub messages.
+    /// True if this node has lost acknowledged data. It then sends only that news, and pub/sub messages.
     pub(crate) is_silenced: bool,
     pub(crate) witness: Witness,
     /// Messages of pub/sub that may be dropped, with their receivers.
@@ -208,7 +208,6 @@ impl Peers {
         }
     }
 
-    /// Records that the link to `node` has broken, and drops the messages queued for it.
     pub(crate) fn reset(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.urgent.clear();
@@ -306,7 +305,6 @@ impl Peers {
         }
     }
 
-    /// Returns whether a frame from any of these peers has arrived since `since_tick`.
     pub(crate) fn has_contact_with_any(
         &self,
         nodes: impl IntoIterator<Item = NodeId>,
@@ -324,7 +322,7 @@ impl Peers {
         self.header.memory_used = bytes;
     }
 
-    /// Overrides the memory use that a silent node last reported. Without a `limit`, its last one stays.
+    /// Overrides the memory use that a silent node last reported, and its memory limit too if one is given.
     pub(crate) fn assume_memory(&mut self, node: NodeId, used: u64, limit: Option<u64>) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.memory_used = used;
@@ -348,7 +346,7 @@ impl Peers {
         (limit > 0).then(|| limit.saturating_sub(used))
     }
 
-    /// Returns whether any node's memory may be full. If false, all nodes have reported free memory.
+    /// Returns whether any node's memory may be full. It stays true once a peer has reported that.
     #[inline]
     pub(crate) fn may_lack_room(&self) -> bool {
         self.was_any_full || is_full(&self.header)
@@ -436,7 +434,8 @@ impl Peers {
         })
     }
 
-    /// Returns whether this node, or a peer selected by `counts`, does not know yet if upgrades are blocked.
+    /// Returns whether this node, or a peer selected by `counts`, has restarted and does not know yet whether
+    /// an operator has blocked upgrades of the feature level.
     pub(crate) fn is_any_unsure(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         let is_unsure = |(node, peer): (&NodeId, &Peer)| peer.hold == Hold::Unsure && counts(*node);
         self.header.hold == Hold::Unsure || self.peers.iter().any(is_unsure)

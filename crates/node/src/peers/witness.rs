@@ -50,14 +50,15 @@ const PARDON_STEP: u64 = 1 << 48;
 pub(crate) struct Witness {
     own: NodeId,
     life: u64,
-    /// The last batch that this process found in the log at its start. `synced` is the last that it synced.
+    /// The last log batch that this process found on disk at its start. `synced` is the last that it has
+    /// synced.
     found: BatchSeq,
     synced: BatchSeq,
     evidence: Evidence,
     /// True if the synced log positions or the suspension have changed since they were last saved.
     has_changed: bool,
-    /// For each member, the groups in which this process has voted since that member's last report. A report
-    /// that exposes no lost data shows that the vote was sound, as far as that member knows.
+    /// For each peer, the groups in which this process has voted since that peer last reported the synced log
+    /// positions. A vote is in doubt until such a report shows no sign that this node has lost data.
     unchecked_votes: BTreeMap<NodeId, BTreeSet<GroupId>>,
     /// True if this process has learned that it was started on an outdated copy of its data directory.
     is_convicted: bool,
@@ -130,8 +131,9 @@ impl Witness {
         }
     }
 
-    /// Returns whether a node reports a lower synced log position than it did before. A delayed frame from
-    /// before its restart looks the same, so only the node itself decides whether to suspend itself.
+    /// Returns whether `node` reports a lower synced log position than before, a sign of lost data. It is no
+    /// proof: a delayed frame from before a restart looks the same. So only that node itself decides on its
+    /// suspension.
     pub(crate) fn convicts(&self, node: NodeId, report: &SyncReport) -> bool {
         let known = self.watermark_of(node);
         known.position
@@ -178,19 +180,21 @@ impl Witness {
         self.evidence.suspension.is_some()
     }
 
-    /// Returns the groups in which this process voted with old data, before `member` could check it.
+    /// If this node turned out to have outdated data, returns the groups in which it voted before `member`
+    /// had checked its log position.
     pub(super) fn voted_in_error(&self, member: NodeId) -> impl Iterator<Item = GroupId> {
         let is_told = self.is_convicted && !self.planted.has(bugs::WRONG_VOTE_UNTOLD);
         let groups = self.unchecked_votes.get(&member).filter(|_| is_told);
         groups.into_iter().flatten().copied()
     }
 
-    /// Returns whether a replica of this node must stay out of its group.
+    /// Returns whether a replica of this node must stay out of Raft, because its data may be outdated.
     pub(crate) fn bars(&self, replica: ReplicaId) -> bool {
         self.is_suspended() || self.evidence.barred.contains(&replica)
     }
 
-    /// Lifts this node's suspension, and bars its replicas from their groups until they are recovered.
+    /// Lifts this node's suspension for outdated data. Its replicas stay out of Raft until they are
+    /// recovered.
     pub(crate) fn pardon(&mut self, replicas: impl Iterator<Item = ReplicaId>) {
         if self.evidence.suspension.take().is_some() {
             let highest = (self.watermark_of(self.own).position).max(self.evidence.offset);

@@ -42,8 +42,8 @@ impl Replica {
         env: &Env,
         shared: &mut Shared,
     ) -> Option<Effect> {
-        // Send entries instead of a snapshot if they fit the log cache, even if the shard is smaller: a new
-        // leader has few entries in memory, and a snapshot would wipe the follower's cached replies.
+        // Prefer entries to a snapshot up to the log cache's size, even for a smaller shard. A new leader has
+        // few entries in memory, and a snapshot would erase the replies that the follower keeps for retries.
         let state_bytes = self.executor.logical_bytes().max(env.log_cache_bytes());
         let planted = env.config.planted;
         if planted.has(bugs::RECEIVER_OUTRUN) {
@@ -89,8 +89,9 @@ impl Replica {
             None if self.executor.is_loading() || self.snapshots.is_receiving() => {
                 (env.config.log_cache_bytes * LOADING_CACHE_FACTOR).min(env.buffer_bytes)
             }
-            // No limit on unapplied entries without a state: a new leader sends no snapshot before it has
-            // committed an entry, and may need this replica's acknowledgement for that.
+            // A replica that has lost its state accepts any number of unapplied entries. A new leader sends
+            // no snapshot before it has committed an entry, and may need this replica's acknowledgement for
+            // that.
             None => u64::MAX,
         };
         Pressure {
@@ -132,7 +133,7 @@ impl Replica {
         };
         let membership = Arc::clone(&state.header().membership);
         if !self.raft.install(id, Arc::clone(&membership)) {
-            // The log has reached the snapshot's index in the meantime.
+            // The snapshot is obsolete: the log has reached its index while the file was being written.
             effects.push(self.snapshots.drop_file(number));
             return effects.push(Effect::Discard(Discarded::new(state)));
         }

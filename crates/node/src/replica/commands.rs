@@ -103,7 +103,7 @@ impl Host for Applying<'_> {
             return;
         }
         self.out.counters.move_steps += 1;
-        // Retry the requests that were delayed by a slot move.
+        // This step may unblock requests that wait for the slot move, so have them retried.
         self.out.groups_changed |= !matches!(step, MoveEntry::Stage(_));
         match *step {
             MoveEntry::Stage(_) => self.schedule.staged_tick = Some(self.env.now_tick),
@@ -309,15 +309,17 @@ impl Applying<'_> {
         }
     }
 
-    /// Caches the replies of an epoch (pipelined writes of many front ends, run as one step) for failovers,
-    /// and queues them for the `Reply` commands that follow in the same entry.
+    /// Handles the replies of an "epoch": a cross-shard batch of pipelined writes from many nodes. They are
+    /// cached for retries after a failover, and queued for the `Reply` commands that follow in the same
+    /// entry.
     fn end_epoch(&mut self, keyspace: &Keyspace, logged: &[u8], replies: Option<EpochReplies>) {
         self.epoch_replies.clear();
         let LoanStep::Epoch(epoch) = step_of(logged) else {
             return;
         };
         let Some(replies) = replies else {
-            // The batch failed. Unless a key has moved, it hit a work or memory limit, as a retry would.
+            // The batch failed. If no key has moved away, it hit a work or memory limit. A retry would too,
+            // so tell the clients that their requests are too large.
             if (keys_of_trial(epoch.own).iter()).all(|name| keyspace.serves(name)) {
                 (self.epoch_replies).resize(epoch.bursts.len(), Err(RequestRefusal::TOO_LARGE));
             }
@@ -431,9 +433,9 @@ impl Applying<'_> {
     }
 }
 
-/// Builds the refusal for a slot that this group does not serve. While the owner is unknown, a cluster client
-/// is redirected to this node, which delays it: clients handle little besides redirects. A request that a
-/// front end forwarded gets a retryable error, and waits at that front end.
+/// Builds the reply for a key in a slot that this group does not serve. While the owner is unknown, a cluster
+/// client is redirected back to this node, since clients retry on little else than redirects. A proxied
+/// request gets a retryable error instead, and waits at its proxy.
 fn refusal_of(refusal: &NotServed, to: ReplyTo, config: &Config, peers: &Peers) -> RequestRefusal {
     let primary = match refusal.whose {
         Some(Whereabouts::At(group)) => peers.primary_of(group),

@@ -47,7 +47,8 @@ pub(super) struct Timestamp {
 }
 
 impl Timestamp {
-    /// Returns the nanoseconds, or the rest of a sentence that says why the text is ambiguous or invalid.
+    /// Returns the value in nanoseconds, reading day and month in `order`. An error's text is meant to follow
+    /// the cell's text in a message.
     pub(super) fn resolve(&self, order: Option<DateOrder>) -> Result<i128, String> {
         if let Some(order) = order {
             return self.readings[order as usize].ok_or_else(|| {
@@ -80,7 +81,6 @@ impl Timestamp {
     }
 }
 
-/// Returns the common value if there are items and all are equal.
 fn unanimous<T: PartialEq>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items
         .next()

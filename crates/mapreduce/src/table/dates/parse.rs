@@ -138,7 +138,7 @@ impl Parts {
             (&[year @ Digits { len: 4, .. }, day] | &[day, year], Some(month), _) => {
                 clear(year, month, day.value)
             }
-            // `Aug-12` is a month in spreadsheets, but `Aug 12` is a day.
+            // In spreadsheets `Aug-12` means August 2012, whereas `Aug 12` would be a day without a year.
             (&[year], Some(month), separator) if year.len == 4 || separator == '-' => {
                 clear(year, month, 1)
             }
@@ -239,7 +239,8 @@ impl<'a> Scanner<'a> {
             self.0 = &self.0[1..];
             let fraction = self.digits()?;
             nanos = fraction.value * 10u32.pow(9 - fraction.len as u32);
-            // `1:02.5` has minutes and seconds.
+            // With a fraction, the last field is seconds: `1:02.5` is minutes and seconds, not hours and
+            // minutes.
             fields.rotate_right(3 - count);
         }
         self.take_while(char::is_whitespace);

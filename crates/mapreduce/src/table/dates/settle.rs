@@ -33,7 +33,7 @@ pub(in crate::table) fn settle_order(
     let shared = given.or(all.order()).or(customary);
     let mut guessed = None;
     for sample in samples {
-        // Keys of a cluster are split among tasks at random, so all those inputs must use one date order.
+        // The store's keys are spread over the inputs at random, so all those inputs share one date order.
         let is_file = sample.layout.syntax != Syntax::Keys;
         let own = if is_file { evidence(sample) } else { all };
         sample.layout.date_orders.resize(sampler.wanted.len(), None);

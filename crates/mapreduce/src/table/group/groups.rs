@@ -6,7 +6,7 @@ use super::state::{Aggregate, Function, State};
 use crate::error::{Error, Result};
 
 const SLOTS_MIN: usize = 1 << 12;
-/// The minimum number of slots per key. Each collision in a look-up costs a mispredicted branch.
+/// The minimum number of hash table slots per key. It is high, as each collision costs a mispredicted branch.
 const SLOTS_PER_KEY: usize = 4;
 
 #[derive(Clone, Copy, Default)]

@@ -132,7 +132,7 @@ impl Grouping {
             .collect()
     }
 
-    /// Returns true if the result depends on the order of a column's texts.
+    /// Returns true if the result depends on how a column's cells sort as text, as with `--min` or `--where`.
     pub(super) fn orders_texts(&self, column: usize, content: Content) -> bool {
         content == Content::Text && self.has_extreme(column)
             || self
@@ -156,7 +156,7 @@ impl Grouping {
             || self.compares_dates(column, content)
     }
 
-    /// Returns true if no aggregate and no condition reads a column.
+    /// Returns true if `column` is at most grouped by: no aggregate and no `--where` condition reads it.
     pub(super) fn is_only_key(&self, column: usize) -> bool {
         let reads = |one: &Aggregate| one.column == column && one.function != Function::Rows;
         !self.aggregates.iter().any(reads) && self.conditions_on(column).next().is_none()

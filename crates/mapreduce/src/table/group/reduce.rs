@@ -24,7 +24,7 @@ use crate::table::output::Writer;
 use crate::table::plan::TableJob;
 use crate::worker::pulse::Pulse;
 
-/// The maximum number of groups in a sorted output file. A larger file is not sorted.
+/// An output file of `group` is sorted by key only if it has at most this many groups.
 const SORTED_GROUPS_MAX: usize = 50_000;
 
 pub(crate) struct GroupReduce<'a> {
@@ -133,7 +133,7 @@ impl<'a> GroupReduce<'a> {
         }
     }
 
-    /// Writes the groups in this order, and forgets them.
+    /// Writes the groups to the output in this order, and removes them from memory.
     fn write(&mut self, order: impl IntoIterator<Item = usize>, out: &mut Emit<'_>) -> Result<()> {
         let (mut cells, mut text) = (Vec::new(), Vec::new());
         for group in order {

@@ -132,7 +132,7 @@ fn put_number(number: &Number, out: &mut Vec<u8>) {
     put_block(out, number.to_string().as_bytes());
 }
 
-/// A minimum, maximum or sum. The order of the variants is that of the output's rows.
+/// A minimum, maximum or sum. The variants are in the order in which output rows are sorted.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Value {
     Number(Number),

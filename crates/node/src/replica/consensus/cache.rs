@@ -11,7 +11,7 @@ use crate::replica::executor::{Executor, LoadPhase};
 pub(super) struct Cache {
     /// Upper bound on the bytes of the entries in memory. Recounted when it exceeds the limit.
     cached_bytes: u64,
-    /// The entries are not counted again until `cached_bytes` exceeds this.
+    /// The cache is not rescanned for entries to drop until `cached_bytes` exceeds this.
     trim_above: u64,
     /// Bytes of entries applied since the last attempt to trim the cache.
     applied_bytes: u64,
@@ -79,22 +79,22 @@ impl Consensus {
             (bytes, upto) = (rest, entry.index);
         }
         self.cache.cached_bytes = bytes;
-        // Let the cache grow before the next trim, or an untrimmable one would be recounted for each entry.
+        // Trim again only after some growth, or a cache that cannot shrink would be rescanned for each entry.
         self.cache.trim_above = bytes + bytes.clamp(recent, limit) / 8;
         if upto > base {
             self.raft.compact(upto);
         }
     }
 
-    /// Runs [`Self::trim_log`] once a second, since followers also catch up while nothing is applied.
+    /// Forces [`Self::trim_log`]. Called once a second, since followers may catch up while the group is idle.
     pub(crate) fn trim_idle_log(&mut self, limit: u64) {
         self.cache.trim_above = 0;
         self.trim_log(limit);
     }
 }
 
-/// Counts the entries, or returns `None` as soon as they exceed `CARRY_BYTES_MAX`. Stopping early matters: a
-/// busy group has a hundred thousand entries, and this runs every second on the event loop.
+/// Counts the entries to copy to a new log segment; `None` as soon as they exceed `CARRY_BYTES_MAX`. Stopping
+/// early matters: a busy group has 100,000 entries, and this runs every second on the event loop.
 fn count_to_carry<'a>(mut entries: impl Iterator<Item = &'a Entry>) -> Option<u64> {
     let mut bytes = 0;
     entries.try_fold(0, |count, entry| {

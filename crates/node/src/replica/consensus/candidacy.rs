@@ -103,8 +103,9 @@ impl Consensus {
             && raft.membership().voters.len() > 1
     }
 
-    /// Returns whether this replica is healthy enough to lead. Clock skew is tolerated after `timeout_ticks`
-    /// without a leader: no single clock decides expiry, and a group without a primary is unavailable.
+    /// Returns whether this replica is healthy enough to lead. After `timeout_ticks` without a leader a
+    /// skewed clock is tolerated, since the group is unavailable otherwise, and key expiry relies on no
+    /// single clock.
     fn fit_to_lead(&self, timeout_ticks: u64, executor: &Executor, env: &Env) -> bool {
         let leaderless = self
             .candidacy
@@ -158,7 +159,7 @@ impl Consensus {
             .filter(|voter| *voter != self.raft.id())
             .partition(is_fit);
         if unfit.len() < self.candidacy.unfit_voters {
-            // A node has recovered, so the earlier failures say nothing about the next attempt.
+            // A node has become healthy again, so reset the backoff from earlier failed leadership transfers.
             let candidacy = &mut self.candidacy;
             (candidacy.failed_hand_overs, candidacy.next_hand_over_tick) = (0, 0);
         }
@@ -185,8 +186,9 @@ impl Consensus {
         }
     }
 
-    /// Returns whether this preferred replica should request the leadership now. Only it knows whether it is
-    /// healthy and has applied its backlog; after a restart, all clients would wait for that backlog.
+    /// Returns whether this replica, as the preferred primary, should ask for the leadership now. It decides
+    /// that itself, as only it knows if it is healthy and has applied its backlog, which clients would
+    /// otherwise wait for.
     pub(crate) fn wants_to_lead(&mut self, executor: &Executor, env: &Env) -> bool {
         let (own, now_tick) = (env.config.node, env.now_tick);
         if self.candidacy.preferred != Some(own)
@@ -222,7 +224,8 @@ impl Consensus {
         executor.is_loading() && self.raft.leader().is_none() && is_able
     }
 
-    /// Hands the leadership to `to`, or for `None` to each follower in turn, if the state is still loading.
+    /// While this replica's state is loading, transfers its leadership to `to`; if `None`, tries each
+    /// follower.
     pub(crate) fn pass_on(&mut self, to: Option<ReplicaId>, executor: &Executor) {
         if executor.is_loading() && (to.is_some() || !self.raft.transferring()) {
             // Raft refuses the transfer unless this replica leads, which is harmless.

@@ -29,8 +29,9 @@ struct Waiting {
     since_tick: u64,
 }
 
-/// The leader's delayed messages. AppendEntries and snapshot chunks have separate queues, since a replica
-/// without a state applies nothing before the last chunk.
+/// The leader's messages that a follower holds back under backpressure. Snapshot chunks have their own queue:
+/// AppendEntries could block them for ever, since a replica without a state applies nothing before the last
+/// chunk.
 #[derive(Default, Debug)]
 pub(crate) struct Intake {
     appends: VecDeque<Waiting>,
@@ -40,8 +41,8 @@ pub(crate) struct Intake {
 }
 
 impl Intake {
-    /// Returns a message of the current leader if Raft may process it now. Otherwise the message waits, or is
-    /// dropped: the leader resends unacknowledged messages.
+    /// Returns the current leader's message back if Raft may process it now. Otherwise queues or drops it.
+    /// Dropping is safe, since the leader resends unacknowledged messages.
     pub(crate) fn admit(
         &mut self,
         from: ReplicaId,
@@ -62,8 +63,8 @@ impl Intake {
         if queue.is_empty() && !(is_pressed && has_data) {
             return Some(message);
         }
-        // Drop an empty AppendEntries. The leader sends it to detect lost entries, and if it overtook the
-        // queued ones, they would look lost.
+        // While others are queued, drop an empty AppendEntries. The leader sends it to detect lost entries,
+        // and if it overtook the queued ones, they would look lost.
         if has_data && queue.len() < INTAKE_MESSAGES_MAX {
             queue.push_back(Waiting {
                 from,
@@ -74,7 +75,6 @@ impl Intake {
         None
     }
 
-    /// Dequeues the next message that Raft may process now, if any.
     pub(crate) fn release(
         &mut self,
         pressure: Pressure,

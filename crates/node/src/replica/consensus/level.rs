@@ -53,7 +53,7 @@ impl Consensus {
             return;
         }
         // Once any group has reached a feature level, no downgrade is possible, and a new shard gets no slots
-        // until it has that level too. So adopt it unless a member's binary is known to lack it.
+        // until it has that level too. So adopt that level unless a member's binary is known to lack it.
         let (members, in_use) = (&self.raft.membership().nodes, peers.level_in_use);
         let follows = members.values().all(|node| peers.can_apply(*node, in_use));
         let common = env
@@ -68,7 +68,6 @@ impl Consensus {
         }
     }
 
-    /// Returns whether this primary has proposed a feature level in its term, and not applied it yet.
     fn has_proposed_level(&self, executor: &Executor) -> bool {
         let proposed = self.level_proposed.zip(executor.summary());
         proposed.is_some_and(|((term, index), state)| {
@@ -76,8 +75,9 @@ impl Consensus {
         })
     }
 
-    /// Returns the feature level in this primary's log while entries that may raise it are unapplied. New
-    /// proposals will be applied at that level, whatever the level of the state or of other nodes.
+    /// If this primary's log has unapplied entries that may raise the feature level, returns the log's level.
+    /// New proposals will be applied at that level, whatever the level of the applied state or of other
+    /// nodes.
     pub(crate) fn level_ahead(&self, executor: &Executor) -> Option<u32> {
         (self.leading(executor) && (!self.may_drive(executor) || self.has_proposed_level(executor)))
             .then_some(self.level)

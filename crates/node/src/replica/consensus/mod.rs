@@ -51,7 +51,7 @@ pub(crate) struct Consensus {
     /// The term and index of this replica's last proposal to raise the feature level.
     level_proposed: Option<(Term, Index)>,
     next_lost_note_tick: u64,
-    /// The last entry recovered from the local disk at start-up. Entries up to it do not count as replicated.
+    /// The last entry read from the local disk at start-up. Only later ones count as received from a leader.
     last_recovered: Index,
     /// The last index and term seen, for the counters of log truncations and elections.
     last_recorded: Index,
@@ -99,7 +99,6 @@ impl Consensus {
         self.group
     }
 
-    /// Returns the node of the current primary, or else of the last known one.
     pub(crate) fn last_known_primary(&self) -> Option<NodeId> {
         self.primary().or(self.primary_hint)
     }
@@ -200,9 +199,10 @@ impl Consensus {
         }
     }
 
-    /// Returns whether this follower may delay AppendEntries to save memory. It always may if memory is
-    /// exhausted. Otherwise it may not if the leader runs an older version, which would react with a whole
-    /// snapshot, or if the quorum needs this follower while it lacks its state, which can take minutes.
+    /// Returns whether this follower may delay AppendEntries to save memory. If memory is exhausted, it
+    /// always may. Otherwise two cases forbid it: an older leader would respond by sending a whole snapshot,
+    /// and a follower that the quorum needs would block writes for the minutes in which it waits for its
+    /// state.
     pub(crate) fn may_hold_leader_up(&self, executor: &Executor, env: &Env, peers: &Peers) -> bool {
         let members = self.raft.membership();
         let others = (members.voters.iter()).filter(|voter| **voter != self.raft.id());
@@ -222,7 +222,7 @@ impl Consensus {
         executor: &Executor,
         env: &Env,
     ) -> Result<Index, ProposeRefused> {
-        // The timestamp is never before one that a read has used, or a transaction could see a TTL increase.
+        // Never go back behind a time that a read has used, or a transaction could see a key's TTL increase.
         let now = self.entry_clock(env);
         let clock = executor.summary().map_or(now, |state| state.steadied(now));
         let data = encode(self.raft.term(), self.raft.next_index(), clock);
@@ -282,7 +282,8 @@ impl Consensus {
             None => drop(peers.local_primaries.remove(&self.group)),
         }
         if executor.is_loading() {
-            // Decide now whether to campaign, or two loading replicas could pass the leadership to and fro.
+            // Update now whether to campaign, or two loading replicas could hand the leadership back and
+            // forth.
             self.raft
                 .set_can_campaign(self.campaigns_to_pass_on(executor));
         }

@@ -38,7 +38,6 @@ impl Needs {
         self.absent.into_iter().chain(self.receiving).min()
     }
 
-    /// Returns the index after which the log is retained, given the free disk space.
     pub(crate) fn retained_after(self, room: DiskRoom) -> Option<Index> {
         match room {
             DiskRoom::Plenty => self.oldest(),
@@ -48,8 +47,8 @@ impl Needs {
     }
 }
 
-/// Log retention for members whose progress is unknown: this replica does not lead, or has not heard from
-/// them since its election.
+/// Decides which log entries to keep for members whose match index is unknown, because this replica is not
+/// the leader or has not heard from them since its election.
 #[derive(Default, Debug)]
 pub(crate) struct Retention {
     /// The index up to which no member needed entries, according to the last leader. Zero after a restart.

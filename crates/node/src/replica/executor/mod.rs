@@ -52,7 +52,7 @@ enum State {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Loading {
     pub(crate) file: Option<SnapshotRef>,
-    /// The size of its largest file. It counts as memory in use, so that writes do not take that memory.
+    /// The size of the largest snapshot file. It counts as used memory, to reserve room for the loaded state.
     pub(crate) bytes: u64,
     pub(crate) phase: LoadPhase,
 }
@@ -85,10 +85,10 @@ pub(crate) struct Executor {
     awaits_whole: bool,
     /// True if the last applied entry could not remove all expired keys.
     has_expiry_backlog: bool,
-    /// The log positions of commands before which apply must stop. The replica has not begun their entries.
+    /// The commands, by log position, before which applying must pause. Their entries are not begun yet.
     pub(crate) pauses: BTreeSet<LogPosition>,
-    /// The applied index at which an operator's pause unloaded the state; `None` if the shard then held keys
-    /// borrowed from other shards.
+    /// If an operator has paused this replica and its state was unloaded, the applied index at that time.
+    /// `None` if the shard then held keys borrowed from other shards.
     pub(crate) unborrowed_at: Option<Index>,
 }
 
@@ -144,7 +144,8 @@ impl Executor {
         self.loading().is_some()
     }
 
-    /// Returns whether the state is loading, and no pause makes it wait for an operator.
+    /// Returns whether the replica's state is loading, and the load need not wait for an operator to end a
+    /// pause.
     pub(crate) fn loads_soon(&self) -> bool {
         self.is_loading() && self.pauses.is_empty()
     }
@@ -177,7 +178,6 @@ impl Executor {
         }) || self.has_parts() && now_tick < self.applied_tick + PART_TIMEOUT_TICKS
     }
 
-    /// Returns whether a worker thread is running this read, or has it queued.
     pub(crate) fn has_read(&self, request: RequestKey) -> bool {
         self.queue.has_read(request) || self.step().is_some_and(|step| step.read == Some(request))
     }
@@ -221,7 +221,7 @@ impl Executor {
         self.awaits_whole && self.whole().is_some()
     }
 
-    /// Returns the entry before which the replica is [paused](super::pause).
+    /// Returns the index of the entry before which applying is [paused](super::pause), if any.
     pub(crate) fn paused_at(&self) -> Option<Index> {
         Some(self.pauses.first()?.index)
     }
@@ -279,7 +279,8 @@ impl Executor {
         }
     }
 
-    /// Packs the shard and its queued jobs for a worker thread. `job_for` builds the job to apply an entry.
+    /// Packs the shard and its queued jobs, to be sent to a worker thread. `job_for` builds the job that
+    /// applies a log entry.
     pub(crate) fn maybe_begin_step(
         &mut self,
         job_for: impl FnOnce(Index, Extent) -> ApplyJob,
@@ -322,13 +323,14 @@ impl Executor {
         }))
     }
 
-    /// Returns whether `step` holds the current shard. False if a snapshot has replaced the state meanwhile.
+    /// Returns whether the shard that comes back from a worker thread in `step` is still the current one. It
+    /// is not if a snapshot has replaced the state meanwhile.
     pub(crate) fn awaits(&self, step: &ShardStep) -> bool {
         self.step().is_some_and(|own| own.ticket == step.ticket)
     }
 
-    /// Takes the shard back from the worker thread. Returns the event loop's stand-in copy if that may be
-    /// slow to free: its copy-on-write snapshots hold all data that was overwritten meanwhile.
+    /// Takes the shard back from the worker thread. Returns the stand-in that the event loop used meanwhile,
+    /// if that may be slow to free: its copy-on-write snapshots hold all the data that the worker overwrote.
     pub(crate) fn end_step(
         &mut self,
         mut step: ShardStep,
@@ -356,7 +358,8 @@ impl Executor {
         })
     }
 
-    /// Returns whether the feature level guarantees that the primary accepts a term in a ReadIndex request.
+    /// Returns whether ReadIndex requests may carry a term. Below some feature level, primaries cannot read
+    /// it.
     pub(crate) fn sends_term(&self) -> bool {
         self.summary()
             .is_some_and(|state| state.follows(Rule::AsksInTerm))

@@ -11,7 +11,8 @@ use kvorum_shard::{Applied, Ran};
 use crate::config::Config;
 use crate::long_step::{ReadJob, Results};
 
-/// A shard's jobs for a worker thread, at most one of each kind. They are dropped with the shard.
+/// The jobs that wait to run on a shard in a worker thread, at most one of each kind, and their results. They
+/// are dropped if the shard is.
 #[derive(Default, Debug)]
 pub(crate) struct Queue {
     pub(super) jobs: Jobs,
@@ -58,7 +59,7 @@ impl Queue {
         Some(self.results.read.take_if(|(own, _)| *own == request)?.1)
     }
 
-    /// Drops the queued read and its result, since the request has gone elsewhere.
+    /// Drops the queued read and its result, since its request no longer waits for them.
     pub(crate) fn forget_read(&mut self) {
         (self.jobs.read, self.results.read) = (None, None);
     }
@@ -76,7 +77,7 @@ impl Queue {
 /// How many of an entry's commands a worker thread applies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Extent {
-    /// The next command, however long it takes.
+    /// Only the next command, which is a slow one, however long it takes.
     Long,
     /// As many commands as fit into one turn's work budget, stopping before a slow one.
     Parallel,
@@ -104,8 +105,9 @@ impl Costs {
         }
     }
 
-    /// Returns whether `bytes` of commands are worth applying on a worker thread. If the keys stay readable
-    /// meanwhile (`shows_keys`), each write costs a copy, so each command must be worth that too.
+    /// Returns whether `bytes` of commands cost enough to be applied on a worker thread. If the event loop is
+    /// to read the keys meanwhile (`shows_keys`), writes are copy-on-write, so each command must also cost
+    /// enough to justify a copy.
     pub(crate) fn are_high(&self, bytes: usize, shows_keys: bool, config: &Config) -> bool {
         config.parallel_units_min.is_some_and(|least| {
             self.units.saturating_mul(bytes as u64) > least * self.bytes

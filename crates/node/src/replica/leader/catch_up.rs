@@ -27,7 +27,6 @@ pub(crate) struct Follower {
     pub(crate) transfer: Option<Transfer>,
 }
 
-/// A snapshot on its way to a follower.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Transfer {
     pub(crate) index: Index,
@@ -46,7 +45,7 @@ pub(crate) struct LeaderLog<'a> {
     pub(crate) cached_after: Index,
     /// Estimated size of a snapshot.
     pub(crate) state_bytes: u64,
-    /// A follower whose log is unknown may lack the entries after this index.
+    /// If it is unknown how far a follower's log reaches, assume that it lacks the entries after this index.
     pub(crate) unknown_after: Index,
 }
 
@@ -73,7 +72,8 @@ struct Lag {
     timeout_seconds: u64,
     /// The index after which the leader began to send entries from the disk.
     fed_after: Option<Index>,
-    /// The log position after the follower's last entry, and the snapshot bytes sent, as of a second ago.
+    /// As of a second ago: the log's byte position after the follower's last entry, and the snapshot bytes
+    /// sent.
     position: Option<u64>,
     snapshot_bytes: u64,
     is_in_transfer: bool,
@@ -202,7 +202,7 @@ impl CatchUps {
             let received = lag.advance(follower, log);
             let needs_disk = follower.matched < log.cached_after;
             lag.is_behind = lag.is_in_transfer || follower.matched < commit_before;
-            // Include followers that lag by less than a second, or writes would be unthrottled too early.
+            // Count even followers under a second behind, or the throttling of writes would end too early.
             if lag.is_receiving() && needs_disk && !lag.is_in_transfer && received > 0 {
                 let slowest = rates.slowest_bytes.get_or_insert(received);
                 *slowest = received.min(*slowest);
@@ -214,15 +214,15 @@ impl CatchUps {
         rates
     }
 
-    /// Returns from which index the followers need the log. A follower that is down and behind
-    /// `affordable_after` needs none: it will get a snapshot.
+    /// Returns after which indexes the followers still need the log's entries. A follower that is down and
+    /// whose log ends before `affordable_after` needs none: it will get a snapshot.
     pub(crate) fn needs(
         &self,
         followers: &[Follower],
         log: &LeaderLog<'_>,
         affordable_after: Index,
     ) -> Needs {
-        // Keep uncommitted entries too: the leader itself may be the next member to go down.
+        // Retain the uncommitted entries too, in case this leader goes down and needs them on its return.
         let mut needs = Needs {
             absent: Some(log.commit),
             receiving: None,

@@ -16,20 +16,21 @@ use crate::format::eviction::UsageCell;
 /// The size of the table of last-use times (128 KiB). With 2,000 keys in use, hash collisions make about 1%
 /// of idle keys look used.
 const CELLS: usize = 1 << 15;
-/// A read this soon after the key's last use is not recorded. `OBJECT IDLETIME` reports whole seconds.
+/// A read this soon after the key's last use is not recorded, as `OBJECT IDLETIME` has whole seconds only.
 const RESOLUTION_TICKS: u32 = 50;
-/// The interval at which reads are reported to the other replicas. Batching them saves frames.
+/// The interval at which a replica tells the others which keys were read. Batching saves messages.
 const REPORT_TICKS: u64 = 20;
 /// The number of reads per interval that are reported immediately: their client may query the idle time next.
 const PROMPT_READS_MAX: usize = 8;
 
-/// A count-min-like sketch of when each key was last used. Ticks wrap after 497 days, which only shortens the
-/// estimated idle times.
+/// A lossy table of when each key was last used, similar to a count-min sketch. Its 32-bit tick values wrap
+/// after 497 days, which can only make idle times look shorter.
 #[derive(Default, Debug)]
 pub(crate) struct IdleTimes {
-    /// The tick of the last use in each cell. Empty until the first use.
+    /// A hash table of the tick at which a key was last used. Colliding keys share a cell. Allocated lazily.
     cells: Vec<u32>,
-    /// The replica's slots, compared by address, and the tick since which it has had them.
+    /// The replica's slots, and the tick since which it has had them. A change is detected by pointer
+    /// identity.
     slots: Option<Arc<SlotSet>>,
     since_tick: u32,
     unreported: Vec<UsageCell>,

@@ -45,9 +45,9 @@ pub(crate) struct Evictor {
     unreported_reads: Vec<KeyHash>,
     idle_times: idle::IdleTimes,
     transfers: usage_transfer::UsageTransfers,
-    /// The mean size of the evictable keys, if the shard also has other keys.
+    /// The mean size of the evictable keys; `None` unless the shard also has non-evictable keys.
     mean_bytes: Option<u64>,
-    /// While the group's fullest node is over its limit: its lowest memory usage so far, and the tick of it.
+    /// While the group's fullest node is over its limit: its lowest memory use so far, and when it was seen.
     stall: Option<(u64, u64)>,
     /// The memory use of the group's fullest node. Set on a primary while eviction can free memory.
     room: Option<pressure::Room>,
@@ -56,12 +56,11 @@ pub(crate) struct Evictor {
     plan: victims::Plan,
     /// The CLOCK hand: the position at which the search for victims resumes.
     hand: Position,
-    /// The bytes of the victims in batches that have not been applied.
+    /// The bytes of the keys chosen for eviction, for each batch of commands that is not applied yet.
     chosen: VecDeque<(BatchNumber, u64)>,
 }
 
 impl Evictor {
-    /// Answers `OBJECT FREQ` or `OBJECT IDLETIME`.
     pub(crate) fn reply_usage(
         &self,
         keyspace: &Keyspace,
@@ -108,8 +107,8 @@ impl Evictor {
         keys.saturating_mul(mean).min(bytes)
     }
 
-    /// Samples the mean size of the evictable keys, if the shard also has non-evictable keys. The overall
-    /// mean would mislead, since a few queues may hold most of the bytes.
+    /// Samples the mean size of the evictable keys, if the shard also has non-evictable keys. The mean of all
+    /// keys would mislead, since a few non-evictable queues may hold most of the bytes.
     pub(crate) fn weigh(&mut self, state: Option<&Summary>, eviction: &Eviction, prng: &mut Prng) {
         self.mean_bytes = None;
         let Some(state) = state else { return };
@@ -165,7 +164,7 @@ impl Evictor {
             }
             return;
         }
-        // A follower that is catching up applies old writes, so backdate their use by its lag.
+        // A follower that is catching up applies old writes, so backdate these key accesses by its lag.
         let now = Some(env.clocks.wall())
             .filter(|_| !raft.is_leader())
             .unwrap_or_default();

@@ -20,7 +20,6 @@ use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 
-/// The memory usage and limit of one node, in bytes.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Load {
     pub(crate) limit: u64,
@@ -29,7 +28,7 @@ pub(crate) struct Load {
     /// Bytes of the writes that local primaries have admitted and not yet applied.
     pub(crate) coming: u64,
     pub(crate) evictable: u64,
-    /// Evictable bytes of the groups that also have a local replica.
+    /// The part of `evictable` that belongs to groups which also have a replica on the local node.
     pub(crate) evictable_here: u64,
 }
 
@@ -68,8 +67,8 @@ impl Room {
                 < self.load.limit.saturating_add(2 * self.load.margin())
     }
 
-    /// Returns by how many bytes the group may grow beyond its admitted writes. Only commands that create far
-    /// more data than their arguments contain reach this limit.
+    /// Returns by how many bytes the group's data may grow beyond the size of the writes already accepted.
+    /// Only commands that create far more data than their arguments contain reach this limit.
     pub(crate) fn growth_max(self) -> u64 {
         let kept = self.load.used.saturating_sub(self.load.evictable / 2);
         self.load.limit.saturating_sub(kept) / self.load.replicas
@@ -86,7 +85,8 @@ impl Evictor {
         self.measured_term == raft.term()
     }
 
-    /// Records the memory use of the group's fullest node. Returns that node if this primary should evict.
+    /// Records the memory use of the fullest node with a replica of this group. Returns that node if this
+    /// primary should evict keys for it.
     pub(crate) fn measure(
         &mut self,
         loads: &BTreeMap<NodeId, Load>,

@@ -29,7 +29,7 @@ use crate::shared::Shared;
 
 const RANKINGS: usize = Ranking::Ttl as usize + 1;
 
-/// Eviction thresholds and this shard's share of the victims, derived from a sample.
+/// How cold a key must be to be evicted, and this shard's share of the evictions, estimated from a sample.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Plan {
     made_tick: u64,
@@ -93,7 +93,8 @@ impl Plan {
         plan
     }
 
-    /// A key's ranking and coldness as of the plan's creation; `None` if its policy forbids eviction.
+    /// Returns a key's eviction ranking (such as LRU) and how cold it was by that ranking when this plan was
+    /// made; `None` if its policy forbids eviction.
     #[inline]
     fn coldness(
         &self,
@@ -135,7 +136,7 @@ impl Evictor {
         wanted: u64,
         names_max: usize,
     ) -> (Victims<'a>, u64) {
-        /// The encoded size of a key's name length and version number.
+        /// The bytes that encoding a key to evict adds to its name: the name's length and a version number.
         const NUMBERS_BYTES: usize = 13;
         let mut victims = Victims {
             catalog_version: eviction.catalog_version(),
@@ -149,7 +150,8 @@ impl Evictor {
         for _ in 0..EVICTION_CHECKS_PER_TURN / WARM_KEYS_MAX {
             some.extend(around.by_ref().take(WARM_KEYS_MAX));
             if some.is_empty() {
-                // No more keys are cold enough. Make a new plan at the next tick.
+                // The scan found no more keys that are cold enough. Stop until a new plan is made at the next
+                // tick.
                 (self.plan.per_mille, self.plan.until_tick) = (0, now_tick + 1);
                 break;
             }
@@ -181,8 +183,8 @@ impl Evictor {
         now_tick >= self.plan.until_tick
     }
 
-    /// Returns whether the full node has not shrunk for `EVICTION_STALL_TICKS`. That happens if each primary,
-    /// going by its own LRU/LFU statistics, expects another one to evict.
+    /// Returns whether the memory use of a node over its limit has not fallen for `EVICTION_STALL_TICKS`.
+    /// That happens if each primary, going by its own LRU/LFU statistics, expects another one to evict.
     pub(crate) fn is_stalled(&self, now_tick: u64) -> bool {
         (self.stall).is_some_and(|(_, tick)| now_tick >= tick + EVICTION_STALL_TICKS)
     }
