@@ -217,8 +217,7 @@ impl LoanDriver {
             read.lacks_room = lacks_room && ran.is_none();
             let Some(ran) = ran else {
                 // With no memory for the reply, time out a tick early, so that the pipeline's later reads
-                // still run. The error is not retryable: a retry would time out, and wrongly blame a lost
-                // quorum.
+                // still run. The error is not retryable: a retry would time out and blame a lost quorum.
                 if read.lacks_room && env.now_tick + 1 >= request.since_tick + env.deadline_ticks()
                 {
                     let unread = RequestRefusal::error(UNREAD_REPLIES);
