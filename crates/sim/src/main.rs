@@ -18,7 +18,7 @@ use kvorum_sim::planted;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// From this many seeds on, the simulator fails if no seed reached one of the situations that it counts.
+/// With at least this many seeds, the simulator fails if any tracked scenario occurred in none of them.
 const COVERED_FROM: u64 = 200;
 /// The coverage events that only about one seed in a hundred reaches. They are required only in runs of at
 /// least `RARE_COVERED_FROM` seeds. A separate test uses seeds that are tailored to them.

@@ -325,7 +325,7 @@ impl<Q: Payload, A: Payload> Net<Q, A> {
         }
         drop(prng);
         let dead = Self::is_dead(call);
-        // Take the callback now, so that `watch` cannot fail the call if the link is cut during the delay.
+        // Take the callback now, so that a link that is cut while the reply is delayed cannot fail the call.
         let Some(done) = call.done.borrow_mut().take() else {
             return;
         };

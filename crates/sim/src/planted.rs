@@ -78,8 +78,8 @@ fn all() -> impl Iterator<Item = Bug> {
     lists.into_iter().flatten().copied()
 }
 
-/// Returns the names of the checkers that count as catching the injected bug; one of them suffices. A
-/// replica's own assertions may fire first, if the bug breaks one of its invariants.
+/// Returns the names of the checkers that are meant to catch `bug`; any one of them suffices. A replica's own
+/// assertions may fire first, if the bug breaks one of its invariants.
 #[must_use]
 pub fn meant_for(bug: Bug) -> &'static [&'static str] {
     match bug {
@@ -151,8 +151,8 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
     }
 }
 
-/// The rest of [`meant_for`]'s table of the checkers that must catch each bug, mostly for cross-shard
-/// requests and retries. A bug without an entry counts as never caught.
+/// Continues [`meant_for`]: returns the checkers that must catch `bug`. Most bugs here concern cross-shard
+/// requests and retries. A bug that is not listed counts as never caught.
 fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
     match bug {
         bugs::LOCK_IGNORED
@@ -303,10 +303,10 @@ fn themes(bug: Bug) -> &'static [Theme] {
     }
 }
 
-/// Returns whether random cluster runs trigger `bug` often enough to catch it. Other tests cover the rest:
-/// the randomized tests of `kvorum-raft` cover a snapshot sent during a membership change; those of
-/// `kvorum-kv` cover rare commands and expiry times in cross-shard requests; and scripted tests cover rare
-/// timing in an upgrade, a restart, a repair, a read or an unhealthy node.
+/// Returns whether random cluster runs trigger `bug` often enough to catch it. Other tests cover the rest.
+/// The randomized tests of `kvorum-raft` cover a snapshot sent during a membership change. Those of
+/// `kvorum-kv` cover rare commands and expiry times in cross-shard requests. Scripted tests cover rare timing
+/// in an upgrade, a restart, a repair, a read or an unhealthy node.
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
     !STAGED.contains(bug)
@@ -476,10 +476,10 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
         // This bug needs a duplicated unlock message to arrive during a later lock on the same keys, which
         // lasts only one round trip. So make the network slow.
         bugs::LATE_RETURN_APPLIED => (options.calm_max, options.latency) = (ms(2_000), ms(10)),
-        // This bug needs shards whose clocks differ. A jump of the wall clock causes that only on a single
-        // node, since in a larger cluster the peers' clocks outvote the one that has jumped.
+        // This bug needs shards whose clocks differ. A wall-clock jump causes that only in a one-node
+        // cluster: in a larger one, the other nodes' clocks outvote the one that has jumped.
         bugs::LOAN_WITHOUT_CLOCK => (options.nodes, options.calm_max) = (1, ms(500)),
-        // This bug needs a shard to lose all its slots in one move, and only a new shard has few enough.
+        // For this bug, one move must take all slots of a shard. Only a new shard has that few slots.
         bugs::HOME_LEAVES_WITH_LOANS => {
             options.make_changes();
             (options.shards, options.phase_activities) = (1, 60);

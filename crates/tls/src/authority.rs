@@ -42,7 +42,7 @@ impl Authority {
         self.issuer.pem()
     }
 
-    /// Issues a certificate with common name `name`: for a server at `hosts`, or if none for a client.
+    /// Issues a server certificate for `hosts`, or a client one if that is empty. `name` is its common name.
     ///
     /// # Errors
     /// If a host is neither a DNS name nor an IP address.

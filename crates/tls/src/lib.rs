@@ -202,8 +202,8 @@ impl State {
         self.failed_handshakes.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Reloads the files every second. A certificate and its key are replaced one after the other, and do not
-    /// match in between, so an error is reported only when it is seen for the second time.
+    /// Reloads the files every second. Reports an error only if it occurs twice in a row, because a
+    /// certificate and its key are replaced one after the other, and briefly do not match.
     fn follow_files(&self, report: fn(Result<&str, &str>)) -> ! {
         let (mut fault, mut looks) = (String::new(), 0u64);
         loop {

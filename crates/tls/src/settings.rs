@@ -49,7 +49,7 @@ pub enum Role {
     Worker,
 }
 
-/// The files, in PEM, and their use.
+/// The paths of the TLS files (PEM), and how this process uses them.
 #[derive(Clone, Default, Debug)]
 pub struct Settings {
     /// The trusted authorities. Without this file, the system's authorities are trusted, for servers only.

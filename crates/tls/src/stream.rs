@@ -256,8 +256,8 @@ impl Stream {
         }
     }
 
-    /// Moves the socket to another runtime. No task may still wait for it. If the process has no descriptor
-    /// left, the old runtime keeps polling it, which only costs time.
+    /// Moves the socket to another runtime. No task may be waiting on the socket. If the process is out of
+    /// file descriptors, the socket stays with the old runtime, which is only slower.
     pub fn move_to(&mut self, runtime: &Handle) {
         let _there = runtime.enter();
         let copy = self.writer.socket().as_fd().try_clone_to_owned();
@@ -451,7 +451,7 @@ impl AsyncWrite for Stream {
         Pin::new(&mut self.writer).poll_write(context, bytes)
     }
 
-    /// Only plain connections support vectored writes, which save the HTTP library a copy of every body.
+    /// Returns true only without TLS. Vectored writes then save the HTTP library a copy of every body.
     fn is_write_vectored(&self) -> bool {
         self.writer.session.is_none()
     }

@@ -24,7 +24,7 @@ use crate::streams::Argv;
 use crate::target::is_unfinished;
 use crate::{fields, parts};
 
-/// A collection up to this size is read by one command, and so atomically. Also the size of one pipeline.
+/// A collection up to this size is read atomically, by one command. A pipeline also reads about this much.
 const WHOLE_BYTES: u64 = 4 << 20;
 /// The maximum number of rereads of a key that clients keep replacing.
 const TIMES_AGAIN: u32 = 100;
@@ -45,7 +45,7 @@ pub struct Server {
     pub(crate) has_extended_streams: bool,
 }
 
-/// Makes a file that only this user can read, under a new name that begins with `path`.
+/// Creates a temporary file that only this user can read. Its name is `path` plus a random suffix.
 pub(crate) fn temporary(path: &Path) -> Result<(File, PathBuf)> {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{:x}.tmp", kvorum_secret::random_id()));
@@ -71,7 +71,6 @@ pub(crate) fn scratch_file(folder: &Path) -> Result<(File, PathBuf)> {
     Ok((file, path))
 }
 
-/// An RDB file that is being written.
 pub(crate) struct Dump<'a> {
     file: &'a File,
     path: &'a Path,
@@ -319,8 +318,8 @@ impl<'a> Dump<'a> {
         }
     }
 
-    /// Writes a large value in parts. `is_timed` says whether to write the TTLs of hash fields. If it is
-    /// `None`, the first field with a TTL fails the call with [`Error::FieldExpiry`].
+    /// Writes a large value in parts. `is_timed` says whether to write the TTLs of hash fields. `None` means
+    /// undecided: the call then fails with [`Error::FieldExpiry`] if any field has a TTL.
     fn in_parts(
         &mut self,
         store: &mut impl Store,

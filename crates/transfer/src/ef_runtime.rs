@@ -102,7 +102,7 @@ impl Graph {
         parsed(args.get(self.value_at?)?)
     }
 
-    /// Sets EF_RUNTIME in FT.CREATE's `args`. If new, it goes last among the field's options, as in FT.INFO.
+    /// Sets EF_RUNTIME in FT.CREATE's `args`. If absent, adds it as the field's last option, like FT.INFO.
     fn set(&self, args: &mut Argv, value: Vec<u8>) {
         if let Some(at) = self.value_at {
             args[at] = value;
@@ -147,7 +147,7 @@ fn choose(index: &[u8], field: &[u8], known: Option<u32>, given: &[EfRuntime]) -
     }
 }
 
-/// Finds the HNSW fields in FT.CREATE arguments that were rebuilt from FT.INFO, so all fields have `AS`.
+/// Finds the HNSW fields in FT.CREATE arguments. Each field must have `AS`, as when rebuilt from FT.INFO.
 fn graphs(args: &[Vec<u8>]) -> Vec<Graph> {
     let graph_at = |(at, head): (usize, &[Vec<u8>])| {
         let is_graph = head[0] == b"AS" && head[2] == b"VECTOR" && head[3] == b"HNSW";

@@ -49,7 +49,7 @@ fn is_same_value(source: &Value, cluster: &Value) -> bool {
     }
 }
 
-/// Returns both values as floats, or `None` unless both are floats: integers must be equal.
+/// Returns both JSON numbers if both are floats. Integers give `None`, since they must match exactly.
 fn floats(one: &Value, other: &Value) -> Option<(f64, f64)> {
     (one.as_f64().zip(other.as_f64())).filter(|_| one.is_f64() && other.is_f64())
 }
@@ -74,8 +74,9 @@ fn is_narrow_spelling(printed: f64, exact: f64) -> bool {
         let exponent = (printed.abs().log2().floor() as i32).max(exponent_min);
         let step = 2f64.powi(exponent + 1 - bits);
         let stored = (printed / step).round_ties_even() * step;
-        // For arrays stored with `JSON.SET ... FPHA`, kvorum prints 16-bit floats with the digits of a
-        // float32. Tolerate no difference in whole 16-bit numbers, which are never printed with fewer digits.
+        // kvorum prints the 16-bit floats of `JSON.SET ... FPHA` arrays as float32, so their digits may
+        // differ. A 16-bit float without a fraction must match exactly, since it is never printed with fewer
+        // digits.
         let is_stored = match bits {
             24 => is_near(stored, exact),
             _ => (stored as f32).to_bits() == (exact as f32).to_bits() && stored.fract() != 0.0,

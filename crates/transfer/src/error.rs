@@ -7,7 +7,7 @@ use kvorum_client::reply_text;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a transfer has failed. The text is for the operator.
+/// Why an import, export, backup or restore has failed. The text is for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The cluster does not reply.

@@ -49,7 +49,7 @@ pub struct Report {
     pub libraries: usize,
     pub bytes: u64,
     pub seconds: f64,
-    /// Why the file is no point-in-time snapshot, if it is not.
+    /// The reason why the file is not a point-in-time snapshot; `None` if it is one.
     pub no_moment: Option<String>,
     /// Keys that were read in parts while clients changed them.
     pub changed: Named,
@@ -59,9 +59,9 @@ pub struct Report {
     pub endless: Named,
     /// Streams that are written without the state of XNACK and XADD IDMP.
     pub simplified: Named,
-    /// Keys that need a module which the server is not known to have, whether written or skipped.
+    /// Keys whose type needs a module that the loading server may lack. Skipped keys are included.
     pub module_keys: Named,
-    /// The further file with the commands that create the search indexes, if the cluster has any.
+    /// A second output file, with the commands that create the cluster's search indexes, if it has any.
     pub search_file: Option<PathBuf>,
 }
 
@@ -93,7 +93,7 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Report> {
     Ok(report)
 }
 
-/// Reads a name such as `redis-7.4`.
+/// Parses a server's name and version, such as `redis-7.4`, into the features that this server supports.
 pub fn server_of(server: &str) -> Result<Server, &'static str> {
     const FORM: &str =
         "name Redis or Valkey with a version from 7 on, such as redis-7.4 or valkey-9.1";
@@ -215,8 +215,8 @@ fn write_from(
     })
 }
 
-/// Writes the search indexes as commands beside the RDB file, since their form in an RDB file changes with
-/// each release of Redis. Returns the path, unless there are none.
+/// Writes the commands that create the search indexes to a file beside the RDB file, and returns its path;
+/// `None` without indexes. The RDB encoding of indexes changes with each release of Redis.
 fn write_search(catalog: &Catalog, rdb: &Path) -> Result<Option<PathBuf>> {
     let commands = indexes::commands_of(catalog);
     let path = rdb.with_added_extension("search");

@@ -9,8 +9,8 @@ use crate::store::{Cluster, each_page};
 use crate::streams::Argv;
 use crate::target::is_unfinished;
 
-/// Fails if the cluster has keys. Called before `--prune` would delete them all because the source is empty:
-/// such a source has more likely lost its data, or is the wrong one.
+/// Fails if the cluster has keys. It guards `--prune` against an empty source, which would delete them all.
+/// Such a source has probably lost its data, or is the wrong server.
 pub(crate) fn refuse_any(cluster: &mut Cluster<'_>, databases: Range<u8>) -> Result<()> {
     for database in databases {
         cluster.target.select(database);
@@ -23,8 +23,8 @@ pub(crate) fn refuse_any(cluster: &mut Cluster<'_>, databases: Range<u8>) -> Res
     Ok(())
 }
 
-/// Reports the cluster's extra keys, or removes them if `prunes` is set. `absent` gets some keys of a
-/// database, and returns those that the source lacks.
+/// Finds the keys that the cluster has and the source lacks. Reports them, or removes them if `prunes` is
+/// set. The callback `absent` gets a database and some of its keys, and returns those that the source lacks.
 pub(crate) fn find(
     cluster: &mut Cluster<'_>,
     databases: Range<u8>,
@@ -50,7 +50,7 @@ pub(crate) fn find(
                     report.removed += cluster.runtime.block_on(cluster.target.remove(&absent))?;
                     return Ok(());
                 }
-                // A key may have expired on both sides since the scan.
+                // Report only keys that the cluster still has: one may have expired there too since the scan.
                 for key in cluster.runtime.block_on(cluster.target.there(absent))? {
                     report.extra.add(name_in(database.into(), &key));
                 }

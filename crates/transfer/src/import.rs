@@ -29,7 +29,7 @@ use crate::target::{Put, Target, is_too_long};
 /// The maximum number of times a key is copied or compared again because it changed or expired meanwhile.
 const TIMES_AGAIN: u32 = 5;
 const COMPARE_PAUSE: Duration = Duration::from_millis(300);
-/// A part of a large collection is sent in requests of about this size: one element may have megabytes.
+/// The approximate size limit of one request. Even a part of a collection may exceed it, with huge elements.
 const REQUEST_BYTES: usize = 1 << 20;
 /// The maximum number of keys that are named when an import is refused.
 const NAMED_MAX: usize = 3;

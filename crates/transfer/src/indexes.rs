@@ -22,7 +22,7 @@ use crate::report::{Report, name_of};
 use crate::source::Source;
 use crate::streams::{Argv, texts};
 
-/// The report's text for the indexes in a file.
+/// The report's message for search indexes found in an imported file. It is printed after a count.
 pub(crate) const IN_FILES: &str = "modules have search indexes, which are not read from files: run FT.CREATE \
     again, or import from the running server";
 const NOT_COPIED: &str = "search indexes are not copied";
@@ -93,7 +93,7 @@ pub(crate) fn replicated(command: &[&[u8]]) -> Option<Argv> {
         .or(verb.strip_suffix(b"IFX"))
         .unwrap_or(verb)
     {
-        // Drop only the index: the replication stream has a separate DEL for each deleted document.
+        // Drop the index but keep its documents: the source sends its own DEL for any that it deletes.
         b"DROP" | b"DROPINDEX" => (&b"DROPINDEX"[..], rest.get(..1)?),
         verb @ (b"CREATE" | b"ALTER" | b"ALIASADD" | b"ALIASUPDATE" | b"ALIASDEL") => (verb, rest),
         verb @ (b"SYNUPDATE" | b"DICTADD" | b"DICTDEL") => (verb, rest),
@@ -137,7 +137,7 @@ impl Import {
                 .into_iter()
                 .chain(args.iter().map(Vec::as_slice));
             let reply = self.target.read(b"", &Vec::from_iter(create)).await?;
-            // Look the index up instead of trusting the reply: a retry fails if the first attempt worked.
+            // Check that the index exists. FT.CREATE's reply may be an error from a retry of a success.
             match self.index_in_target(name).await? {
                 Some(_) => {
                     self.report.indexes += 1;
@@ -176,9 +176,9 @@ impl Import {
     }
 }
 
-/// Creates the backup's search indexes, aliases and dictionaries that a live cluster lacks, and returns their
-/// names. A restore of only some keys creates none, since an index may have been dropped on purpose. Warns of
-/// each definition that stays missing or differs from the backup.
+/// Creates the search indexes, aliases and dictionaries that the backup has and a live cluster lacks. Returns
+/// their names. A restore of only some keys creates none, since an index may have been dropped on purpose.
+/// Warns of each definition that stays missing or differs from the backup.
 pub(crate) fn restore_missing(
     nodes: &mut Nodes<'_>,
     backed_up: &[(Vec<u8>, Vec<u8>)],

@@ -52,8 +52,8 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Ledger<T> {
             .map(drop)
     }
 
-    /// Runs the commands and sets or removes the checkpoint, in one transaction. A retry with the same `next`
-    /// has no effect. Returns each failed command's index and error, unless the reply was lost.
+    /// Runs the commands and stores the checkpoint `next` (`None` removes it), in one transaction. Repeating
+    /// the call has no effect. Returns each failed command's index and error, or none if the reply was lost.
     pub(crate) fn commit(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -110,7 +110,7 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Ledger<T> {
     }
 }
 
-/// Returns the index and error of each failed command in a reply; `None` if the watched key had changed.
+/// Parses EXEC's reply into the index and error of each failed command; `None` if WATCH aborted it.
 fn failures_in(reply: &[u8]) -> Option<Vec<(usize, String)>> {
     let mut replies = Elements::new(reply);
     let failures =

@@ -16,8 +16,8 @@ use crate::target::Target;
 /// The request whose reply [`Libraries::add_listed`] parses.
 pub(crate) const LIST: [&[u8]; 3] = [b"FUNCTION", b"LIST", b"WITHCODE"];
 
-/// The most bytes of function source code kept in memory, however large the input is. A cluster accepts less
-/// anyway. The first library that does not fit is reported as refused.
+/// The most bytes of function source code that an import keeps in memory. This is above what a cluster
+/// accepts. The first library that does not fit is reported as refused.
 const HELD_BYTES_MAX: usize = 16 << 20;
 const TOO_MANY: &str = "this library would take the libraries over kvorum's size limit";
 
@@ -123,7 +123,8 @@ impl Import {
                 ));
             }
         }
-        // Retry refused libraries: a function that has moved clashes until its old library is replaced.
+        // Try refused libraries a second time. If a function has moved between two libraries, its name
+        // clashes until the library that used to have it is replaced.
         let mut refused = Vec::new();
         for (name, source) in due {
             if self.load_library(source).await?.is_some() {

@@ -21,7 +21,7 @@ use crate::source::Source;
 use crate::store::Cluster;
 use crate::target::Target;
 
-/// The report's text for skipped databases; it follows a count.
+/// The report's message for skipped databases. It is printed after their number.
 const HIGH_DATABASES: &str = "databases have keys, but kvorum has no database above 15";
 
 /// A database of the source, and the database of the cluster that gets its keys.
@@ -61,8 +61,7 @@ pub fn import(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
     Ok(live.import.report)
 }
 
-/// Compares the keys, libraries and indexes of a running server with those of the cluster, and writes
-/// nothing.
+/// Compares a running server's keys, libraries and indexes with the cluster's. Writes nothing.
 pub fn compare(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
     let runtime = &Runtime::new()?;
     let mut live = runtime.block_on(Live::connect(runtime, from, tls, options))?;
@@ -137,8 +136,7 @@ impl<'a> Live<'a> {
         Ok(keys == 0 && self.pairs.len() == 1)
     }
 
-    /// Selects a database on both sides, to copy or compare its keys. `done` is the verb in the progress
-    /// line.
+    /// Selects a database on both sides, to copy or compare its keys. `done` labels the progress line.
     async fn begin(&mut self, pair: Pair, done: &'static str) -> Result<()> {
         let mut total = 0;
         self.import.target.select(pair.to);

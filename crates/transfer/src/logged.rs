@@ -11,7 +11,7 @@ use crate::units::now_ms;
 
 const MALFORMED: &str = "its arguments are malformed";
 
-/// Translates a command with an upper-case name for kvorum, postponing every expiry time by `delay_ms`.
+/// Adapts a command to kvorum, and adds `delay_ms` to each expiry time. Its name must be in upper case.
 pub(crate) fn translate(args: &[&[u8]], delay_ms: i64) -> Result<Vec<ArgsBuf>> {
     match args {
         [b"XADD" | b"XTRIM", _, ..] => add_or_trim(args),
@@ -125,7 +125,7 @@ fn add_or_trim(args: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
             b"IDMP" => (3, false),
             b"NOMKSTREAM" | b"DELREF" | b"ACKED" => (1, true),
             b"MAXLEN" | b"MINID" => (2 + usize::from(matches!(rest, [_, b"=" | b"~", ..])), true),
-            // Drop LIMIT: Redis logs `~` as an exact threshold, with which kvorum does not accept LIMIT.
+            // Drop LIMIT. Redis logs a `~` trim as an exact one, and kvorum accepts LIMIT only with `~`.
             b"LIMIT" => (2, false),
             _ => break,
         };

@@ -53,8 +53,7 @@ pub(crate) fn read(store: &mut impl Store, large: LargeKey<'_>, visit: Visit<'_>
     reading.has_changed()
 }
 
-/// Passes the elements of a reply to `visit`, hash fields with their expiry times. Skips fields that are
-/// gone.
+/// Passes a reply's elements to `visit`, each hash field with its expiry time. Skips fields that are gone.
 pub(crate) fn visit_elements(
     kind: PlainType,
     args: &[&[u8]],
@@ -150,8 +149,9 @@ impl<S: Store> Reading<'_, S> {
         self.store.field_expiries_in(&reply)
     }
 
-    /// Reads a collection's last HSCAN, SSCAN or ZSCAN page atomically with its length. A collection that has
-    /// shrunk is returned whole, ignoring the cursor. The length detects that, which would repeat elements.
+    /// Reads a collection's last HSCAN, SSCAN or ZSCAN page, atomically with the collection's length. Fails
+    /// if the page has all elements: Redis ignores the cursor once a collection has shrunk enough, and so
+    /// repeats elements.
     fn last_part(&mut self, kind: PlainType, requests: &[Request; 2]) -> Result<Vec<u8>> {
         let commands = requests.each_ref().map(Request::args);
         let both = lists(&self.store.query(Request::step(self.key, &[], &commands))?);

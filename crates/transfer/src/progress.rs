@@ -45,7 +45,7 @@ pub(crate) struct Progress {
     pub(crate) bytes: u64,
     began: Instant,
     shown: Instant,
-    /// The shared progress that this one adds to, if it is one thread's part of a pass.
+    /// If this progress belongs to one of several threads: the combined progress that it counts towards.
     whole: Option<Arc<Mutex<Self>>>,
 }
 

@@ -23,17 +23,17 @@ use crate::units::now_ms;
 pub(crate) const KEYS_AT_ONCE: usize = 1000;
 /// The approximate total size of the values fetched from the source at once. It bounds the importer's memory.
 pub(crate) const GROUP_BYTES: u64 = 2 << 20;
-/// Larger collections are copied in parts of about this size, since applying one write blocks a replica.
+/// A larger collection is copied in parts of about this size, since one huge write would stall replicas.
 pub(crate) const PART_BYTES: u64 = 256 << 10;
 /// The maximum number of elements in one part of a large collection.
 pub(crate) const PART_ELEMENTS_MAX: u64 = 4096;
-/// The most arguments that a value may have to be written by a single command. A byte limit alone is not
-/// enough, since short arguments take as long to process as long ones.
+/// A value with more arguments than this is split over several commands. A byte limit alone is not enough,
+/// since short arguments take as long to process as long ones.
 pub(crate) const ARGS_MAX: usize = 32 * 1024;
 /// The assumed size of an element if the source refuses MEMORY USAGE. Too high a guess is harmless.
 const GUESSED_ELEMENT_BYTES: u64 = 512;
 
-/// The report's text for servers whose libraries are skipped; it follows a count.
+/// The report's message for servers whose function libraries are skipped. It is printed after their number.
 const UNLISTED: &str = "servers refuse FUNCTION LIST, so their libraries are not copied";
 
 /// The reply of PEXPIRETIME for a key that does not expire.
@@ -166,8 +166,7 @@ impl Source {
         put_args(&mut request, &[b"PEXPIRETIME", b"kvorum"]);
         fields::put_expiry_query(b"kvorum", &[b"field", b""], &mut request);
         let replies = source.exchange(&request, 2).await?;
-        // Probe which commands the server has. A redirect to another cluster node also proves that one
-        // exists.
+        // Probe which commands the server has. A MOVED reply also shows that the command exists.
         source.has_expiretime = replies[0].starts_with(b":") || replies[0].starts_with(b"-MOVED");
         source.has_field_expiries = !replies[1].starts_with(b"-ERR");
         Ok(source)

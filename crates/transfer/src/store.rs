@@ -29,9 +29,9 @@ pub(crate) trait Store {
         told
     }
 
-    /// Reads a stream directly into the visitor; `None` if the store can only be read by commands. Those
-    /// cannot reveal the request ids remembered for XADD IDMP, or the order of the entries that XNACK
-    /// released.
+    /// Passes a stream to the visitor directly from memory. Returns `None` if the store can only be read with
+    /// Redis commands. Commands reveal neither the request ids remembered for XADD IDMP, nor the order of the
+    /// entries that XNACK released.
     fn read_stream(&mut self, _key: &[u8], _visit: Visit<'_>) -> Option<Result<()>> {
         None
     }
@@ -72,8 +72,9 @@ impl Cluster<'_> {
         }
         let (sign, mut next, mut count) = (sign_of(self.target.database()), Some(0), 0);
         while let Some(first) = next {
-            // A shard's count includes all requested slots that it owns, contiguous or not. So first find the
-            // end of its first contiguous range, and then count only that range.
+            // A shard counts the keys of all requested slots that it owns, even non-adjacent ones. So ask
+            // twice: first to learn where its first range of adjacent slots ends, then to count only that
+            // range.
             let (last, _) = self.sweep(&[b"COUNT", &sign], first..=SLOT_COUNT - 1, &[])?;
             let (last, keys) = self.sweep(&[b"COUNT", &sign], first..=last, &[])?;
             count += number(&keys)?;
@@ -82,8 +83,8 @@ impl Cluster<'_> {
         Ok(count)
     }
 
-    /// Runs a KVORUM.SLOTS subcommand on the shard that owns the first of `slots`. Returns the slot at which
-    /// that shard's first contiguous range of them ends, and the subcommand's result.
+    /// Runs a KVORUM.SLOTS subcommand on the shard that owns the first of `slots`. Returns the slot up to
+    /// which that shard owns `slots` without a gap, and the subcommand's result.
     fn sweep(
         &mut self,
         before: &[&[u8]],

@@ -88,8 +88,7 @@ impl<'a> Making<'a> {
         Ok(())
     }
 
-    /// Removes the partial copy of a key that is gone at the source. Returns any refusal by the target so
-    /// far.
+    /// Removes the partial copy of a key that is gone at the source. Returns the target's refusal, if any.
     pub(crate) async fn abandon(self) -> Result<Option<Put>> {
         self.target.abandon(&self.name).await?;
         Ok(self.refused.map(Put::Refused))
@@ -179,7 +178,7 @@ pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u
     making.send().await
 }
 
-/// Parses how long and how many XADD IDMP ids a stream keeps from XINFO STREAM; `None` if default or absent.
+/// Parses a stream's XADD IDMP limits (duration and size) from XINFO STREAM; `None` if default or absent.
 pub(crate) fn retention_in(info: &[u8]) -> Option<Part<'static>> {
     match (
         number_in(info, b"idmp-duration")?,

@@ -30,7 +30,7 @@ const OF_REPLICATION: [&str; 3] = ["psync", "replconf", "sync"];
 #[derive(Default, Debug, Serialize)]
 pub struct Survey {
     keys: u64,
-    /// The memory usage as the source counts it, which is near kvorum's.
+    /// The keys' memory usage as the source reports it. kvorum would need about as much.
     bytes: u64,
     /// The calls of each command since the source's start.
     commands: BTreeMap<String, u64>,

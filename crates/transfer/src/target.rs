@@ -23,7 +23,7 @@ use crate::plain::PlainType;
 use crate::source::{NO_END, Record};
 use crate::store::number;
 
-/// How long one request is retried: a failover takes a second, and a router's restart somewhat longer.
+/// How long one request is retried. It must outlast a failover (about a second) or a router's restart.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to retry if every write gets OOM, since a node's view of the others' free memory lags.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -143,7 +143,7 @@ impl Target {
         self.cluster.database = database;
     }
 
-    /// Sets the client name of new connections, by which a cluster closed to clients admits kvorum's tools.
+    /// Sets the client name of new connections. A cluster closed to clients admits kvorum's tools by name.
     pub(crate) fn call(&mut self, name: &'static str) {
         self.cluster.set_name(name);
     }
@@ -323,7 +323,7 @@ impl Target {
         let mut commands = borrowed(steps);
         commands.push(command(&[b"PEXPIRE", name, UNFINISHED_MS]));
         let put = self.once(name, &commands).await?;
-        // SCAN may return an element twice. Then nothing is added, which counts as success.
+        // A write that added nothing counts as success: the source's scan may return an element twice.
         Ok(if put == Put::There { Put::Done } else { put })
     }
 
@@ -359,8 +359,8 @@ impl Target {
             .map(drop)
     }
 
-    /// Returns a temporary key name in the same slot as `key`. In a range-partitioned database the name sorts
-    /// right after `key`, so in rare cases a range boundary puts it into another slot.
+    /// Returns a temporary key name that is meant to be in the slot of `key`. In a range-partitioned database
+    /// the name only sorts right after `key`, so a range boundary may rarely fall between the two.
     fn name_beside(&self, key: &[u8], more: &[u8]) -> Vec<u8> {
         if is_among(self.ordered, self.cluster.database) {
             let key = &key[..key.len().min(KEY_BYTES_MAX / 2)];
@@ -461,7 +461,7 @@ fn outcome(reply: &[u8]) -> Result<Put> {
     };
     for at in 0..count {
         match elements.element() {
-            // The collection has expired meanwhile, so there is nothing to rename.
+            // The temporary key of the copied collection has expired, so there is nothing to rename.
             Some(Element::Error(error)) if error.starts_with(b"ERR no such key") => {}
             Some(Element::Error(error)) => {
                 return refusal(String::from_utf8_lossy(error).into_owned());
@@ -484,8 +484,8 @@ fn refusal(text: String) -> Result<Put> {
     }
 }
 
-/// Returns true if an argument is longer than any cluster accepts. For shorter ones the cluster decides, and
-/// its refusal names `proto-max-bulk-len`.
+/// Returns true if an argument is longer than any cluster accepts. A cluster may also refuse a shorter one,
+/// with an error that mentions `proto-max-bulk-len`.
 pub(crate) fn is_too_long(args: &[&[u8]]) -> bool {
     args.iter().any(|arg| arg.len() > WRITE_BYTES_MAX)
 }

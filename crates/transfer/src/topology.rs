@@ -25,7 +25,7 @@ pub struct Topology {
     /// The uncompressed size of the shards' data, which is about that of their backup files.
     pub logical_bytes: u64,
     pub ordered: Vec<u8>,
-    /// The lowest feature level of any shard: the version that decides which features it may use.
+    /// The lowest feature version of any shard. Upgrades raise it, and so enable new features.
     pub level: u32,
 }
 

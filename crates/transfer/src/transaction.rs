@@ -25,7 +25,8 @@ pub(crate) struct Boundary {
 }
 
 impl Boundary {
-    /// Maps a reply index in the [part](Transaction::part) that starts here to one in the whole transaction.
+    /// Converts a command's index in the [part](Transaction::part) that starts here to its index in the whole
+    /// transaction.
     pub(crate) fn index_of(self, in_part: usize) -> usize {
         (self.commands + in_part).saturating_sub(1)
     }

@@ -42,7 +42,7 @@ pub(crate) enum State {
 struct Header {
     state: State,
     level: u8,
-    /// A bit for each layer in which some of the node's saved links could not be restored after a restart.
+    /// A bitmask of the layers in which this node lost links when the graph was reloaded after a restart.
     damaged_layers: u32,
     /// The row in `Layers::upper` with the node's neighbours in layer 1, if the node reaches that layer.
     upper_row: u32,
@@ -67,7 +67,7 @@ pub(crate) struct Graph {
     upper_rows: IdPool,
     /// Exactly the nodes in [`State::Linked`], sorted by their highest layer.
     linked: BTreeSet<(u8, Node)>,
-    /// The number of tombstones.
+    /// The number of removed nodes that are still in the graph (tombstones).
     removed: usize,
 }
 
@@ -106,7 +106,6 @@ impl Layers {
         &row[1..=row[0].0 as usize]
     }
 
-    /// Prefetches the node's neighbours in layer 0 into the CPU cache.
     pub(crate) fn prefetch(&self, node: Node) {
         prefetch(self.base.row(node.0));
     }

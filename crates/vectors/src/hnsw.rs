@@ -194,8 +194,8 @@ impl Hnsw {
         units
     }
 
-    /// Draws a node's top layer: one node in M reaches each next layer. The HNSW paper uses a logarithm,
-    /// whose result could differ between machines.
+    /// Draws a node's top layer: each layer has one in M of the nodes of the layer below. It avoids the HNSW
+    /// paper's formula, since a logarithm could differ between machines.
     fn random_level(&mut self) -> u8 {
         let m = self.graph.parameters().m as u64;
         (0..LEVEL_MAX).take_while(|_| self.rng.chance(1, m)).count() as u8

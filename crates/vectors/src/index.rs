@@ -37,7 +37,7 @@ pub struct Snapshot {
     documents: Documents,
 }
 
-/// The memory of a dropped index.
+/// The allocations of a dropped index, which the caller frees a piece at a time.
 pub struct Garbage(Box<dyn Iterator<Item = u64> + Send>);
 
 impl Algorithm {
@@ -123,9 +123,9 @@ impl VectorIndex {
         self.set(document, &[]);
     }
 
-    /// Inserts into and repairs the HNSW graph for about `units` nanoseconds, or until nothing is left.
-    /// Returns the work units spent, which may exceed `units` by the cost of about 2 × M distances (HNSW's
-    /// parameter M).
+    /// Works off pending insertions and repairs of the HNSW graph, for up to about `units` nanoseconds.
+    /// Returns the estimated time spent, which may exceed `units` by the cost of about 2 × M distances
+    /// (HNSW's parameter M).
     pub fn maintain(&mut self, units: u64) -> u64 {
         let mut spent = 0;
         if let Some(hnsw) = &mut self.hnsw {
@@ -203,7 +203,7 @@ impl VectorIndex {
         self.hnsw.as_deref().map_or(0, Hnsw::adopted)
     }
 
-    /// Returns the allocated bytes, except what only snapshots still hold. Removing vectors hardly lowers it.
+    /// Returns the index's memory use, excluding data held only by snapshots. Removals hardly lower it.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>()

@@ -27,10 +27,10 @@ pub(crate) const LINKED_PER_REMOVED: usize = 5;
 /// so that collection keeps up even if vectors are replaced continuously.
 pub(crate) const REPAIRS_PER_INSERTION: usize = 8;
 
-/// The size limit of a table's copy-on-write chunk of rows, which the first write after a snapshot copies.
+/// The size limit of a table's chunk of rows. The first write to a chunk after a snapshot copies all of it.
 pub(crate) const CHUNK_BYTES_MAX: usize = 64 << 10;
 
-/// The number of table chunks behind one `Arc`, so a snapshot copies only about 100 pointers per gigabyte.
+/// The number of table chunks that share one `Arc`. A snapshot thus copies only about 100 pointers per GB.
 pub(crate) const CHUNKS_PER_GROUP: usize = 256;
 
 /// The cost of reading a table row that misses the CPU cache, in work units of about a nanosecond.
@@ -48,8 +48,8 @@ pub(crate) const CACHE_BYTE_UNITS: u64 = 5;
 /// How many nodes outside the radius a range query keeps exploring, so that it can escape local minima.
 pub(crate) const RANGE_WIDTH: usize = 64;
 
-/// The most distances that the planner expects a graph search to compute for each node that it expands. Even
-/// with a large M, few nodes have many neighbours, and half of those were visited before.
+/// For cost estimates: the most distances that a graph search computes per visited node. Even with a large M,
+/// few nodes have many neighbours, and the search has already seen half of those.
 pub(crate) const DISTANCES_PER_EXPANSION_MAX: usize = 16;
 
 /// The number of nodes that a search keeps in the upper layers. With only one, as in the HNSW paper, several
@@ -59,14 +59,14 @@ pub(crate) const DESCENT_WIDTH: usize = 4;
 /// Vectors with fewer dimensions get no quantised copy, since they fill only a few cache lines anyway.
 pub(crate) const SKETCH_DIMENSIONS_MIN: usize = 64;
 
-/// Quantised vectors are used only for cosine distances above this multiple of the sum of their quantisation
-/// steps. The standard error is about a fifth of that sum, and so below 1 % of such a distance.
+/// A cosine distance is estimated from two quantised vectors only if it exceeds this many times the sum of
+/// their quantisation steps. The standard error is about a fifth of that sum, so below 1 % of the distance.
 pub(crate) const SKETCH_STEPS_MIN: f64 = 30.0;
 
 /// The most bytes of a table row that are prefetched. The CPU's own prefetcher streams the rest.
 pub(crate) const PREFETCH_BYTES_MAX: usize = 512;
 
-/// The fewest candidates (HNSW's *ef*) that a KNN query keeps. Fewer would not reveal quantisation errors.
+/// A KNN query keeps at least this many candidates (HNSW's *ef*), enough to measure the quantisation error.
 pub(crate) const NEAREST_WIDTH_MIN: usize = 8;
 
 /// The number of nodes whose vectors are prefetched at a time. With more, the prefetches themselves stall.

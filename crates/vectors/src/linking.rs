@@ -150,7 +150,7 @@ impl Linking {
         units
     }
 
-    /// Returns a live neighbour of each removed node that this node links to, as candidates for new links. A
+    /// For each removed node that this node links to, returns one of its live neighbours as a replacement. A
     /// search finds only near nodes, so without these the long links between clusters would disappear.
     fn beyond_tombstones(&self, layers: &Layers) -> impl Iterator<Item = Node> {
         let neighbours = |node| layers.neighbours(node, self.layer).iter().copied();

@@ -37,8 +37,9 @@ pub enum Goal {
     },
 }
 
-/// The result of an HNSW search: the distinct documents found, followed by all that are not in the graph yet.
-/// The latter are unfiltered, and may have lost their vectors. Later changes of the index do not affect it.
+/// The documents that an HNSW search found, followed by all documents that still wait to be inserted into the
+/// graph. The waiting ones are unfiltered, and may have no vector any more. Later changes of the index do not
+/// affect this result.
 pub struct Candidates {
     found: BTreeSet<u32>,
     pending: Stack,
@@ -106,7 +107,7 @@ impl Query<'_> {
             Goal::Nearest { .. } => self.width() as f64 / allowed_share,
             Goal::Within { .. } => self.width() as f64,
         };
-        // Ignore documents not yet in the graph: both a graph search and a full scan compare them all.
+        // Leave out documents not yet in the graph: they cost the same in a graph search and in a full scan.
         let exact_distances =
             allowed_share * self.graph.linked().max(self.covered_documents()) as f64;
         let graph_distances =
@@ -166,8 +167,8 @@ impl Query<'_> {
     }
 
     /// Replaces distances estimated from quantised vectors with exact ones. Returns `None` if the estimates'
-    /// mean error exceeds the spread of the exact distances: the search has then picked its nodes almost at
-    /// random.
+    /// mean error exceeds the spread of the exact distances. Estimates that poor have made the search pick
+    /// its nodes almost at random.
     fn rerank(&self, estimated: &[Neighbour], budget: &mut Budget) -> Option<Vec<Neighbour>> {
         let target = Target {
             sketch: &[],

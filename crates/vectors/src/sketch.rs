@@ -49,7 +49,7 @@ pub(crate) fn encode(space: Space, vector: VectorRef<'_>) -> Vec<u8> {
     );
     let round = |number: f64| (number + 0.5_f64.copysign(number)) as i8 as u8;
     let mut bytes: Vec<u8> = numbers.iter().map(|number| round(number * scale)).collect();
-    // If the norm is zero or extreme, an infinite quantisation step keeps `distance` from using this copy.
+    // If the norm is zero or extreme, store an infinite step. `distance` then refuses to use this copy.
     let step = if norm.is_normal() {
         1.0 / (scale * f64::from(norm)) as f32
     } else {

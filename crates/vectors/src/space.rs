@@ -156,8 +156,8 @@ impl Space {
         }
     }
 
-    /// Converts a distance into a geometric one, for choosing graph neighbours. Only the inner product needs
-    /// that: by it, one long vector seems near to all others, and would attract all their links.
+    /// Converts a distance into the measure by which graph neighbours are chosen. Only the inner product is
+    /// changed: under it, one long vector seems near to all others, and would attract all their links.
     pub(crate) fn separation(self, distance: f64, sum_of_squared_norms: impl Fn() -> f64) -> f64 {
         match self.metric {
             Metric::Cosine | Metric::L2 => distance,

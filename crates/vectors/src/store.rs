@@ -30,7 +30,7 @@ pub(crate) struct Vectors {
     sketches: Option<Table<u8>>,
 }
 
-/// A vector from which distances are estimated.
+/// The vector from which a search measures distances, such as a query vector.
 #[derive(Clone, Copy)]
 pub(crate) struct Target<'a> {
     pub(crate) vector: VectorRef<'a>,

@@ -14,7 +14,7 @@ const CACHE_LINE_BYTES: usize = 64;
 
 type Chunk<T> = Arc<Vec<T>>;
 
-/// A sparse copy-on-write array of rows. The default table has one value in a row.
+/// A sparse copy-on-write array of fixed-width rows. `Table::default()` has one value per row.
 #[derive(Clone)]
 pub(crate) struct Table<T> {
     groups: Vec<Arc<Vec<Chunk<T>>>>,

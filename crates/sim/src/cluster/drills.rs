@@ -37,8 +37,9 @@ pub enum Drill {
     WritesOfAnOldTerm,
     /// The node's replies are dropped for 1.8 seconds, and then its connections break.
     LostAnswers,
-    /// The node's replies are dropped, and all nodes restart from snapshots, which lack the replies stored
-    /// for retries. Only in this fault may a request's outcome be unknown.
+    /// The node's replies are dropped. Then all nodes restart from snapshots, and so lose the replies that
+    /// they had saved for retries. This is the only fault after which a client may not know a request's
+    /// outcome.
     LostReceipts,
     /// The node's whole zone loses power, once every group has voters in all three zones.
     LoseZone,

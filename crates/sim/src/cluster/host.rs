@@ -119,14 +119,13 @@ struct State {
     is_port_blocked: bool,
     /// The newest cluster map, received from the shard manager, that the node has saved to its disk.
     remembered: Option<Arc<kvorum_cluster::State>>,
-    /// What the node has saved about how far each node has synced its log, to detect a disk that is rolled
-    /// back.
+    /// This node's saved record of how far each node has synced its log, to detect rolled-back disks.
     evidence: Evidence,
     /// True if a test has rolled this machine's disk back, so that synced data is gone.
     is_put_back: bool,
     /// True if the node has stopped taking part in Raft, because it suspects that its disk lost data.
     is_suspended: bool,
-    /// How the process is to be ended during or just after its next fsync, if at all.
+    /// If set, the process is killed or loses power during or just after its next fsync.
     ambush: Option<End>,
     /// The feature level recorded in the data directory. A binary that is too old for it must not start.
     level: u32,
@@ -137,8 +136,8 @@ pub struct Host {
     index: usize,
     cluster: Weak<Cluster>,
     state: RefCell<State>,
-    /// A corrupted snapshot file that is still on disk. The replica counts as damaged until the file is gone,
-    /// since a restart would discard the leader's replacement snapshot if that is not yet durable.
+    /// A corrupted snapshot file that is still on disk. The replica counts as damaged until the file is
+    /// deleted, even if the leader has sent a new snapshot: that one may not be durable yet.
     awaits_repair: RefCell<Option<FileName>>,
 }
 
@@ -247,7 +246,7 @@ impl Host {
         self.state.borrow_mut().hangs_until = until;
     }
 
-    /// Ends the process during or just after its next fsync, when most can be lost. It restarts later.
+    /// Schedules a crash during or just after the next fsync, the riskiest moment. A restart follows.
     pub fn lie_in_wait(&self, end: End) {
         self.state.borrow_mut().ambush = Some(end);
     }
@@ -276,7 +275,7 @@ impl Host {
         self.start_binary(None);
     }
 
-    /// Starts a process whose binary supports the feature version `binary_level`, or else a random binary.
+    /// Starts a process whose binary supports feature versions up to `binary_level`; `None` picks at random.
     fn start_binary(self: &Rc<Self>, binary_level: Option<u16>) {
         let cluster = self.cluster();
         let mut state = self.state.borrow_mut();
@@ -379,8 +378,8 @@ impl Host {
         if recovered.cut.is_some() {
             cluster.hit(Mark::TornTails);
         }
-        // Inject no bit flips into the last two log writes: the restarted node may supersede those, and so
-        // need not notice damage in them.
+        // Exempt the last two log writes from later bit flips. The restarted node may supersede those writes,
+        // and then need not notice damage in them.
         let kept = state.synced.len().saturating_sub(2);
         state.synced.truncate(kept);
         self.load_later(state, &config, &mut recovered);

@@ -30,11 +30,9 @@ use crate::checkers::time::ClockLead;
 use crate::checkers::versions::Versions;
 use crate::world::Time;
 
-/// A violation that a checker has found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     pub checker: &'static str,
-    /// A description of the violation.
     pub text: String,
 }
 
@@ -314,8 +312,9 @@ impl Judge {
         let Some(state) = replica.summary else {
             return Ok(());
         };
-        // Record finished slot moves even if the replica is partway through a log entry, since a busy replica
-        // may never be observed between two. That is safe: the commands in an entry cannot finish a move.
+        // Record finished slot moves even if the replica has applied only part of a log entry, since a busy
+        // replica may always be seen in that state. That is safe: an entry's Redis commands cannot finish a
+        // move.
         if let Some(moves) = replica.moves.filter(|_| self.managers.is_some())
             && let ended = &mut self.groups.entry(id).or_default().ended
             && moves.ended.len() > ended.len()
@@ -323,11 +322,12 @@ impl Judge {
             ended.extend(moves.ended.iter().map(|(id, how)| (*id, *how)));
         }
         let Some((applied, keyspace)) = replica.state.filter(|_| replica.is_whole) else {
-            // A half-applied entry cannot be compared between replicas, but clients may see its effects.
+            // Replicas cannot be compared midway through a log entry. Still check what clients can see then.
             if id != MANAGER {
                 self.clock.applied(id, state.clock(), self.now);
                 self.loans.observe_unfinished(id, state);
-                // Slot ownership can be checked partway through an entry, since no command changes it.
+                // Slot ownership can be checked midway through a log entry, since its Redis commands never
+                // change it.
                 self.owners
                     .observe(id, state)
                     .map_err(|text| ("one-owner", text))?;
@@ -382,7 +382,7 @@ impl Judge {
     }
 }
 
-/// Checks that the shard manager ends a slot move or membership change only as the shard's log decided.
+/// Checks that the shard manager's outcome of a slot move or membership change matches the shard's log.
 fn check_evidence(groups: &BTreeMap<GroupId, Group>, decided: &Decided) -> Result<(), String> {
     if decided.reply != Reply::Done {
         return Ok(());

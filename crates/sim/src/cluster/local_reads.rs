@@ -74,8 +74,8 @@ impl Reader {
         }
     }
 
-    /// Sends requests and returns the last reply. Gives up early, so that a paused node keeps getting new
-    /// ones.
+    /// Sends requests, and returns the last reply. The timeout is short, so that even a paused node keeps
+    /// receiving new requests.
     async fn ask(&mut self, requests: &[Request]) -> Option<Reply> {
         let mut sent = Vec::new();
         if self.connection.is_none() {

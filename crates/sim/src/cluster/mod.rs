@@ -107,7 +107,7 @@ use operator::Asked;
 use options::{Options, node_id};
 use router::RouterHost;
 
-/// At this duplication rate (per thousand) or more, a run with cross-shard clients sends all messages twice.
+/// Runs with cross-shard clients send every message twice if their duplicates per thousand reach this number.
 const ECHO_FROM: u64 = 150;
 
 /// A batch of messages in transit between two nodes.
@@ -152,7 +152,7 @@ pub struct Cluster {
     duplicates: Cell<u64>,
     operations: Cell<u64>,
     is_traced: bool,
-    /// True once fault injection has ended. Processes that stop then restart immediately.
+    /// True once fault injection has ended. From then on, a process that stops is restarted immediately.
     is_calm: Cell<bool>,
     /// True once clients must send no new requests.
     is_closing: Cell<bool>,
@@ -397,8 +397,8 @@ impl Cluster {
             return false;
         }
         let victim = node_id(index);
-        // Assume the worst: a real shard manager may shrink a group to three voters and keep the damaged
-        // ones.
+        // Assume the worst: the shard manager may shrink a Raft group to three voters, and keep the damaged
+        // nodes among them.
         let counted_max = if self.options.seats() { 3 } else { usize::MAX };
         let survives = |voters: &BTreeSet<NodeId>| {
             let lost = voters
@@ -435,7 +435,7 @@ impl Cluster {
             observe(from, to, frame);
         }
         let end = self.ends[from][to.get() as usize - 1];
-        // At high duplication rates, duplicate every message, so that whole cross-shard transactions recur.
+        // At high duplication rates send every message twice, to repeat whole cross-shard exchanges.
         let is_echo = self.duplicates.get() >= ECHO_FROM && self.options.spanners() > 0;
         let is_twice = is_echo || self.prng.borrow_mut().chance(self.duplicates.get(), 1000);
         let copies = if is_twice { 2 } else { 1 };
@@ -451,8 +451,8 @@ impl Cluster {
             // The duplicate may arrive up to 400 ms after the original.
             let late = copy
                 * match is_echo {
-                    // Resend each 400 ms of traffic at double speed. A duplicated reply then overtakes the
-                    // fresh reply to the duplicated request.
+                    // Replay each 400 ms window of messages at double speed. The duplicate of a reply then
+                    // arrives before the new reply that the duplicate of its request causes.
                     true => 400_000 - self.world.now().0 % 400_000 / 2,
                     false => self.prng.borrow_mut().below(300_000),
                 };

@@ -121,7 +121,6 @@ impl Danger {
     }
 }
 
-/// The parameters of one simulation run.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The random seed, which determines the whole run.
@@ -151,7 +150,7 @@ pub struct Options {
     pub is_ordered: bool,
     /// True if clients send `KVORUM.ORDER KEY`, so that their pipelines are ordered only per key.
     pub orders_by_key: bool,
-    /// Whether there are clients that track keys and cache them.
+    /// True if the run has clients that cache values with `CLIENT TRACKING`.
     pub has_caches: bool,
     /// The staleness bound in milliseconds of a database that allows local reads; 0 for no such database.
     pub staleness_ms: u64,
@@ -159,8 +158,8 @@ pub struct Options {
     pub evicts: bool,
     /// True if replicas apply even single commands on a background thread, with a delay of up to 2 ms.
     pub has_threads: bool,
-    /// True if a cross-shard request sends its commands to a key's shard, instead of fetching the value from
-    /// there, even if that value is tiny.
+    /// True if a cross-shard request sends its commands to the shard that owns a key even for tiny values.
+    /// Normally it fetches such a value from that shard.
     pub has_remote_keys: bool,
     pub routers: usize,
     /// The kinds of fault that are injected in this run.
@@ -544,11 +543,11 @@ impl Options {
     }
 
     /// Returns how long, in estimated nanoseconds, a command may run before `node` moves it to another
-    /// thread. Some runs lower this, but not those with scripted failovers, since a low limit delays
+    /// thread. Some runs lower this limit. Runs with scripted failovers do not, since a low limit delays
     /// elections.
     fn timeout_units(&self, node: usize) -> u64 {
         if self.themes.contains(&Theme::Races) {
-            // The `Races` workload needs a limit between the costs of its fast and its slow script.
+            // In the `Races` workload, the slow script must exceed this limit and the fast one must not.
             return 200_000;
         }
         match self.seed.is_multiple_of(3) && self.drills.is_empty()
@@ -656,7 +655,7 @@ fn draw_shards(seed: u64) -> u64 {
     *prng.pick(&[1, 1, 1, 2, 2, 3]).expect("a choice")
 }
 
-/// Picks whether membership changes. Half of the runs have none, to explore the faults more deeply.
+/// Picks whether the run has membership changes. Half of the runs have none, to focus on the faults.
 fn draw_changes(seed: u64) -> bool {
     Prng::new(seed ^ 0x4368_616e_6765_0001).chance(1, 2)
 }
@@ -667,12 +666,12 @@ fn draw_seated(seed: u64) -> bool {
     Prng::new(seed ^ 0x5365_6174_6564_0001).chance(1, 2)
 }
 
-/// Picks whether the cluster is upgraded from an older binary, as in half of the runs.
+/// Picks whether the cluster starts on an older binary and is upgraded. That is so in half of the runs.
 fn draw_upgrades(seed: u64) -> bool {
     Prng::new(seed ^ 0x5570_6772_6164_0001).chance(1, 2)
 }
 
-/// Picks whether slots that requests use together quickly move into one shard, as in a third of the runs.
+/// Picks, in a third of the runs, that slots which are used together get moved into one shard quickly.
 fn draw_eager(seed: u64) -> bool {
     Prng::new(seed ^ 0x4561_6765_7200_0001).chance(1, 3)
 }

@@ -102,7 +102,7 @@ impl RouterHost {
         self.wall_offset_ms.set(offset_ms);
     }
 
-    /// Starts a process. Nothing happens if one runs.
+    /// Starts the router's process, unless it is already running.
     pub fn start(self: &Rc<Self>) {
         let cluster = self.cluster();
         let mut state = self.state.borrow_mut();

@@ -27,7 +27,6 @@ pub const NODES: u64 = 24;
 /// How long a client waits for replies.
 const TIMEOUT_MS: u64 = 3_000;
 
-/// One message from a node to another.
 #[derive(Clone, Debug)]
 pub struct Sent {
     pub at: Time,
@@ -161,7 +160,7 @@ impl Ring {
         self.cluster.failure.take();
     }
 
-    /// Lets time pass. Returns the messages between nodes since the last call.
+    /// Sleeps, and then returns the messages that nodes have sent each other since the last call.
     pub async fn sent_within(&self, milliseconds: u64) -> Vec<Sent> {
         self.cluster.world.sleep(ms(milliseconds)).await;
         self.sent.take()

@@ -34,7 +34,6 @@ const CHANGES_MAX: u32 = 1000;
 /// The most steps of the linearizability search for one key.
 const SEARCH_BUDGET: u64 = 20_000_000;
 
-/// The result of one run.
 #[derive(Debug)]
 pub struct Report {
     pub failure: Option<Failure>,
@@ -143,8 +142,9 @@ async fn clients_end(cluster: &Rc<Cluster>, clients: Vec<Joining<()>>) -> bool {
     .await
 }
 
-/// Waits until all slot moves have finished, and returns false on failure. The number of moves is random, so
-/// instead of one overall timeout this limits the number of cluster map changes, and the wait for each.
+/// Waits until all slot moves have finished, and returns false on failure. There is no overall timeout, since
+/// the number of moves is random. Instead, the number of cluster map changes and the wait for each are
+/// limited.
 pub(super) async fn moves_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
     for _ in 0..CHANGES_MAX {
         let epoch = manager.epoch();
@@ -163,8 +163,9 @@ pub(super) async fn moves_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool 
     false
 }
 
-/// Returns the feature level that every group must reach by the end. That is only the lowest level if a voter
-/// has lost its log: until it is replaced, the others must assume that it may return with the old binary.
+/// Returns the feature version that every group must reach by the end. That is normally the newest one. If a
+/// voter has lost its log, it is the oldest one: the other replicas must assume that this voter may return
+/// with an old binary.
 fn level_due(cluster: &Cluster, manager: &Manager) -> u32 {
     let mut voters = manager.groups().into_iter().flat_map(|(_, voters)| voters);
     match voters.any(|voter| cluster.hosts()[voter].is_lost()) {

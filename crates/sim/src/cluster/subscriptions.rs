@@ -60,7 +60,7 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
         return;
     }
     cluster.world.sleep(ms(RECOVERY_MS)).await;
-    // Cut the network only in the last of four attempts, so that none starts while a link is recovering.
+    // Cut the network only in the last of four attempts, so that no attempt starts during a reconnect.
     let cut_ms = prng.range(1, CONFIRMATION_MS_MAX * 3 / 2);
     for (number, cut_ms) in [0, 0, 0, cut_ms].into_iter().enumerate() {
         prng.shuffle(&mut hosts);

@@ -166,7 +166,7 @@ impl Exercise {
     async fn new(cluster: &Rc<Cluster>, kind: Kind) -> Self {
         let (mut prng, producer) = (cluster.world.fork_prng(), Client::new(cluster, 0));
         let count = if kind == Kind::Moves { 1 } else { QUEUES };
-        // Use client numbers as hash tags, since the simulator moves their slots often.
+        // Use client numbers as hash tags, since the simulator often moves the slots of those tags.
         let tags = cluster.options.clients;
         let queues: Vec<String> = (0..count)
             .map(|_| format!("{{{}}}queue-{}", prng.index(tags), prng.below(u64::MAX)))

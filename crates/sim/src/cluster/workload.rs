@@ -472,7 +472,7 @@ impl Worker {
         self.session = match answer {
             Answer::Done(Reply::Bulk(Some(token))) => {
                 let token = String::from_utf8_lossy(&token).into_owned();
-                // Put all counters in one slot, so that this slot stores the replies of many sessions.
+                // Put every session's counter key in one slot, which must then save many sessions' replies.
                 let key = format!("{{s}}{token}");
                 Some(Session {
                     token,

@@ -53,8 +53,8 @@ const SYNCS_MAX: [Duration; 3] = [ms(1), ms(3), ms(10)];
 pub(super) const LOG_SIZE_FACTOR: u64 = 8;
 /// The bytes counted for each log entry's header, and for the term and vote.
 const RECORD_BYTES: u64 = 32;
-/// The smallest in-memory log cache that a server gets, in bytes. If it held only the batch that is being
-/// written to disk, the server would have to refuse clients' writes during that disk write.
+/// The minimum size in bytes of a server's in-memory log cache. A cache with room for only one batch would be
+/// full while that batch is written to disk, and the server would refuse clients' writes meanwhile.
 const CACHE_BYTES_MIN: u64 = 1000;
 /// The most steps of the linearizability search for one key. An unfinished search passes in the original
 /// 6.824 labs, but fails here.
@@ -77,7 +77,6 @@ impl Payload for Reply {
     }
 }
 
-/// The parameters of a test's cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
     pub servers: usize,
@@ -163,7 +162,7 @@ pub fn run(setup: Setup, seed: u64, scenario: impl AsyncFnOnce(&KvCluster)) {
     run_configured(setup, seed, None, scenario);
 }
 
-/// Like [`run`], but `configure`, if given, adjusts each server's configuration to set up several groups.
+/// Like [`run`], but `configure` may adjust each server's configuration, to set up several groups.
 pub(super) fn run_configured(
     setup: Setup,
     seed: u64,

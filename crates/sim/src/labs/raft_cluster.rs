@@ -33,7 +33,6 @@ pub fn command(number: u64) -> Command {
     Bytes::from(number.to_string())
 }
 
-/// The parameters of a test's cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
     pub servers: usize,

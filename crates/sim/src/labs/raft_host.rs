@@ -21,7 +21,6 @@ use kvorum_raft::{
 use crate::net::{self, Answering};
 use crate::world::Time;
 
-/// A message between servers.
 #[derive(Clone, Debug)]
 pub struct Letter {
     pub from: ReplicaId,
@@ -416,8 +415,8 @@ impl Host {
         self.raft.applied_to(upto);
     }
 
-    /// Stores the newest due snapshot whose entries are durable locally. A majority may have committed
-    /// entries that this disk still lacks, and a snapshot must not get ahead of the local log.
+    /// Stores the newest pending snapshot that covers only entries which are on this server's disk. Other
+    /// servers may have committed entries that this disk lacks, and a snapshot must not get ahead of the log.
     fn take_due_snapshot(&mut self) {
         let durable = self.raft.persisted_index();
         let mut due = None;
@@ -434,8 +433,8 @@ impl Host {
 
     /// Makes a snapshot durable, and discards the log entries that it covers.
     fn compact(&mut self, index: Index, term: Term, commands: Commands) {
-        // Do not store the snapshot while a `Persist::Reset` awaits its fsync: that would later replace it by
-        // an older one. Unsynced entries are harmless, since those that it covers are skipped.
+        // Skip this snapshot while a `Persist::Reset` awaits its fsync, which would then install an older one
+        // over it. Unsynced entries are harmless: any that this snapshot covers are skipped later.
         let resets = |(_, what): &(_, Persist)| matches!(what, Persist::Reset { .. });
         if self.unsynced.iter().any(resets) || index <= self.persisted.base_index {
             return;
@@ -536,7 +535,7 @@ impl Host {
     }
 }
 
-/// A snapshot that is arriving.
+/// A snapshot that this server is receiving from the leader.
 struct Staged {
     id: SnapshotId,
     membership: Arc<Membership>,

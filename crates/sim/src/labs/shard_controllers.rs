@@ -68,7 +68,7 @@ impl Controller {
         self.is_stopped.set(true);
     }
 
-    /// Has these groups join and leave again, one after the other, until it is stopped.
+    /// Makes each of these groups in turn join the cluster and leave it again, until `stop` is called.
     pub async fn come_and_go(self: Rc<Self>, groups: Vec<usize>) {
         for group in groups.iter().cycle() {
             for joins in [true, false] {
@@ -156,8 +156,8 @@ impl Controller {
     }
 }
 
-/// Plays a replacement controller: sends a no-op rebalance as a barrier after its predecessor's requests, and
-/// waits until the data has moved.
+/// Acts as a controller that replaces a failed one. Sends a no-op rebalance, whose reply shows that the old
+/// controller's requests are done, and then waits until the data has moved.
 ///
 /// # Panics
 /// If the rebalance changes the configuration, or the data takes too long to move.

@@ -222,7 +222,6 @@ impl Table {
 }
 
 impl ShardCluster {
-    /// Sleeps for a random time of up to `most`.
     pub async fn pause(&self, most: Duration) {
         let micros = self.below(most.as_micros() as u64 + 1);
         self.sleep(Duration::from_micros(micros)).await;

@@ -80,7 +80,7 @@ struct Inner {
     remembered: Remembered,
 }
 
-/// The cluster map that each stopped node finds on disk when it restarts. A random half find none.
+/// The cluster map that each node finds on disk at a restart. Half of the nodes, at random, find none.
 type Remembered = Rc<RefCell<BTreeMap<NodeId, Arc<State>>>>;
 
 /// A handle to the cluster of a 6.824 sharding lab test. Clones share the cluster.
@@ -440,7 +440,7 @@ fn id_of(state: &State, group: usize) -> Option<GroupId> {
         .map(|(id, _)| *id)
 }
 
-/// Returns the ids of all known Raft groups, current or retired, that have stood for a lab's group.
+/// Returns the ids of all Raft groups, current or retired, that have played the lab's group `group`.
 fn ids_of(state: &State, group: usize) -> Vec<GroupId> {
     let name = name_of(group);
     let shards = state.shards().iter().filter(|(id, _)| **id != MANAGER);

@@ -17,8 +17,8 @@ pub struct Audit {
     pub requests: u32,
 }
 
-/// Checks that a backup location still has a backup, the backups that it depends on, and the later batches of
-/// changes that `journal` has written. An error means only that the location did not answer.
+/// Checks that the backup `name` and those that it depends on still exist, as do the batches that `journal`
+/// has written since. Losses are in the result; an `Err` means that the location did not answer.
 pub fn audit(location: &Path, name: &str, journal: Option<&Producer>) -> Result<Audit> {
     let (location, mut audit) = (Location::new(location)?, Audit::default());
     let mut next = Some(name.to_owned());

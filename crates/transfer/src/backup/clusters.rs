@@ -52,8 +52,8 @@ impl Folder {
         all.map(|backup| backup.cluster.as_deref()).collect()
     }
 
-    /// Keeps only the backups of the `chosen` cluster. With `None`, fails if the backup to restore for
-    /// `until_ms` is ambiguous, because two clusters were writing to this location at the same time.
+    /// Keeps only the backups of the `chosen` cluster. If none is chosen, fails if it is unclear which backup
+    /// a restore to `until_ms` means, because two clusters were writing to this location at once.
     pub fn choose_cluster(mut self, chosen: Option<&str>, until_ms: Option<u64>) -> Result<Self> {
         let all = Vec::from_iter(self.clusters().into_iter().map(name_of)).join(", ");
         if let Some(chosen) = chosen {
@@ -88,8 +88,8 @@ impl Folder {
         Ok(self)
     }
 
-    /// Finds another cluster that kept writing to this backup location after the cluster of the backup `last`
-    /// had taken the location over.
+    /// Finds an earlier cluster that still wrote to this backup location after a newer one took it over. The
+    /// newer cluster is the one that made the backup `last`.
     fn writer_beside<'a>(&'a self, last: &'a Backup) -> Option<&'a str> {
         let earlier = || self.backups.range(..=last.name()).map(|(_, backup)| backup);
         let own = earlier()
@@ -183,7 +183,7 @@ impl Folder {
     }
 }
 
-/// Returns a cluster's id for a message. The oldest manifests name no cluster.
+/// Returns a cluster's id for a message. Backups made by early releases record no id.
 fn name_of(cluster: Option<&str>) -> &str {
     cluster.unwrap_or("unknown")
 }

@@ -290,7 +290,7 @@ impl Folder {
         first.ok_or_else(|| failed!("{} has no backup", self.location))
     }
 
-    /// Returns the name of the last backup up to `until_ms`. A partial one counts only if made exactly then.
+    /// Returns the last backup's name up to `until_ms`. Skips a partial backup unless it has that exact time.
     pub fn last(&self, until_ms: Option<u64>) -> Result<&str> {
         let (first, location, mut names) = (self.first()?, &self.location, self.names());
         names.retain(|name| until_ms.is_none() || moment_of_name(name) <= until_ms);
@@ -345,8 +345,8 @@ impl Folder {
             .filter(move |peak| exists(&peak.name))
     }
 
-    /// Returns the largest of the backups that preceded a sharp drop in keys, if `backup` has under half its
-    /// keys.
+    /// Among the earlier backups after which the key count fell sharply, returns the largest that has over
+    /// twice the keys of `backup`.
     pub fn peak_above<'a>(&self, backup: &'a Backup) -> Option<&'a Peak> {
         let above = self
             .peaks_of(backup)
@@ -395,7 +395,7 @@ pub(crate) fn concurrently<T: Sync, A: Send>(items: &[T], ask: impl Fn(&T) -> A 
             )
         };
         let started = Vec::from_iter(shares.map(start));
-        // A node must survive a failure to spawn a thread, so this thread does that share of the items.
+        // If a thread could not be spawned, process its items here, since a panic could end the whole node.
         let answers = started
             .into_iter()
             .flat_map(|(share, thread)| match thread {

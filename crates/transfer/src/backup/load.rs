@@ -35,7 +35,6 @@ const WRITERS_PER_READER: usize = 3;
 /// How far the cluster's clock may be ahead of this machine's.
 const CLOCK_SKEW_MS: i64 = 120_000;
 
-/// A key's database and name.
 type KeyName = (u64, Vec<u8>);
 
 /// The state of one reader or writer thread of a restore: its connections and its report.
@@ -247,7 +246,7 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Returns the files to read, interleaved to spread the load: neighbouring files mostly go to one shard.
+    /// Returns the files to read, interleaved to spread the load: adjacent ones mostly fill one shard.
     fn files<'b>(&self, backup: &'b Backup, readers: usize) -> impl Iterator<Item = &'b RdbFile> {
         let needed = backup
             .files

@@ -36,7 +36,7 @@ pub(crate) enum Location {
     Store { bucket: Bucket, folder: String },
 }
 
-/// Omits the options of a URL, so the text may not suffice to open the location again.
+/// Omits an object-store URL's query options, so the text may not suffice to reopen the location.
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -223,12 +223,12 @@ impl Location {
     }
 }
 
-/// Options that open a file for writing, and create a missing one for its owner alone.
+/// Returns options that open a file for writing. If they create it, only its owner may access it.
 fn private_file() -> OpenOptions {
     File::options().write(true).create(true).mode(0o600).clone()
 }
 
-/// Makes a folder and the missing ones above it, durably and for their owner alone.
+/// Creates a folder and any missing parents, durably. Only their owner may access them.
 pub(crate) fn make_dir(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let missing = path

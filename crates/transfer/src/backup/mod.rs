@@ -37,8 +37,7 @@ use crate::progress::Progress;
 /// The number of bytes between two progress reports while a file is verified.
 const PROGRESS_BYTES: u64 = 64 << 10;
 
-/// Verifies all backups or, with `until_ms`, those that a restore to that time needs. `tell` gets each
-/// result.
+/// Verifies all backups or, with `until_ms`, those needed to restore that time. `tell` gets each result.
 pub fn verify(
     folder: &Folder,
     until_ms: Option<u64>,

@@ -68,8 +68,8 @@ impl Folder {
         }
     }
 
-    /// Returns the backups that running restores have protected from pruning (pinned), and the full backups
-    /// that their journals build on. Removes expired pins.
+    /// Returns the backups that running restores have pinned against pruning, plus the full backup on which
+    /// each of them builds. Removes expired pins.
     pub(super) fn pinned(&self) -> Result<Vec<&Backup>> {
         let mut pinned = Vec::new();
         for name in files::list(&self.location, "")? {
@@ -112,7 +112,7 @@ impl Pin<'_> {
 impl Drop for Pin<'_> {
     fn drop(&mut self) {
         if let Some(name) = &self.name {
-            // A failure is harmless: a pin file that is left behind expires by itself.
+            // Ignore a failure: a marker file that is left behind expires by itself.
             drop(files::remove(self.location, name));
         }
     }

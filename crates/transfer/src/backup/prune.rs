@@ -26,9 +26,9 @@ impl Folder {
         abandoned.try_for_each(|name| self.location.remove(&name))
     }
 
-    /// Removes a cluster's backups, except the retained ones and those that they depend on. Returns the
-    /// removed names. Old journal batches are removed first, so that none outlives the full backup that it
-    /// builds on.
+    /// Removes a cluster's backups, except those that `keep` retains and those that they depend on. Returns
+    /// the removed names. Removes old journal batches first, so that no batch outlives the full backup that
+    /// it builds on.
     pub(super) fn thin(&self, cluster: Option<&str>, keep: Retention) -> Result<Vec<String>> {
         let (archive, own) = (
             Archive::new(self.location.clone(), cluster),
@@ -95,7 +95,7 @@ impl Folder {
         let own = self.newest_first(cluster);
         let mut kept = keep.kept(&own);
         kept.extend(spared.iter().map(|backup| backup.name()));
-        // A backup whose manifest is missing or unreadable may depend on the backup before it.
+        // An unreadable or unfinished backup may be a diff against the backup before it, so keep that one.
         let in_use = (self.unfinished.iter().chain(self.damaged.keys()))
             .filter_map(|name| self.backups.range(..name.clone()).next_back());
         let mut needed = BTreeSet::new();

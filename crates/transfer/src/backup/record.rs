@@ -14,14 +14,14 @@ const WHY_CHARS_MAX: usize = 500;
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
-    /// The last good backup.
+    /// The last successful backup that has all keys.
     pub last: Option<Good>,
     /// The last attempt, if it failed.
     pub failure: Option<Failure>,
     /// The last base backup: a full backup on which the journal of changes builds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base: Option<Good>,
-    /// The sequence number of the operator's last request for a new full backup as the journal's base.
+    /// The number of the operator's last `ctl backup base` request, which asks for a new full backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_requested: Option<u64>,
     /// The last `base_requested` number that the backup scheduler has handled, successfully or not.
@@ -35,11 +35,10 @@ pub struct Good {
     pub name: String,
     /// The moment that the backup shows, in Unix milliseconds.
     pub moment_ms: u64,
-    /// The backup location.
     pub place: String,
 }
 
-/// An attempt that failed, or gave only a partial backup.
+/// A backup attempt that failed, or that gave only a partial backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Failure {
     /// When the attempt ended, in Unix milliseconds.

@@ -50,8 +50,8 @@ use crate::units::{amount, now_ms};
 /// The time within which a change of the system catalog reaches all nodes and routers.
 pub(crate) const SPREAD: Duration = Duration::from_secs(1);
 
-/// A cluster opens at most one client session per this many milliseconds, on average. So the Unix time
-/// divided by this constant exceeds every session number that an earlier cluster has issued.
+/// A cluster opens at most one client session per this many milliseconds, on average. So the Unix time in
+/// milliseconds, divided by this, exceeds the number of every session that any cluster has opened so far.
 pub(crate) const MS_PER_SESSION: u64 = 4;
 
 /// The maximum number of attempts to count the restored keys. A count misses keys that are changing slots.
@@ -66,8 +66,7 @@ const CLOSED: &str = "Clients get LOADING errors. Run the same command to resume
 
 pub struct Options {
     pub from: PathBuf,
-    /// The last backup or journal state up to this Unix time in milliseconds is restored; `None` for the
-    /// newest.
+    /// Restore the newest state that is not later than this Unix time in milliseconds; `None` for no limit.
     pub at: Option<u64>,
     /// Only the backups of the cluster with this id count.
     pub of_cluster: Option<String>,
@@ -215,7 +214,7 @@ impl Restore<'_> {
         let expiries = claim.holding(nodes, |may_write| {
             load(plan, &mut import, replayed, may_write)
         })?;
-        // Load function libraries last, since a rollback could not bring back one that was overwritten.
+        // Load function libraries last: if the restore is undone, an overwritten one cannot be brought back.
         check_report(&import.report)?;
         runtime.block_on(import.copy_libraries(libraries, false))?;
         check_report(&import.report)?;
@@ -299,13 +298,13 @@ fn order_and_connect(
     let mut target = runtime.block_on(Target::connect(&nodes.addresses, &connector.login))?;
     target.call(RESTORER);
     for database in ordered {
-        // Mark the database as sorted in this client, since the connected node may not have heard yet.
+        // Tell this client directly that the database is range-partitioned: its node may not know yet.
         (target.ordered, target.is_node) = (target.ordered | 1 << database, false);
     }
     Ok(target)
 }
 
-/// Returns a synthetic manifest, without files, for the state after these changes from the journal.
+/// Returns a backup manifest that describes the data after the journal's `changes` are applied.
 fn list_after(folder: &Folder, changes: &Changes<'_>) -> Backup {
     let mut list = Backup {
         moment_ms: changes.last.moment_ms,
@@ -320,7 +319,7 @@ fn list_after(folder: &Folder, changes: &Changes<'_>) -> Backup {
     list
 }
 
-/// Adds advice to a restore's error. After running out of memory a retry would fail too, so it rolls back.
+/// Adds advice to a restore's error. If memory ran out, also undoes the restore, as a retry would fail too.
 fn after_failure(nodes: &mut Nodes<'_>, claim: &mut Claim, why: &Error) -> Error {
     match why {
         _ if claim.is_lost(nodes).is_ok_and(|is_lost| is_lost) => LOST.into(),
@@ -366,7 +365,7 @@ fn may_begin(
         }
         _ => {}
     }
-    // Skip this check at feature level 1, which even a new cluster of the latest version reports at first.
+    // Skip this check at feature version 1: every new cluster reports that at first, whatever its release.
     if topology.level > 1
         && !Rule::Synonyms.holds_at(topology.level)
         && has_word_lists(&backup.rows)
@@ -450,9 +449,9 @@ fn roll_back(nodes: &mut Nodes<'_>, claim: &mut Claim) -> Result<u64> {
     } else if claim.owns_keys() {
         nodes.cover(&[b"KVORUM.SLOTS", b"FLUSH"])?;
     }
-    // The restore may have invalidated old client sessions on only some shards, which would then refuse the
-    // sessions that the others open. So send all shards the current metadata, which has the lowest valid
-    // number.
+    // The restore raises the lowest valid client session number, but may have done so on only some shards.
+    // Those would refuse the sessions that the others open. So send all shards the current metadata, which
+    // includes that number.
     let catalog = nodes.put_rows(&[])?;
     nodes.install(&catalog)?;
     let keys = count_keys(nodes)?;

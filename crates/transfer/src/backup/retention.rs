@@ -23,8 +23,8 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 const WEEK_OFFSET_MS: u64 = 3 * DAY_MS;
 /// How long the last backup before a sharp drop in the key count is kept, even if the count recovers.
 const PEAK_LIFE_MS: u64 = 30 * DAY_MS;
-/// The most backups kept only because the key count fell sharply after them, which with job queues may happen
-/// every hour. Beyond this limit, the older one with the fewest keys is dropped.
+/// The most backups that are kept only because the key count fell sharply after them. With job queues, that
+/// may happen every hour. To make room for another, the one with the fewest keys is dropped.
 const PEAKS_MAX: usize = 3;
 
 /// The retention rules. Each rule keeps its own backups; without any rule, all are kept.
@@ -40,11 +40,10 @@ pub struct Retention {
     pub weekly: Option<NonZeroUsize>,
 }
 
-/// The last backup before a sharp drop: the next one had under half of its keys.
+/// The last backup before a sharp drop in the key count: the next backup had under half as many keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Peak {
     pub name: String,
-    /// The backup's number of keys.
     pub keys: u64,
 }
 
@@ -74,10 +73,10 @@ impl Retention {
         kept
     }
 
-    /// Returns the full backups from which retention keeps the journal of changes: those among the newest
-    /// `self.last` of `backups` (given newest first), but at least two. With only one, each new backup would
-    /// delete all earlier restore points, and the batches that a lagging standby needs. Returns none if no
-    /// retention rule is set; the whole journal is then kept.
+    /// Returns the full backups after which the journal must be kept: those among the `self.last` newest
+    /// `backups` (given newest first), but at least two. With only one, each new backup would delete all
+    /// earlier restore points, and the batches that a lagging standby needs. Returns none if no retention
+    /// rule is set; the whole journal is then kept.
     pub(super) fn journal_bases<'a>(self, backups: &[&'a Backup]) -> Vec<&'a Backup> {
         let is_base = |backup: &&&Backup| backup.journal.is_some() && self != Self::default();
         let last = backups.iter().take(self.last.map_or(0, NonZeroUsize::get));

@@ -36,7 +36,7 @@ pub(crate) fn since_of(text: &str) -> Result<u64, &'static str> {
     moment_of(text, ["00:00", ":00", ""])
 }
 
-/// Parses a time. A text that stops at the day, the minute or the second is completed by the matching suffix.
+/// Parses a time. If it ends at the day, minute or second, `of_day`, `of_minute` or `of_second` is appended.
 fn moment_of(text: &str, [of_day, of_minute, of_second]: [&str; 3]) -> Result<u64, &'static str> {
     const FORM: &str = "give the name of a backup, or a time such as 2026-03-01, '2026-03-01 14:30' or \
         2026-03-01T14:30:00+01:00; without an offset it is UTC";

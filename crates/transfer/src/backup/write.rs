@@ -35,7 +35,7 @@ use crate::units::{amount, now_ms, time};
 
 /// The maximum number of differential backups that build on one full backup.
 const DIFFERENTIALS_MAX: usize = 100;
-/// The approximate size limit of a backup file. Files for an object store must fit on the local disk first.
+/// The approximate size limit of a backup file. Each is written to the local disk before any upload.
 const FILE_BYTES: u64 = 256 << 20;
 /// The pause between two polls while a shard has no primary.
 const POLL: Duration = Duration::from_millis(500);
@@ -57,8 +57,8 @@ pub struct Order {
     pub every_ms: Option<u64>,
     /// The journal of changes that will build on this backup, if any.
     pub journal: Option<Arc<Producer>>,
-    /// True to fail unless the change journal can be replayed on top of this backup. Otherwise the backup
-    /// would be useless, and only make retention delete older ones.
+    /// True to fail if the journal cannot be replayed on top of this backup. A backup without that property
+    /// would be useless to the requester, and would only make retention delete older ones.
     pub needs_base: bool,
     /// The sequence number of the operator's `ctl backup base` request, if one has caused this backup.
     pub request: Option<u64>,
@@ -109,7 +109,7 @@ impl Made {
     }
 }
 
-/// Makes a backup, and records its outcome in the catalog.
+/// Makes a backup, and records its outcome in the cluster's metadata.
 pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
     let runtime = &Runtime::new()?;
     let (mut nodes, topology) = await_primaries(runtime, connector, order)?;
@@ -139,12 +139,12 @@ pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
     made
 }
 
-/// Asks the backup scheduler for a full backup for the journal to build on. Returns the request's number.
+/// Asks the backup scheduler for a new full backup, to serve as the journal's base. Returns the request's id.
 pub fn request_base(connector: &Connector) -> Result<Option<u64>> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, connector)?;
     let record = Record::update(&mut nodes, |record| {
-        // Keep request numbers increasing by the clock, since an older version may erase the stored number.
+        // Use at least the current time as the number, since an older kvorum may erase the stored counter.
         let next = record
             .base_requested
             .map_or(0, |last| last.saturating_add(1));
@@ -181,11 +181,11 @@ fn back_up(
     let (began, not_made) = (Instant::now(), |why| format!("no backup was made: {why}"));
     let mut folder = open_location(nodes, topology, order).map_err(not_made)?;
     let last = folder.backups.values().next_back().cloned();
-    // Choose the parent backup first: checking its files is slow, and shard snapshots could expire.
+    // Check the parent backup before taking shard snapshots: they could expire during that slow check.
     let parent = last
         .as_ref()
         .filter(|last| !order.full && is_fit_parent(&folder, last));
-    // Share the journal's next snapshot if it gives one. Otherwise the backup takes its own.
+    // Use the cluster snapshot that the journal's writer takes next, if any. Otherwise take a new one.
     let journal = order.journal.as_ref().filter(|_| !topology.lacks_primary);
     let lent = journal.and_then(|journal| journal.lend_mark(order.wait));
     let moment = match &lent {
@@ -196,11 +196,11 @@ fn back_up(
     };
     let mut backup = list_of(moment.map_err(not_made)?, topology, last.as_ref(), order);
     backup.journal = lent.as_ref().map(|(batch, _)| *batch);
-    // Read the sorted databases only after the snapshot, in case one became sorted just before it.
+    // Ask which databases are range-partitioned only now: one may have switched just before the snapshot.
     backup.ordered = connector.topology().map_err(not_made)?.ordered;
     backup.peaks = Some(peaks_before(&backup, &folder.backups));
     let parent = parent.filter(|_| backup.ordered.is_empty() && lent.is_none());
-    // Do not renew the parent's snapshots on shards without a primary: that would stall the others.
+    // Skip shards without a primary when renewing the parent backup's snapshots, or all renewals stall.
     let missing = SlotSet::of_runs(backup.missing.iter().copied());
     let earlier = parent
         .iter()
@@ -221,7 +221,7 @@ fn back_up(
         // Report the first failure, not that of the cleanup.
         .inspect_err(|_| drop(folder.location.remove(&backup.name())))
     });
-    // Release or renew only the shard snapshots that this backup took itself, not those of the journal.
+    // A backup may share the journal writer's shard snapshots. It must not release or renew those.
     backup.views.retain(|_| lent.is_none());
     let written = filled.and_then(|()| folder.publish(backup.clone(), &order.scratch));
     if written.is_err() || order.hold.as_secs() == 0 || !backup.ordered.is_empty() {
@@ -259,7 +259,7 @@ fn open_location(nodes: &mut Nodes<'_>, topology: &Topology, order: &Order) -> R
     if let Some((last, every_ms)) = last.zip(order.every_ms) {
         check_schedule(&folder, last, topology, every_ms)?;
     } else if order.every_ms.is_none() && last.is_none_or(|last| last.cluster != topology.cluster) {
-        // Unlock, since the check below may watch for another cluster's next backup, which needs the lock.
+        // Release the lock: the check below waits to see if another cluster makes a backup, which needs it.
         folder.unlock();
         folder.check_claim(&Claim {
             cluster: topology.cluster.as_deref(),
@@ -271,7 +271,7 @@ fn open_location(nodes: &mut Nodes<'_>, topology: &Topology, order: &Order) -> R
     Ok(folder)
 }
 
-/// Refuses a scheduled backup into another cluster's location, or too soon after a partial backup.
+/// Refuses a scheduled backup if the location is another cluster's, or a partial backup was just made.
 fn check_schedule(
     folder: &Folder,
     last: &Backup,
@@ -279,7 +279,7 @@ fn check_schedule(
     every_ms: u64,
 ) -> Result<()> {
     if last.cluster != topology.cluster {
-        // Refuse, or a new, empty cluster's backups would supersede the one that is to be restored into it.
+        // Refuse: this cluster may be new and empty, and its backups would supersede the one to restore.
         let unread = folder.damaged.range(last.name()..).next_back();
         if let Some((_, why)) = unread {
             return Err(why.clone().into());
@@ -292,7 +292,7 @@ fn check_schedule(
             last.cluster_name()
         ));
     }
-    // A partial backup counts as failed and is retried soon. Refuse repeats, which would fill the storage.
+    // The scheduler soon retries a partial backup. Refuse another partial one, or they fill the storage.
     match last.is_partial()
         && topology.lacks_primary
         && (now_ms() as u64) < last.moment_ms + every_ms
@@ -328,8 +328,9 @@ fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &O
     }
 }
 
-/// Returns true if the next backup may be a differential on top of `last`. A restore keeps all key names from
-/// differential backups in memory, so a full backup is due once they exceed half of the cluster's keys.
+/// Returns true if the next backup may be a differential on top of `last`. A restore holds the names of all
+/// keys in differential backups in memory. So a full backup is due once these exceed half of the cluster's
+/// keys.
 fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
     folder.chain(&last.name()).is_ok_and(|chain| {
         let files = chain.iter().flat_map(|backup| &backup.files);

@@ -25,10 +25,10 @@ pub(crate) struct Builder<'a> {
     held: Argv,
     held_expiries: Vec<i64>,
     held_bytes: usize,
-    /// The stream's unacknowledged entry ids that are above the last entry added so far.
+    /// The ids of the stream's unacknowledged entries that come after the last entry added so far.
     pending: BTreeSet<Id>,
-    /// The number of placeholders before the stream's first real entry. A placeholder stands in for an entry
-    /// that is deleted but still unacknowledged. `deleted` has the ids of the later ones.
+    /// The number of dummy entries before the stream's first real one. A dummy stands in for an entry that is
+    /// deleted but still unacknowledged. `deleted` has the ids of the dummies after the first real entry.
     trimmed: u64,
     deleted: Vec<Id>,
     /// The stream's length from its first real entry on, including placeholders for deleted entries.
@@ -158,8 +158,8 @@ impl<'a> Builder<'a> {
             Part::Request(producer, request, id) if id <= self.counters.last => {
                 args_from(&[b"XIDMPRECORD", name, producer, request, &text(&id)])
             }
-            // Skip what no command can recreate: the statistics of `XADD IDMP`, and a remembered request
-            // whose entry id is above the stream's last id.
+            // Skip what no command can recreate: the statistics of `XADD IDMP`, and any of its deduplication
+            // records whose entry id is above the stream's last id.
             _ => return Ok(()),
         };
         (self.run)(command)

@@ -29,7 +29,7 @@ const KEY_TOO_LONG: &str = "the key exceeds kvorum's size limit";
 pub(crate) struct Loader<'a> {
     runtime: &'a Runtime,
     pub(super) import: &'a mut Import,
-    /// The buffered small values of each database, with their total size. A file may interleave databases.
+    /// Small values that wait to be written, with their total size. Per database, as a file may mix them.
     held: [(Vec<Record>, u64); DATABASES as usize],
     /// The time before which keys count as expired. A large value is read twice, with the same time.
     now_ms: i64,
@@ -177,8 +177,7 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Reports any part of a key that cannot be imported. Returns its database and name if it is to be
-    /// copied.
+    /// Reports what cannot be imported of a key. Returns its database and name if it is to be copied.
     fn admit<'k>(&mut self, key: &'k Key, outline: &mut Outline) -> Option<(u8, &'k [u8])> {
         let report = &mut self.import.report;
         if key.end.is_some_and(|end| end < self.now_ms)
@@ -332,8 +331,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Records the result of verifying a copied key. Ignores a difference if one of `expiries` may have
-    /// passed.
+    /// Records the result of verifying a copied key. Ignores a difference if any of `expiries` may be past.
     fn compared(&mut self, key: &[u8], expiries: &[i64], is_same: bool) {
         let may_have_passed =
             |end: &i64| *end != NO_END && *end <= now_ms() + END_TOLERANCE_MS as i64;
@@ -346,7 +344,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Forgets the key names kept for the comparison and trims the report, so that memory stays bounded.
+    /// Clears the list of keys that are exempt from comparison, and trims the report, to bound memory use.
     fn forget(&mut self) {
         self.import.excused.clear();
         self.import.report.trim();

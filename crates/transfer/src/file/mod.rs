@@ -32,7 +32,7 @@ use crate::store::Cluster;
 use crate::target::Target;
 use crate::units::now_ms;
 
-// The report's texts for skipped data; each follows a count.
+// The report's messages for skipped data. Each is printed after a count.
 const MODULE_DATA: &str = "modules have data outside of keys, which is not copied";
 const HIGH_DATABASES: &str = "keys are in databases above 15, which kvorum does not have";
 const NOTES: &str = "keys are copied without the metadata of modules";
@@ -88,7 +88,7 @@ impl<'a> Contents<'a> {
         report: &mut Report,
     ) -> Result<Self> {
         let first = &files[0];
-        // Without an RDB preamble, a server that had no keys writes an empty base.
+        // An AOF's first file may be empty: a server writes it so if it has no keys and uses no RDB preamble.
         let is_commands =
             kvorum_rdb::aof::is_commands(&first.beginning(4)?) || first.len == 0 && files.len() > 1;
         let base = (!is_commands).then_some(first);
@@ -207,7 +207,8 @@ pub fn import(path: &Path, options: &Options) -> Result<Report> {
     Ok(import.report)
 }
 
-/// Verifies an RDB file, collects its libraries, and reports other non-key data. Returns its keys and bytes.
+/// Verifies an RDB file, collects its libraries, and reports other non-key data. Returns the number of keys
+/// and of bytes.
 pub(crate) fn check(
     file: &Opened,
     libraries: &mut Libraries,

@@ -26,14 +26,15 @@ pub(super) type Advance = (usize, (u64, u64));
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) transaction: Transaction,
-    /// Where the transaction may be split: after each source command or MULTI block, and each recopied key.
+    /// The points at which the transaction may be split. One follows each command or MULTI block of the
+    /// source, and each key that was copied again.
     pub(super) cuts: Vec<(Boundary, Option<Advance>)>,
     pub(super) tracker: Tracker,
     /// FUNCTION and FT.* commands, which cannot be part of a transaction. They are idempotent, and run just
     /// before the batch's transaction.
     pub(super) definitions: Vec<Argv>,
-    /// For each command on keys: its reply's index, its keys, and whether it writes a fresh copy from the
-    /// source.
+    /// For each command that has keys: the index of its reply, its keys, and whether it is a repair, which
+    /// overwrites a key with a value just read from the source.
     commands: Vec<(usize, Argv, bool)>,
     /// The keys that may differ from the source, and that the importer has given up copying again.
     abandoned: BTreeSet<Vec<u8>>,
@@ -57,8 +58,8 @@ impl Batch {
         let name = || command[0].escape_ascii();
         let reload = || Err(Error::NeedsSnapshot(format!("the source ran {}", name())));
         if let Some(command) = crate::indexes::replicated(command) {
-            // Drop any leftover index of this name first. FLUSHALL drops the source's indexes, but not the
-            // cluster's, because the importer runs it inside a transaction.
+            // Drop any leftover index of this name first. A FLUSHALL drops the source's indexes, but its
+            // replay inside a transaction leaves the cluster's in place.
             if let [verb, name, ..] = &command[..]
                 && verb == b"FT.CREATE"
             {
@@ -93,8 +94,8 @@ impl Batch {
                 }
                 _ => args_from(command),
             }),
-            // Skip a write to a database above 15, which the final comparison will report. If the command
-            // moves or copies a key out of that database, fetch the destination key from the source instead.
+            // kvorum has no database above 15, so skip the write; the final comparison will report its key.
+            // If the command moves or copies a key into another database, fetch the new key from the source.
             (_, None) => self.distrust(&Vec::from_iter(destination(command))),
             _ if is_too_long(command) => {
                 return Err(Error::NeedsSnapshot(format!(
@@ -110,7 +111,7 @@ impl Batch {
         Ok(())
     }
 
-    /// Overwrites a key whose copy may be wrong with a payload of DUMP and its expiry time, or deletes it.
+    /// Replaces a possibly wrong key with the source's DUMP `payload`. Deletes the key if that is `None`.
     pub(super) fn refresh(&mut self, name: Vec<u8>, payload: Option<&[u8]>, expiry: Option<i64>) {
         let ((database, key), end) = (parts_of(&name), expiry.unwrap_or(0).to_string());
         let at = match payload {
@@ -150,7 +151,8 @@ impl Batch {
         }
     }
 
-    /// Handles the `failures` of a transaction that committed before `now_ms`, and begins the next one.
+    /// Handles the commands that failed in the transaction just committed, and resets the batch for the next
+    /// one. `now_ms` is a time after that commit.
     pub(super) fn settle(&mut self, failures: Vec<(usize, String)>, now_ms: i64) {
         self.tracker.settle(now_ms);
         self.transaction = Transaction::default();
@@ -190,7 +192,7 @@ impl Batch {
         let mut names = Vec::from_iter(kvorum_kv::keys_of(spec, args).map(name));
         names.extend(destination(&command));
         self.track(&command, &names);
-        // Track no field TTLs for keys that cannot be copied again, or each expiry would trigger a new try.
+        // Forget the field TTLs of keys that cannot be repaired, or each expiry would start another repair.
         for name in names.iter().filter(|name| self.abandoned.contains(*name)) {
             self.tracker.forget_field_expiries(name);
         }
@@ -213,7 +215,7 @@ impl Batch {
             }
             [b"HDEL", ..] => tracker.expose(names, false),
             // These commands overwrite fields without reading them. So a field that expires too early in the
-            // cluster matters only if the key has a TTL, which is lost if the hash becomes empty.
+            // cluster matters only if the key itself has a TTL: emptying the hash would lose that TTL.
             [b"HSET" | b"HMSET", ..] | [b"HSETEX", _, b"PXAT" | b"FIELDS", ..] => {
                 tracker.expose(names, tracker.expiry(&names[0]).is_some());
             }

@@ -47,7 +47,7 @@ pub(super) struct Feed {
     id: String,
     copies: VecDeque<Fresh>,
     next_copies: Instant,
-    /// Sampled replication offsets of the source that are not applied yet, with the time before each sample.
+    /// The source's recent replication offsets that are not applied yet, each with the time it was requested.
     samples: VecDeque<(u64, Instant)>,
     /// All writes that the server executed before this time are applied.
     pub(super) applied_until: Option<Instant>,
@@ -86,8 +86,8 @@ impl Feed {
         (self.parser.offset, self.parser.database)
     }
 
-    /// Returns the replication stream's next command or MULTI block, unless `batch` is full. First adds to
-    /// `batch` any fresh copies of keys that were read from the source at exactly the offset reached.
+    /// Returns the replication stream's next command or MULTI block, unless `batch` is full. If a key was
+    /// fetched again from the source at exactly the current offset, first adds its value to `batch`.
     pub(super) fn next(&mut self, batch: &mut Batch) -> Result<Option<Unit>> {
         while !batch.transaction.is_full() {
             let offset = self.parser.offset;
@@ -107,7 +107,7 @@ impl Feed {
     fn read(&mut self) -> Result<bool> {
         let mut shared = self.receiver.shared();
         if shared.id != self.id {
-            // The source has failed over. Drop the keys read from the old primary: the new one may lag it.
+            // The source has failed over. Discard values fetched from its old primary, which may be ahead.
             self.id.clone_from(&shared.id);
             self.copies.clear();
         }
@@ -117,7 +117,7 @@ impl Feed {
             .map_or_else(|| shared.spool.pop_into(self.parser.input()), Err)
     }
 
-    /// Returns the unapplied bytes and the age of the oldest; `None` while the server does not answer.
+    /// Returns the replication lag, in bytes and in time; `None` while the source does not answer.
     pub(super) fn lag(&self) -> Option<(u64, Duration)> {
         self.source.as_ref()?;
         Some(self.samples.back().map_or((0, Duration::ZERO), |last| {

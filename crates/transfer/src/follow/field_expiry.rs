@@ -29,8 +29,8 @@ impl FieldExpiries {
         }
     }
 
-    /// Returns the range of field expiry times in a DUMP payload; `None` also if it is invalid, as RESTORE
-    /// fails.
+    /// Returns the range of the field expiry times in a DUMP payload. Returns `None` if there are none, or if
+    /// the payload is invalid, in which case RESTORE will fail anyway.
     pub(super) fn of_payload(payload: &[u8]) -> Option<Self> {
         let (encoding, value) = open_payload(payload).ok()?;
         let mut all = None;

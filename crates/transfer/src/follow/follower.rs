@@ -21,7 +21,7 @@ use crate::source::NO_KEY;
 use crate::store::{Cluster, Store, each_page};
 use crate::units::now_ms;
 
-/// The interval between transactions that are not full. It stays below ten a second, at which rate the
+/// The interval between transactions that are not full, which keeps them below ten a second. At that rate the
 /// cluster would move all slots that they touch into one shard, to avoid cross-shard transactions.
 const STEP_INTERVAL: Duration = Duration::from_millis(125);
 /// How far the cluster's clock may be ahead of the source's.
@@ -140,8 +140,9 @@ impl<'a, 'c> Follower<'a, 'c> {
         Ok(has_taken)
     }
 
-    /// Loads the expiry times of all keys in the cluster into the tracker. This is deferred until the first
-    /// write, so that a run that only finishes the migration does not pay for it.
+    /// Loads the expiry times of all the cluster's keys, unless that was done already. It is deferred until
+    /// the first replicated write, since a run that only ends the migration may see none, and need not pay
+    /// for this scan.
     fn maybe_read_expiries(&mut self) -> Result<()> {
         if self.knowledge != Knowledge::None {
             return Ok(());
@@ -166,7 +167,8 @@ impl<'a, 'c> Follower<'a, 'c> {
                         .integer()
                         .ok_or_else(|| Error::of_reply(&reply))?;
                     if end != NO_KEY {
-                        // Keep any expiry time already tracked: it is newer, from a fresh copy of the key.
+                        // Prefer an expiry time that is already tracked: it is newer, as it was just read
+                        // from the source.
                         let name = name_of(database, key);
                         tracker
                             .set_expiry(&name, tracker.expiry(&name).or((end >= 0).then_some(end)));
@@ -188,8 +190,8 @@ impl<'a, 'c> Follower<'a, 'c> {
         let Some(applied) = self.applied_until() else {
             return;
         };
-        // Replication has now passed the scan of expiry times at startup. So each key that expired while no
-        // importer ran is by now deleted at the source too, or marked to be copied again.
+        // The importer read the cluster's expiry times at startup, and has now applied the source's writes up
+        // to then. So any key that expired before is deleted at the source too, or marked to be copied again.
         if matches!(self.knowledge, Knowledge::Since(read) if applied > read + CLOCK_MARGIN) {
             (self.knowledge, self.batch.tracker.known) = (Knowledge::All, None);
         }

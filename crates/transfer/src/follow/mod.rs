@@ -68,7 +68,7 @@ pub struct Order {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct Status {
-    /// The commands that were applied since the last snapshot or start.
+    /// The number of commands applied since the importer started, or last loaded an RDB snapshot.
     pub commands: u64,
     /// The bytes of the source's stream that are not applied; `None` while the source does not answer.
     pub lag_bytes: Option<u64>,
@@ -157,8 +157,8 @@ fn finish(
     order: &Order,
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
-    // Expiring keys may keep the replication stream busy for ever, so require only that client writes have
-    // ended.
+    // Wait only for the clients' writes to end. The replication stream may never go quiet, since keys keep
+    // expiring at the source.
     let mut writes = None;
     let mut catch_up = || {
         let began = Some(Instant::now());
@@ -174,7 +174,7 @@ fn finish(
             }
         }
     };
-    // Catch up a second time to detect clients that still write, before the long comparison starts.
+    // Catch up with the source twice, to detect clients that still write before the long comparison starts.
     catch_up()?;
     catch_up()?;
     let report = match order.options.no_verify {

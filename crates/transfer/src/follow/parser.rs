@@ -18,8 +18,8 @@ pub(super) struct Parser {
     input: Vec<u8>,
     taken: usize,
     scanner: Scanner,
-    /// The commands parsed so far of an unfinished MULTI block or command. The next two fields have its size,
-    /// and the database that it has selected.
+    /// The commands parsed so far of a MULTI block that has not ended yet. `open_bytes` is their size, and
+    /// `selected` is the database that they have selected.
     open: Unit,
     open_bytes: u64,
     selected: Option<u64>,

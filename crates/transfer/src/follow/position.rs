@@ -6,7 +6,8 @@ use crate::error::{Error, Result};
 use crate::store::Cluster;
 use crate::transaction::Transaction;
 
-/// The importer's bookkeeping keys in database 0. Backups, exports and comparisons skip their prefix.
+/// The importer's bookkeeping keys, in database 0. Backups, exports and comparisons skip all keys with this
+/// prefix.
 pub(super) const POSITION_KEY: &[u8] = b"kvorum-import:{follow}:position";
 pub(super) const STALE_KEY: &[u8] = b"kvorum-import:{follow}:stale";
 
@@ -29,7 +30,7 @@ pub(super) struct Checkpoint {
     pub(super) source: String,
     /// The position in each source server's replication stream; empty while a snapshot is being loaded.
     pub(super) positions: Vec<Position>,
-    /// True if no hash field at the source has had a TTL so far. Version 0.3.0 does not record this.
+    /// True if no hash field at the source has had a TTL so far. kvorum 0.3.0 does not write this flag.
     #[serde(default)]
     pub(super) no_field_deadlines: bool,
 }

@@ -24,17 +24,17 @@ use crate::error::{Error, Result, failed};
 use crate::file::open::Opened;
 use crate::progress::{Progress, notice};
 
-/// The timeout for a silent source, which sends PING every ten seconds. Redis's replicas use the same.
+/// How long the source may be silent; it sends PING every ten seconds. Redis's replicas wait just as long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The pause between two acknowledgements, and between two attempts to connect.
+/// The pause between two `REPLCONF ACK` messages to the source, and between two attempts to connect.
 const PAUSE: Duration = Duration::from_millis(100);
-/// An acknowledgement that keeps the connection open but confirms no write. With the real offset, the source
-/// would count the importer for WAIT, and could promote it in a FAILOVER. The offset 1 never matches a
-/// source's own: that starts at 0, and every command is longer than one byte.
+/// An acknowledgement that keeps the connection open but confirms no write. If the importer sent its real
+/// offset, the source would count it for WAIT, and could promote it in a FAILOVER. A source is never at
+/// offset 1: it starts at 0, and every command is longer than one byte.
 const KEEP_ALIVE: &str = "REPLCONF ACK 1";
 /// After a socket read smaller than this, the receiver sleeps for 1 ms, so as not to wake for each command.
 const SHORT_READ_BYTES: usize = 4096;
-/// The length limit of a line. A longer one cannot be of this protocol.
+/// The length limit of a line from the source. A longer line means that it is not a Redis server.
 const LINE_BYTES_MAX: usize = 4096;
 
 /// The handle of the thread that receives the replication stream. It ends soon after this is dropped.

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use super::field_expiry::FieldExpiries;
 use crate::file::outline::digest_of;
 
-/// How far the clocks of the shards may be ahead of the node whose time the importer reads.
+/// How far a shard's clock may be ahead of the clock of the node that the importer asks for the time.
 const CLOCK_MARGIN_MS: i64 = 1000;
 /// How long after an importer is killed the cluster may still commit a transaction that it had sent.
 const HORIZON_MS: i64 = 120_000;
@@ -41,18 +41,17 @@ pub(super) struct Tracker {
     /// while no importer ran.
     pub(super) known: Option<HashSet<u64>>,
     stale: BTreeSet<Vec<u8>>,
-    /// The keys whose old values the uncommitted transaction depends on, each with the earliest expiry time
-    /// that affects it. If that passes before the commit, the key must be copied from the source again.
+    /// The keys whose old values the uncommitted transaction reads, each with its earliest relevant expiry
+    /// time. A key whose time passes before the commit must be copied from the source again.
     exposed: BTreeMap<Vec<u8>, i64>,
-    /// The cluster's stored list of keys to copy again from the source, kept there for the next importer.
+    /// The keys to copy again from the source, as saved in the cluster for the next importer process.
     stored: HashSet<Vec<u8>>,
-    /// The keys whose membership in `stored` may have to change with the next commit.
+    /// The keys that the next commit may have to add to or remove from the `stored` list.
     changed: BTreeSet<Vec<u8>>,
 }
 
 impl Tracker {
-    /// Creates the tracker after a restart. `stored` are the keys that the last importer had yet to copy
-    /// again.
+    /// Creates the tracker after a restart. `stored` lists the keys still to be copied from the source again.
     pub(super) fn resume(stored: Vec<Vec<u8>>, has_seen_field_expiries: bool) -> Self {
         Self {
             has_seen_field_expiries,
@@ -139,8 +138,8 @@ impl Tracker {
         self.changed.extend(self.stored.drain());
     }
 
-    /// Returns the keys to add to and to remove from `stored`, the cluster's list of keys that must be copied
-    /// again from the source. The open transaction makes both changes.
+    /// The cluster stores a list of the keys that must be copied again from the source (`stored`). Returns
+    /// the keys that the open transaction must add to that list, and those that it must remove.
     pub(super) fn changes(&mut self, now_ms: i64) -> [Vec<Vec<u8>>; 2] {
         let soon = self
             .exposed
@@ -169,9 +168,9 @@ impl Tracker {
         }
     }
 
-    /// Forgets expiry times long before `stream_ms`, the time that replication has reached. That is safe, as
-    /// the source sends a DEL before it reuses an expired key. Entries for emptied collections would
-    /// otherwise leak.
+    /// Forgets expiry times long before `stream_ms`, the time that replication has reached. Otherwise the
+    /// entries for collections that were emptied would leak. Forgetting is safe, as the source sends a DEL
+    /// before it reuses an expired key.
     pub(super) fn forget_before(&mut self, stream_ms: i64) {
         self.expiries
             .retain(|_, expiry| *expiry > stream_ms - HORIZON_MS);

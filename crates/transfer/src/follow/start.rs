@@ -28,8 +28,8 @@ use crate::streams::texts;
 use crate::target::Target;
 use crate::transaction::Transaction;
 
-/// The interval at which an importer checks, while it loads a snapshot, whether another importer has taken
-/// over: nothing else blocks its writes then. A new importer waits three intervals before it writes.
+/// While an importer loads a snapshot, it checks at this interval whether another importer has taken over,
+/// since nothing else would stop its writes. A new importer waits three intervals before it writes.
 const POLL: Duration = Duration::from_millis(500);
 
 const OLDER_NODES: &str = "a node runs an older version: upgrade all nodes and routers first";
@@ -141,7 +141,7 @@ pub(super) fn load(
     Ok((feeds, tracker))
 }
 
-/// Fetches from the servers the definitions of the indexes that their snapshots have.
+/// If the source's RDB snapshots contain search indexes, fetches their definitions from the live servers.
 async fn read_indexes(
     import: &mut Import,
     upstreams: &[Upstream],
@@ -161,8 +161,8 @@ async fn read_indexes(
     Ok(indexes)
 }
 
-/// Fails if loading the source's snapshots would delete keys that may exist only in the cluster. `snapshots`
-/// has their replication positions and their total key count.
+/// Fails if loading the source's RDB snapshots would delete keys that may exist only in the cluster.
+/// `snapshots` has the replication positions of those snapshots, and their total key count.
 fn check_overwrite(
     cluster: &mut Cluster<'_>,
     earlier: Option<&Checkpoint>,

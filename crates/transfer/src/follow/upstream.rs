@@ -63,7 +63,8 @@ impl Upstream {
         link.map_err(Error::Source)
     }
 
-    /// Asks `node` for the current primary of this source server's slots. Fails if slots have moved.
+    /// Asks `node`, a member of the source's Redis Cluster, which primary now serves this server's slots.
+    /// Fails if any slots have moved.
     ///
     /// A key that moves is written in one stream and deleted in another, and nothing orders the two. So only
     /// a new snapshot is right after slots have moved.

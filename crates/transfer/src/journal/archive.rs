@@ -116,8 +116,8 @@ impl Archive {
         Ok(bytes.and_then(|bytes| Some(Batch::decode(String::new(), &bytes).ok()?.header)))
     }
 
-    /// Returns `header`, with a later time if the heartbeat file shows that nothing has changed since its
-    /// batch.
+    /// Returns `header`, with its time advanced if the heartbeat file shows that the data stayed unchanged
+    /// after that batch.
     pub(crate) fn with_idle(&self, header: Header) -> Result<Header> {
         Ok(self
             .idle()?

@@ -35,7 +35,7 @@ pub(crate) struct BatchId {
 pub(crate) struct Header {
     pub(super) format: u32,
     pub(crate) id: BatchId,
-    /// The previous batch; `None` for the first batch of an unbroken chain (a span), which has no commands.
+    /// The previous batch; `None` at the journal's start or after a gap. Such a first batch has no commands.
     pub(crate) parent: Option<BatchId>,
     /// The number of the first batch in the gapless run of batches that this one belongs to.
     pub(crate) span_start: u64,
@@ -52,16 +52,16 @@ pub(crate) struct Header {
     /// Identifies the cluster's last forced recovery from a lost majority; 0 if none. Absent in 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) recovery: Option<u32>,
-    /// The newest timestamp in the cluster's [history](super::history), by which a reader detects that the
-    /// cluster was rolled back. Versions before 0.6.0 leave it 0.
+    /// The newest of the timestamps that the journal periodically writes into the cluster, so that a reader
+    /// can detect a rollback (see [history](super::history)). Versions before 0.6.0 leave it 0.
     #[serde(default)]
     pub(crate) stamp_ms: u64,
-    /// The functions, users and settings. Present if they have changed, or a full backup is made at this
-    /// batch.
+    /// The functions, users and settings. Present only if they have changed since the previous batch, or if a
+    /// full backup was taken from the same snapshot as this batch.
     pub(crate) definitions: Option<Definitions>,
-    /// The shard snapshots that this batch's changes lead to. A new journal writer diffs against them.
+    /// The shard snapshots taken for this batch. A new journal writer records the changes since them.
     pub(super) views: Vec<View>,
-    /// The names of obsolete shard snapshots that were still held, so that a later writer can release them.
+    /// The names of obsolete shard snapshots that still existed. A later journal writer releases them.
     pub(super) retired: Vec<String>,
     pub(crate) delete_frames: u64,
     pub(crate) frames: u64,
@@ -71,7 +71,7 @@ pub(crate) struct Header {
 /// The contents of a backup other than its keys.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Definitions {
-    /// The sources of the libraries of functions.
+    /// The source code of each function library.
     pub(crate) libraries: Vec<Vec<u8>>,
     /// The users and settings, as names and values of rows in the cluster's system catalog.
     pub(crate) rows: Vec<(Vec<u8>, Vec<u8>)>,

@@ -149,8 +149,7 @@ pub fn print(options: &Options, out: &mut dyn Write) -> Result<()> {
 }
 
 impl Watch<'_> {
-    /// Warns while the journal's next entry is overdue. Fails once another cluster has taken over the
-    /// location.
+    /// Warns while the journal's next entry is overdue. Fails if another cluster now uses its location.
     fn check(&mut self, archive: &Archive) -> Result<()> {
         let mark = archive
             .last_readable_mark()?
@@ -204,8 +203,7 @@ impl Feed<'_> {
                 while low < high {
                     let middle = low.midpoint(high);
                     let batch = sound(self.archive.batch(middle))?;
-                    // If batch `middle` is missing or damaged, let the binary search use the next batch's
-                    // time.
+                    // If batch `middle` is missing or damaged, use the next batch's time instead.
                     let batch =
                         batch.map_or_else(|| self.archive.batch((middle + 1).min(last)), Ok)?;
                     match batch.header.moment_ms < since_ms {

@@ -28,8 +28,7 @@ const BLANKS_MAX: usize = 32;
 pub(crate) struct History {
     /// The periods whose writes a rollback may have lost, each given by the timestamps that enclose it.
     blanks: Vec<(u64, u64)>,
-    /// The clusters whose data this one has inherited by restore or promotion: each id, with the time of
-    /// that.
+    /// Maps the id of each cluster whose data this one inherited to the time of that restore or promotion.
     ancestors: BTreeMap<String, u64>,
 }
 
@@ -46,8 +45,8 @@ impl History {
         (self.blanks.iter()).any(|(before, behind)| *before < stamp_ms && stamp_ms < *behind)
     }
 
-    /// Returns true if this cluster took over the data of cluster `id`, and that cluster, whose history is
-    /// `other`, has not been promoted or restored since.
+    /// Returns true if this cluster took over the data of cluster `id`, and `id` has not itself been promoted
+    /// or restored since. `other` is the history of `id`.
     pub(crate) fn has_left_behind(&self, id: Option<&str>, other: &Self) -> bool {
         let taken_ms = id.and_then(|id| self.ancestors.get(id));
         taken_ms.is_some_and(|ms| *ms >= other.last_takeover_ms())

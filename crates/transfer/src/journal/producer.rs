@@ -29,11 +29,12 @@ use crate::moment::nodes::Nodes;
 use crate::topology::Connector;
 use crate::units::now_ms;
 
-/// The interval at which a waiting node checks whether it is still the one that writes the journal.
+/// While the journal's writer waits, it checks at this interval whether another node has replaced it.
 const POLL: Duration = Duration::from_millis(50);
-/// The journal's snapshot interval while the cluster is closed for a switchover, which waits for a snapshot.
+/// The interval between journal batches during a switchover. It is short, since clients are shut out
+/// meanwhile.
 const CLOSED_EVERY: Duration = Duration::from_millis(500);
-/// How long the shards keep the journal's last snapshot if its writer dies, so the next one can resume.
+/// How long the shards keep the journal's last snapshots if its writer dies, so that a new writer can resume.
 const LAST_MARK_LIFE: Duration = Duration::from_secs(600);
 /// How long a failover or a slot migration may delay a batch.
 const SLACK_MS: u64 = 10_000;
@@ -67,8 +68,8 @@ pub enum Duty {
     Rest,
     /// This node writes the journal.
     Produce {
-        /// The value of the metadata entry that closes the cluster to clients for a planned switchover. A
-        /// change triggers a snapshot at once, since the clients are waiting.
+        /// The value of the metadata entry that closes the cluster to clients for a planned switchover. When
+        /// that value changes, the journal writes a batch at once, since the clients are waiting.
         closed: Option<String>,
         /// Identifies the cluster's last forced recovery from a lost majority; 0 if there was none.
         recovery: u32,
@@ -81,10 +82,9 @@ pub enum Duty {
 #[serde(default)]
 pub struct Status {
     pub every_ms: u64,
-    /// The latest time to which this node knows that the journal can restore, in Unix milliseconds.
+    /// The latest restorable time in the journal, as far as this node knows, in Unix milliseconds.
     pub moment_ms: Option<u64>,
-    /// Set if the cluster was closed to clients at `moment_ms`: the value of the metadata entry that closed
-    /// it.
+    /// If the cluster was closed to clients at `moment_ms`, the value of the metadata entry that closed it.
     pub closed: Option<String>,
     /// True if the current chain of batches has no full backup to build on yet, and so cannot be restored.
     pub lacks_base: bool,
@@ -95,20 +95,20 @@ pub struct Status {
 #[derive(Default, Debug)]
 struct Shared {
     status: Status,
-    /// The number of the first batch since the journal's last gap. `base` is the number of the batch at which
-    /// the last full backup was made.
+    /// The number of the first batch after the journal's last gap. `base` is the number of the batch whose
+    /// snapshot the last full backup shares.
     span_start: u64,
     base: u64,
-    /// The number of the last batch that this node wrote. `bodies` lists the batches since the last full
-    /// backup whose commands are in a separate file.
+    /// The number of the last batch that this node wrote. `bodies` lists those batches since the last full
+    /// backup that keep their commands in a separate file.
     last: u64,
     bodies: Vec<BatchId>,
-    /// When this node took the journal's latest cluster snapshot, or learned of one taken by another node.
+    /// When the latest cluster snapshot for the journal was taken here, or reported by another node.
     marked: Option<Instant>,
     /// The kind of the failure that was logged last, and when; `None` after a success.
     logged: Option<(&'static str, Instant)>,
-    /// The channel to a backup that waits to share the journal's next cluster snapshot. That backup then
-    /// becomes the base to which later batches apply.
+    /// The channel to a full backup that waits to be taken from the journal's next cluster snapshot. Later
+    /// batches of the journal can then be replayed on top of that backup.
     borrower: Option<Sender<(BatchId, Arc<Mark>)>>,
 }
 
@@ -121,7 +121,7 @@ struct Term<'a> {
     cluster: (&'a Runtime, &'a Connector),
     /// The last timestamp that this run has written to the cluster for detecting rollbacks, or 0.
     stamp_ms: u64,
-    /// The header of the last durable batch. If its `views` are empty, the next batch will follow a gap.
+    /// The header of the last durable batch. If it lists no shard snapshots, the journal has a gap after it.
     last: Header,
     definitions: Option<Definitions>,
     /// When the backup location last refused to overwrite the journal's heartbeat file `idle`.
@@ -157,8 +157,8 @@ impl Producer {
         }
     }
 
-    /// Returns the age of the journal's last durable restore point. Its timestamp may lie in the future after
-    /// a clock was set back, so the age is at least the time elapsed since this node saw it.
+    /// Returns the age of the newest state that the journal can restore. The result is at least the time
+    /// since this node learned of that state, in case a clock was set back.
     #[must_use]
     pub fn age_ms(&self) -> Option<u64> {
         let shared = self.shared();
@@ -319,8 +319,8 @@ impl<'a> Term<'a> {
                     due = began + closed.map_or(every, |_| every.min(CLOSED_EVERY));
                 }
                 Err(Error::ViewLost) => {
-                    // The shard snapshots to diff against are gone, which leaves a gap in the journal. But if
-                    // the previous writer has taken newer ones since we read the journal, restart from those.
+                    // The previous shard snapshots are gone, so the changes since them are unknown: a gap.
+                    // But if another writer has recorded newer snapshots meanwhile, start over from those.
                     if self.archive.with_idle(self.last.clone())?.moment_ms > self.last.moment_ms {
                         return Ok(());
                     }
@@ -337,7 +337,7 @@ impl<'a> Term<'a> {
     }
 
     fn publish(&mut self, mut mark: Mark, mut spools: [Spool; 2], is_for_base: bool) -> Result<()> {
-        // Look up the last forced quorum recovery only now, since the snapshot may already include a new one.
+        // Read the forced-recovery id only after the snapshot, whose data may stem from a recovery just made.
         let Duty::Produce {
             recovery,
             password_hash,
@@ -383,9 +383,9 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// Writes a timestamp to the cluster's metadata after a gap in the journal, before this writer's first
-    /// changes, and then periodically. If the cluster is later restarted from an old copy of its disks, the
-    /// missing timestamps reveal that rollback.
+    /// Writes a timestamp to the cluster's metadata if one is due: after a gap in the journal, before this
+    /// writer's first changes, and periodically. If the cluster is later restarted from an old copy of its
+    /// disks, the missing timestamps reveal that rollback.
     fn maybe_stamp(&mut self, mark: &mut Mark, is_unchanged: bool) -> Result<()> {
         let (moment_ms, begins_span) = (mark.moment.clock_ms, self.last.views.is_empty());
         if begins_span || !is_unchanged && moment_ms >= self.stamp_ms + STAMP_EVERY_MS {
@@ -420,7 +420,7 @@ impl<'a> Term<'a> {
     }
 
     /// Writes a batch. Retries with identical content, since a failed write may have been stored after all.
-    /// Until then, the shards keep both snapshots that the batch is the diff of.
+    /// Meanwhile the shards keep the old and the new snapshot from which the batch was computed.
     fn write_batch(&self, header: &mut Header, spools: &mut [Spool; 2]) -> Result<()> {
         loop {
             match self.archive.publish(header, spools, &self.producer.scratch) {

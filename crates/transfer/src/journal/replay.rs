@@ -132,8 +132,8 @@ impl<'a> Changes<'a> {
             let header = &batch.header;
             let known_ms = header.previous_ms.max(self.last.moment_ms).max(backup_ms);
             if header.id != first && header.parent != Some(self.last.id) {
-                // The chain of batches breaks here. That is fine only if the time to restore precedes the
-                // gap, or a backup was made after the gap began.
+                // The journal has a gap before this batch. That is acceptable only if the time to restore
+                // precedes the gap, or a backup was made after the gap began.
                 let is_covered = until_ms <= header.previous_ms || backup_ms > header.previous_ms;
                 return match header.parent.is_none() && is_covered {
                     true => check_age(options, known_ms, header.every_ms, None),
@@ -199,9 +199,9 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// Warns if the journal was not being written at the time `--at`, so that the state to restore, from
-/// `known_ms`, is over two intervals (`every_ms`) older. With `--replace`, a much older state is an error.
-/// `next_ms` is the time of the next restore point, if any.
+/// Warns if the newest restorable state (at `known_ms`) is over two journal intervals (`every_ms`) older than
+/// the time `--at`. With `--replace`, a much older state is an error. `next_ms` is the first restorable time
+/// after `--at`, if any.
 pub(crate) fn check_age(
     options: &Options,
     known_ms: u64,

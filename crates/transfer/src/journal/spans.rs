@@ -63,8 +63,8 @@ pub fn verify(folder: &Folder, until_ms: Option<u64>) -> Result<Vec<Span>> {
     spans
 }
 
-/// For each wanted full backup, computes the period that the journal can restore from it. `follow` advances
-/// its header argument to the last usable batch.
+/// For each wanted full backup, computes the time span that can be restored from it plus the journal.
+/// `follow` gets a batch's header, and must replace it with that of the last usable batch.
 fn each_base(
     folder: &Folder,
     is_wanted: impl Fn(&Backup) -> bool,
@@ -128,7 +128,7 @@ impl Stretch<'_> {
         let (mut low, last) = (self.first.number, self.last_number);
         let absent = (low..=last).find(|number| self.numbers.binary_search(number).is_err());
         let mut high = absent.unwrap_or(last + 1);
-        // Probe the end first: mostly the batches have no gap, and that one read shows it.
+        // Start the binary search for a gap at the last batch, since usually there is no gap at all.
         let mut middle = high.saturating_sub(1);
         while low < high {
             match sound(self.archive.batch(middle))? {
@@ -147,8 +147,8 @@ impl Stretch<'_> {
         Ok(())
     }
 
-    /// Verifies the batches up to the time `at`, if given. `backup_ms` is the time of the last backup that is
-    /// not later than `at`.
+    /// Verifies the journal's batches up to the time `at`, or all of them. `backup_ms` is the time of the
+    /// last backup at or before `at`.
     fn read_all(
         &self,
         good: &mut Header,

@@ -28,9 +28,9 @@ use crate::topology::{Connector, Shard};
 
 /// The pause after a failed attempt at a cluster snapshot. Attempts block writes, so clients need a break.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// After this long without a successful cluster snapshot, each further attempt may block writes for longer.
+/// After this long without a successful cluster snapshot, the limit on blocking writes per attempt grows.
 const LONGER_HOLD_AFTER: Duration = Duration::from_secs(3);
-/// Shard snapshots count as lost when no node has had them for this long. A replica may only be lagging.
+/// A shard snapshot counts as lost once no node has had it for this long. Until then a replica may just lag.
 const LOST_AFTER: Duration = Duration::from_secs(3);
 
 /// A consistent cluster snapshot: snapshots of all shards at one moment, and the cluster-wide state then.
@@ -100,7 +100,7 @@ impl<'a> Tracker<'a> {
         })));
     }
 
-    /// Returns the names of the shard snapshots that the next diff starts from; none if a backup reads them.
+    /// Names the shard snapshots taken for the last journal batch. Returns none while a backup shares them.
     pub(super) fn held_names(&self) -> Vec<String> {
         let marks = self.last.iter().filter(|mark| Arc::strong_count(mark) == 1);
         marks
@@ -109,9 +109,9 @@ impl<'a> Tracker<'a> {
             .collect()
     }
 
-    /// Tries once to take a cluster snapshot, and returns it with the deletes and writes since the last
-    /// accepted one. Both snapshots are kept until [`Self::accept`]. Any error but [`Error::ViewLost`] may be
-    /// retried.
+    /// Tries once to take a cluster snapshot. Returns it with the deletes and writes since the previous one.
+    /// The shards keep both snapshots until [`Self::accept`] is called. Any error but [`Error::ViewLost`] may
+    /// be retried.
     pub(crate) fn next(&mut self) -> Result<(Mark, [Spool; 2])> {
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let hold_ms = match since.elapsed() < LONGER_HOLD_AFTER {
@@ -182,8 +182,8 @@ impl<'a> Tracker<'a> {
         }
     }
 
-    /// Stops tracking, and leaves the shard snapshots for the next journal writer. If the cluster has become
-    /// a standby, releases them instead, or they would keep its old data in memory beside the new copy.
+    /// Stops tracking changes, and leaves the shard snapshots for the next journal writer. If the cluster has
+    /// become a standby, releases them instead: they would keep its old data in memory beside the source's.
     pub(super) fn end(self) -> Result<()> {
         let mut nodes = Link::find(self.runtime, self.connector)?.nodes;
         nodes.call(STANDBY_WRITER);

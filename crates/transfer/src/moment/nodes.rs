@@ -17,7 +17,7 @@ use crate::streams::{Argv, args_from};
 use crate::target::TIMEOUT;
 use crate::topology::{Connector, Topology};
 
-/// How long a request about a shard snapshot is retried. A snapshot that is not renewed expires by itself.
+/// How long a request about a shard snapshot is retried. Giving up is safe, since snapshots expire anyway.
 const BRIEFLY: Duration = Duration::from_secs(5);
 
 /// One shard's reply to a cluster-wide command: the slots covered, its primary's address, and the result.
@@ -60,7 +60,7 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Sets the client name of new connections, by which a cluster closed to clients admits kvorum's tools.
+    /// Sets the client name of new connections. A cluster closed to clients admits kvorum's tools by name.
     pub fn call(&mut self, name: &'static str) {
         self.cluster.set_name(name);
     }
@@ -104,8 +104,7 @@ impl<'a> Nodes<'a> {
             .block_on(self.cluster.query_together(&requests))?)
     }
 
-    /// Follows redirects until a primary answers. Returns its address and reply. The request must be
-    /// idempotent.
+    /// Sends an idempotent request, and follows redirects. Returns the answering primary's address and reply.
     pub fn query_primary(
         &mut self,
         args: &[&[u8]],
@@ -125,7 +124,7 @@ impl<'a> Nodes<'a> {
         Err(Error::ViewLost)
     }
 
-    /// Runs a command on every shard, by resending `args` plus the slot ranges that none has answered for.
+    /// Runs the command `args` on every shard. Each request lists the slots that no reply has covered yet.
     pub(crate) fn cover(&mut self, args: &[&[u8]]) -> Result<Vec<ShardReply>> {
         let (mut left, mut parts) = (SlotSet::all(), Vec::new());
         while !left.is_empty() {
@@ -136,8 +135,8 @@ impl<'a> Nodes<'a> {
                 .chain(ends.iter().map(Vec::as_slice))
                 .collect();
             let (address, reply) = self.query_primary(&args, TIMEOUT)?;
-            // Ignore the checksum by which a caller could detect keys moving between slots meanwhile.
-            // Snapshots make their own check for that, and during a restore no client writes.
+            // Ignore the reply's checksum, which would reveal that keys changed slots while the shards were
+            // asked. Snapshots check for that in their own way, and during a restore no client writes.
             let Covered { slots, result, .. } = Covered::read(&reply)
                 .filter(|covered| !covered.slots.is_empty())
                 .ok_or(Error::Protocol)?;
@@ -151,8 +150,8 @@ impl<'a> Nodes<'a> {
         Ok(parts)
     }
 
-    /// Changes rows of the system catalog by compare-and-swap; each is given as name, old value and new
-    /// value. Returns the resulting catalog, so a call without rows only reads it.
+    /// Changes entries of the cluster's metadata by compare-and-swap. Each row is a name, an old value and a
+    /// new value. Returns all the resulting metadata, so a call without rows just reads it.
     pub fn put_rows(&mut self, rows: &[[Vec<u8>; 3]]) -> Result<Catalog> {
         self.put_rows_within(rows, TIMEOUT)
     }

@@ -106,8 +106,8 @@ impl<'a, 'r> Pages<'a, 'r> {
         Ok(())
     }
 
-    /// Fetches the next page. If a node that may have the shard snapshot is down, waits for it, unless only
-    /// the differences from an earlier snapshot are being read.
+    /// Fetches the next page of a shard snapshot. If a node that may hold the snapshot is down, waits for
+    /// that node. A read of only the changes since an earlier snapshot does not wait.
     fn query(&mut self) -> Result<Vec<u8>> {
         let ends = <[u16; 2]>::from(self.runs[0]).map(|slot| slot.to_string());
         let mut args = vec![&b"KVORUM.VIEW"[..], b"DUMP", self.view.name.as_bytes()];

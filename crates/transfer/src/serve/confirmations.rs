@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 
 use crate::error::{Error, Result};
 
-/// The number of `REPLCONF GETACK` commands in each transaction. Getting this many ACKs proves that the
-/// replica ran it. A replica also sends one ACK a second unasked, but never this many while data is in
+/// The number of `REPLCONF GETACK` commands put into each transaction. This many ACKs prove that the replica
+/// ran the transaction. A replica also sends one ACK a second unasked, but never this many while data is in
 /// transit.
 pub(super) const REQUESTS: u32 = 16;
 

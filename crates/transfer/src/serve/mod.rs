@@ -28,7 +28,8 @@ use crate::topology::Connector;
 
 /// The maximum number of connections. Further ones are closed immediately.
 const CONNECTIONS_MAX: usize = 64;
-/// The most Redis replicas. Each pins two snapshots in every shard, and a shard can keep only a few.
+/// The most Redis replicas served at once. Each needs two snapshots in every shard, which can keep only a
+/// few.
 const REPLICAS_MAX: usize = 4;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 

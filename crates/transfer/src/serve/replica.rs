@@ -194,8 +194,8 @@ impl Replica<'_> {
         }
         match dump.module_keys.first() {
             Some(_) if self.modules.skips_others => self.omit(MODULE_KEYS),
-            // If the client only saves the RDB file, just warn of the missing module. A replica would delete
-            // its keys and then fail to load the file, so for it this is an error.
+            // A missing module is only a warning if the client just saves the RDB file. For a replica it is
+            // an error, since the replica would delete its keys and then fail to load the file.
             Some(name) if wish.is_snapshot_only => notice(&format!(
                 "{}: warning: a server needs modules to load this snapshot, for keys such as {name}",
                 self.name
@@ -375,8 +375,8 @@ impl Replica<'_> {
         if !matches(self.pattern.unwrap_or("*").as_bytes(), key) {
             return Ok(());
         }
-        // Send no command that the replica lacks, or it would discard the whole transaction. Skipping such a
-        // key leaves no old value of another type in the replica, since a DEL precedes every change of type.
+        // Send no command that the replica lacks, or it would discard the whole transaction. If this key used
+        // to have another type, the replica still deletes it: a DEL precedes every change of type.
         let name = || name_in(database.into(), key);
         let version = || self.server.version.ok_or_else(|| needs_server(&name()));
         match kind_of(args[0]) {

@@ -27,12 +27,12 @@ pub(super) struct Checkpoint {
     pub(super) applied: Option<Position>,
     /// An upper bound on how many blocks of commands are stored in temporary keys, waiting to be applied.
     pub(super) staged: u64,
-    /// The update in progress. Set once all its commands are stored here, after which it must be finished.
+    /// The update being applied. Set once all its commands are in temporary keys; it must then be finished.
     pub(super) work: Option<Work>,
     /// The first command of the journal that has failed here since the last full backup was loaded.
     pub(super) flaw: Option<String>,
     /// True if no node may apply the source's journal: the standby is paused, or a `ctl` command is
-    /// reconfiguring it. Version 0.4.0 also obeys this flag, under its serialized name.
+    /// reconfiguring it. It is serialized as `is_promoting`, so that kvorum 0.4.0 obeys it too.
     #[serde(rename = "is_promoting")]
     pub(super) is_resting: bool,
     /// True if the journal must not be applied until the operator resumes the standby.
@@ -44,17 +44,17 @@ pub(super) struct Checkpoint {
     /// The id of the standby's previous source, if it still holds a complete copy of that cluster.
     #[serde(default)]
     pub(super) old_source: Option<String>,
-    /// The source's [forced quorum recoveries](Header::recovery) seen so far. A new one pauses the standby.
+    /// The ids of the source's [forced recoveries](Header::recovery) so far. A new one pauses the standby.
     #[serde(default)]
     pub(super) recoveries: Vec<u32>,
-    /// Set whenever the standby has paused itself to avoid losing data, to the id of the source's last forced
-    /// quorum recovery. It keeps the standby paused even under version 0.5.0, which ignores `loss`.
+    /// Set whenever the standby pauses itself to avoid losing data. It holds the id of the source's last
+    /// forced quorum recovery. kvorum 0.5.0 ignores `loss`, and needs this field to stay paused.
     #[serde(default)]
     pub(super) new_recovery: Option<u32>,
     /// Set if the standby has paused itself: a description of the data that it would lose by continuing.
     #[serde(default)]
     pub(super) loss: Option<String>,
-    /// The batch at which the operator accepted data loss. Older data may then overwrite that state.
+    /// The last applied batch when the operator accepted data loss. Its data may be replaced by older data.
     #[serde(default)]
     pub(super) given_up: Option<BatchId>,
 }
@@ -75,10 +75,10 @@ pub(super) struct Position {
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Work {
     pub(super) leads_to: Position,
-    /// True if the update is a full backup, and the old keys have yet to be deleted.
+    /// True if the update loads a full backup, and the standby's old keys have yet to be deleted.
     pub(super) must_wipe: bool,
-    /// The number of leading command blocks, which only delete keys. Databases are switched to sorted keys
-    /// right after these blocks, since only an empty database can switch.
+    /// The number of blocks at the start of the update that only delete keys. Databases become
+    /// range-partitioned right after these blocks, since only an empty database can make that switch.
     pub(super) delete_frames: u64,
     /// The index of the next block of commands, and of the next command in it.
     pub(super) next: (u64, usize),
@@ -114,7 +114,7 @@ impl Position {
     }
 }
 
-/// Returns the key that stores a block of commands until it is applied. These keys spread over all shards.
+/// Returns the key that holds block number `frame` of an update until it is applied. Slots vary by block.
 pub(super) fn staged_key(frame: u64) -> Vec<u8> {
     format!("{OWN_PREFIX}-{frame}}}").into_bytes()
 }

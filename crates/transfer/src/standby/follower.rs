@@ -35,7 +35,7 @@ const LISTING_AFTER: Duration = Duration::from_secs(3);
 /// The interval at which the standby lists the backups, to find out why the journal has stopped growing.
 const EXPLANATION_PAUSE: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after an OOM error. Each retry fills the memory again, which would hinder a promotion.
+/// The pause after an OOM error. It is long: each retry fills the memory, which hinders a promotion.
 const FULL_PAUSE: Duration = Duration::from_secs(60);
 /// A journal batch of up to this many blocks of commands is tried as one transaction. A larger one is first
 /// saved in temporary keys, and applied from there.
@@ -75,7 +75,7 @@ impl Follower {
         (self.lock().as_ref()).map_or(0, |report| report.marked.elapsed().as_millis() as u64)
     }
 
-    /// Applies the source's journal while `is_duty` returns true. `password_hash` hashes this node's
+    /// Applies the source's journal while `is_duty` returns true. `password_hash` is the hash of this node's
     /// password.
     pub fn run(&self, connector: &Connector, password_hash: &str, is_duty: &dyn Fn() -> bool) {
         while is_duty() {
@@ -165,7 +165,7 @@ impl Follower {
         let position = checkpoint.reachable();
         self.update_status(|status| {
             if status.order != checkpoint.order {
-                // Reset the status, since the new `ctl standby follow` or `resume` command is polling it.
+                // A new `ctl standby follow` or `resume` command polls the status, so hide the old results.
                 *status = Status {
                     order: checkpoint.order,
                     ..Status::default()
@@ -175,8 +175,8 @@ impl Follower {
             status.is_source_recovered = checkpoint.new_recovery.is_some();
             status.loss.clone_from(&checkpoint.loss);
             status.from = for_all_to_read(&checkpoint.from);
-            // Keep a later time in the status: an idle source's heartbeats advance it, but not the
-            // checkpoint.
+            // Never move the status's time back. While the source is idle, its heartbeats advance that time
+            // beyond the checkpoint's.
             status.moment_ms = position.map(|at| at.moment_ms.max(status.moment_ms.unwrap_or(0)));
             status.every_ms = position.map_or(0, |at| at.every_ms);
             status.is_source_closed = position.is_some_and(|at| at.is_closed);
@@ -276,7 +276,7 @@ impl Term<'_, '_> {
         self.copy.finish()
     }
 
-    /// Replaces the data by the newest full backup, if that is newer. Any error quotes the reason `why`.
+    /// Reloads the standby from the source's newest full backup, if newer. `why` is the reason, for errors.
     fn load_base(&mut self, why: &str) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
         let (folder, applied) = (
@@ -323,7 +323,7 @@ impl Term<'_, '_> {
     }
 
     /// Replaces all keys by running the commands that `read` yields. If the standby already has a copy of the
-    /// source, it first saves all commands in temporary keys, so that it can finish after an interruption.
+    /// source, the commands are first saved in temporary keys, so that an interrupted run can be finished.
     fn replace(
         &mut self,
         header: &Header,
@@ -355,8 +355,8 @@ impl Term<'_, '_> {
     }
 
     /// Pauses the standby if this batch shows a new forced quorum recovery of the source, which may have lost
-    /// writes. A standby set up by version 0.4.0 cannot tell which recoveries are new, so it carries on if
-    /// the batch directly follows the last one applied (`continues`).
+    /// writes. A standby set up by kvorum 0.4.0 has no record of earlier recoveries. It does not pause if the
+    /// batch directly follows the last one applied (`continues`).
     fn check_recovery(&mut self, header: &Header, continues: bool) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
         let is_new = |recovery: &u32| !checkpoint.recoveries.contains(recovery);
@@ -371,8 +371,7 @@ impl Term<'_, '_> {
         self.pause_for(Loss::Recovered, header)
     }
 
-    /// Pauses the standby instead of loading a full backup that is empty, or lacks writes that it has
-    /// applied.
+    /// Pauses the standby if the source's full backup is empty, or lacks writes already applied here.
     fn check_base(&mut self, header: &Header) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
         let Some(applied) = (checkpoint.applied).filter(|at| Some(at.batch) != checkpoint.given_up)
@@ -447,8 +446,9 @@ impl Term<'_, '_> {
         Ok(())
     }
 
-    /// Checks that the standby can apply a batch, and applies the batch's ACL users and settings. If those or
-    /// its function libraries have changed, returns a block of commands that saves a copy of them.
+    /// Checks that the standby can apply a batch, and applies the batch's ACL users and settings. If the
+    /// users, settings or function libraries have changed, returns the commands that save a copy of all
+    /// three.
     fn prepare(&mut self, header: &Header) -> Result<Option<Vec<u8>>> {
         let own = self.copy.ledger.database;
         if is_among(header.ordered & !self.copy.cluster.target.ordered, own) {
@@ -470,7 +470,7 @@ impl Term<'_, '_> {
         Ok(self.copy.frame_of(&new).filter(|_| old != new))
     }
 
-    /// Applies the users and settings that differ between `old` and `new`. The standby keeps all others.
+    /// Applies to the standby only those users and settings that differ between `old` and `new`.
     fn follow_rows(&mut self, old: &Definitions, new: &Definitions) -> Result<()> {
         let mut wanted = BTreeMap::from_iter(old.rows.iter().map(|(name, _)| (&name[..], &[][..])));
         for row @ (name, value) in &new.rows {
@@ -482,7 +482,7 @@ impl Term<'_, '_> {
         let nodes = &mut *self.copy.nodes;
         let before = nodes.put_rows(&[])?;
         self.copy.ledger.check(&mut self.copy.cluster)?;
-        // Make the write conditional on `STANDBY_ROW`, so that it fails if the cluster has been promoted.
+        // Include the standby marker unchanged, so that this compare-and-swap fails after a promotion.
         wanted.insert(
             STANDBY_ROW,
             before.rows().get(STANDBY_ROW).ok_or(Error::TakenOver)?,

@@ -28,7 +28,7 @@ use crate::progress::notice;
 use crate::topology::Connector;
 use crate::units::now_ms;
 
-/// Up to this feature level, a cluster may have nodes of version 0.4.0, which misreport a paused standby.
+/// A cluster at or below this feature version may have 0.4.0 nodes, which misreport a paused standby.
 const LEVEL_WITHOUT_PAUSES: u32 = 4;
 
 const HAS_KEYS: &str =
@@ -37,7 +37,7 @@ const OTHER_SOURCE: &str =
     "this standby has a copy of another cluster. Add --replace to delete that copy";
 const UNFINISHED: &str = "'kvorum ctl standby follow' has not ended: run it again first";
 
-/// The message for a standby that version 0.5.0 has paused to avoid losing data, with the operator's choices.
+/// The message shown if kvorum 0.5.0 paused the standby to avoid data loss. It lists the operator's choices.
 pub(super) const RECOVERED: &str = "the source was recovered from a lost majority, so the standby may have \
     writes that the source has lost. To keep them, run 'kvorum ctl standby promote'. To discard them, run \
     'kvorum ctl standby resume --i-accept-loss'";
@@ -49,9 +49,9 @@ pub struct Options<'a> {
     pub of_cluster: Option<&'a str>,
     /// True to allow a cluster that has keys. The copy of the source then replaces them.
     pub replaces: bool,
-    /// True to replace the keys even if the source's journal has stopped growing.
+    /// True to replace the cluster's keys even if the source has stopped writing its journal.
     pub allows_stopped: bool,
-    /// True to replace the keys even by older data, or by none.
+    /// True to replace the cluster's keys even if the source's data is older, or the source is empty.
     pub accepts_loss: bool,
 }
 
@@ -138,8 +138,8 @@ fn absolute(location: &Location, given: &Path) -> Result<PathBuf> {
     }
 }
 
-/// Fails if following this journal would replace the cluster's data with older data. If the source is merely
-/// empty, succeeds with the reason for which the standby will pause itself.
+/// Fails if following this journal would replace the cluster's data with older data. If the source is only
+/// empty, the standby will start paused, and this returns the message that says why.
 fn check_replacement(
     access: &mut Access<'_>,
     catalog: &Catalog,
@@ -174,8 +174,8 @@ fn check_replacement(
         _ if keys == 0 => return Ok(None),
         Some(_) if last.recovery.is_some_and(is_recovered) => Loss::Recovered,
         Some(at) if theirs.has_lost(at.stamp_ms) || last.moment_ms < at.moment_ms => Loss::PutBack,
-        // Refuse a source that this cluster once replaced, unless it may have been promoted again since. A
-        // source before 0.6.0 records no promotions, so refuse it only if it is still closed to clients.
+        // Refuse to follow a cluster from which this one took over, unless it has been promoted again since.
+        // Versions before 0.6.0 record no promotions, so refuse those only while closed to clients.
         None if ours.has_left_behind(id, &theirs)
             && (last.stamp_ms > 0 || last.closed.is_some()) =>
         {
@@ -234,9 +234,9 @@ pub fn resume(connector: &Connector, accepts_loss: bool) -> Result<Ordered> {
     })
 }
 
-/// Lets clients back into a source cluster that was closed for a switchover, or into a standby whose copy is
-/// incomplete. That standby keeps its old keys if the copy has not begun, and is emptied otherwise. Returns
-/// true if the cluster has keys.
+/// Reopens a cluster to clients. It is either a source that was closed for a switchover, or a standby whose
+/// first copy is incomplete. Such a standby keeps its old keys if the copy has not begun, and is emptied
+/// otherwise. Returns true if the cluster has keys.
 pub fn cancel(connector: &Connector) -> Result<bool> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, connector)?;
@@ -256,7 +256,7 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             if !found.has_old_keys {
                 copy.wipe()?;
             } else if copy.definitions()? != Definitions::default() {
-                // The keys are a full copy of a previous source, so make them usable as `promote` would.
+                // The cluster keeps its copy of an earlier source. Ready it for clients, like `promote`.
                 load_functions(&mut copy)?;
                 end_sessions(copy.nodes, 0)?;
                 let history = copy.definitions()?.history;
@@ -264,7 +264,7 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             }
             copy.end()
         })?;
-        // Keep the cluster closed, but not marked `opening`: `promote` would mistake that for its own mark.
+        // Keep the cluster closed. Avoid the value `opening`, which marks an interrupted promotion.
         let rows = [(CLOSED_ROW, &b"cancelling"[..]), (STANDBY_ROW, b"")];
         let catalog = nodes.put_rows(&[])?;
         nodes.set_rows(&catalog, &rows)?;
@@ -280,8 +280,8 @@ fn checkpoint_of(access: &mut Access<'_>, catalog: &Catalog) -> Result<Option<Ch
     }
 }
 
-/// Closes the cluster to clients. With `replaces`, also forgets the source that it followed before. `deletes`
-/// is true if it may have keys to delete. Returns the database that will hold the checkpoint.
+/// Makes the cluster a standby, closed to clients. With `replaces`, it forgets any previous source. `deletes`
+/// says that it may have keys to delete. Returns the database that will hold the checkpoint.
 fn become_standby(
     access: &mut Access<'_>,
     catalog: &Catalog,
@@ -290,8 +290,8 @@ fn become_standby(
     deletes: bool,
 ) -> Result<u8> {
     let ordered = last.map_or(0, |last| last.ordered);
-    // Avoid a database that has yet to switch to sorted keys: the checkpoint would keep it from being empty,
-    // which the switch requires.
+    // Do not store the checkpoint in a database that has yet to become range-partitioned: only an empty
+    // database can make that switch.
     let stays =
         |number: &u8| !is_among(ordered, *number) || access.topology.ordered.contains(number);
     let earlier = own_database(catalog).or(opening_database(catalog));

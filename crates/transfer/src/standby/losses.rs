@@ -46,7 +46,7 @@ impl std::fmt::Display for Side<'_> {
 }
 
 impl Loss {
-    /// Formats the reason, with the data on both sides.
+    /// Formats the reason for the data loss, with summaries of the standby's data and of the source's.
     pub(super) fn between(self, here: &Side<'_>, source: &Side<'_>) -> String {
         let reason = match self {
             Self::Recovered => {

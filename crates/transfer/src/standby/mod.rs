@@ -46,7 +46,7 @@ pub struct Status {
     pub is_source_closed: bool,
     /// True if the standby applies nothing until [`resume`].
     pub is_paused: bool,
-    /// True if the standby has paused itself, since the source may have less data than it has.
+    /// True if the standby has paused itself because the source may have lost data that the standby has.
     pub is_source_recovered: bool,
     /// Why the standby has paused itself, with the operator's choices. Absent before version 0.6.0.
     pub loss: Option<String>,
@@ -54,7 +54,7 @@ pub struct Status {
     pub silence: Option<String>,
     /// The name of the source's full backup that is being loaded.
     pub base: Option<String>,
-    /// A progress counter: the blocks of commands that were verified, plus the committed transactions.
+    /// Grows whenever the standby makes progress: by one per verified block of commands, and per commit.
     pub steps: u64,
     pub failures: u64,
     /// How many times the standby has confirmed, by listing the journal's files, that it has the last batch.

@@ -11,8 +11,8 @@ use crate::journal::batch::Definitions;
 
 const DEFAULT_USER_ROW: &[u8] = b"udefault";
 
-/// Gives the source's `--password` to the ACL user `default`, unless the source has set other passwords for
-/// that user or disabled it. `own_hash` is empty if this node has no password.
+/// Adds the source cluster's `--password` to the copied ACL user `default`, unless that user is disabled or
+/// has other passwords. `own_hash` is the hash of this node's password, or empty if it has none.
 pub(super) fn add_to_rows(definitions: &mut Definitions, own_hash: &str) {
     let Definitions {
         password_hash: Some(hash),

@@ -57,8 +57,8 @@ pub(super) fn why_outdated(
     }))
 }
 
-/// Waits until the newest full backup is one from which the journal can be followed and, with `must_advance`,
-/// until the journal grows. `read` lists the backup location; its last result is returned.
+/// Waits until the journal continues without a gap from the newest full backup. With `must_advance`, also
+/// waits for the journal to grow. Returns the last result of `read`, which lists the backup location.
 pub(super) fn await_current(
     read: impl Fn() -> Result<Folder>,
     must_advance: bool,
@@ -109,8 +109,8 @@ pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>)
 }
 
 /// Tests whether a standby could write its own backups to `location` once promoted. Also marks as outdated
-/// any full backup that it made there before it became a standby. The inner result is the test's outcome; the
-/// outer one fails if the cluster does not answer or is no standby.
+/// any full backup that this cluster made there before it became a standby. The inner result is the test's
+/// outcome. The outer one is an error if the cluster does not answer or is not a standby.
 pub fn test_location(
     connector: &Connector,
     location: &Path,
@@ -124,7 +124,7 @@ pub fn test_location(
         Folder::read(location)
     };
     let (listed, runtime) = (list(), Runtime::new()?);
-    // Check that this is still a standby after the listing, so no later backup gets marked as outdated.
+    // Check for a promotion only after listing the backups, so that none made after it is marked outdated.
     let (mut nodes, topology) = Nodes::find(&runtime, connector)?;
     nodes.call(STANDBY_WRITER);
     if !nodes.put_rows(&[])?.is_standby() {
@@ -142,7 +142,7 @@ pub fn test_location(
         let mut bases = folder.bases().map(|(base, _)| base);
         let name = marker(&archive, bases.find(|base| base.cluster == cluster));
         match files::create(&folder.location, &name, Vec::new()) {
-            // The location may lack an atomic create-if-absent. That is fine unless it is to hold a journal.
+            // Only a journal needs an atomic create-if-absent. Without a journal, fall back to a plain write.
             Err(_) if !has_journal => files::write(&folder.location, &name, &[][..], scratch),
             created => created.map(drop),
         }

@@ -28,12 +28,12 @@ use crate::store::{Store, parsed};
 use crate::topology::{Connector, Topology};
 use crate::units::now_ms;
 
-/// The value of `CLOSED_ROW`, the metadata entry that keeps clients out, during a promotion's last steps. The
-/// number of the database that holds the standby's checkpoint is appended to it.
+/// During a promotion's last steps, the metadata entry that keeps clients out (`CLOSED_ROW`) holds this
+/// prefix, followed by the number of the database that has the standby's checkpoint.
 const OPENING: &[u8] = b"opening ";
 /// How long a promotion waits for a standby that makes no progress in applying the journal.
 const STALL: Duration = Duration::from_secs(10);
-/// A promotion stops waiting for the standby to catch up after this many failures, even if it progresses.
+/// A promotion stops waiting for the standby to catch up once applying the journal has failed this often.
 const FAILURES_MAX: u32 = 8;
 /// The tolerated clock skew. If the source's clock is further ahead, a promotion does not trust the journal's
 /// timestamps to show that the standby has caught up.
@@ -65,7 +65,8 @@ pub struct Promoted {
     pub memory_shortage: Option<String>,
 }
 
-/// Closes a source cluster to its clients. Returns a token that its journal will show once it is closed.
+/// Closes a standby's source cluster to clients. Returns a random token, which will appear in the source's
+/// journal once the closing has taken effect.
 pub fn close(connector: &Connector) -> Result<String> {
     let runtime = Runtime::new()?;
     let (mut nodes, topology) = Nodes::find(&runtime, connector)?;
@@ -237,7 +238,7 @@ fn is_due(told: &mut Instant) -> bool {
     is_due
 }
 
-/// Runs `work`, and retries while it loses the race for the checkpoint to the node that applies the journal.
+/// Runs `work` on the standby. Retries if the node that applies the journal changes the checkpoint first.
 pub(super) fn take_over<T>(
     access: &mut Access<'_>,
     database: u8,
@@ -249,8 +250,9 @@ pub(super) fn take_over<T>(
             Err(Error::TakenOver) => {}
             done => return done,
         }
-        // While a node is busy applying the journal, `ctl` always loses the race to update the checkpoint.
-        // Interrupt that node: it stops when `CLOSED_ROW` changes, so set that to a random value.
+        // While a node is busy applying the journal, `kvorum ctl` always loses the race to update the
+        // checkpoint. That node stops when the metadata entry `CLOSED_ROW` changes, so give the entry a
+        // random value.
         let (catalog, row) = (access.nodes.put_rows(&[])?, random_row());
         if catalog.is_standby() {
             access

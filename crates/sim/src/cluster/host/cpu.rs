@@ -42,8 +42,8 @@ impl Usage {
         self.busy_until.0.saturating_sub(now.0)
     }
 
-    /// Charges the CPU time of one event-loop iteration. `units` is the node's cumulative count of work
-    /// units. Once per simulated second, returns the CPU usage of that second.
+    /// Accounts for the CPU time of one event-loop iteration. `units` is the node's total work so far, in
+    /// estimated ns. Once per simulated second, returns the CPU usage of that second.
     pub(super) fn count(&mut self, units: u64, cpu: Option<Cpu>, now: Time) -> Option<CpuTime> {
         let (capacity_us, unit_ns) = cpu.map_or((SECOND_US, 1), |it| (it.capacity_us, it.unit_ns));
         let turn_ns = (units - std::mem::replace(&mut self.units, units)) * unit_ns;

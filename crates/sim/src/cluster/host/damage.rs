@@ -9,7 +9,7 @@ use super::{Host, State};
 use crate::cluster::options::node_id;
 use crate::disk::{Disk, FileName, SECTOR};
 
-/// The sizes of the log's sector header and batch header, needed to flip only checksummed bytes.
+/// The sizes of the log's sector header and batch header, used to aim bit flips at checksummed bytes.
 const STAMP_BYTES: usize = 8;
 const BATCH_HEADER_BYTES: usize = 40;
 /// The offset, within a log batch's header, of the field that gives the length of its records.

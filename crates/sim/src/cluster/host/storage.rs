@@ -57,8 +57,8 @@ impl Host {
         let now = cluster.world.now();
         let due = (now + state.disk.sync_time()).max(state.hangs_until);
         let (host, life) = (Rc::clone(self), state.lives);
-        // While the disk hangs, tell the node that every other log write is waiting for disk space, so that
-        // it refuses clients' writes. Any part of such a log write may still have reached the disk.
+        // While the disk hangs, report every second log write to the node as stalled by a full disk, so that
+        // the node refuses clients' writes. Any part of such a write may still have reached the disk.
         if state.hangs_until > now && upto.0.is_multiple_of(2) {
             let host = Rc::clone(self);
             let tell = move || host.deliver(life, Incoming::NoRoom(upto));
@@ -72,7 +72,7 @@ impl Host {
             .after(due - now, move || host.sync(life, upto, frame));
     }
 
-    /// Ends the process while a sync is under way, or just after it has come back.
+    /// Ends the process at a random moment during the fsync that completes at `due`, or just after it.
     fn strike_before(self: &Rc<Self>, state: &mut State, due: Time, end: End) {
         let cluster = self.cluster();
         let around = (due - cluster.world.now()).as_micros() as u64 * 5 / 4;

@@ -237,9 +237,9 @@ impl Host {
         state.level = state.level.max(level);
     }
 
-    /// Runs commands that the node has moved to another thread, after a delay. That is mostly under 2 ms, but
-    /// may outlast an election. It is always short while a test counts the wake-ups of blocked clients, which
-    /// a long delay would increase.
+    /// Runs, after a delay, commands that the node has moved to another thread. The delay is mostly under 2
+    /// ms, but may outlast an election. It is always short while a test counts the wake-ups of blocked
+    /// clients, since a long delay would cause more of them.
     fn run_later(self: &Rc<Self>, state: &mut State, mut step: Box<kvorum_node::LongStep>) {
         let counts_costs = self.cluster().options.has_workers && self.cluster().is_calm.get();
         let may_be_slow = self.cluster().options.has_slow_steps && !counts_costs;
@@ -314,7 +314,7 @@ impl Host {
         cluster.send(self.index, to, &frame);
     }
 
-    /// Fails the run if a node that has lost its Raft log sends more than pub/sub and notices of the loss.
+    /// Checks that a node that has lost its Raft log sends only pub/sub messages and notices of that loss.
     fn check_silence(&self, messages: &[PeerMessage]) {
         let is_harmless = |message: &PeerMessage| {
             matches!(

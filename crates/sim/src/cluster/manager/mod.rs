@@ -292,8 +292,8 @@ impl Manager {
         }
     }
 
-    /// Returns whether the shard manager's updates are now withheld from a machine. Randomly begins such a
-    /// period, which can last long enough for an election.
+    /// Returns whether the shard manager's updates are being withheld from a machine. Each call may randomly
+    /// start withholding them, possibly for longer than an election takes.
     fn is_deaf(&self, machine: usize, prng: &mut Prng) -> bool {
         let now = self.cluster.world.now();
         let mut deaf = self.deaf.borrow_mut();

@@ -112,8 +112,8 @@ impl Manager {
         }
     }
 
-    /// Randomly disturbs the feature that moves slots into one shard when requests use them together: starts
-    /// a rebalancing, erases the record of which slots belong together, or switches the feature off or on.
+    /// Randomly disturbs slot co-location, which moves slots into one shard when requests use them together.
+    /// May start a rebalancing, erase the record of which slots belong together, or toggle the feature.
     pub(super) fn meddle_with_bundles(self: &Rc<Self>) {
         let mode = self.state.borrow().together().mode;
         if mode == Mode::NotBegun || !self.cluster.options.is_eager {
@@ -175,7 +175,7 @@ impl Manager {
         }
         let mut lent = BTreeSet::new();
         if self.cluster.options.spanners() > 0 {
-            // Sometimes move all slots of a small shard, which may be running a cross-shard request.
+            // Sometimes move all slots of a small shard, to empty it in the middle of a cross-shard request.
             let all = state.slots_of(from);
             if all.len() as usize <= SLOTS_MAX && prng.chance(1, 2) {
                 return SlotRuns::of_slots(all.slots().filter(is_free));

@@ -13,7 +13,8 @@ use super::{Manager, machine};
 use crate::cluster::founding::{CLUSTER, directory_of};
 use crate::cluster::options::{GROUP, addresses_of, node_id};
 
-/// The fewest voters in a group. Its clock is the median of theirs, which must survive the loss of one.
+/// The fewest voters in a group. A group's clock is the median of its voters' clocks, and must stay right if
+/// one of them is lost.
 const VOTERS_MIN: usize = 3;
 const VOTERS_MAX: usize = 5;
 const SHARDS_MAX: usize = 4;
@@ -21,14 +22,14 @@ const SHARDS_MAX: usize = 4;
 impl Manager {
     /// Makes at most one random change to the cluster's nodes, shards or replicas.
     pub(super) fn change_something(self: &Rc<Self>) {
-        // A shard manager that runs on the nodes plans changes and detects damaged nodes by itself.
+        // A shard manager that runs as a real Raft group plans changes and detects damaged nodes by itself.
         let has_seat = self.cluster.options.seats();
         let command = {
             let prng = &mut *self.prng.borrow_mut();
             match prng.below(100) {
                 0..5 => self.register(),
                 5..32 if has_seat => None,
-                // A real shard manager rebalances all slots when a shard comes or goes, so do that less.
+                // Add and remove shards less often with a real shard manager: it then rebalances all slots.
                 59..67 if has_seat && prng.chance(2, 3) => None,
                 5..12 => self.damaged(),
                 12..32 => self.planned(prng),

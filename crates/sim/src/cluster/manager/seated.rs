@@ -29,12 +29,11 @@ const OPERATORS: u32 = 3;
 struct Operator {
     /// The id of the client's session at the shard manager, once opened.
     issuer: Option<IssuerId>,
-    /// The sequence number of the client's last request.
     sequence: u64,
 }
 
-/// The simulator's state for a shard manager that runs as a real Raft group: the idle admin clients, and the
-/// Raft terms in which tasks began, to detect those that outlast a leader change.
+/// The simulator's bookkeeping when the shard manager runs as a real Raft group. It has the idle admin
+/// clients, and the Raft term in which each task began, to detect tasks that outlast a leader change.
 pub(super) struct Seat {
     free: RefCell<Vec<Operator>>,
     /// The shard manager's term in which each unfinished slot move began.

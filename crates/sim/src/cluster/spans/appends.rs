@@ -19,8 +19,8 @@ use crate::world::Time;
 /// The fixed width of each appended number, so that a string can be parsed as a list of numbers.
 const DIGITS: usize = 6;
 
-/// The number of spaces that pad some string values. In most runs such a value is so large that a cross-shard
-/// request sends its commands to the value's shard, instead of fetching the value.
+/// The number of spaces that pad some string values. In most runs that makes a value too large for another
+/// shard to fetch, so a cross-shard request runs its commands at the value's own shard.
 const BALLAST_BYTES: usize = 9_000;
 
 const BALLAST: &str = "return redis.call('SETNX',KEYS[1],string.rep(' ',ARGV[1]+0))";
@@ -54,7 +54,7 @@ fn numbers(reply: &Reply) -> Option<Vec<u64>> {
     }
 }
 
-/// Returns a command's read or append of its key; `None` for an unanswered read or a malformed reply.
+/// Converts a command and its reply to a history entry; `None` for an unanswered read or a bad reply.
 fn access(command: &Request, reply: Option<&Reply>) -> Option<(String, Access)> {
     let key = String::from_utf8_lossy(&command[1]).into_owned();
     let unit = if is_list(&key) { 1 } else { DIGITS };
@@ -163,8 +163,8 @@ impl Spanner {
         self.pipeline(self.routed(), &steps).await;
     }
 
-    /// Pipelines requests on `key`, which cross-shard requests often lock, and on an idle key in the same
-    /// slot.
+    /// Pipelines requests on two keys of one slot: `key`, which cross-shard requests often lock, and one that
+    /// they never use.
     async fn direct_pipeline(&self, key: &str) {
         let twin = format!("{key}.twin");
         let step = |_| match self.below(10) {
@@ -272,8 +272,8 @@ impl Spanner {
             .push(transaction);
     }
 
-    /// Returns whether an exactly-once session may cache an `OOM` error, and so give it to every retry. A
-    /// full disk can cause that, until all shards are upgraded to the fix [`Rule::WholeSteps`].
+    /// Returns whether an exactly-once session may cache an `OOM` error, and so give it to every retry. That
+    /// can happen with a full disk, until all shards have the bug fix [`Rule::WholeSteps`].
     fn may_keep_refusal(&self) -> bool {
         let judge = self.cluster.judge.borrow();
         self.cluster.options.has(Danger::FullDisk) && !judge.owners().all_follow(Rule::WholeSteps)

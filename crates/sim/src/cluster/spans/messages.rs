@@ -63,8 +63,8 @@ impl Spanner {
         }
     }
 
-    /// Returns requests that publish on `channel`: a plain PUBLISH or, if the server runs this connection's
-    /// pipelines in order across all keys, sometimes a transaction or script that also names `key`.
+    /// Returns a plain PUBLISH on `channel`. If the server keeps this connection's pipelines in order across
+    /// all keys, sometimes returns a transaction or script instead, which publishes and also names `key`.
     fn publishing(&self, channel: &str, key: &str) -> Vec<Request> {
         let (client, publish) = (self.routed(), request(&["PUBLISH", channel, ""]));
         match self.below(3) {

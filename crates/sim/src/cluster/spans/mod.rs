@@ -135,9 +135,9 @@ pub(super) struct Records {
     transactions: Vec<Transaction>,
     /// The last number appended to a key. Each append uses a new one.
     number: u64,
-    /// The phases (periods with their own keys) in which clients transferred money between accounts.
+    /// The periods of the run in which clients transferred money. Each period has its own accounts.
     banks: BTreeSet<u64>,
-    /// The phases (periods with their own keys) whose lists and large values are known to be initialized.
+    /// The periods of the run for which the test's lists and large values are known to have been created.
     chains: BTreeSet<u64>,
     /// The databases that are known to be range-partitioned.
     ordered: BTreeSet<u8>,
@@ -154,7 +154,7 @@ enum Form {
     Script,
     /// A script so slow that the server moves it to another thread.
     Long,
-    /// A script that declares none of the keys it uses, only a dummy key in the slot of the first.
+    /// A script that declares none of the keys it uses. It declares only a dummy in its first key's slot.
     Undeclared,
     /// A script that lists keys with the KEYS command before it GETs them. The keys must share a suffix.
     Listing,
@@ -205,8 +205,8 @@ impl Step {
         } else {
             "EVAL"
         };
-        // Nodes remember for each script text whether it writes. So append a Lua comment, to keep the
-        // read-only uses of `SCRIPT` apart from those that write.
+        // Nodes remember for each script text whether it writes. So append a Lua comment, which makes the
+        // text differ between read-only and writing uses of `SCRIPT`.
         let delay = if self.form == Form::Long { DELAY } else { "" };
         let script = format!("{delay}{SCRIPT} --{only_reads}");
         let mut args = request(&[name, &script, &named.len().to_string()]);
@@ -361,8 +361,8 @@ impl Spanner {
         keys
     }
 
-    /// Returns whether all shards support cross-shard requests. Before an upgrade gets that far, such
-    /// requests are refused, split, or fail halfway.
+    /// Returns whether all shards support cross-shard requests. While some still run in the mode of an older
+    /// release, such requests are refused, split, or fail halfway.
     fn is_promised(&self) -> bool {
         self.cluster.judge.borrow().owners().have_loans()
     }

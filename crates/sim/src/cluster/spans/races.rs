@@ -76,7 +76,7 @@ impl Spanner {
         world.sleep(2 * self.cluster.options.latency + ms(20)).await;
         reader.pause();
         late.resume();
-        // Write the second key twice: followers learn of a commit from the next entry.
+        // Write the second key twice: followers learn that one write is committed only with the next.
         for key in [keys[0], keys[1], keys[1]] {
             self.append_at_primary(key).await;
         }

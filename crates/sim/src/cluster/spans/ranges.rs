@@ -44,7 +44,7 @@ impl Own {
         }
     }
 
-    /// Returns whether `shown` is a valid reply to a listing of the database's keys that satisfy `is_meant`.
+    /// Returns whether `shown` is a correct listing of those keys of the database that `is_meant` accepts.
     fn allows(&self, shown: &[String], is_meant: impl Fn(&String) -> bool) -> bool {
         let once: BTreeSet<&String> = shown.iter().collect();
         let is_known = |key: &String| self.there.contains(key) || self.perhaps.contains(key);
@@ -161,8 +161,8 @@ impl Spanner {
         }
     }
 
-    /// Checks that a request to range-partition the client's non-empty database loses no key. Then empties
-    /// the database, and switches it to range partitioning.
+    /// Tries to range-partition the client's database while it has a key, and checks that the key survives.
+    /// Then empties the database, and switches it to range partitioning.
     async fn order_own(&mut self) -> Option<()> {
         let key = self.new_key();
         self.reply_to(&["SET", &key, "1"]).await?;

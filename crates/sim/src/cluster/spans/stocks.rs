@@ -31,8 +31,8 @@ const FILL: &str = "if redis.call('SETNX',KEYS[1],1)==0 then return 0 end \
 const SWEEP: &str = "for i=1,2 do local sum=redis.call('GET',KEYS[i]) or 0 \
                      redis.call('SET',KEYS[i],0) redis.call('INCRBY',KEYS[3],sum) end";
 
-/// A script that creates the bank accounts that do not exist yet. A speculative first run, which has to guess
-/// the values in other shards, takes the branch that writes every account.
+/// A script that creates the bank accounts that do not exist yet. A server first runs it speculatively,
+/// guessing that keys in other shards are absent, and that run writes every account.
 const OPEN: &str =
     "for i=3,1,-1 do if not redis.call('GET',KEYS[i]) then redis.call('SET',KEYS[i],0) end end";
 

@@ -97,8 +97,8 @@ impl Spanner {
         None
     }
 
-    /// Checks that EXEC aborts if a cross-shard command has written a watched key, even with its old value,
-    /// and not if the command has only read it.
+    /// Checks WATCH against cross-shard commands. EXEC must abort if such a command wrote the watched key,
+    /// even with the same value. It must not abort if the command only read the key.
     async fn watch_a_loan(&self, [home, watched, other]: &[String; 3]) -> Option<()> {
         let client = self.routed();
         self.reply_to(&["WATCH", watched])

@@ -20,9 +20,9 @@ use super::SPREAD;
 use crate::error::Result;
 use crate::moment::nodes::Nodes;
 
-/// The metadata entry that holds the last restore's phase and lease token. Version 0.4.0 ignores it.
+/// The metadata entry with the last restore's phase and random id. kvorum 0.4.0 ignores this entry.
 const CLAIM_ROW: &[u8] = b"brestorer";
-/// A restore's first phase, in which it shuts clients out. It has written nothing, so any keys are theirs.
+/// The phase in which a restore shuts clients out. Any keys in the cluster are still the clients' own.
 const CLOSING: &str = "closing";
 const WRITING: &str = "writing";
 const ENDED: &str = "ended";
@@ -43,8 +43,8 @@ pub(super) struct Claim {
 
 impl Claim {
     /// Closes the cluster to clients in order to restore the backup `name`, or takes over a running restore.
-    /// Fails if another command has done so since `seen` was read. Returns once all other writers have
-    /// stopped.
+    /// Fails if another command did either since the metadata `seen` was read. Returns once all other writers
+    /// have stopped.
     pub(super) fn take(nodes: &mut Nodes<'_>, seen: &Catalog, name: &str) -> Result<Self> {
         let takes_over = seen.rows().contains_key(RESTORING_ROW);
         let has_written = takes_over && !value_in(seen, CLAIM_ROW).starts_with(CLOSING.as_bytes());
@@ -80,8 +80,9 @@ impl Claim {
         Ok(!self.is_in(&catalog) || !catalog.rows().contains_key(RESTORING_ROW))
     }
 
-    /// Renews this restore's lease while `work` runs. `work` gets a check to call before each write, which
-    /// blocks while the lease has lapsed, and fails once another restore has taken over.
+    /// Renews this restore's lease while `work` runs. `work` must call the function that it is passed before
+    /// each write. That call blocks while the lease has lapsed, and fails once another restore has taken
+    /// over.
     pub(super) fn holding<T: Send>(
         &self,
         nodes: &mut Nodes<'_>,

@@ -29,7 +29,7 @@ use crate::report::Report;
 const PASS_BYTES: u64 = 256 << 20;
 /// The approximate memory overhead of one argument, besides its bytes.
 const ARG_BYTES: u64 = 24;
-/// Bits of a [`KeySet`].
+/// The number of bits in a [`KeySet`].
 const BITS: u64 = 1 << 27;
 
 /// A Bloom-like set of keys, of fixed size. A false positive only makes a key be replayed needlessly.
@@ -59,10 +59,11 @@ pub(super) struct Log<'a> {
     files: &'a [Opened],
     /// The offset of the first command in the first file.
     offset: u64,
-    /// The keys that occur in any command, in any database. `linked` has those of multi-key commands.
+    /// The keys that any command names, in any database. `linked` has the keys of multi-key commands.
     named: KeySet,
     linked: KeySet,
-    /// The BY and GET patterns of SORT commands. A matching key is treated as in both `named` and `linked`.
+    /// The BY and GET patterns of SORT commands. A key that matches one counts as used by a multi-key
+    /// command.
     patterns: BTreeSet<Pattern>,
     bytes: u64,
     flushed: BTreeSet<u64>,
@@ -119,8 +120,8 @@ impl<'a> Log<'a> {
         self.bytes == 0
     }
 
-    /// Returns the database, after all SWAPDBs, of a key in the AOF's base file; `None` if a later command
-    /// may use or flush the key.
+    /// Returns the database in which a key of the AOF's base file ends up after all SWAPDBs. Returns `None`
+    /// if one of the AOF's commands may use or flush the key.
     pub(super) fn database_of_unchanged(&self, database: u64, key: &[u8]) -> Option<u64> {
         let is_flushed = self.is_all_flushed || self.flushed.contains(&database);
         (!is_flushed && self.pass_of(key, 1).is_none()).then(|| self.swaps.present(database))

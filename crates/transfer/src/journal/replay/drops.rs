@@ -11,8 +11,8 @@ use crate::backup::{Backup, Folder, is_sharp_drop};
 use crate::journal::archive::Archive;
 use crate::journal::batch::{BatchId, Header};
 
-/// A batch continues a fall in the key count if it loses more than `1 / FALL_SHARE` of the keys. Normal
-/// expiry usually removes fewer.
+/// The key count is considered to be falling while each batch removes more than `1 / FALL_SHARE` of the keys.
+/// Normal expiry usually removes fewer.
 const FALL_SHARE: u64 = 100;
 
 /// A restore point in the journal, and the cluster's number of keys then.
@@ -29,7 +29,7 @@ pub(crate) struct DropFinder {
     has_indexes: bool,
     /// The last point in the journal before the key count began its current decline.
     top: Option<CountedMark>,
-    /// The last restore point before a drop from which the number of keys has not recovered.
+    /// The last restorable time before the key count fell sharply, if the count has not recovered since.
     pub(crate) found: Option<CountedMark>,
 }
 
@@ -64,8 +64,8 @@ fn bases_of<'a>(folder: &'a Folder, state: &'a Backup) -> impl Iterator<Item = (
     own.map(|(base, id)| (base.moment_ms, id))
 }
 
-/// Returns the last point before a sharp drop in the key count. Searches the journal between the full backups
-/// around `time_ms`, no later than `state`, and only as far as it can be restored.
+/// Returns the last point before a sharp drop in the key count. Searches the journal from the full backup
+/// before `time_ms` to the next one. Stops early at the time of `state`, or at a gap or damage.
 pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Option<CountedMark> {
     let (archive, mut finder) = (Archive::of(folder, state), DropFinder::default());
     let (_, first) = bases_of(folder, state).find(|(base_ms, _)| *base_ms <= time_ms)?;
@@ -91,8 +91,8 @@ pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Opti
     finder.found
 }
 
-/// Looks for a time before the last full backup at which the cluster had more than `keys` keys, by sampling
-/// journal batches. The backups alone would miss keys that came and went between two of them.
+/// Samples the journal's batches before the last full backup, to find a time at which the cluster had more
+/// than `keys` keys. Backups alone would miss keys that were created and deleted between two backups.
 pub(crate) fn sample_above(folder: &Folder, state: &Backup, keys: u64) -> Option<u64> {
     let archive = Archive::of(folder, state);
     let (_, end) = bases_of(folder, state).find(|(base_ms, _)| *base_ms <= state.moment_ms)?;
