@@ -21,7 +21,7 @@ use crate::value::{Value, is_long};
 /// The cost of finding a key and a few of its fields, in work units of about a nanosecond.
 const OPEN_UNITS: u64 = 600;
 
-/// A key of the keyspace that holds a collection.
+/// A key whose value is a collection (such as a hash or a JSON document), with its metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct Stored<'a> {
     pub key: &'a [u8],
@@ -84,8 +84,8 @@ impl<'a> Content<'a> {
         Some(content)
     }
 
-    /// Returns whether the index's FILTER excludes the key until its next write. False if a hash field will
-    /// expire, since that may change the FILTER's result.
+    /// Returns whether the index's FILTER excludes the key, and will do so until the key is next written.
+    /// That is not certain if a hash field has a TTL, since its expiry may change the FILTER's result.
     pub(crate) fn stays_left_out(&self) -> bool {
         self.is_left_out && self.field_expiry().is_none()
     }
@@ -125,7 +125,8 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// Returns the first value that a field name or JSON path selects. With `as_array`, a JSON array of all.
+    /// Returns the first value that a field name or JSON path selects. With `as_array`, returns all selected
+    /// JSON values as an array instead.
     pub(crate) fn load(&self, identifier: &Identifier, as_array: bool) -> Result<Value> {
         let items = self.select(identifier)?;
         match items.first() {
@@ -267,7 +268,7 @@ impl Item<'_> {
             return self.to_value();
         };
         match value.as_number() {
-            // Keep the digits of integers too long for a double: they are mostly ids, and must not merge.
+            // Keep the exact digits of integers too long for a double: most are ids that must stay distinct.
             Some(number @ json::Number::Integer(_)) if is_long(number.to_f64()) => {
                 Value::json(number.to_f64().into(), &value.text())
             }

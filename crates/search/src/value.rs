@@ -50,7 +50,7 @@ pub(crate) struct Number(u64);
 pub(crate) struct Row {
     /// The document's key; empty if the row is the result of a GROUPBY.
     pub(crate) key: Vec<u8>,
-    /// The row's position after the latest sort or grouping, which breaks later ties; 0 before the first.
+    /// The row's position after the latest sort or grouping, or 0 if none ran. Later sorts break ties by it.
     pub(crate) rank: usize,
     pub(crate) values: Vec<Value>,
 }
@@ -275,8 +275,7 @@ impl Row {
         size_of::<Self>() + self.key.len() + memory_bytes(&self.values)
     }
 
-    /// Encodes the row's key and values. `rank` is left out: it is set only after all shards' rows are
-    /// merged.
+    /// Encodes the row's key and values, but not `rank`, which is set only after merging all shards' rows.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         put_block(out, &self.key);
         self.values.iter().for_each(|value| value.encode(out));

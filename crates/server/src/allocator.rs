@@ -41,8 +41,8 @@ const PURGE_DELAY: mi_option_t = 15;
 const PURGE_DELAY_MS: c_long = 86_400_000;
 /// The mimalloc option `mi_option_arena_max_object_size`, which the bindings do not name.
 const ARENA_OBJECT_MAX: mi_option_t = 45;
-/// Allocations above this size get their own memory mapping, which returns to the system when they are freed.
-/// So a long reply that reserves more memory than it fills does not keep freed memory resident.
+/// Allocations above this size get their own memory mapping, and so go back to the system when freed.
+/// Otherwise, a long reply that reserves more memory than it fills would keep freed pages resident.
 const ARENA_OBJECT_KIB_MAX: c_long = 64 << 10;
 /// The memory overhead (resident bytes that are not data) is reported as its minimum over the last one or two
 /// periods of this many seconds, so that short peaks do not count.
@@ -52,15 +52,16 @@ const OVERHEAD_SECONDS: u32 = 5;
 const RESERVE_BYTES: u64 = 64 << 20;
 /// A process with less memory than this disables huge pages, which would cost it about 60 MiB.
 const HUGE_PAGES_BYTES_MIN: u64 = 1 << 30;
-/// A busy process may keep 1.5 times its data, plus recent log entries, plus this for snapshots and buffers.
+/// The memory that a busy process may keep for snapshots and buffers. It is allowed on top of 1.5 times the
+/// data size and the recent log entries.
 const SLACK_BYTES: u64 = 192 << 20;
-/// A second with fewer commands counts as quiet. Not zero, since monitoring and health checks never stop.
+/// A second is quiet if it has fewer commands than this. Monitoring never stops, so zero would not work.
 const BUSY_COMMANDS: u64 = 100;
 /// A node counts as idle after this many quiet seconds. The kernel takes minutes to rebuild huge pages, so a
 /// shorter pause between two bursts of writes must not count.
 const REST_SECONDS: u32 = 300;
-/// After this many seconds of little traffic, free memory is returned to the system if the process is larger
-/// than its data plus an eighth, plus `PAUSE_SLACK_BYTES`.
+/// After this many seconds of little traffic, free memory is returned to the system, if the process's size
+/// exceeds 9/8 of its data size plus `PAUSE_SLACK_BYTES`.
 const PAUSE_SECONDS: u32 = 2;
 const PAUSE_SLACK_BYTES: u64 = 24 << 20;
 /// At this percentage of the available memory, the process returns all free memory to the system. At
@@ -175,8 +176,8 @@ impl Allocator {
             compactions,
             is_release_due: false,
         };
-        // If a compaction has run, release this thread's empty pages before the memory thread measures the
-        // result. mimalloc keeps a page whose blocks other threads have freed until its owner calls
+        // After a compaction, release this thread's empty pages before the memory thread measures the result.
+        // If other threads have freed a page's blocks, mimalloc keeps the page until its owning thread calls
         // `collect`.
         if lock(&self.0).compactions != compactions {
             collect(false);
@@ -196,9 +197,9 @@ pub(crate) fn choose_page_size(nodes_here: u32) {
     }
 }
 
-/// Returns freed memory to the system, if memory is tight, before a long command runs on another thread. The
-/// command may use all free memory, but its large allocations cannot reuse the freed blocks, and could
-/// exhaust a small process before the thread that watches memory notices.
+/// Returns freed memory to the system, if memory is tight. Call it before a long command runs on another
+/// thread. That command's large allocations cannot reuse the freed blocks. So, though it may use all free
+/// memory, it could exhaust a small process before the memory-watching thread notices.
 pub(crate) fn prepare_for_long_step(available: u64) {
     if available.saturating_sub(usage::now().memory_bytes) < OUTRUN_BYTES {
         collect(true);

@@ -51,9 +51,7 @@ pub struct Settings {
     pub redis_listen: RedisListen,
     /// The port for clients in Sentinel mode, if it is enabled.
     pub sentinel: Option<SentinelPort>,
-    /// The address on which this node listens for other nodes.
     pub peer_listen: SocketAddr,
-    /// The listen address for HTTP.
     pub http: SocketAddr,
     /// The addresses at which clients and other nodes reach this node.
     pub advertised: Advertised,
@@ -110,7 +108,7 @@ pub struct Settings {
     /// The lowest level that is logged.
     pub log_level: LogLevel,
     pub log_format: LogFormat,
-    /// Whether the end of standard input stops the node.
+    /// Whether the node stops when its standard input is closed.
     pub stop_with_stdin: bool,
 }
 
@@ -194,8 +192,8 @@ impl Settings {
         self.sentinel.as_ref().map(|port| port.listen)
     }
 
-    /// Returns the address to announce to clients for the port that is bound to `bound`: the Sentinel port,
-    /// or the port that serves the whole cluster as a single Redis.
+    /// Returns the address to announce to clients for the listener at `bound`. That listener is either the
+    /// Sentinel port, or the port that serves the whole cluster as a single Redis.
     pub(crate) fn address_of(&self, bound: SocketAddr) -> String {
         let is_beside = bound.ip() == self.listen.ip() || bound.ip().is_unspecified();
         match self.advertised.client.rsplit_once(':') {
@@ -211,8 +209,8 @@ impl Settings {
     }
 }
 
-/// Warns of a password that was copied from an example. The process starts all the same: the other nodes of
-/// its cluster may have that password too.
+/// Warns of a password that was copied from an example. This is no error, since the cluster's other nodes may
+/// already use that password.
 pub(crate) fn warn_of_placeholder(password: Option<&str>) {
     let word = password.unwrap_or_default().to_lowercase();
     let word = word.replace([' ', '-', '_', '<', '>'], "");
@@ -239,7 +237,6 @@ pub struct Advertised {
 }
 
 impl Advertised {
-    /// Returns the node's four addresses: for clients, for replica reads, for peers and for HTTP.
     #[must_use]
     pub fn all(&self) -> [&str; 4] {
         [&self.client, &self.replica, &self.peer, &self.http]
@@ -259,8 +256,8 @@ impl Advertised {
                 ));
             }
         }
-        // Catch `--host 0.0.0.0`, since in many servers that flag sets the listen address. Here it names the
-        // machine, so all nodes would silently count as one host.
+        // Reject `--host 0.0.0.0`, a likely mistake: in many servers that flag sets the listen address. Here
+        // it names the machine, so all nodes with that value would silently count as one host.
         match self.host.as_deref().map(str::parse::<IpAddr>) {
             Some(Ok(ip)) if ip.is_unspecified() => Err(format!(
                 "--host {ip} is no name of a machine: give the address to listen on with --listen"

@@ -31,8 +31,7 @@ impl Cpu {
         }
     }
 
-    /// Returns the CPU time used since the last result, at most once a second. Rereads the CPU quota each
-    /// time.
+    /// Returns the CPU time used since the last result, at most once a second. Rereads the CPU quota too.
     pub(crate) fn maybe_measure(&mut self) -> Option<CpuTime> {
         let elapsed = self.before.0.elapsed();
         if elapsed < INTERVAL {

@@ -27,7 +27,8 @@ static USERS: Mutex<Option<Arc<Users>>> = Mutex::new(None);
 const NEEDS_LOGIN: &str = "this port needs a user who may call INFO (--http-login). For kvorum's tools set \
     KVORUM_USER and KVORUM_PASSWORD, or KVORUM_SECRET_FILE\n";
 
-/// The HTTP Basic challenge. With status 401 it demands a login; with 200, a login would show more.
+/// The header that asks for HTTP Basic authentication. In a 401 response, it means that a login is required.
+/// In a 200 response, it means that a logged-in caller would see more.
 pub(crate) const CHALLENGE: [(HeaderName, &str); 1] = [(
     header::WWW_AUTHENTICATE,
     "Basic realm=\"kvorum\", charset=\"UTF-8\"",
@@ -63,7 +64,7 @@ pub(crate) async fn require_login(request: Request, next: Next) -> Response {
 /// Whether the sender of an HTTP request may see data from keys and values in the response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Caller {
-    /// The caller has logged in or proved the secret, or no password is set.
+    /// The caller has logged in or proved that it knows the cluster's secret, or else no password is set.
     Trusted,
     Anonymous,
 }

@@ -111,7 +111,7 @@ pub(crate) struct Core {
     goes_on: bool,
     synced_in_turn: bool,
     published: Instant,
-    /// When a publication of the status was requested, while it is pending.
+    /// The time of a pending request to publish the status; `None` if there is no such request.
     status_wanted: Option<Instant>,
     publish_to: Box<dyn Fn(&Node)>,
     managed: Box<dyn Fn(u64, Answer)>,
@@ -381,7 +381,7 @@ impl Core {
                 return;
             }
             Mail::Control(control) => {
-                // Stop listening: a client whose connection is refused tries its next address.
+                // On shutdown, stop listening, so that refused clients try another node's address.
                 if let (Control::Shutdown, Some(listener)) = (&control, &self.redis_listener) {
                     listener.abort();
                 }
@@ -538,8 +538,8 @@ impl Core {
         self.status_wanted.get_or_insert_with(Instant::now);
     }
 
-    /// Publishes the status if that was requested. While a log entry is only partly applied, the status lacks
-    /// state hashes, so this waits up to a tick (10 ms) for the entry to finish.
+    /// Publishes the status if that was requested. If a log entry is only partly applied, first waits up to a
+    /// tick (10 ms) for it to finish, since the status would otherwise lack the state hashes.
     fn maybe_publish(&mut self) {
         let node = &self.sockets.host;
         let is_due = |since: &mut Instant| !node.is_within_entry() || since.elapsed() >= TICK;

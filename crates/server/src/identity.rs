@@ -69,9 +69,9 @@ pub struct Plan {
     /// True if the cluster was created with `--shards auto`. The shard manager has the current setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub grows: bool,
-    /// True if the limits on concurrent slot moves and new replicas count per node from the cluster's
-    /// creation, as in clusters created by 0.4.0 or later. Kept because replaying the shard manager's log
-    /// needs the settings that it began with.
+    /// True if, at the cluster's creation, the limits on concurrent slot moves and new replicas applied to
+    /// each node instead of the whole cluster. That is so from 0.4.0 on. Replaying the shard manager's log
+    /// needs this initial setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub limits_per_node: bool,
     /// True if load balancing is on from the cluster's creation, as in clusters created by 0.5.0 or later.
@@ -140,8 +140,8 @@ impl Shape {
         Ok(())
     }
 
-    /// Places the shard manager's replicas: three, or five to survive two failures. Chooses three if five
-    /// would put a majority into a single zone or host and three would not.
+    /// Places the shard manager's replicas. There are five if there are enough nodes, to survive two
+    /// failures. But there are only three if that avoids putting a majority into a single zone or host.
     fn manager(self, ring: &Ring<'_>) -> Vec<PlannedReplica> {
         let vital = |count| {
             let chosen = founding::far_apart(ring.to_vec(), count);
@@ -213,8 +213,9 @@ impl Plan {
             .map(|node| node.to_cluster().unwrap_or_default())
             .collect();
         let ring = founding::far_apart((1..).zip(&places).collect(), places.len());
-        // All founding nodes must start from the same plan. A node without a host name may run a version
-        // before 0.5.0, which drops all host names from the plan. So omit them: nodes report theirs later.
+        // All initial nodes must start from the same plan. A node without a host name may run a version
+        // before 0.5.0, which would drop all host names from its plan. So omit them for all: each node
+        // reports its own later.
         if nodes.iter().any(|node| node.host.is_none()) {
             for node in &mut nodes {
                 node.host = None;
@@ -396,7 +397,7 @@ pub struct Manifest {
     pub plan: Plan,
 }
 
-/// Returns the feature level to assume for a file or message without one: its writer knew only the first.
+/// Returns the feature level of a file or message that names none: its writer predates all later levels.
 pub(crate) fn level_first() -> u32 {
     LEVEL_FIRST
 }

@@ -12,7 +12,7 @@ use crate::disk::{make_dir, private_file};
 
 pub const LOCK_FILE: &str = "LOCK";
 
-/// Holds the directory until dropped.
+/// Holds the lock on a data directory until dropped.
 #[derive(Debug)]
 pub struct DirectoryLock {
     _file: File,

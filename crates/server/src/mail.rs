@@ -10,14 +10,14 @@ use tokio::sync::Notify;
 
 use crate::sockets::internal::Pipeline;
 
-/// The mailbox's capacity. Disk threads send only answers to the event loop's own requests, so only the
-/// control thread could fill it; its requests are refused then.
+/// The capacity of the event loop's mailbox. Disk threads cannot fill it, since they only answer the loop's
+/// requests. The control thread can, and its further requests are then refused.
 const MAILBOX_LEN: usize = 4096;
 
 #[derive(Debug)]
 pub enum Mail {
     Disk(DiskReport),
-    /// A batch of commands that a worker thread has applied, with the thread's index if it takes more work.
+    /// A batch of commands that a worker thread has applied, and that thread's index if it can be reused.
     LongStep(Box<kvorum_node::LongStep>, Option<usize>),
     Control(Control),
     /// Asks the event loop to publish the node's status now, instead of at its next once-a-second update.

@@ -13,8 +13,7 @@ use crate::{cgroups, usage};
 /// machine's memory varies by a few kilobytes, and each change would be reported to the shard manager.
 const STEP_BYTES: u64 = 64 << 20;
 
-/// The memory that a small node needs besides its data: the binary, buffers, and a log segment read at
-/// startup.
+/// The memory that a small node needs besides its data: binary, buffers, and a log segment read at startup.
 const BASE_BYTES: u64 = 128 << 20;
 
 /// Returns the memory that the system gives this process; `None` if nothing is known of it.

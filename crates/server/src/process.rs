@@ -261,8 +261,8 @@ fn check_secret(settings: &Settings, manifest: Option<&Manifest>) -> Result<(), 
     }
 }
 
-/// Warns if a new node's directory has unrelated files, since it is probably the wrong one. The node touches
-/// none of them, so it starts. Files that a fresh volume has anyway do not count.
+/// Warns if a new node's directory has unrelated files, since it is probably the wrong directory. The node
+/// starts anyway, since it touches none of them. Files that every fresh volume has do not count.
 fn warn_of_foreign_files(dir: &Path) {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());

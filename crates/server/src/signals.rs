@@ -13,7 +13,8 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Starts listening, on the calling task's runtime. If that fails, the process can only be killed.
+    /// Starts listening for signals on the calling task's runtime. Returns `None` if that fails: the process
+    /// can then only be killed.
     pub(crate) fn listen(with_stdin: bool) -> Option<Self> {
         let signals = (
             signal(SignalKind::terminate()),
@@ -32,7 +33,8 @@ impl Signals {
     }
 
     /// Waits for the next shutdown request. Returns true for a signal, and false for the end of standard
-    /// input. Only a second signal means "exit now": a parent that ends may both signal and close the input.
+    /// input. Only a second signal means "exit now". The end of the input must not count as one, since an
+    /// exiting parent process may both send a signal and close the input.
     pub(crate) async fn next(&mut self) -> bool {
         tokio::select! {
             _ = self.terminate.recv() => true,

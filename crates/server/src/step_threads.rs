@@ -54,7 +54,7 @@ impl StepThreads {
         Ok(())
     }
 
-    /// Marks a thread as idle after it has returned its batch of commands, and hands out a waiting batch.
+    /// Marks a thread as idle once it has returned its batch of commands. Starts a waiting batch, if any.
     pub(crate) fn finished(&mut self, thread: Option<usize>) {
         self.idle.extend(thread);
         self.maybe_hand_out();

@@ -8,7 +8,6 @@ use kvorum_secret::Secret;
 use crate::config::Advertised;
 use crate::identity::{Manifest, Plan, Shape};
 
-/// A directory below the system's temporary one, removed when dropped.
 #[derive(Debug)]
 pub(crate) struct TempDir(PathBuf);
 

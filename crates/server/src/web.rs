@@ -47,8 +47,8 @@ struct Limits {
     connections: usize,
     /// The maximum number of requests in progress, including event streams; fewer than `connections`.
     requests: usize,
-    /// The timeout for an idle connection, and for receiving a request's headers and its body. It avoids
-    /// common polling intervals, or a poller would often find that its connection has just been closed.
+    /// The timeout for an idle connection, and for receiving a request's headers and its body. Its value
+    /// differs from common polling intervals. Otherwise a poller would often find its connection just closed.
     timeout: Duration,
     /// How long a response may stay unread.
     unread: Duration,

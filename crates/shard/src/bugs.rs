@@ -5,8 +5,7 @@ pub use kvorum_kv::bugs::*;
 kvorum_base::bugs! {
     /// The deliberate bugs that tests can plant in this crate, to check that the simulator finds them.
     OF_SHARD:
-    /// A moved slot's version counter is recomputed from its keys at the target shard, instead of being
-    /// copied.
+    /// The target shard recomputes a moved slot's version counter from its keys, instead of copying it.
     VERSIONS_NOT_MOVED = "versions-not-moved",
     /// A write is applied although an earlier entry has sealed (stopped serving) its slot for a move.
     WRITE_AFTER_SEALED = "write-after-sealed",
@@ -26,6 +25,6 @@ kvorum_base::bugs! {
     HOME_LEAVES_WITH_LOANS = "home-leaves-with-loans",
     /// A slot is handed over to another shard while one of its keys is locked for a cross-shard request.
     LOCKED_SLOT_SEALED = "locked-slot-sealed",
-    /// A write runs in a later Raft term than the only one in which its sender allowed it to run.
+    /// A write's sender has restricted it to one Raft term, but the write runs in a later term anyway.
     WRITE_OUTLIVES_TERM = "write-outlives-term",
 }

@@ -5,11 +5,12 @@ use kvorum_resp::limits::REPLY_BYTES_MAX;
 
 use crate::limits::RECEIPT_REPLY_BYTES_MAX;
 
-/// The lowest size limit that a reply buffer may have. For a cross-shard pipeline, half is for this shard's
-/// replies, and half for those that other shards have computed.
+/// The minimum size limit of a reply buffer. A cross-shard pipeline can use half of it for this shard's
+/// replies, and half for the replies that other shards have computed.
 const DRAFT_BYTES_MIN: usize = 32 << 20;
 
-/// A reply held in a buffer, since its command may be rolled back, or replicas keep it in case of a failover.
+/// A buffered reply. It is held back because its command may be rolled back, or because replicas store it for
+/// the sender to fetch after a failover.
 #[derive(Clone, Debug)]
 pub struct Draft {
     /// The reply in its stored encoding, from which RESP2 or RESP3 is produced.
@@ -23,9 +24,9 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Buffers the reply that `write` produces, and truncates it a little beyond `room` bytes. The command is
-    /// rolled back once its reply is estimated to reach `room`; the margin covers an estimate that is too
-    /// low.
+    /// Buffers the reply that `write` produces. A command is rolled back once its reply's estimated size
+    /// reaches `room` bytes. The estimate may be too low, so the buffer truncates the reply only a little
+    /// beyond `room`.
     pub fn of(room: Option<usize>, write: impl FnOnce(&mut Replies<'_>)) -> Self {
         Self::within(
             room.map_or(REPLY_BYTES_MAX, |room| {

@@ -13,7 +13,8 @@ use crate::bugs;
 use crate::draft::Draft;
 use crate::format::loans::{EpochBurst, EpochStep};
 
-/// The error for a cross-shard command that lacks a shard's reply. That is a bug, but apply must not fail.
+/// The error for a cross-shard command if one shard's reply is missing. That is a bug, but a replica must not
+/// panic while it applies an entry.
 const MISSING: &[u8] = b"-UNKNOWN it may or may not have happened: its reply is missing\r\n";
 
 /// The reply to each batch of pipelined commands that ran together, with the id under which it is stored.

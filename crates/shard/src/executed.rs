@@ -35,7 +35,7 @@ pub enum Executed {
     Epoch(Option<EpochReplies>),
     /// A no-op that stands for one waiting client. It gets the next reply of the preceding `Epoch` command.
     EpochReply,
-    /// A step in borrowing keys between shards was applied. It has no reply.
+    /// An internal command for lending keys between shards was applied. It has no reply.
     LoanStep,
 }
 
@@ -50,9 +50,9 @@ pub struct NotServed {
 /// The result of a command whose changes were recorded as it ran, so that they could be rolled back.
 #[derive(Debug)]
 pub enum Ran {
-    /// The command has run, and its reply was discarded, since no client of this node awaits it.
+    /// The command has run, and its reply was discarded, since none of this node's clients waits for it.
     Unseen,
-    /// The reply, to be sent to a client or stored for a query after a failover.
+    /// The reply, to be sent to a client, or stored so that the sender can fetch it after a failover.
     Replied(Draft),
     /// A long read that has begun, and continues in later iterations of the event loop.
     Begun(Box<dyn Work>),

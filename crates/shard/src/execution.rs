@@ -17,8 +17,8 @@ use crate::format::loans::{command_in, is_step};
 use crate::moves::{Moves, Whereabouts};
 use crate::steps::{apply_step, may_meet_lock, run_as_step, run_for_draft};
 
-/// The number of entry bytes to prefetch for a group of small commands. Each command's length locates the
-/// next command, so the decoder would otherwise wait for one cache miss after another.
+/// How many bytes of a log entry are prefetched before small commands are decoded. A command's position
+/// depends on the previous one's length, so without prefetching the cache misses could not overlap.
 const WARM_BYTES: usize = 128 * WARM_KEYS_MAX;
 
 /// The size of the largest command whose keys are prefetched.
@@ -57,7 +57,7 @@ impl<'a> Logged<'a> {
 }
 
 impl Runner<'_> {
-    /// Checks and runs one command. One that [needs no rollback](Executed::Plain) is left to the caller.
+    /// Checks and runs one command. If it [needs no rollback](Executed::Plain), the caller runs it instead.
     #[inline(always)]
     pub fn execute(
         &self,
@@ -103,7 +103,7 @@ impl Runner<'_> {
         }
     }
 
-    /// Runs an internal command: a query for a stored reply, an eviction, or a step in lending keys.
+    /// Runs an internal command, which fetches a stored reply, evicts keys, or lends keys between shards.
     fn execute_internal(&self, keyspace: &mut Keyspace, logged: &[u8]) -> Executed {
         if let Some(question) = Question::decode(logged) {
             Executed::ReceiptQuery(Box::new(question))
@@ -202,8 +202,7 @@ fn refusal_of(
             .filter(|slot| !keyspace.served().contains(*slot)),
     };
     if let Some(slot) = gone {
-        // In a range-partitioned database the key's range, not its slot, decides the shard: name no new
-        // owner.
+        // Name no new owner if the database is range-partitioned: there, a key's range decides its shard.
         let is_ordered = command
             .keys()
             .any(|name| keyspace.ranges().is_ordered(database_of(name)));

@@ -1,7 +1,7 @@
 //! The limits and costs of applying entries, each with its reason.
 
-/// The size at which the primary closes an entry of small commands. Larger entries add latency: the reply to
-/// the first command waits for the last.
+/// The size at which the primary stops adding small commands to an entry. Larger entries add latency, since
+/// the reply to the first command waits for the last command.
 pub const ENTRY_BYTES_TARGET: usize = 1 << 20;
 
 /// The fixed cost of an entry besides its commands, in work units of about a nanosecond.
@@ -28,14 +28,15 @@ pub const EXPIRED_PER_ENTRY: usize = 64;
 /// million keys that expire together must not stall the event loop.
 pub const EXPIRED_FIRST: usize = 1024;
 
-/// Besides the [`EXPIRED_FIRST`] expired keys, a log entry removes one more for each this many of its bytes.
+/// An entry removes up to [`EXPIRED_FIRST`] expired keys, plus one more per this many bytes of its size.
 pub const ENTRY_BYTES_PER_EXPIRED: usize = 64;
 
 /// The cost of removing one expired key, in work units of about a nanosecond.
 pub const EXPIRED_UNITS: u64 = 500;
 
-/// The limit on the replies that a replica keeps, so that the writes' senders can fetch them after a
-/// failover. Beyond it, the node or router with the most loses its oldest, and is told "unknown" if it asks.
+/// The size limit of the replies that a replica stores for writes' senders to fetch after a failover. Beyond
+/// it, the sender with the most stored loses its oldest reply. If it asks for that reply, it is told
+/// "unknown".
 pub const RECEIPTS_BYTES_MAX: usize = 16 << 20;
 
 /// The cost, in nanoseconds, of writing a command to a file before it runs, to trace a repeated crash to it.

@@ -240,7 +240,7 @@ impl Moves {
     }
 }
 
-/// Returns whether the first encoded change in `stream` lacks its end. A large one spans thousands of chunks.
+/// Returns whether the first encoded change in `stream` is incomplete. One can span thousands of chunks.
 fn lacks_rest(stream: &Rope) -> bool {
     let head = Vec::from_iter(stream.bytes().take(VARINT_BYTES_MAX));
     let mut reader = Reader::new(&head);

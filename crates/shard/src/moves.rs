@@ -44,7 +44,7 @@ pub struct Outgoing {
     pub sealed: Option<Sealed>,
 }
 
-/// The hash of the moving slots' data and the source shard's clock, from when it stopped serving them.
+/// The state of a move's source shard when it stopped serving the slots: their data's hash, and its clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sealed {
     /// A hash of the slots' data: the sum of the hashes of their keys and session records.
@@ -111,8 +111,8 @@ pub enum Whereabouts {
 }
 
 impl Moves {
-    /// Returns whether this shard has stopped serving slots whose move is unfinished. `FLUSHALL` would miss
-    /// them.
+    /// Returns whether an unfinished move has stopped this shard from serving some slots. `FLUSHALL` would
+    /// then miss the keys in those slots.
     #[must_use]
     pub fn is_sealing(&self) -> bool {
         self.outgoing.values().any(|out| out.sealed.is_some())

@@ -6,14 +6,14 @@ use kvorum_raft::Membership;
 /// The last membership change requested by the shard manager (an order) that a group has accepted or refused.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Taken {
-    /// The number of the shard manager's request; 0 before the first. All earlier requests are finished.
+    /// The sequence number of that membership change, or 0 if there was none. All earlier ones are finished.
     pub order: OrderNumber,
     /// True if the group refused the membership change.
     pub refused: bool,
 }
 
 impl Taken {
-    /// Records the group's decision on a requested membership change, unless it is stale or undoes a refusal.
+    /// Records the group's decision on a membership change. Ignores a stale one, and never undoes a refusal.
     pub(crate) fn apply(&mut self, entry: Self) {
         if entry.order > self.order || (entry.order == self.order && entry.refused) {
             *self = entry;

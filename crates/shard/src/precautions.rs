@@ -28,8 +28,8 @@ pub struct LogPosition {
     pub group: GroupId,
     pub index: Index,
     pub term: Term,
-    /// The command's offset in the entry's payload. The entry's own work, such as expiry, is at 0 before its
-    /// commands and at `u32::MAX` after them.
+    /// The command's offset in the entry's payload. Other work of the entry, such as expiry, has offset 0 if
+    /// it is done before the commands, and `u32::MAX` if after them.
     pub offset: u32,
 }
 
@@ -43,7 +43,8 @@ pub trait Recorder: Debug + Send + Sync {
     fn end(&self, group: GroupId);
 }
 
-/// After a crash: the commands to write to a file before they run, to pause before, or to skip. Usually none.
+/// The commands to treat specially after a crash, by recording, pausing before or skipping them. Usually
+/// none.
 #[derive(Clone, Default, Debug)]
 pub struct Precautions {
     /// For each group, the entries whose commands are written to a file before they run, to trace a crash.
@@ -82,8 +83,8 @@ impl Precautions {
             .collect()
     }
 
-    /// Returns whether a command that an operator has skipped may follow this entry in the log. A command of
-    /// an older term cannot: a forced recovery, which raises the term, has removed it from the log.
+    /// Returns whether the log may have, after this entry, a command that an operator has skipped. A skipped
+    /// command of an older term does not count: a forced recovery has removed it, and raised the term.
     #[must_use]
     pub fn skips_after(&self, group: GroupId, index: Index, term: Term) -> bool {
         self.skipped.iter().any(|position| {
@@ -91,7 +92,8 @@ impl Precautions {
         })
     }
 
-    /// Returns a handle that applies the entry one command at a time, if any must be recorded or skipped.
+    /// Returns a handle that applies the entry one command at a time. Returns `None` if no command in the
+    /// entry has to be skipped, or recorded to trace a crash.
     #[inline]
     pub(crate) fn for_entry(&self, group: GroupId, entry: &Entry) -> Option<CarefulEntry<'_>> {
         let (index, term) = (entry.index, entry.term);
@@ -202,7 +204,7 @@ pub fn may_borrow(entry: &Entry) -> bool {
 }
 
 /// Returns whether applying `entry`, from the position `from` on, gives keys or results to another shard. A
-/// cross-shard command does so only if `has_borrowed` is set: if this shard holds another shard's keys.
+/// cross-shard command counts only if `has_borrowed`, which says that this shard holds another shard's keys.
 #[must_use]
 pub fn concerns_other_shards(entry: &Entry, from: LogPosition, has_borrowed: bool) -> bool {
     match entry::content(&outline(entry)) {

@@ -18,13 +18,13 @@ use crate::executed::{Executed, Ran};
 use crate::format::loans::{LoanStep, is_step, read_step};
 use crate::limits::LOAN_UNITS_PER_BYTE;
 
-/// Decodes a logged step in lending keys between shards. That cannot fail: entries have a checksum, and a new
-/// kind of step is logged only once all replicas run a version that knows it.
+/// Decodes a logged command for lending keys between shards. That cannot fail: entries have a checksum, and a
+/// new kind of command is logged only once all replicas run a version that knows it.
 pub fn step_of(logged: &[u8]) -> LoanStep<'_> {
     read_step(logged).unwrap_or_else(|error| panic!("a logged step: {error}"))
 }
 
-/// Applies a step in lending keys between shards, unless it would take more than `timeout` work units.
+/// Applies a logged command for lending keys between shards, unless it costs over `timeout` work units.
 pub(crate) fn apply_step(
     keyspace: &mut Keyspace,
     logged: &[u8],
@@ -52,8 +52,8 @@ pub(crate) fn apply_step(
             keyspace.lend(id, since, wants.into_owned(), run_trial);
             return Executed::Lent(id);
         }
-        // Ignore a chunk of keys that were requested in an earlier term: a later primary of this shard has
-        // told the keys' owner to unlock them.
+        // Ignore borrowed keys that were requested in an earlier term. A newer primary of this shard has
+        // already told their owner to unlock them.
         LoanStep::Borrow(id, ..) if id.term != entry.0 => {}
         LoanStep::Borrow(id, (lender, since), chunk) => keyspace.borrow(id, lender, since, &chunk),
         LoanStep::Close(id) => keyspace.close_loan(id),
@@ -66,9 +66,9 @@ pub(crate) fn apply_step(
     Executed::LoanStep
 }
 
-/// Returns whether this shard may hand these slots over. None may have a key that is locked for another
-/// shard, since the move would lose the lock. And a shard keeps its last slots until it has returned all keys
-/// that it has borrowed, so that a retired shard owes nothing.
+/// Returns whether this shard may hand these slots over. No key in them may be locked for another shard,
+/// since the move would lose the lock. Also, a shard may give up its last slots only after it has returned
+/// all borrowed keys, since it is retired afterwards.
 pub fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
     let mut is_free = !keyspace.table().locks_any_of(slots);
     let mut may_leave = keyspace.loans().borrowed().is_empty() || **keyspace.served() != *slots;
@@ -88,7 +88,8 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
     meets_lock && !(keyspace.has_planted(bugs::MARK_PASSES_LOCKS) && is_of_marks(command.spec()))
 }
 
-/// Runs a logged command in a way that allows a rollback. With `has_id`, every replica keeps the reply.
+/// Runs a logged command so that it can be rolled back. `has_id` says that the command has an id, under which
+/// every replica stores the reply for the sender to fetch after a failover.
 pub(crate) fn run_as_step(
     keyspace: &mut Keyspace,
     logged: &[u8],
@@ -110,8 +111,8 @@ pub(crate) fn run_as_step(
     let tried = trials
         .iter()
         .map(|id| keyspace.loans().trial_replies(*id).map(<[u8]>::to_vec));
-    // A command on the whole keyspace gets here only while some keys are locked. Do not even start it: it may
-    // pin a snapshot, and that could not be rolled back.
+    // A command on the whole keyspace reaches this point only if some keys are locked, so it cannot succeed.
+    // Do not even start it: it may pin a snapshot, which a rollback could not undo.
     let Some(tried) = tried
         .collect::<Option<Vec<_>>>()
         .filter(|_| !meets_all_locks(command.spec()))
@@ -143,8 +144,8 @@ pub(crate) fn run_for_draft(
     if is_awaited && let Some(work) = command.begin(keyspace) {
         return Ran::Begun(work);
     }
-    // Cap the reply by the memory that is free here now: other clients' unread replies may have used up the
-    // amount that the primary wrote into the entry.
+    // Also limit the reply to the memory that is free on this node now. The primary wrote a limit into the
+    // entry, but other clients' unread replies may have used up that memory.
     let free = keyspace.own_headroom().reply_bytes;
     let room = (keyspace.reply_room(1)).map(|room| (room as u64).min(free) as usize);
     let mut apply = |replies: &mut Replies<'_>| match command.is_burst() && !tried.is_empty() {
@@ -180,8 +181,7 @@ pub fn run_read(
             Some(bytes_max) => Draft::within(bytes_max, write),
             None => Draft::of(keyspace.reply_room(1), write),
         };
-        // Charge for the reply even if it is then discarded, or the event loop could build many without
-        // yielding.
+        // Charge even for a discarded reply, or the event loop could build many replies without yielding.
         keyspace.meter().on_own_copy(draft.stored.len());
         ran = Ran::Replied(draft);
     };
@@ -190,7 +190,8 @@ pub fn run_read(
         .map_or_else(Ran::TakenBack, |()| ran)
 }
 
-/// Serializes the keys that this shard lends to another, or returns to their owner; `None` if the loan ended.
+/// Serializes the keys of the loan `id`, which this shard is either lending to another shard or returning to
+/// their owner. Returns `None` if the loan has ended.
 pub fn pack(keyspace: &Keyspace, id: LoanId, since: LockedAt) -> Option<Bytes> {
     let (locks, borrowed) = (keyspace.loans().locks(), keyspace.loans().borrowed());
     if let Some(lock) = locks.get(&id).filter(|lock| lock.since == since) {

@@ -19,8 +19,8 @@ use crate::moves::Moves;
 #[derive(Debug)]
 pub struct Summary {
     pub(crate) header: SnapshotHeader,
-    /// The shard's real keyspace if this summary is inside a `Shard`; otherwise a `Keyspace::for_summary`
-    /// copy.
+    /// The shard's real keyspace, if this summary is a field of a `Shard`. A standalone summary has a copy
+    /// made by `Keyspace::for_summary`.
     pub(crate) keyspace: Keyspace,
     pub(crate) shows_keys: bool,
 }
@@ -82,15 +82,14 @@ impl Summary {
         fn has_views() -> bool = has_views;
     }
 
-    /// Returns the keyspace for key lookups; `None` if the keys are unavailable while another thread has the
-    /// shard.
+    /// Returns the keyspace for key lookups; `None` if only another thread can access the keys now.
     #[inline]
     pub fn keys(&self) -> Option<&Keyspace> {
         self.shows_keys.then_some(&self.keyspace)
     }
 
-    /// Returns the keyspace for its metadata only. Its keys may be missing while another thread has the
-    /// shard.
+    /// Returns the keyspace, for reading only its metadata. It may lack its keys while another thread is
+    /// applying this shard's entries.
     #[inline]
     pub fn outline(&self) -> &Keyspace {
         &self.keyspace
@@ -134,14 +133,13 @@ impl Summary {
         self.keyspace.loans().lock_on(name).is_some()
     }
 
-    /// Returns the earliest expiry time of a key or a pinned snapshot. Keys do not count while another thread
-    /// is applying entries, since they are not visible here then.
+    /// Returns the earliest expiry time of a key or a pinned snapshot. While another thread is applying
+    /// entries, this summary has no access to the keys, so only snapshots count.
     pub fn next_known_expiry(&self) -> Option<UnixMillis> {
         self.keyspace.next_expiry()
     }
 
-    /// Returns a random sample of about one in `spacing` keys; empty if this summary was made without the
-    /// keys.
+    /// Returns a random sample of about one in `spacing` keys; empty if this summary omits the keys.
     pub fn sample_visible(&self, spacing: u64, prng: &mut Prng) -> Vec<Resident<'_>> {
         self.keyspace.table().sample_residents(spacing, prng)
     }
@@ -159,12 +157,12 @@ impl Summary {
         kvorum_kv::read_view(&self.keyspace, args, replies);
     }
 
-    /// Takes the pinned snapshots' data out of this copy of the keyspace only, for the caller to free.
+    /// Removes the pinned snapshots' data, for the caller to free. Other copies of the keyspace keep theirs.
     pub fn take_view_contents(&mut self) -> impl Send + use<> {
         self.keyspace.views_mut().take_contents()
     }
 
-    /// Releases the snapshot that a slot move has read. It is freed incrementally, or along with `self`.
+    /// Releases the snapshot from which a slot move has read its data. It is freed gradually, or with `self`.
     pub fn let_go(&mut self, view: Frozen) {
         self.keyspace.let_go(view);
     }

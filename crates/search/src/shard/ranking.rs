@@ -24,7 +24,8 @@ const FAVOURITES: usize = 32;
 const LIST_UNITS: u64 = 20;
 /// The cost (estimated in ns) of finding a posting list's score bound, which may decode a block.
 const BOUND_UNITS: u64 = 60;
-/// The cost in ns of setting or testing a document's bit; `HIT_UNITS` is that of adding to its score.
+/// The cost in ns of setting or testing a document's bit in a mask. `HIT_UNITS` is the cost of adding to a
+/// document's score.
 const MATCH_UNITS: u64 = 2;
 const HIT_UNITS: u64 = 4;
 /// The cost (estimated in ns) of comparing one word of a document with a query term.
@@ -38,15 +39,15 @@ pub(super) struct Ranking {
     /// The query term and posting list whose score bound is computed next; `None` once all bounds are known
     /// for the current range of document ids.
     unbounded: Option<(usize, usize)>,
-    /// The query terms still to be read for the current range of document ids, last one first. Each has the
-    /// most that the terms before it in this list can add to a score.
+    /// A stack of the query terms still to be read for the current range of document ids. Each term is paired
+    /// with the highest score that the terms below it can add together.
     unread: Vec<(usize, f64)>,
     /// The number of posting lists that have been read for the last term in `unread`.
     read_lists: usize,
     /// True if most documents that contain a query term match the query. Then all ids are scored, and only
     /// the few that score high enough are checked against the set of matches.
     is_dense: bool,
-    /// The documents in the current id range whose score may still be high enough to make the LIMIT.
+    /// The documents in the current id range that may still score high enough to be within the query's LIMIT.
     alive: Mask,
     /// The documents in the current id range that contain any of the terms read so far.
     reached: Mask,
@@ -67,18 +68,19 @@ pub(super) struct Ranking {
 
 struct Term {
     lists: Vec<List>,
-    /// True if all field weights are small integers, so that `count * weight` equals adding it `count` times.
+    /// True if all field weights are small integers. Then `count * weight` is exact, and so equals the result
+    /// of adding `weight` up `count` times.
     has_whole_weights: bool,
     /// The upper bound of the term's frequency in the current range of ids: the sum over its posting lists.
     bound: Bound,
-    /// The term's frequency in each candidate that has it, by ascending offset in the current range of ids.
+    /// The term's frequency in each candidate document that contains it, sorted by offset in the id range.
     hits: Vec<(u32, f64)>,
 }
 
 struct List {
     cursor: Cursor,
     weight: f64,
-    /// The upper bound of the word's frequency in the current range of ids; `None` if it is absent.
+    /// An upper bound on this list's word frequency in the current id range; `None` if the word is not in it.
     bound: Option<Bound>,
 }
 
@@ -185,8 +187,7 @@ impl Ranking {
                     self.maybe_list_survivors(budget);
                 }
             } else if let Some(offset) = self.survivors.pop() {
-                // Check the score again: the matches returned in the meantime may have raised the minimum,
-                // `least`.
+                // Check the score again: matches returned since may have raised the required score `least`.
                 let id = self.windows.current().start + offset;
                 budget.spend(MATCH_UNITS);
                 if self.sums[offset as usize] < least || !self.windows.contains(id) {
@@ -262,8 +263,8 @@ impl Ranking {
             return self.unread.clear();
         }
         (self.sum_max, self.reached) = (0.0, Mask::EMPTY);
-        // Start from every id in the range. That is safe: an id with no query term scores 0, which is below
-        // `least`.
+        // Treat every id in the range as a candidate. That is safe: a document without any query term scores
+        // 0, which is below the required score `least`.
         if self.is_dense && least > 0.0 {
             self.alive = Mask::FULL;
             self.sums.fill(0.0);
@@ -398,8 +399,7 @@ impl Bound {
         }
     }
 
-    /// Subtracts `part` from this sum of upper bounds. Rounds up slightly, so that the result is still a
-    /// bound.
+    /// Subtracts `part` from this sum of upper bounds, rounding up so that the result is still a bound.
     fn minus(self, part: Self) -> Self {
         Self {
             frequency: self.frequency * (1.0 + 1e-10) - part.frequency,

@@ -28,7 +28,7 @@ use crate::value::Row;
 
 /// The cost of visiting one key in the search index, in work units of about a nanosecond.
 const KEY_UNITS: u64 = 40;
-/// The number of candidates up to which checking each one is as fast as expanding a pattern into its words.
+/// Up to this many candidates, checking each one is as fast as expanding a pattern into the matching words.
 const FEW_CANDIDATES: u64 = 100;
 
 /// What a search's queries share: the index snapshot, the builder of result rows, and access to stored keys.
@@ -75,7 +75,7 @@ enum State {
 struct Collector {
     scorer: Option<Scorer>,
     stage: Stage,
-    /// A buffer that is reused for each document's row, since the sort or grouping keeps few of them.
+    /// A reusable buffer for a document's result row. It saves allocations, since most rows are discarded.
     row: Row,
 }
 
@@ -93,7 +93,8 @@ impl Selection {
         let lookup = Planner(index.snapshot()).node(&query.root, &query, &expansion);
         let needs_words =
             scorer.is_some() || !lookup.is_exact() && lookup.estimate() > FEW_CANDIDATES;
-        // Skip expanding the query's patterns into words if it begins with an HNSW search, which cannot wait.
+        // Do not expand the query's patterns into words if the query begins with an HNSW search. That search
+        // must run immediately, since index snapshots do not include the HNSW graph.
         let uses_graph = query
             .leading_probe()
             .is_some_and(|probe| probe.uses_graph());
@@ -145,8 +146,8 @@ impl Selection {
             return;
         };
         let snapshot = index.snapshot();
-        // Spend more on precomputing a filter with text terms: checking it for each vector would read long
-        // texts.
+        // If the filter has text terms, allow more work for computing its matches in advance. Otherwise, the
+        // vector search would read a long text for each vector that it checks.
         let filter_units_max = match self.query.terms.is_empty() {
             true => GRAPH_FILTER_UNITS_MAX,
             false => GRAPH_UNITS_MAX / 2,
@@ -165,8 +166,8 @@ impl Selection {
             document.is_some_and(|document| {
                 let matcher =
                     Matcher::new(&self.query, document, Vectors::Indexed(&self.stores, id));
-                // An error can count as "no match": its cost exceeds the work limit, so the whole HNSW result
-                // is discarded.
+                // It is safe to treat an error as "no match". A failed check exceeds the work limit, so the
+                // whole HNSW result is discarded anyway.
                 let is_match = matcher.is_match() == Ok(true);
                 check_units.update(|units| units + CANDIDATE_UNITS + matcher.spent_units());
                 is_match
@@ -351,8 +352,8 @@ impl Selection {
             *Arc::make_mut(&mut ids) -= excluded;
         }
         let Collector { scorer, stage, .. } = &self.collector;
-        // A top-N shortcut counts candidates as matches unchecked, so it needs all of them to be sure
-        // matches.
+        // The top-N optimisation counts all candidates as matches without checking each one. So use it only
+        // if the index has found exactly the matches.
         let order = (stage.leading_key())
             .filter(|(_, wanted)| are_exact && (1..ids.len()).contains(&(*wanted as u64)));
         let total = Some(stage.count() + ids.len());
@@ -419,8 +420,8 @@ impl Selection {
         self.state = State::Encoding(output);
     }
 
-    /// Finds the first matches in key order by scanning all keys in order, which is fast if many of them
-    /// match. The other matches are then only counted.
+    /// Finds the matches that come first in key order, by scanning all keys in that order. That is fast if
+    /// many keys match. The remaining matches are only counted.
     fn first_by_key(
         &mut self,
         matches: &Ids,

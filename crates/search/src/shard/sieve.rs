@@ -15,11 +15,12 @@ pub(super) struct Sieve {
     field: FieldId,
     is_descending: bool,
     wanted: usize,
-    /// The best sort values seen so far, from which `cutoff` is computed. Values equal to it may be left out.
+    /// The best sort values seen so far. `cutoff` is computed from them, and ties with `cutoff` may be left
+    /// out.
     best: Vec<u64>,
-    /// The highest sort value (as an integer that sorts ascending) with which a row can still make the LIMIT.
+    /// The highest sort value (as an integer that sorts ascending) that can still be within the LIMIT.
     cutoff: u64,
-    /// The matches that may make the LIMIT and are yet to be returned, as (sort value, document id).
+    /// The matches that may be within the LIMIT and are yet to be returned, as (sort value, document id).
     passed: Vec<(u64, u32)>,
 }
 
@@ -58,7 +59,7 @@ impl Sieve {
         size_of_val(&self.best[..]) + size_of_val(&self.passed[..])
     }
 
-    /// Returns the next match that may make the LIMIT, or `Pending` if the budget is spent first.
+    /// Returns the next match that may be within the LIMIT, or `Pending` if the budget is spent first.
     pub(super) fn next(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> Poll<Option<u32>> {
         loop {
             if let Some((_, id)) = self.passed.pop() {
@@ -75,8 +76,8 @@ impl Sieve {
     }
 
     /// Filters the matches in one range of ids by `cutoff`, and lowers `cutoff` before any of them is
-    /// returned. So few result rows are built even if each match sorts before all earlier ones, as with
-    /// newest first.
+    /// returned. That keeps the result rows few even if each match sorts before all earlier ones, as when
+    /// sorting by newest first.
     fn sift(&mut self, column: Column<'_>, budget: &mut Budget) {
         let (is_descending, cutoff) = (self.is_descending, self.cutoff);
         let matches = self

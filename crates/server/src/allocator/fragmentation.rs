@@ -13,10 +13,11 @@ use kvorum_node::Compactions;
 
 /// An unfragmented process needs at most 1.5 times the size of its data, plus this.
 const BASE_BYTES: u64 = 64 << 20;
-/// A change in the process's size counts as noise if it is below this, or below a 16th of the data.
+/// A change in the process's size is ignored if it is below this, or below 1/16 of the data size.
 const CHANGE_BYTES_MIN: u64 = 16 << 20;
-/// How long the process must use too much memory before its data is compacted. Each retry adds only one
-/// second, so even if a snapshot has foiled compaction for 20 minutes, the next try is within a minute.
+/// How long the process must use too much memory before its data is compacted. If a snapshot foils the
+/// compaction, the wait before each retry grows by only one second. So even after 20 minutes of retries, the
+/// wait is under a minute.
 const WAIT_SECONDS: u32 = 3;
 
 /// The process's memory at one moment.
@@ -39,8 +40,9 @@ pub(super) struct Fragmentation {
     excess_seconds: u32,
     /// The number of consecutive compactions that freed nothing, but had to skip data shared with a snapshot.
     retries: u32,
-    /// The resident size before compaction. While it is set, huge pages stay off, since they could inflate
-    /// the process to that size again. It is reset to 0 once the data has grown enough to justify that size.
+    /// The resident size before compaction, or 0. While it is not 0, huge pages stay off, since they could
+    /// inflate the process to that size again. It is reset once the data has grown enough to justify that
+    /// size.
     spread_bytes: u64,
 }
 
@@ -97,8 +99,7 @@ impl Fragmentation {
 
     fn end_pass(&mut self, began: Sample, now: Sample) {
         self.began = None;
-        // Turn huge pages off only after a full compaction. A partial one skipped data shared with a
-        // snapshot.
+        // Turn huge pages off only after a full compaction, not one that skipped data shared with a snapshot.
         if !now.compactions.was_partial {
             self.spread_bytes = self.spread_bytes.max(began.resident_bytes);
         }

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use super::{Listen, NodeOptions, RedisListen, SENTINEL_NAME, SENTINEL_PORT_OFFSET};
 
-/// A node's Sentinel port.
 #[derive(Clone, Debug)]
 pub struct SentinelPort {
     pub listen: SocketAddr,

@@ -21,7 +21,7 @@ pub struct Listen {
 }
 
 impl Listen {
-    /// Returns the same host with the port plus `offset`, as the default of `flag`.
+    /// Returns this address with `offset` added to its port. That is the default of the option named `flag`.
     pub(super) fn beside(&self, offset: u16, flag: &str) -> Result<Self, String> {
         let port = self.address.port();
         let too_large = || format!("--{flag} must be given: port {port} + {offset} is too large");

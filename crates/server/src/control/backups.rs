@@ -52,7 +52,6 @@ const VIEW_READ_TIME: Duration = Duration::from_secs(15);
 pub struct Schedule {
     /// A folder or a URL.
     pub location: String,
-    /// The interval between backups.
     pub every: Duration,
     /// Which old backups are retained.
     pub keep: Retention,
@@ -74,12 +73,12 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// Returns the backup status; `None` if no backup is scheduled or was attempted, and in a standby
-    /// cluster.
+    /// Returns the backup status; `None` in a standby cluster, or if no backup is scheduled or was tried.
     #[must_use]
     pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
         let (mut record, schedule) = (Record::of(catalog), shared.settings.backups.as_ref());
-        // Add this node's own last failure: if the cluster was unreachable, the failure is not in `record`.
+        // Also consider this node's own last backup failure. `record` is replicated state, so it lacks a
+        // failure that happened while the cluster was unreachable.
         let good_ms = record.last.as_ref().map(|last| last.moment_ms);
         let good_ms = good_ms.filter(|ms| !is_in_future(*ms, unix_ms()));
         let own = lock(&shared.backup_failure).clone();
@@ -101,8 +100,8 @@ impl Schedule {
         self.every.as_millis() as u64
     }
 
-    /// Returns how long a removed shard is kept, so that the journal (the backup change log) can read its
-    /// last snapshot.
+    /// Returns how long a shard is kept after its removal, so that the writer of the journal (the change log
+    /// for point-in-time recovery) can read the shard's last snapshot.
     pub(crate) fn view_wait_ms(&self) -> u64 {
         (self.journal_every).map_or(0, |every| {
             (every + VIEW_READ_TIME).min(WAIT).as_millis() as u64
@@ -120,7 +119,8 @@ impl Schedule {
         last.filter(|last| last.place == for_all_to_read(&self.location))
     }
 
-    /// When the next backup is due. A time in the future comes from a wrong clock, and postpones nothing.
+    /// Returns when the next backup is due. Ignores recorded times in the future, which come from a wrong
+    /// clock.
     fn due_ms(&self, record: &Record, now_ms: u64) -> u64 {
         let after = |ms: Option<u64>, pause: Duration| {
             let ms = ms.filter(|ms| !is_in_future(*ms, now_ms))?;

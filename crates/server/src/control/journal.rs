@@ -18,7 +18,7 @@ use crate::config::Settings;
 use crate::control::discovery::survey::connector;
 use crate::control::http::auth::unix_ms;
 
-/// How often a node checks whether it leads the shard manager, whose primary writes the backup change log.
+/// How often a node checks whether it leads the shard manager, and so must write the backup change log.
 const POLL: Duration = Duration::from_millis(250);
 
 /// The part of a node's status about the journal, the change log for point-in-time recovery.
@@ -90,7 +90,7 @@ fn duty(shared: &Shared) -> Option<Duty> {
     })
 }
 
-/// Starts a thread that calls `work` again and again, with a connector to this cluster.
+/// Starts a thread that calls `work` periodically, passing it a means to open connections to this cluster.
 pub(super) fn spawn(
     name: &str,
     shared: &Arc<Shared>,

@@ -66,7 +66,7 @@ pub struct Shared {
     pub dir: PathBuf,
     /// The address of the port that serves the whole cluster as a single Redis, once it is bound.
     pub(crate) redis: OnceLock<String>,
-    /// The commands that have crashed this node. Locked for the whole of a request to retry or skip one.
+    /// The commands that have crashed this node. A request to retry or skip one holds this lock throughout.
     pub(crate) crashes: tokio::sync::Mutex<crate::crashes::Records>,
     /// The manifest of the running node.
     pub(crate) manifest: OnceLock<Arc<Mutex<crate::identity::KeptManifest>>>,

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 use super::journal::{age_of, spawn};
 use super::{Shared, lock};
 
-/// How long a standby's node stops replicating after `kvorum ctl` has taken over the replication.
+/// How long a standby cluster's node pauses its replication after `kvorum ctl` has taken over that job.
 const YIELD: Duration = Duration::from_secs(3);
 /// The longest pause between a standby's test writes to its backup location. The pause doubles after each
 /// write, up to this limit; while the writes fail, the limit is a sixth of this.
@@ -37,7 +37,7 @@ pub struct Standby {
     pub follower: standby::Status,
     /// The age of the data that the standby would serve if it were promoted now.
     pub lag_ms: Option<u64>,
-    /// This node's memory limit once the standby is promoted; 0 for no limit. `None` from version 0.4.0.
+    /// This node's memory limit once the standby is promoted; 0 for no limit. Version 0.4.0 omits it.
     pub memory_max_bytes: Option<u64>,
     /// Why this node's last test write to its backup location (`backup-to`) failed.
     pub backup_failure: Option<String>,
@@ -74,7 +74,7 @@ impl Standby {
         let row = catalog.rows().get(MAX_MEMORY_ROW);
         let set_bytes = row.and_then(|row| str::from_utf8(row).ok()?.parse().ok());
         Some(Self {
-            // Report at least the time since replication last advanced: the source's clock may be ahead.
+            // Report at least the time since the last progress: a source clock that is ahead would hide lag.
             lag_ms: age_of(follower.moment_ms).map(|ms| ms.max(shared.follower.unchanged_ms())),
             follower,
             memory_max_bytes: Some(set_bytes.or(shared.settings.max_memory).unwrap_or(0)),
@@ -96,9 +96,9 @@ impl Role {
         }
     }
 
-    /// Returns why `/readyz` fails in this role although the process is healthy, if it does. The `query`
-    /// option `allow=closed` makes it pass, for rolling updates; so does `allow=spare`, which the Kubernetes
-    /// manifests of 0.4.0 use. `require=open` overrides both.
+    /// Returns why `/readyz` fails in this role although the process is healthy; `None` if it passes. It
+    /// passes in any role if `query` has `allow=closed` (for rolling updates) or `allow=spare` (which the
+    /// Kubernetes manifests of 0.4.0 use). `require=open` overrides both.
     pub(crate) fn refusal(self, query: Option<&str>) -> Option<&'static str> {
         let has = |wanted| query.is_some_and(|query| query.split('&').any(|pair| pair == wanted));
         match self {

@@ -39,9 +39,9 @@ use notes::{LastNote, Notes};
 /// The file in a data directory that holds its crash [`Record`]s, as a JSON array. It is usually absent.
 const FILE: &str = "crashes.json";
 
-/// After a start, each command is written to a file before it runs, to identify one that crashes the node.
-/// That continues for this many entries past the end of the recovered log, since an entry can crash the node
-/// before it reaches the disk.
+/// To identify a command that crashes the node, a restarted node writes each command to a file before running
+/// it. It does so for the recovered log, and for this many further entries: the fatal entry may not have
+/// reached the disk before the crash.
 const ENTRIES_BEYOND: u64 = 64;
 
 /// A Redis command during which a node has crashed.
@@ -55,7 +55,7 @@ pub struct Crash {
     pub offset: u32,
     /// The command's name and first keys, as printable text.
     pub command: String,
-    /// True if the command can be skipped safely, which to its sender is like a refusal.
+    /// True if the command can be skipped safely. Its sender then sees it as refused.
     pub skippable: bool,
     pub panicked: bool,
 }
@@ -66,7 +66,8 @@ pub struct Crash {
 pub enum Stage {
     /// The command has crashed the node once. The replica runs it again, and pauses if it crashes again.
     Suspect,
-    /// The replica stops before the command, until an operator decides or a primary's snapshot gets it past.
+    /// The replica waits before the command, until an operator decides what to do, or the primary sends a
+    /// snapshot from after the command.
     Paused,
     /// The replica has promised never to run the command, but does not skip it yet.
     Promised,
@@ -79,7 +80,7 @@ pub enum Stage {
 pub struct Record {
     #[serde(flatten)]
     pub crash: Crash,
-    /// The replica that this record applies to. A later replica of the shard on this node is not paused.
+    /// The id of the replica that decided. A later replica of the shard on this node ignores the record.
     pub replica: u64,
     pub stage: Stage,
     /// The time of the decision, in RFC 3339.
@@ -157,8 +158,8 @@ impl Records {
         });
     }
 
-    /// Updates a group's crash records from its recovered log, and from `note`: what it ran when the process
-    /// ended.
+    /// Updates a group's crash records from its recovered log, and from `note`, which says what the group was
+    /// running when the previous process ended.
     fn follow(&mut self, group: GroupId, found: &RecoveredGroup, note: &LastNote) {
         let earlier = match note {
             LastNote::Within(crash) => self.stage_of(crash.position()),
@@ -175,8 +176,8 @@ impl Records {
                 _ if crash.shard != group.get() => true,
                 _ if *replica != found.replica.get() => false,
                 Stage::Suspect => *note == LastNote::Replaying || found.commit.get() < crash.entry,
-                // Keep the promise not to run the command even if a snapshot is past its entry: the log
-                // record that refers to that snapshot may not be durable yet.
+                // Keep the promise not to run the command, even if a snapshot already covers its entry. The
+                // log record that refers to that snapshot may not be durable yet.
                 Stage::Promised => true,
                 Stage::Paused => found.snapshot.index.get() < crash.entry,
             },
@@ -199,8 +200,7 @@ pub(crate) fn begin(
         let note = notes::read(dir, *group);
         records.follow(*group, found, &note);
         // Each command is written to a file before it runs, so that a crash can be traced to it. That is
-        // slow, so skip it for entries known to be committed, unless the last crash came while replaying
-        // them.
+        // slow, so skip it for entries known to be committed, unless the last crash was in their replay.
         let first = if note == LastNote::Replaying {
             Index::ZERO
         } else {

@@ -50,7 +50,7 @@ pub(super) enum LastNote {
 #[derive(Debug)]
 pub(super) struct Notes {
     files: BTreeMap<GroupId, File>,
-    /// The log positions of commands suspected of a crash. For these, the name and keys are written too.
+    /// The log positions of commands suspected of a crash. Their names and keys are written to the file too.
     suspects: Vec<LogPosition>,
 }
 

@@ -332,8 +332,8 @@ impl Worker {
         }));
     }
 
-    /// Returns a function that yields the snapshot's chunks. For an incremental snapshot, it yields an empty
-    /// chunk each time that it has instead read some of the base snapshot.
+    /// Returns a function that yields the snapshot's chunks. For an incremental snapshot, a call may only
+    /// read more of the base snapshot. It then yields an empty chunk.
     fn chunks_of<'a>(
         &'a self,
         group: GroupId,
@@ -431,7 +431,7 @@ impl Worker {
 
 /// Reads the file back from the disk, bypassing the page cache, and checks its length and CRC.
 fn read_back(path: &Path, bytes: u64, crc: u32, mut pace: Pace<'_>) -> io::Result<()> {
-    // Some file systems cannot bypass their cache. The check then misses faults of the disk itself.
+    // If the file system cannot bypass its cache, this check cannot detect faults of the disk itself.
     let (mut file, mut buffer) = (Reading::open(path)?, Aligned::default());
     let (mut read, mut read_crc) = (0, crc32c(b""));
     loop {

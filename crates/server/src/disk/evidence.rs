@@ -15,7 +15,8 @@ use super::replace_file;
 
 const EVIDENCE_FILE: &str = "EVIDENCE";
 
-/// How long an exiting process waits to save how far each node has synced its log, in case the disk hangs.
+/// How long an exiting process waits for the file `EVIDENCE` (how far each node has synced its log) to be
+/// saved. The wait is limited because the disk may hang.
 const LAST_WRITE: Duration = Duration::from_secs(2);
 
 pub(super) fn load(dir: &Path) -> Evidence {

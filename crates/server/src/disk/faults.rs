@@ -14,15 +14,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-/// Whether this build can inject faults. A stray variable must not break a disk in production.
+/// Whether this build can inject disk faults. A stray environment variable must not do so in production.
 const IS_ENABLED: bool = cfg!(any(test, debug_assertions));
 
-/// The disk faults to inject; none by default.
 #[derive(Clone, Default, Debug)]
 pub struct Faults {
     file: Option<Arc<PathBuf>>,
-    /// The simulated free disk space, without a test's extra `more-disk-bytes`. Using those makes it
-    /// negative.
+    /// The simulated free disk space. A test can grant extra space with `more-disk-bytes`, which is not
+    /// included here, so this value is negative while that extra space is in use.
     room: Option<Arc<AtomicI64>>,
 }
 
@@ -82,8 +81,8 @@ impl Faults {
         self.injected_error("sync-fail", "sync-full")
     }
 
-    /// Fails with EIO if the test's fault file has the word `fail`, or with a full disk if it has the word
-    /// `full`.
+    /// Fails if the test's fault file contains one of the given words: with EIO for the word in `fail`, and
+    /// with a full-disk error for the word in `full`.
     fn injected_error(&self, fail: &str, full: &str) -> io::Result<()> {
         if self.says(fail) {
             Err(io::Error::from_raw_os_error(EIO))

@@ -60,8 +60,7 @@ fn run(dir: &Path, GraphFiles { group, job, hosted }: GraphFiles) -> Option<Load
                         "cannot save the graph of an index in {}: {error}",
                         dir.display()
                     );
-                    // The disk may be full, so delete all cache files of search indexes to make room for the
-                    // log.
+                    // The disk may be full, so delete all search index cache files to make room for the log.
                     remove(dir, |_| true);
                 }
             }

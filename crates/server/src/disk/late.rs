@@ -16,11 +16,11 @@ use super::startup::{is_unneeded, load_snapshots};
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::threads::spawn;
 
-/// The nice value of the thread that loads shards in the background. It gets a quarter of a CPU against a
-/// busy thread; with less, the log entries that arrive during the load would fill the memory.
+/// The nice value of the thread that loads shards in the background. With it, the thread gets a quarter of a
+/// core when competing with a busy thread. With a smaller share, the log entries that arrive during the load
+/// would fill the memory.
 const NICENESS: i32 = 5;
 
-/// The shard states to load in the background.
 #[derive(Debug)]
 pub struct LateLoad {
     config: Config,
@@ -28,7 +28,8 @@ pub struct LateLoad {
     /// The log's segments at the time when the load was requested.
     segments: Vec<(SegmentId, PathBuf)>,
     snapshot_dir: PathBuf,
-    /// The shards' older snapshot files. Until the load, any may be needed as an incremental snapshot's base.
+    /// The shards' older snapshot files. They are kept until the load, since one may be the base of an
+    /// incremental snapshot.
     stale_snapshots: Vec<(GroupId, u64)>,
 }
 
@@ -49,8 +50,8 @@ impl LateLoad {
         }
     }
 
-    /// Moves the shards whose loading can wait until after startup out of `recovered`, and their old snapshot
-    /// files out of `stale_snapshots`. Returns `None` if there are no such shards.
+    /// Chooses the shards that can be loaded after startup; `None` if there are none. Removes those shards
+    /// from `recovered`, and their old snapshot files from `stale_snapshots`.
     pub(super) fn take(
         config: &Config,
         recovered: &mut Recovered,

@@ -235,7 +235,7 @@ impl Disk {
         }
     }
 
-    /// Asks a background thread to create the file of a log segment. A `DiskReport` follows.
+    /// Asks a background thread to create a log segment's file. It reports the result in a `DiskReport`.
     pub fn prepare(&self, segment: SegmentId) {
         let _ = self.segments.send(SegmentJob::Make(segment));
     }
@@ -271,7 +271,7 @@ pub struct DiskOptions {
     /// How many nodes share the disk's free space; `None` disables the monitoring of free space.
     pub nodes_here: Option<u32>,
     pub sync: SyncMode,
-    /// Bytes a second for snapshots.
+    /// The bandwidth limit for writing snapshots, in bytes a second.
     pub snapshot_bandwidth: u64,
     pub faults: Faults,
 }

@@ -26,7 +26,7 @@ pub(super) struct Limits {
     bandwidth: AtomicU64,
     /// The bandwidth from `--snapshot-bandwidth`, which applies unless it is overridden.
     bandwidth_given: u64,
-    /// The disk bandwidth that clients leave for snapshots, in bytes a second; `u64::MAX` for no limit.
+    /// The bytes a second that snapshots may write without slowing clients; `u64::MAX` for no limit.
     granted: AtomicU64,
     /// The earliest time for the next write, given the bandwidth limit and the snapshot bytes written so far.
     used_until: Mutex<Instant>,
@@ -42,7 +42,7 @@ impl Limits {
         }
     }
 
-    /// See [`super::Disk::grant`].
+    /// See [`super::bulk::Bulk::grant`].
     pub(super) fn grant(&self, rate: Option<u64>, bandwidth: Option<u64>) {
         self.bandwidth
             .store(bandwidth.unwrap_or(self.bandwidth_given), Ordering::Relaxed);
@@ -83,8 +83,9 @@ impl<'a> Pace<'a> {
         }
     }
 
-    /// Returns how many bytes of the snapshot to write before the next fsync and pause. Fewer bytes delay
-    /// clients less, but on a slow disk the snapshot then cannot keep up with a fast-growing log.
+    /// Returns how many bytes of the snapshot to write before the next fsync and pause. A smaller amount
+    /// delays clients less. But on a slow disk, a snapshot written in small steps cannot keep up with a
+    /// fast-growing log.
     pub(super) fn step_bytes(&self) -> u64 {
         match self.log_bytes.is_none() || self.limits.granted.load(Ordering::Relaxed) == u64::MAX {
             true => STEP_BYTES_MAX,

@@ -26,8 +26,7 @@ const WRITE_BYTES: usize = 2 << 20;
 /// The maximum bytes of one write through the page cache. The kernel caches each write as one block of pages,
 /// and a later small write into that block costs more the larger the block is: 50% more with 1 MiB.
 const CACHED_WRITE_BYTES: usize = 32 << 10;
-/// The bytes of zeros written past the end of a small log batch, so that later fsyncs need no metadata
-/// update.
+/// How many bytes are zeroed past a small log batch, so that later fsyncs need no metadata update.
 const AHEAD_BYTES: u64 = 256 << 10;
 /// The largest log batch after which the following blocks of the file are zeroed in advance. For larger
 /// batches, writing blocks twice costs more than the file system's metadata updates that it avoids.

@@ -51,8 +51,8 @@ impl Presence {
         Ok(presence)
     }
 
-    /// Sets the snapshot files that a restart would need. Returns a needed file that was found missing, if
-    /// any.
+    /// Sets the list of snapshot files that a restart would need. Returns the path of a needed file, if the
+    /// checking thread has found one missing.
     pub(crate) fn exchange(
         &self,
         snapshots: impl Iterator<Item = (GroupId, u64)>,

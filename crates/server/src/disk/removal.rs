@@ -21,7 +21,8 @@ use crate::threads::spawn;
 
 /// The bytes by which a removed file is truncated at a time.
 const STEP_BYTES: u64 = 4 << 20;
-/// After shrinking a deleted file by one step, pause this many times as long, and at least [`PAUSE_MIN`].
+/// The pause after each step of shrinking a deleted file is this multiple of the step's duration, and at
+/// least [`PAUSE_MIN`].
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// The most deleted files that wait to be shrunk. Any more are freed at once, since each takes disk space.
@@ -68,8 +69,8 @@ impl Remover {
     pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(path);
         std::fs::remove_file(path)?;
-        // Make the unlink durable before shrinking the file: a short segment that came back would count as
-        // damage.
+        // Make the unlink durable before shrinking the file. Otherwise a crash could bring back a truncated
+        // log segment, which would count as damage.
         if let Some(file) = file.ok().and_then(|file| self.count(file))
             && sync_dir(above(path)).is_ok()
         {

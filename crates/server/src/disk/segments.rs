@@ -139,7 +139,7 @@ impl SegmentFiles {
         })
     }
 
-    /// Creates a segment's file durably, including its name. Reuses one that an earlier process created.
+    /// Creates a segment's file, and makes it and its name durable. Keeps the file if it already exists.
     ///
     /// # Errors
     /// If a system call fails; nothing is left behind then. [`is_full`] tells a full disk from a broken one.
@@ -163,7 +163,8 @@ impl SegmentFiles {
         }
         sync_dir(&self.dir)?;
         let file = OpenOptions::new().read(true).write(true).open(&path)?;
-        // A reused file may come from a version that let others read it. Some file systems have no modes.
+        // An older version may have left a reused file readable by other users. Ignore an error, since some
+        // file systems have no permissions.
         let _ = file.set_permissions(Permissions::from_mode(FILE_MODE));
         self.lock().open.insert(segment, Arc::new(file));
         Ok(())

@@ -19,7 +19,8 @@ use crate::mail::{DiskReport, Mail, Mailbox};
 const BALLAST_FILE: &str = "BALLAST";
 const BALLAST_BYTES: u64 = 2 << 20;
 
-/// Old log segments are reused only while this many more, plus twice the snapshots' size, would fit the disk.
+/// Old log segment files are kept for reuse only while the disk has room for this many more segments, plus
+/// twice the size of the snapshots.
 const SPARE_SEGMENTS: u64 = 16;
 
 /// The interval between checks of the free space. `QUICK_POLL` applies when space is low.
@@ -92,8 +93,8 @@ impl Watch {
     }
 
     /// Returns the free disk bytes, and the delay until the next check. While a snapshot replaces another,
-    /// one of the two files counts as free space, since the node keeps a reserve for it: first the new file,
-    /// and then the deleted old one until its blocks are freed.
+    /// one of the two files counts as free space, since the node keeps a reserve for it. At first that is the
+    /// new file. Later it is the deleted old file, until its blocks are freed.
     fn check(&mut self) -> io::Result<(u64, Duration)> {
         let (mut stored, mut unfinished) = (0, 0);
         for entry in std::fs::read_dir(&self.snapshots)?.flatten() {

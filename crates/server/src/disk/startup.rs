@@ -42,7 +42,7 @@ use kvorum_secret::{from_hex, random_id};
 const DEADLINE_MS: u64 = 5_000;
 /// How often the replicas compare their states, in milliseconds.
 const CHECKPOINT_MS: u64 = 10_000;
-/// How far a wall clock may be off the median before its node stops leading, in milliseconds.
+/// A node stops leading if its wall clock is further than this from the median of all nodes' clocks.
 const CLOCK_SKEW_MS_MAX: u64 = 1_000;
 /// The minimum number of heartbeats per election timeout. `HEARTBEAT_MS` is their usual interval.
 const HEARTBEATS_MIN: u64 = 5;
@@ -53,8 +53,7 @@ const HEARTBEAT_MS: u64 = 100;
 pub struct Started {
     pub node: Node,
     pub effects: Vec<Effect>,
-    /// Obsolete snapshot files. They may be deleted only after the log's first writes at startup have
-    /// finished.
+    /// Obsolete snapshot files, to be deleted only after the log's first writes at startup have finished.
     pub stale_snapshots: Vec<(GroupId, u64)>,
     /// The shards that are loaded in the background while the node runs.
     pub late: Option<LateLoad>,
@@ -98,7 +97,8 @@ pub fn start(
     config.incarnation = incarnation;
     let mut stale_snapshots = stale_snapshots(&snapshots_of(recovered.as_ref()), snapshot_dir)?;
     let (crashes, precautions) = crashes::begin(&settings.dir, recovered.as_ref())?;
-    // Keep the old snapshots of a group that a crashing command has paused: its newest may be built on one.
+    // If a group is paused before a command that crashes the node, keep its old snapshots. Its newest
+    // snapshot may be incremental, with one of them as its base.
     stale_snapshots.retain(|(group, _)| precautions.paused_in(*group).is_empty());
     config.precautions = Arc::new(precautions);
     let late = recovered.as_mut().and_then(|found| {
@@ -139,8 +139,9 @@ pub fn start(
     })
 }
 
-/// Returns true if the `older` snapshot can be removed: the newest one has loaded, and is not built on it. An
-/// unreadable newest one may be built on it, and an operator may still repair that file.
+/// Returns true if the `older` snapshot can be removed: the newest one has loaded, and `older` is not its
+/// base. If the newest is unreadable, keep `older`, since an operator may repair the newest and need its
+/// base.
 pub(super) fn is_unneeded(newest: &Result<Loaded, String>, older: u64) -> bool {
     newest
         .as_ref()

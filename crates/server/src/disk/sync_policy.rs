@@ -86,7 +86,7 @@ impl SyncPolicy {
         self.quiet_turns = 0;
     }
 
-    /// Notes how long a write with its sync took.
+    /// Records how long it took to write and sync a log batch.
     pub fn observe(&mut self, nanos: u64) {
         let slow = nanos >= SLOW_NANOS;
         self.slow_count -= u32::from(self.slow[self.next]);

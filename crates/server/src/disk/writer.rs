@@ -105,7 +105,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Returns how long the last log batch took to write and sync; `None` if it also had to zero blocks.
+    /// Returns the last log batch's write and sync time; `None` if zeroing disk blocks in advance skewed it.
     pub(super) fn usual_nanos(&self) -> Option<u64> {
         Some(self.usual_nanos.load(Ordering::Relaxed)).filter(|nanos| *nanos > 0)
     }

@@ -139,7 +139,7 @@ impl Metrics {
         self.snapshot_from(SystemTime::now());
     }
 
-    /// Sets the metric for the time of the last valid snapshot to `when`, unless it is already later.
+    /// Advances the metric that holds the time of the last valid snapshot to `when`. It never goes back.
     pub fn snapshot_from(&self, when: SystemTime) {
         let since = when.duration_since(UNIX_EPOCH).unwrap_or_default();
         let known = self.snapshot_seconds.get();

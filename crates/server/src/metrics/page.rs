@@ -62,7 +62,6 @@ impl Page {
         let _ = writeln!(self.text, "{close} {value}");
     }
 
-    /// Writes a metric family that has a single sample.
     pub fn single(&mut self, name: &str, help: &str, kind: Kind, value: impl Display) {
         self.family(name, help, kind);
         self.sample(name, &[], value);
@@ -89,7 +88,7 @@ impl Page {
         }
     }
 
-    /// Writes a family with one histogram of durations.
+    /// Writes a metric family that consists of one histogram of durations.
     pub fn nanos(&mut self, name: &str, help: &str, histogram: &Histogram) {
         self.family(name, help, Kind::Histogram);
         let buckets = histogram.buckets.iter();

@@ -35,9 +35,9 @@ const LIFE_MIN: Duration = Duration::from_secs(1);
 const HANDSHAKES_MAX: u32 = 64;
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// A link ends when TCP has not delivered its bytes for this long. Keep-alive watches only idle links:
-/// without this, a node that vanished and is back at another address would not be dialled for a quarter of an
-/// hour.
+/// A peer connection is closed when TCP has not delivered its bytes for this long. Keep-alive covers only
+/// idle connections. Without this limit, it would take 15 minutes to redial a node that vanished and came
+/// back at another address.
 const UNDELIVERED_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -145,7 +145,6 @@ fn ip_of(stream: &TcpStream) -> Option<String> {
     Some(stream.peer_addr().ok()?.ip().to_canonical().to_string())
 }
 
-/// Accepts connections from peers for ever.
 pub(crate) async fn accept_peers(event_loop: Rc<EventLoop>, listener: TcpListener) {
     let handshakes = Rc::new(Cell::new(0));
     loop {

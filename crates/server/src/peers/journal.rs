@@ -17,8 +17,8 @@ const FAULTS_MAX: usize = 256;
 const WINDOW: Duration = Duration::from_secs(10);
 /// This many closed connections to a peer within `WINDOW` are a fault. A restart of the peer closes two.
 const ENDS_MAX: u32 = 10;
-/// If a peer replaces a live connection this often within `WINDOW`, two processes must have its node id. A
-/// rebooted machine replaces only two connections, the urgent and the bulk one.
+/// If a peer replaces a live connection this often within `WINDOW`, two processes are using its node id. A
+/// rebooted peer causes only two replacements, one for each of its two connections.
 const REPLACEMENTS_MAX: u32 = 5;
 
 /// The reason given for closing a connection when the same peer opens a new one.
@@ -56,8 +56,8 @@ impl Journal {
         has_room && self.faults.insert(key, now).is_none()
     }
 
-    /// Records a new connection to `node`. Returns true if it should be logged: not if connections keep
-    /// dropping.
+    /// Records a new connection to `node`. Returns whether to log it, which is false while connections to
+    /// that node keep dropping.
     pub(super) fn link_up(&mut self, node: NodeId, now: Instant) -> bool {
         let is_steady = self.is_steady(node, now);
         if is_steady {

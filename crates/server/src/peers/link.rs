@@ -56,7 +56,6 @@ pub(crate) struct LinkOut {
 }
 
 impl LinkOut {
-    /// Returns the queued bytes that are not yet written to the socket.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.queue_bytes
     }
@@ -74,7 +73,7 @@ impl LinkOut {
         self.socket.try_flush()
     }
 
-    /// Makes one write call. A frame without entries is a single buffer, and `send` is cheaper than `writev`.
+    /// Makes one write call. Uses the cheaper `send` for a single buffer, such as a frame without entries.
     fn write_once(&self) -> io::Result<usize> {
         if self.queue.len() == 1 {
             return self.socket.try_write(&self.queue[0]);
@@ -105,8 +104,7 @@ impl LinkOut {
 }
 
 impl Core {
-    /// Gives the code that forwards requests an authenticated peer's IP address; `None` once it has
-    /// disconnected.
+    /// Tells the request forwarding code a peer's authenticated IP address, or `None` on a disconnect.
     pub(crate) fn note_ip(&mut self, node: NodeId, ip: Option<String>) {
         if let Some(host) = self
             .mesh

@@ -10,7 +10,7 @@ use crate::config::{Advertised, REDIS_PORT_OFFSET, Settings};
 use crate::identity::split_address;
 use crate::sockets::accept::{Bound, bind};
 
-/// Binds the default port for serving the cluster as a single Redis, or logs why the node runs without it.
+/// Binds the default port for serving the cluster as a single Redis. On failure, logs why and returns `None`.
 pub(super) fn take_default(settings: &Settings, members: &[Advertised]) -> Option<Bound> {
     let taken = default_address(settings, members).and_then(|address| {
         let bound = bind(address, "redis-listen")?;

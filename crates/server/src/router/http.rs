@@ -100,7 +100,6 @@ pub struct RouterReport {
     pub ready: bool,
     pub reason: Option<String>,
     pub uptime_ms: u64,
-    /// The router's client port.
     #[serde(default)]
     pub port: u16,
     pub clients: u64,

@@ -61,8 +61,8 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         http_port: http.address.port(),
         run_id: run_id(),
         incarnation: random_id(),
-        // A router's `CLIENT ID`s are larger than any node's, but below 2^53, so that a double holds them.
-        // The random offset keeps two routers from using the same ids.
+        // A router's `CLIENT ID`s are larger than any node's, but below 2^53, so that a double represents
+        // them exactly. The random offset keeps two routers from using the same ids.
         client_ids_above: (1 << 51) + (random_id() >> 12),
         memory_bytes: Some(crate::memory::of_process(1)),
         ..Config::default()

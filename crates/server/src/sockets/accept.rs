@@ -39,7 +39,7 @@ pub struct Bound {
     socket: Socket,
     /// The name of the setting that gave the address, for error messages.
     name: &'static str,
-    /// The address, with the port that was chosen where 0 was asked for.
+    /// The bound address. If port 0 was requested, this has the port that the system chose.
     pub address: SocketAddr,
 }
 
@@ -74,8 +74,7 @@ fn cannot_listen(address: SocketAddr, name: &str, error: &std::io::Error) -> Str
 }
 
 impl Bound {
-    /// Calls `listen(2)` early, so that no other process takes the address. Clients queue until
-    /// [`Self::listen`].
+    /// Calls `listen(2)` early to reserve the address. Clients wait in the backlog until [`Self::listen`].
     pub(crate) fn claim(&self) -> std::io::Result<()> {
         self.socket.listen(BACKLOG).map_err(|error| {
             std::io::Error::new(error.kind(), cannot_listen(self.address, self.name, &error))

@@ -118,7 +118,7 @@ impl Access {
     }
 }
 
-/// Reads the ACL file's users, which seed a cluster without users. The file may be missing until ACL SAVE.
+/// Reads the ACL file's users, for a cluster without any. A missing file is no error: ACL SAVE creates it.
 fn first_users(path: &Path) -> Result<Option<FirstUsers>, String> {
     if matches!(path.try_exists(), Ok(false)) {
         tracing::warn!(

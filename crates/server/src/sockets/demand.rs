@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 
 use crate::usage::{self, Times};
 
-/// I/O threads start above this CPU usage of the event loop, if `SPARE_PERCENT` of another core is idle.
+/// I/O threads start if the event loop's CPU usage exceeds this, and `SPARE_PERCENT` of another core is idle.
 const BUSY_PERCENT: u64 = 90;
 const SPARE_PERCENT: u64 = 60;
-/// I/O threads stop below this CPU usage of the event loop, or if under `CROWDED_PERCENT` of a core is idle.
+/// I/O threads stop if the event loop's CPU usage falls below this. They also stop if less than
+/// `CROWDED_PERCENT` of a core is idle.
 const CALM_PERCENT: u64 = 30;
 const CROWDED_PERCENT: u64 = 10;
 /// Starting or stopping the I/O threads needs this many measurements in a row that favour it.

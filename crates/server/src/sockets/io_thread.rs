@@ -88,10 +88,10 @@ struct Connection {
     conn: ConnId,
     reader: Reader,
     writer: Writer,
-    /// Aborts the reading task. `writing` aborts the task that finishes a write while the socket is full.
+    /// The handle that aborts the reading task. `writing` does so for the task that waits on a full socket.
     reading: AbortHandle,
     writing: Option<AbortHandle>,
-    /// How many more bytes may be read before the event loop consumes some. At 0, `waiting_reader` waits.
+    /// Flow control: how many more bytes may be read. At 0, `waiting_reader` waits for the event loop.
     readable_bytes: usize,
     waiting_reader: Option<Waker>,
     out: OutBuf,

@@ -206,8 +206,7 @@ impl<H: Host> Sockets<H> {
         if std::mem::take(&mut socket.blocked) {
             self.output(keeper, id);
         }
-        // Deliver the bytes that were read but not handled yet. An EOF needs no replay: the next read sees
-        // it.
+        // Deliver the bytes that the I/O thread has read ahead. An EOF is left for the next read to find.
         if !unread.is_empty() {
             self.report_clocks();
             self.deliver(Event::Bytes {
@@ -220,7 +219,7 @@ impl<H: Host> Sockets<H> {
 
     fn take_reports(&mut self, keeper: &Rc<impl Keeper>, batch: Reports) {
         if !batch.bytes.is_empty() {
-            // The I/O thread has already read all bytes in `batch`, so one timestamp is enough for them.
+            // Tell the state machine the time only once: all input in `batch` has already been received.
             self.report_clocks();
         }
         let mut bytes = &batch.bytes[..];

@@ -115,8 +115,8 @@ pub(crate) struct Sockets<H: Host> {
 }
 
 impl<H: Host> Sockets<H> {
-    /// Creates the sockets of `host`, and starts the I/O threads. `effects` is I/O that it has already
-    /// requested.
+    /// Creates the sockets of `host`, and starts the I/O threads. `effects` has the I/O actions that `host`
+    /// has already requested.
     pub(crate) fn new(
         host: H,
         effects: Vec<H::Effect>,
@@ -188,9 +188,9 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Tells the node or router which sockets drained or closed while its I/O actions were performed, and
-    /// reuses the actions' vector, `emptied`. Returns true if there may be more actions in this loop
-    /// iteration.
+    /// Tells the node or router which sockets drained or closed while its I/O actions were performed.
+    /// `emptied` is the vector that held those actions, passed back for reuse. Returns true if there may be
+    /// more actions in this loop iteration.
     pub(crate) fn after_effects(&mut self, emptied: Vec<H::Effect>) -> bool {
         self.hand_in_resumed();
         let again = !(self.effects.is_empty() && self.drained.is_empty() && self.dead.is_empty());

@@ -29,7 +29,7 @@ pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, reader: Reader) 
 }
 
 impl<H: Host> Sockets<H> {
-    /// Reads until a read fills the scratch buffer or the connection ends. Returns true if more may wait.
+    /// Reads until a read fills the scratch buffer or the connection ends. Returns true if input may be left.
     fn poll_read(&mut self, id: SocketId, context: &mut Context<'_>) -> Poll<bool> {
         while let Some(socket) = self.table.get(id)
             && let SocketOwner::Here(own) = &mut socket.owner
@@ -93,8 +93,8 @@ impl<H: Host> Sockets<H> {
             return;
         };
         socket.paused = true;
-        // The client is paused because it had too much unsent output, which may have been written since. If
-        // all of it was, no later write would report the buffer as drained, and the pause would never end.
+        // The client is paused because it had too much unsent output. If all of that has been written since,
+        // report the buffer as drained now. No later write would do so, and the pause would never end.
         let output = self.host.front().output(conn);
         if !socket.blocked && output.is_none_or(|output| output.is_empty()) {
             self.drained.push(conn);

@@ -10,7 +10,7 @@ use std::io;
 
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 
-/// How many tasks tokio runs before it forces a poll for I/O: more than one event-loop iteration runs.
+/// How many tasks tokio runs before it forces a poll for I/O. One event-loop iteration runs fewer tasks.
 const EVENT_INTERVAL: u32 = 1024;
 
 /// Builds the single-threaded runtime that a socket loop needs.
@@ -18,8 +18,7 @@ pub(crate) fn runtime() -> io::Result<LocalRuntime> {
     Builder::new_current_thread()
         .enable_all()
         .event_interval(EVENT_INTERVAL)
-        // Tasks woken by other threads must run before the loop's main task, or it would need an extra
-        // iteration.
+        // Run tasks woken by other threads before the loop's main task, to save it an extra iteration.
         .global_queue_interval(1)
         .build_local(LocalOptions::default())
 }

@@ -54,8 +54,7 @@ pub(crate) struct Handed {
     pub(super) thread: usize,
     /// The bytes of output that the I/O thread can still accept.
     pub(super) writable_bytes: usize,
-    /// The input bytes that the event loop has consumed, but not yet added back to the I/O thread's read
-    /// window.
+    /// The input bytes that the event loop has consumed, but not yet credited to the I/O thread's window.
     pub(super) taken_bytes: usize,
     /// The input that arrived while backpressure paused this client; `has_ended` says if EOF followed it.
     pub(super) unread: Vec<u8>,
@@ -85,7 +84,6 @@ impl Socket {
     }
 }
 
-/// A task that ends when this is dropped.
 #[derive(Debug)]
 struct Task(AbortHandle);
 

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Wakes one task of the same thread: once, however often it was notified before that task runs.
+/// Wakes one task of the same thread. Several notifications before the task runs wake it only once.
 #[derive(Default)]
 pub(crate) struct Wakeup {
     is_notified: Cell<bool>,

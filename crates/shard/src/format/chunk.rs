@@ -94,8 +94,7 @@ pub(super) struct ItemWriter {
     pub(super) is_ended: bool,
 }
 
-/// What a snapshot item describes. An incremental snapshot uses this to find the same item in its base
-/// snapshot.
+/// What a snapshot item describes. An incremental snapshot uses this to find the item in its base.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Subject {
     Key {
@@ -213,8 +212,7 @@ fn put_header(out: &mut Vec<u8>, header: &SnapshotHeader) {
     texts.iter().for_each(|text| put_block(out, text));
 }
 
-/// Appends an item. Every item and every field is destructured by name, so that a new one cannot be forgotten
-/// here.
+/// Appends an item. Every field is destructured by name, so that a new one cannot be forgotten here.
 pub(super) fn put_item(out: &mut Vec<u8>, item: Item<'_>) {
     match item {
         Item::Meta(MetaItem {
@@ -332,7 +330,7 @@ pub struct Loaded {
     pub base: Option<u64>,
 }
 
-/// Rebuilds a state from the chunks of a snapshot.
+/// Rebuilds a shard's state from the chunks of a snapshot.
 #[derive(Debug)]
 pub struct ChunkReader {
     items: ItemReader,

@@ -105,10 +105,12 @@ const HAS_HEADROOM: u8 = 4;
 pub struct EntryBuilder {
     bytes: Vec<u8>,
     count: usize,
-    /// The size of the previous command's length prefix. That much room is left for the next command's
-    /// prefix: commands of one batch have similar lengths, so the bytes after it seldom have to be shifted.
+    /// The size of the previous command's length prefix. The same room is reserved for the next command's
+    /// prefix. Commands of one batch have similar lengths, so a command seldom has to be shifted to make it
+    /// fit.
     length_bytes: usize,
-    /// The free memory that each command may use. It is written into the entry, or into each of its parts.
+    /// The temporary memory that each command may use. It is stored in the entry, or in each part of a split
+    /// batch.
     pub headroom: Option<Headroom>,
 }
 
@@ -176,8 +178,8 @@ impl EntryBuilder {
         self.count
     }
 
-    /// Finishes the entry: writes its header and the shard's data size limit `ceiling`, rounded down to
-    /// pages.
+    /// Finishes the entry by writing its header and `ceiling`, the limit on the shard's data size. The limit
+    /// is rounded down to whole pages.
     #[must_use]
     pub fn seal(self, term: Term, index: Index, clock: UnixMillis, ceiling: Option<u64>) -> Bytes {
         let (bytes, kind) = self.finish(ceiling);
@@ -227,7 +229,7 @@ pub struct Part<'a> {
     headroom: Option<Headroom>,
     /// The part's offset in the batch: the total size of the earlier parts.
     pub offset: u32,
-    /// True for the last part, at which the commands run.
+    /// True for the batch's last part. All commands of the batch run when that part is applied.
     pub is_last: bool,
     /// True in the last part if any command of the batch locks, borrows or returns keys between shards.
     pub has_steps: bool,
@@ -279,8 +281,8 @@ impl<'a> Part<'a> {
     }
 }
 
-/// Joins the parts of a long batch into one entry, with the last part's term and index. The result is only
-/// for apply: its length and checksum fields are invalid.
+/// Joins the parts of a long batch into one entry, with the last part's term and index. The result may only
+/// be applied, not stored or sent: its length and checksum fields are invalid.
 pub(crate) fn join(parts: &Rope, last: &Entry, part: &Part<'_>) -> Entry {
     let mut bytes = Vec::with_capacity(COMMANDS_AT + parts.len() + HEADROOM_BYTES);
     bytes.extend_from_slice(&last.data[..COMMANDS_AT]);
@@ -433,8 +435,8 @@ pub(super) fn seal(
     bytes[KIND_AT] = kind;
     let checksum = checksum(&bytes).to_le_bytes();
     bytes[CHECKSUM_AT..TERM_AT].copy_from_slice(&checksum);
-    // Spare capacity can double an entry's memory, and the log cache counts only lengths. So drop it by a
-    // copy: the allocator would not shrink the vector in place.
+    // Spare capacity can double an entry's memory unnoticed, since the log cache counts only lengths. Shed it
+    // by copying, because the allocator would not shrink the vector in place.
     match bytes.capacity() - bytes.len() > bytes.len() / 4 {
         true => Bytes::copy_from_slice(&bytes),
         false => Bytes::from(bytes),
@@ -544,7 +546,7 @@ pub enum Content<'a> {
     Checkpoint,
     /// The group's new level: the feature version by which later entries are applied.
     Level(u16),
-    /// A step of a move of slots.
+    /// A step of moving slots between shards.
     Move(MoveEntry<'a>),
     /// The group accepts or refuses the shard manager's order to change its members.
     Order(Taken),
@@ -674,8 +676,8 @@ impl<'a> Commands<'a> {
         self.headroom.unwrap_or_default()
     }
 
-    /// Returns how large the shard's data may grow by these commands, as measured before the data is packed
-    /// to save memory; `None` for no limit.
+    /// Returns the size to which these commands may grow the shard's data; `None` for no limit. The size is
+    /// measured before the data is packed to save memory.
     #[must_use]
     pub fn ceiling(&self) -> Option<u64> {
         self.ceiling

@@ -82,7 +82,7 @@ pub type Holding = (GroupId, u64, u64);
 pub enum Hint {
     /// The sender has just served reads of these keys.
     KeysRead(Vec<KeyHash>),
-    /// The memory use of the sender's groups that the receiver does not host.
+    /// The memory use of each group that has a replica on the sender, but none on the receiver.
     Holdings(Vec<Holding>),
     /// A request for the LRU and LFU data of this group's keys, which the sender lacks.
     UsageWanted(GroupId),

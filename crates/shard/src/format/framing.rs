@@ -27,8 +27,8 @@ use kvorum_kv::limits::{KEPT_REPLY_BYTES_MAX, SESSION_WINDOW};
 use kvorum_kv::{LEVEL_FIRST, LoadError};
 
 const MAGIC: &[u8; 4] = b"KVSN";
-/// Returns the chunk format version for a keyspace of this feature level. Later levels get version 2 only so
-/// that a first-level binary refuses them: it could load the state, but would misread later entries.
+/// Returns the chunk format version for a keyspace of this feature level. Version 2 exists only to make
+/// binaries of the first level refuse the snapshot. They could load it, but would misread later log entries.
 fn version_at(level: u32) -> u8 {
     if level == LEVEL_FIRST { 1 } else { 2 }
 }

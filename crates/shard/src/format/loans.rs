@@ -45,12 +45,12 @@ use super::{put_numbers, read_count, read_flag};
 
 const MARK: [u8; 2] = [255, 255];
 
-/// One logged step of a loan: a shard (the lender) locks keys and sends them to the shard that runs a
-/// cross-shard request (the home), which later returns them with its changes.
+/// One logged step of a loan of keys. The lender shard locks the keys, and sends them to the shard that runs
+/// a cross-shard request (the home). The home later returns them with its changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoanStep<'a> {
-    /// Runs a command that may use any key of the cluster. The ids identify the parts of it that other shards
-    /// have already run tentatively, and whose results it needs.
+    /// Runs a command that may use any key of the cluster. Other shards may already have run parts of the
+    /// command tentatively. The ids identify those parts, whose results the command needs.
     Run(Option<Fixed>, Vec<LoanId>, &'a [u8]),
     /// The shard that owns the wanted keys locks them for the shard that runs the request.
     Lend(LoanId, Cow<'a, Wants>),
@@ -60,22 +60,21 @@ pub enum LoanStep<'a> {
     Close(LoanId),
     /// The shard that owns the locked keys applies a chunk of the borrowing shard's changes to them.
     Return(LoanId, LockedAt, ParcelChunk),
-    /// The borrowing shard forgets these loans of keys, since the owners have confirmed the keys' return.
+    /// The borrowing shard deletes its records of these loans: the owners have confirmed the keys' return.
     Forget(Vec<LoanId>),
-    /// One shard runs batches of pipelined commands from several nodes' clients, all or none of them.
+    /// One shard atomically runs several batches of pipelined commands, from the clients of several nodes.
     Epoch(EpochStep<'a>),
-    /// A no-op that receives the next reply of the preceding `Epoch` in the same entry. It exists because
-    /// each waiting client needs a logged command of its own.
+    /// A no-op that receives the reply to the next batch of the preceding `Epoch` in the same entry. It
+    /// exists because each waiting client needs a logged command of its own.
     Reply,
 }
 
-/// Batches of pipelined commands that span shards, and that one coordinating shard commits together.
+/// An epoch: several cross-shard batches of pipelined commands that one coordinating shard commits together.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EpochStep<'a> {
     /// The ids under which other shards have locked keys and tentatively run their share of the commands.
     pub trials: Vec<LoanId>,
-    /// The commands that the coordinating shard runs itself, in the same encoding as those sent to other
-    /// shards.
+    /// The coordinating shard's own share of the commands, encoded like the shares sent to other shards.
     pub own: &'a [u8],
     pub bursts: Vec<EpochBurst>,
 }
@@ -84,8 +83,8 @@ pub struct EpochStep<'a> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EpochBurst {
     pub id: Option<ReceiptId>,
-    /// The parts of the batch, each as (who ran it, number of replies): 0 is the coordinating shard, and 1
-    /// the first shard in `trials`.
+    /// The parts of the batch, each as (shard that ran it, number of replies). Shard 0 is the coordinating
+    /// shard, and the shards in `EpochStep::trials` are numbered from 1.
     pub parts: Vec<(u64, u64)>,
 }
 
@@ -109,8 +108,8 @@ pub enum LoanNote {
     /// Asks the owner to lock keys and send them, for a request with this priority. The flag is true if the
     /// sender already knows which of the values are large.
     Request(Age, bool, Arc<Wants>),
-    /// The keys' owner lists the requested keys with large values, and their sizes, so the requester can
-    /// avoid copies.
+    /// The owner's reply that lists which requested keys have large values, with their sizes. The requester
+    /// can then avoid copying those values.
     Large(Vec<(Name, u64)>),
     /// The shard that was asked to lend keys does not serve all of them.
     NotHere,
@@ -125,8 +124,8 @@ pub enum LoanNote {
     Return(LockedAt, ParcelChunk),
     /// The shard that lent its keys confirms that it has applied the borrowing shard's changes to them.
     Returned(LockedAt),
-    /// Asks for the next chunk of the keys being lent or returned. Holds the Raft term that identifies this
-    /// transfer, and how many of its bytes the requester has applied.
+    /// Asks for the next chunk of the keys being lent or returned. The fields are the Raft term that
+    /// identifies this transfer, and the number of bytes that the requester has applied.
     More(Term, u64),
 }
 
@@ -257,7 +256,7 @@ pub fn put_step(out: &mut Vec<u8>, step: &LoanStep<'_>) {
     }
 }
 
-/// Returns whether a logged command is a step in lending keys between shards, rather than a plain command.
+/// Returns whether a logged command belongs to the protocol for lending keys between shards.
 #[must_use]
 #[inline]
 pub fn is_step(logged: &[u8]) -> bool {
@@ -279,7 +278,7 @@ pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Decodes a logged step in lending keys between shards.
+/// Decodes a logged command for lending keys between shards.
 ///
 /// # Errors
 /// If the bytes are not exactly one step.

@@ -18,8 +18,8 @@ use kvorum_raft::Membership;
 const VOTER: u8 = 1;
 const OUTGOING: u8 = 2;
 const LEARNER: u8 = 4;
-/// A flag bit in the encoded replica count. If it is set, the field `floor` follows: a forced recovery has
-/// expelled every replica with a lower id that is not a member.
+/// A flag bit in the encoded replica count, set if the field `floor` follows. Any non-member with an id below
+/// `floor` was expelled by a forced recovery.
 const HAS_FLOOR: u16 = 1 << 15;
 
 /// The most replicas that a membership can have here. Far above any practical group size.

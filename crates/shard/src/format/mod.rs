@@ -74,7 +74,7 @@ pub fn read_flag(reader: &mut Reader<'_>, what: &'static str) -> Result<bool, Ma
     }
 }
 
-/// Appends a set of slots: the number of runs (a varint), then each run's first and last slot, 2 bytes each.
+/// Appends a set of slots: the number of ranges (a varint), then each range's first and last slot as `u16`s.
 pub(crate) fn put_slots(out: &mut Vec<u8>, slots: &SlotSet) {
     put_varint(out, slots.runs().count() as u64);
     for (first, last) in slots.runs() {
@@ -83,7 +83,7 @@ pub(crate) fn put_slots(out: &mut Vec<u8>, slots: &SlotSet) {
     }
 }
 
-/// Reads a set of slots. Runs must be sorted and not adjacent, so that a set has one encoding.
+/// Reads a set of slots. Its ranges must be sorted and not adjacent, so that a set has one encoding.
 pub(crate) fn read_slots(reader: &mut Reader<'_>) -> Result<SlotSet, Malformed> {
     let mut runs = Vec::new();
     // The lowest slot at which the next range may start: adjacent ranges must have been encoded as one.

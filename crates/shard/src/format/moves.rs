@@ -141,8 +141,8 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
     }
 }
 
-/// Appends a chunk's kind byte and its source shard's feature version, `level`. For the first version that is
-/// only the kind `first`; for any other it is the kind `later`, followed by the version.
+/// Appends a chunk's kind byte and `level`, the feature version of its source shard. At the first level, only
+/// the byte `first` is written. At any other, the byte `later` is written, followed by the level.
 fn put_kind_and_level(out: &mut Vec<u8>, first: u8, later: u8, level: u32) {
     match level {
         LEVEL_FIRST => out.push(first),
@@ -173,7 +173,7 @@ fn read_whole(reader: &mut Reader<'_>) -> Result<StreamSummary, Malformed> {
     })
 }
 
-/// Appends a chunk to an entry or a message. The caller first encodes the source's feature level.
+/// Appends a chunk to an entry or a message, without its `level` field, which the caller has already written.
 pub fn put_chunk(out: &mut Vec<u8>, chunk: &Chunk<'_>) {
     let Chunk {
         level: _,

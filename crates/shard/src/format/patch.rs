@@ -113,10 +113,10 @@ impl PatchWriter {
         feed(&mut self.base, bytes)
     }
 
-    /// Returns whether the base snapshot has the item being written; `None` if it needs more of its bytes.
+    /// Returns whether the base snapshot has the item being written; `None` if more of the base must be fed.
     fn seek(&mut self) -> Result<Option<bool>, Malformed> {
         // Both snapshots list keys in the same order, so a key is found by scanning the base forward. An item
-        // with more elements of a collection can match only the base's very next item.
+        // that continues a collection's elements is only compared with the next item of the base.
         let slot = match self.items.subject {
             Subject::Key { slot, version } if version <= self.versions.of(slot) => Some(slot),
             Subject::Elements if self.run.kept > 0 => None,
@@ -168,14 +168,13 @@ fn feed(base: &mut ItemReader, bytes: &[u8]) -> Result<(), ChunkError> {
 pub(super) struct Patching {
     number: Option<u64>,
     base: ItemReader,
-    /// How many items of the base snapshot are still to be skipped, and then reused, for the last `KEPT`
-    /// item.
+    /// How many items of the base snapshot remain to be skipped, and how many to be reused after those. The
+    /// last `KEPT` item that was read has set both numbers.
     run: Run,
 }
 
 impl Patching {
-    /// Consumes a `BASE` or `KEPT` item, which only incremental snapshots have. Returns `false` for any
-    /// other.
+    /// Consumes a `BASE` or `KEPT` item, which only incremental snapshots have. `false` for other items.
     pub(super) fn take(&mut self, item: &[u8]) -> Result<bool, Malformed> {
         let mut reader = Reader::new(item);
         match (reader.u8("item kind")?, self.number) {
@@ -192,8 +191,7 @@ impl Patching {
         Ok(true)
     }
 
-    /// Returns the next item that the incremental snapshot reuses from its base; `None` if none is available
-    /// yet.
+    /// Returns the next item that the incremental snapshot reuses from its base, if one is available yet.
     pub(super) fn next_kept(&mut self) -> Result<Option<&[u8]>, Malformed> {
         if self.run.kept == 0 {
             return Ok(None);

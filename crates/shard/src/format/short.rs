@@ -22,9 +22,9 @@ use super::entry::{
 };
 use super::loans::command_in;
 
-/// Like [`EntryBuilder::seal`], but leaves out scripts whose text an earlier entry of this term has logged.
-/// `sent` tracks those, and must be dropped if the entry is not appended. A text that is logged for the first
-/// time makes the entry up to a quarter longer.
+/// Like [`EntryBuilder::seal`], but omits a script's text if an earlier entry of this term already contains
+/// it. `sent` tracks those texts, and must be discarded if the entry is not appended. A text's first
+/// occurrence makes the entry up to a quarter longer than usual.
 #[must_use]
 pub fn seal_short(
     builder: EntryBuilder,
@@ -63,8 +63,8 @@ pub(crate) fn expand(entry: &Entry, short: ShortForm<'_>, kept: &mut KeptTexts) 
     })
 }
 
-/// Returns the entry with zeros in place of the scripts that it refers to by number, so it can be parsed
-/// alone.
+/// Returns the entry with zeros in place of the script texts that it refers to by number. The result can be
+/// parsed without the earlier entries that hold those texts.
 #[must_use]
 pub fn outline(entry: &Entry) -> Cow<'_, Entry> {
     match content(entry) {

@@ -40,7 +40,7 @@ use crate::precautions::{CarefulEntry, Precautions};
 use crate::rope::Rope;
 use crate::summary::Summary;
 
-/// Receives the results of apply as they arise, so that a reply goes straight into its client's output.
+/// Receives each result while an entry is applied, so that a reply goes straight into its client's output.
 pub trait Host {
     /// Runs one or more commands with a [`Runner`], removes them from the front of `commands`, and deducts
     /// their cost (estimated in ns) from `budget`.

@@ -26,9 +26,9 @@ pub struct Shard {
     state: Summary,
     /// The offset of the next command to apply, if an entry is only partly applied; otherwise zero.
     begun: usize,
-    /// The shard's data size just before the current entry's commands ran, ignoring savings from packing.
+    /// The shard's data size just before the current entry's commands ran, as if none were stored compactly.
     bytes_before: u64,
-    /// The entry being applied, rebuilt in full if it refers to scripts by number or is a batch's last part.
+    /// The entry being applied, if it had to be rebuilt by restoring script texts or joining a batch's parts.
     joined: Option<Entry>,
     planted: Planted,
 }
@@ -66,8 +66,9 @@ impl Shard {
         &mut self.state.keyspace
     }
 
-    /// Returns a copy of the metadata, for the event loop to read while another thread has the shard. With
-    /// `shows_keys` the keys are readable too; they are shared copy-on-write, which slows the shard's writes.
+    /// Returns a copy of the shard's metadata, for the event loop to read while another thread applies
+    /// entries. With `shows_keys`, the copy shares the keys too, copy-on-write, which slows the shard's
+    /// writes.
     pub fn summarize(&self, shows_keys: bool) -> Box<Summary> {
         Box::new(Summary {
             header: self.header.clone(),

@@ -21,11 +21,11 @@ pub struct ApplyJob {
     pub entry: Entry,
     /// For each remaining command, whether a local client awaits its reply.
     pub awaited: Vec<bool>,
-    /// Two limits in work units (about nanoseconds): the job's total, after which no further command begins,
-    /// and the maximum for a single command.
+    /// Two limits, in work units of about a nanosecond. Once the job has used the first, no further command
+    /// begins. The second is the maximum for a single command.
     pub bounds: (u64, u64),
-    /// The commands to record or skip as suspects of a crash. The set was fixed when this entry's apply
-    /// began.
+    /// The commands that are suspected of a crash, and so must be recorded or skipped. The set was fixed when
+    /// applying this entry began.
     pub precautions: Arc<Precautions>,
 }
 
@@ -49,8 +49,8 @@ pub struct CommandResult {
 }
 
 impl ApplyJob {
-    /// Runs the job's commands on `shard`. The event loop must then call `apply` only to deliver their
-    /// results, and must not run them again.
+    /// Runs the job's commands on `shard`. The event loop then calls `apply`, whose host must only deliver
+    /// the results, and not run the commands again.
     pub fn run(&self, shard: &mut Shard) -> Applied {
         let keyspace = &mut shard.state.keyspace;
         let entry = shard.joined.as_ref().unwrap_or(&self.entry);

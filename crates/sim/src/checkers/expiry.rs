@@ -26,11 +26,10 @@ pub struct LoggedClock {
     groups: BTreeMap<GroupId, Bounds>,
 }
 
-/// The bounds on one shard's clock, as pairs of simulated time and Unix milliseconds.
+/// The history of lower and upper bounds on one shard's clock. The clock is in Unix milliseconds.
 #[derive(Clone, Default, Debug)]
 struct Bounds {
-    /// Lower bounds on the shard's clock, as (time, clock that any request sent after that time sees at
-    /// least).
+    /// Lower bounds on the shard's clock, as (time, clock). Requests sent after `time` see at least `clock`.
     committed: Vec<(Time, u64)>,
     /// Upper bounds on the shard's clock, as (time, highest clock that any replica had applied by then).
     applied: Vec<(Time, u64)>,

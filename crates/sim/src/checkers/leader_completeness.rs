@@ -14,8 +14,7 @@ use super::state_machine::Committed;
 /// If the leader lacks such an entry, or has a different one at its index.
 pub fn check(raft: &Raft, committed: &BTreeMap<Index, Committed>) -> Result<(), String> {
     for (index, entry) in committed.range(raft.base_index().next()..) {
-        // A leader whose votes arrived late may already be outdated, and may lack entries committed in later
-        // terms.
+        // A leader whose votes arrived late may be outdated, and lack entries committed in later terms.
         if entry.since >= raft.term() {
             continue;
         }

@@ -7,9 +7,7 @@ use kvorum_node::Node;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
     pub applied: Index,
-    /// The index of the last entry in the replica's log.
     pub last: Index,
-    /// The hash of the replica's keyspace.
     pub hash: u64,
     /// The shard's feature version, which rises after an upgrade.
     pub level: u32,

@@ -29,15 +29,13 @@ struct Lent {
 #[derive(Default, Debug)]
 struct Group {
     applied: Index,
-    /// The highest applied index at which the checker has seen a replica that had applied part of the next
-    /// entry.
+    /// The highest applied index of any replica that the checker saw partway through its next entry.
     unfinished_after: Index,
     /// The ids of the loans (sets of keys borrowed from other shards) still open at index `unfinished_after`.
     open_while_unfinished: BTreeSet<LoanId>,
     clock: UnixMillis,
-    /// The sets of keys that this shard has borrowed and finished with, each with this shard's clock just
-    /// before it finished. Kept because the checker may see the matching lock in the lending shard only
-    /// later.
+    /// For each loan of keys that this shard has finished using, this shard's clock just before it finished.
+    /// It is kept because the checker may not see the lending shard's matching lock until later.
     closed: BTreeMap<(LoanId, LockedAt), UnixMillis>,
     locks: BTreeMap<(LoanId, LockedAt), Lent>,
 }
@@ -52,12 +50,12 @@ impl Group {
     }
 }
 
-/// Checks that keys which one shard lends to another for a cross-shard request have one user at a time.
+/// Checks that keys lent between shards for a cross-shard request are used by only one shard at a time.
 #[derive(Default, Debug)]
 pub struct Loans {
     groups: BTreeMap<GroupId, Group>,
     returned: BTreeSet<LoanId>,
-    /// The coverage events seen for locks that have since been released. The caller drains them.
+    /// The test coverage events of key locks that have been released. The caller drains this list.
     pub marks: Vec<Mark>,
 }
 
@@ -139,8 +137,7 @@ impl Loans {
             }
             let lender = self.groups.entry(loan.lender).or_default();
             let Some(lent) = lender.locks.get_mut(&(*id, loan.since)) else {
-                // A lagging replica may still hold keys borrowed from another shard after its group gave them
-                // back.
+                // A lagging replica may still show keys as borrowed after its group has returned them.
                 let is_past =
                     applied < group.unfinished_after && !group.open_while_unfinished.contains(id);
                 if !is_past && loan.phase == Phase::Open && lender.applied >= loan.since.1 {

@@ -161,7 +161,7 @@ impl Managers {
         let node = machine + 1;
         match applied.cmp(&before) {
             Ordering::Equal => Ok(()),
-            // `state` is that of the node's own shard manager replica, so `examined` has checked it.
+            // `state` is from the node's own shard manager replica, which `Self::examined` has checked.
             Ordering::Greater if own.is_some_and(|own| Arc::ptr_eq(own, state)) => Ok(()),
             Ordering::Less => Err(format!("node {node} knew {before}, and now only {applied}")),
             Ordering::Greater => self

@@ -28,7 +28,7 @@ pub struct Transaction {
     /// The time at which the client got the reply or gave up.
     pub returned: Time,
     pub outcome: Outcome<()>,
-    /// The id of the request's pipeline, if that is guaranteed to run in order across all keys.
+    /// The id of the request's pipeline, if the server guarantees the pipeline's order across different keys.
     pub pipeline: Option<usize>,
     /// The reads and writes that the transaction made if it ran, in order, each with its key.
     pub accesses: Vec<(String, Access)>,
@@ -139,8 +139,8 @@ fn place(access: &Access, list: &[u64]) -> Option<usize> {
     }
 }
 
-/// Adds graph edges that order each request after the answered ones before it in its pipeline. A request with
-/// an unknown outcome may take effect at any later time.
+/// Adds graph edges so that each request follows the earlier answered requests of its pipeline. A request
+/// with an unknown outcome precedes nothing, since it may take effect at any later time.
 fn add_pipelines(happened: &[&Transaction], later: &mut [Vec<usize>]) {
     let mut last_done = BTreeMap::<usize, usize>::new();
     for (own, transaction) in happened.iter().enumerate() {
@@ -156,8 +156,9 @@ fn add_pipelines(happened: &[&Transaction], later: &mut [Vec<usize>]) {
     }
 }
 
-/// Adds edges to the dependency graph `later` that order each transaction before those sent after its reply.
-/// A chain of helper nodes, one for each send time, avoids an edge for every such pair.
+/// Adds real-time edges to the dependency graph `later`: a transaction precedes all that were sent after its
+/// reply. The edges pass through a chain of helper nodes, one for each send time, so that not every pair
+/// needs one.
 fn add_real_time(happened: &[&Transaction], later: &mut Vec<Vec<usize>>) {
     let count = happened.len();
     let mut calls: Vec<usize> = (0..count).collect();

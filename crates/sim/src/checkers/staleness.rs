@@ -29,8 +29,8 @@ impl Counters {
         self.tell((counter, front), value);
     }
 
-    /// Records a counter value that a client has seen, by a read or by pub/sub. `at` is (counter, node or
-    /// router).
+    /// Records a counter value that a client has seen, by a read or by pub/sub. `at` has the index of the
+    /// counter, and that of the node or router that sent the value.
     pub fn tell(&mut self, at: (usize, usize), value: i64) {
         let highest = self.told.entry(at).or_default();
         *highest = value.max(*highest);

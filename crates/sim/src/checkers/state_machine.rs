@@ -47,8 +47,8 @@ impl StateMachine {
         self.open.remove(&replica);
     }
 
-    /// Copies a replica's uncommitted entries: all of them, or only membership changes. The replica may
-    /// commit and compact an entry before the checker next sees its log.
+    /// Copies a replica's uncommitted entries: all of them, or only membership changes. The copy is needed
+    /// because the replica may commit and compact an entry before the checker next sees its log.
     pub fn keep_open_entries(&mut self, raft: &Raft, all: bool) {
         let open = raft.entries(raft.commit().next()..=raft.last_index());
         let is_kept = |entry: &&Entry| all || matches!(entry.payload, Payload::Membership(_));

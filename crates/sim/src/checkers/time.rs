@@ -14,7 +14,7 @@ use crate::world::Time;
 /// The true time at the start of every simulation, in Unix milliseconds.
 pub const WALL_START_MS: u64 = 1_700_000_000_000;
 
-/// How far one node's wrong wall clock may push a shard's clock ahead, given message delays of seconds.
+/// How far one node's wrong wall clock may push a shard's clock ahead, if messages can be seconds late.
 const LEAD_MS_MAX: u64 = 2_000;
 
 /// Returns the Unix milliseconds that a correct wall clock shows at the simulated time `at`.

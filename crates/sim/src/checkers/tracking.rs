@@ -10,8 +10,8 @@ use kvorum_history::strings::Value;
 
 use crate::world::{Time, ms};
 
-/// The ticks within which a stale cached value must be invalidated. A node or router gives up on a silent
-/// stream of invalidations after 120 ticks; the rest allows for messages in flight.
+/// A stale cached value must be invalidated within this many ticks. A node or router detects a broken source
+/// of invalidations after 120 ticks of silence. The other 30 allow for messages in flight.
 pub const STALE_TICKS_MAX: u64 = 150;
 
 #[derive(Debug)]

@@ -25,7 +25,6 @@ use crate::world::{Promise, Time, World, ms, promise};
 /// The longest network delay between a client and a server, in microseconds.
 const TRAVEL_US_MAX: u64 = 600;
 
-/// An event that a client receives on its connection.
 pub(crate) enum Received {
     Bytes(Vec<u8>),
     /// The server has closed the connection.
@@ -358,9 +357,9 @@ impl Client {
         let timeout = ms(500 + self.below(self.cluster.options.deadline_ms + 2_000));
         let before = self.place();
         let answers = self.query_within(requests, timeout).await;
-        // A failure or a redirect closes the connection. While faults are injected, the client then picks a
-        // random node, so that all nodes get requests. Afterwards its requests must succeed, so it obeys
-        // redirects.
+        // A failure or a redirect closes the connection. While faults are being injected, the client then
+        // picks a random node, so that all nodes get requests. Once the faults have stopped, its requests
+        // must succeed, so it follows redirects.
         let is_sent = self.cluster.is_calm.get() && self.place() != before;
         if self.connection.borrow().is_none() && !is_sent {
             self.try_elsewhere();

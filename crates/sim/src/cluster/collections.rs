@@ -137,8 +137,9 @@ impl Worker {
         }
     }
 
-    /// Returns a random request that sets or removes a hash field's TTL, or checks whether it has expired.
-    /// One of the hashes has a single field, so EXISTS and HLEN on it reveal that field's expiry too.
+    /// Returns a random request that sets or removes a hash field's TTL, or checks whether the field has
+    /// expired. One test hash has only one field, so EXISTS and HLEN on that hash also show whether the field
+    /// has expired.
     pub(super) fn short_lived_field(&mut self) -> Call {
         let is_alone = self.client.chance(500);
         let hash = self.key(if is_alone { "e" } else { "ee" }, 1);

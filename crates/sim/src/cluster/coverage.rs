@@ -15,7 +15,6 @@ macro_rules! marks {
         impl Mark {
             pub const ALL: &[Mark] = &[$(Mark::$variant,)*];
 
-            /// Returns the event's name in the coverage report.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -60,7 +59,7 @@ marks! {
     BadReads = "damaged reads of old entries",
     /// A replica dropped its state from memory to make room for a snapshot.
     Unloads = "states unloaded for a snapshot",
-    /// A replica reloaded its state from disk, because the snapshot that was to replace it broke off.
+    /// A replica reloaded its state from disk, because the transfer of a snapshot to replace it was aborted.
     Reloads = "states loaded again",
     /// A leader throttled clients' writes so that a follower could catch up.
     Throttled = "writers slowed for a follower",
@@ -133,7 +132,7 @@ marks! {
     UndeclaredOverShards = "scripts with undeclared keys over shards",
     /// An MGET read several shards.
     ReadsOverShards = "MGETs over shards",
-    /// A subscriber read a key that was written just before a pub/sub message that it received.
+    /// A subscriber received a pub/sub message, then read a key that was written just before the publish.
     WritesHeardOf = "writes read after their message",
     /// A subscriber got a message that was published at another node right after it had subscribed.
     MessagesBehindSubscriptions = "messages right behind their subscription",
@@ -167,7 +166,7 @@ marks! {
     LoansOverPrimaries = "loans whose home's primary fell",
     /// A delayed message locked keys again for a cross-shard request that had already finished.
     LateLocks = "late locks",
-    /// In a cross-shard request, a large value's shard tentatively ran the request's commands on that value,
+    /// The shard that owns a large value tentatively ran a cross-shard request's commands on that value,
     /// instead of sending the value to the coordinating shard.
     Trials = "trials at lenders",
     /// A cross-shard request sent its commands to a key's shard, instead of fetching the key's value.
@@ -178,7 +177,7 @@ marks! {
     TakenBack = "steps taken back",
     /// A shard applied pipelined writes from several nodes or routers together, as one batch (an epoch).
     Epochs = "epochs",
-    /// A shard refused to add a node's pipelined writes to an ordered batch of several nodes' writes.
+    /// A shard refused to add a node's pipelined writes to an epoch (a joint batch of several nodes' writes).
     EpochRefusals = "bursts refused for epochs",
     /// A replica applied commands on another thread, outside the event loop.
     LongSteps = "long steps",

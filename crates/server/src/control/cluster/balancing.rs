@@ -3,7 +3,8 @@
 use kvorum_cluster::{BalanceMode, State, Step};
 use serde::{Deserialize, Serialize};
 
-/// The error for a request to change load balancing during an upgrade: version 0.4.0 could not decode it.
+/// The error for a request to change load balancing during an upgrade. A node that still runs 0.4.0 could not
+/// decode that request.
 pub const NOT_BEGUN: &str = "refused: the cluster can balance by load only once all nodes run 0.5.0 or \
     later, the upgrade is not held, and the shard manager has a primary (see 'kvorum ctl upgrade status')";
 

@@ -134,7 +134,6 @@ pub struct Issuer {
 /// The reply to an admin request that was executed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Carried {
-    /// The message for the operator.
     pub text: String,
 }
 
@@ -345,8 +344,8 @@ impl Shared {
         waited.map_err(|_| Failure::Refused(refusal.to_owned()))
     }
 
-    /// Declares a node dead if it is drained and does not answer. The shard manager waits for a live node to
-    /// delete its old replicas, so the node could otherwise not be removed before `--node-dead-ms`.
+    /// Declares a node dead if it is drained and does not answer, so that it can be removed now. Otherwise
+    /// the shard manager would wait up to `--node-dead-ms` for the node to delete its old replicas.
     async fn maybe_declare_dead(
         self: &Arc<Self>,
         state: &State,
@@ -488,9 +487,7 @@ pub struct NodeInfo {
     pub node: u64,
     /// The node's state: `in`, `draining`, `dead` or `damaged`.
     pub state: String,
-    /// The address for clients.
     pub client: String,
-    /// The address for HTTP.
     pub http: String,
     /// The number of shard replicas on the node. A replica of the shard manager does not count.
     pub replicas: usize,
@@ -563,8 +560,8 @@ pub struct MoveInfo {
 }
 
 impl ClusterLayout {
-    /// Returns a sort key that is higher for a newer state. It counts forced recoveries (from a lost
-    /// majority) first, since one can lower the shard manager's applied index.
+    /// Returns a sort key that is higher for a newer state. The number of forced recoveries comes first,
+    /// since recovering from a lost majority can lower the shard manager's applied index.
     #[must_use]
     pub fn newness(&self) -> (usize, u64) {
         (self.recoveries.len(), self.applied)

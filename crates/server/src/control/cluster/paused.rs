@@ -40,7 +40,7 @@ pub enum Step {
 /// A node's reply to a request about a command that crashes it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// The commands that have crashed this node, and that a replica is now paused before, or skips.
+    /// The commands that have crashed this node. A replica has either paused before each one, or skips it.
     pub records: Vec<Record>,
     /// The nodes with a replica of the crashing command's shard, according to this node's log.
     pub members: Vec<u64>,
@@ -98,8 +98,7 @@ impl Shared {
             (Step::Check, _) => return self.check_skip(&crash, records).await,
             (Step::Promise, _) => {
                 self.check_skip(&crash, records).await?;
-                // Tell the replica to pause before the command, then check that it did not run the command
-                // first.
+                // Tell the replica to pause before the command, then check that it was not too late.
                 self.send_control(Control::Pause(position))
                     .then_some(())
                     .ok_or_else(not_running)?;

@@ -5,7 +5,8 @@ use kvorum_cluster::limits::BUNDLED_SLOTS_MAX;
 use kvorum_cluster::{Bundle, Mode, Reason, State};
 use serde::{Deserialize, Serialize};
 
-/// The error for a request about slot co-location during an upgrade: the first release could not decode it.
+/// The error for a request about keeping slots together during an upgrade. A node that still runs the first
+/// release could not decode that request.
 pub(super) const NOT_BEGUN: &str = "refused: the cluster brings slots together only once all nodes run this \
     version and the shard manager has a primary (see 'kvorum ctl status')";
 
@@ -34,7 +35,7 @@ pub struct BundleInfo {
     /// Why the slots are kept on one shard: requests use them together `often`, or send `large` values
     /// between them.
     pub reason: String,
-    /// If the reason is `often`: the requests per second that used two of the slots together.
+    /// If the slots are kept together for the reason `often`: how many requests per second used two of them.
     pub per_second: Option<u32>,
 }
 

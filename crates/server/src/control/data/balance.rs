@@ -101,8 +101,8 @@ impl Balance {
         let members = answers.filter(|process| process.cluster == sources.own.cluster);
         let statuses = members.flat_map(|process| &process.status);
         let statuses = BTreeMap::from_iter(statuses.map(|status| (status.node, status)));
-        // Use the verdict of the shard manager's primary with the highest term: a deposed one may still
-        // report.
+        // Several nodes may claim to lead the shard manager. Take the balancer's verdict (why it moves no
+        // load) from the one with the highest term.
         let verdicts = statuses
             .values()
             .filter_map(|status| Some((status.manager.as_ref()?.term, status.verdict.as_ref()?)));

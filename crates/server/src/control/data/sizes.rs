@@ -229,8 +229,8 @@ impl Tally {
     }
 }
 
-/// Returns `key` through the first `:` or `/` after its first `known` bytes. If there is none, one of `-_.|`
-/// serves as the separator.
+/// Returns the prefix of `key` that ends with the first `:` or `/` after the first `known` bytes. If there is
+/// no such separator, one of `-_.|` is used.
 fn prefix_of(key: &[u8], known: usize) -> &[u8] {
     let end = |separators: &[u8]| {
         (known + 1..key.len())

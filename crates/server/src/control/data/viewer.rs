@@ -41,7 +41,7 @@ impl Permissions {
     }
 }
 
-/// A caller who has logged in.
+/// An HTTP caller who has logged in to view keys and values.
 pub(super) struct Viewer {
     pub(super) shared: Arc<Shared>,
     pub(super) permissions: Permissions,
@@ -58,7 +58,8 @@ impl FromRequestParts<Arc<Shared>> for Viewer {
         let users = credentials::users().ok_or_else(|| unavailable(NOT_RUNNING).into_response())?;
         let (user, password) = credentials::login_of(&parts.headers);
         let user = (!credentials::proves_secret(&parts.headers, parts.uri.path())).then_some(user);
-        // A user without a password is admitted only for direct local requests: DNS rebinding fakes locality.
+        // Admit a user without a password only if the request is local and passes `is_direct`. Otherwise a
+        // remote web page could look local, through DNS rebinding.
         let is_local =
             from.ip().to_canonical().is_loopback() && is_direct(&parts.uri, &parts.headers);
         match &user {
@@ -133,7 +134,6 @@ impl Viewer {
         Ok(replies)
     }
 
-    /// Runs one command, and reads its reply.
     pub(super) async fn read<T>(
         &self,
         database: u8,

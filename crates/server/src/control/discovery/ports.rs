@@ -84,7 +84,8 @@ fn find_process(address: &str) -> Result<(String, Process), Error> {
         .ok_or(error)
 }
 
-/// Looks for a process's HTTP port at `client`'s port plus `offset`. It must confirm that client port.
+/// Looks for an HTTP port at the port of the address `client` plus `offset`. The process that answers there
+/// counts only if it reports the same client port.
 fn at_default_port(client: &str, offset: u16) -> Option<(String, Process)> {
     let (_, port) = split_address(client).ok()?;
     let http = with_port(client, port.checked_add(offset)?);

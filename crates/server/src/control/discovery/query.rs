@@ -15,8 +15,8 @@ use kvorum_client::http::{Failure, Request, Response};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
-/// The response timeout. A suspended process accepts connections and never answers; this timeout plus the
-/// poll interval detects it within two seconds.
+/// The response timeout. A suspended process accepts connections but never answers. With this timeout,
+/// polling detects such a process within two seconds.
 const TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A GET request to other processes.

@@ -44,7 +44,7 @@ pub struct Answer {
 /// The statuses of all nodes of a cluster.
 #[derive(Default)]
 pub struct Survey {
-    /// The cluster's id, from the first of the operator's addresses whose node belongs to a cluster.
+    /// The cluster's id, taken from the first node that the operator named and that belongs to a cluster.
     pub cluster: Option<String>,
     /// The newest state of the cluster's shard manager that any node knows.
     pub layout: Option<ClusterLayout>,
@@ -223,7 +223,6 @@ impl Survey {
         members.map(|member| (member.node, &member.addresses.http))
     }
 
-    /// Returns the answer of each member, or why there is none.
     fn members_among(&self, answers: &[Answer]) -> BTreeMap<u64, Answer> {
         let mut listed: BTreeMap<u64, &String> = match &self.layout {
             Some(layout) => layout
@@ -264,7 +263,7 @@ impl Survey {
         members.collect()
     }
 
-    /// HTTP addresses of the members that answer, the named ones first.
+    /// Returns the HTTP addresses of the members that answer. Those that the operator named come first.
     pub fn entrances(&self) -> Result<Vec<String>, String> {
         let running = self
             .members
@@ -314,14 +313,13 @@ impl Survey {
         self.layout.as_ref()?.node(node)
     }
 
-    /// Returns a member's addresses, zone and host, preferably from the member itself: a restart may change
-    /// them.
+    /// Returns a member's addresses, zone and host. Prefers its own report, since a restart may change them.
     pub fn place_of(&self, node: u64) -> Option<Addresses> {
         let own = self.member(node)?.status.as_ref().map(|own| &own.addresses);
         let listed = || {
             let members = self.running().flat_map(|process| &process.members);
             let said = members.filter(|member| member.node == node);
-            // Nodes before 0.5.0 leave the name of the host out.
+            // Prefer a report that has the host's name, since nodes before 0.5.0 leave it out.
             let named = said.max_by_key(|member| member.addresses.host.is_some());
             named.map(|member| &member.addresses)
         };
@@ -468,7 +466,7 @@ fn query_until_found(addresses: &[&str]) -> Vec<Answer> {
             break;
         }
     }
-    // These are only default addresses, so leave out those where nothing answers, unless that is all of them.
+    // The operator did not name these default addresses, so if any of them answers, omit those that do not.
     if answers.iter().any(|answer| answer.status.is_some()) {
         answers.retain(|answer| answer.status.is_some());
     }
@@ -487,8 +485,8 @@ pub fn at_once<T: Sync, A: Send>(all: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec
                     .map_err(|_| one)
             };
             let threads: Vec<_> = some.iter().map(start).collect();
-            // If no thread could be spawned, ask on this one. A panic would kill a node, which runs this for
-            // backups.
+            // If no thread could be spawned, run the query on this one instead of panicking. Nodes run this
+            // code for backups, and a panic would kill the node.
             answers.extend(threads.into_iter().map(|thread| match thread {
                 Ok(thread) => thread.join().expect("asking does not panic"),
                 Err(one) => ask(one),

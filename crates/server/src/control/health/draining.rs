@@ -11,8 +11,7 @@ use kvorum_transfer::units::amount;
 use super::{Facts, group_name};
 
 impl Facts<'_> {
-    /// Returns the reason why the replicas of `nodes` cannot all move to other nodes; `None` if none is
-    /// known.
+    /// Returns why the replicas of `nodes` cannot all move to other nodes; `None` if no reason is known.
     #[must_use]
     pub fn obstacle_to_draining(&self, nodes: &[u64]) -> Option<String> {
         let Some(layout) = self.layout else {

@@ -20,7 +20,7 @@ use crate::control::cluster::ShardInfo;
 use crate::control::status::NodeStatus;
 use crate::control::status::recent::{RecentLoad, WINDOW_MS};
 
-/// The percentage from which a share counts as "nearly all" when deciding to advise fewer shards.
+/// The percentage from which a fraction counts as "nearly all", when deciding whether to advise fewer shards.
 const NEARLY_ALL_PERCENT: u64 = 80;
 /// Below this request rate, a node's load has another cause than requests, such as a backup or indexing.
 const REQUESTS_PER_SECOND_MIN: u64 = 100;
@@ -38,7 +38,7 @@ impl Facts<'_> {
              shard. One shard usually serves such a load faster. To merge the shards while clients work:",
             WINDOW_MS / 60_000
         )];
-        // With `--shards auto`, the load balancer would split the remaining shard again.
+        // Advise turning `--shards auto` off first, or the load balancer would split the merged shard again.
         if (self.layout).is_some_and(|layout| layout.balancing.auto_shards) {
             lines.push(format!("  {ctl} shards auto off"));
         }
@@ -70,7 +70,8 @@ fn is_nearly_all(part: u64, whole: u64) -> bool {
     part.saturating_mul(100) >= whole.saturating_mul(NEARLY_ALL_PERCENT)
 }
 
-/// Returns true if the node's data fits into one shard, and into half its memory: a slot move copies it.
+/// Returns true if the node's data fits into one shard, and into half of the node's memory limit. The other
+/// half is needed because a slot move copies the data.
 fn has_room_for_one_shard(node: &NodeStatus) -> bool {
     let bytes = node.data_bytes();
     bytes <= SHARD_BYTES_TARGET

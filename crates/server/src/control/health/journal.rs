@@ -7,8 +7,7 @@ use super::{Facts, Fault, Kind};
 use crate::control::journal::Journal;
 
 impl Facts<'_> {
-    /// Returns the newest status of the journal (the backup change log) that any node reports, if there is
-    /// one.
+    /// Returns the newest status that any node reports of the journal (the backup change log).
     #[must_use]
     pub fn journal(&self) -> Option<&Journal> {
         let all = self.statuses().filter_map(|node| node.journal.as_ref());

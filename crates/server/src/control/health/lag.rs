@@ -23,8 +23,8 @@ const CATCH_UP_MS_MAX: u64 = 10_000;
 /// A new replica starts out behind. It is a fault only if, after this time, it is not closing the gap.
 const JOINING_MS_MAX: u64 = 120_000;
 
-/// Catch-up targets for lagging voters: by node and Raft group, a log index that the primary has applied and
-/// that node's voter has not.
+/// The catch-up target of each lagging voter, keyed by (node, Raft group). A target is a log index that the
+/// primary has applied and the voter has not.
 #[derive(Clone, Default, Debug)]
 pub struct Milestones(BTreeMap<(u64, u64), u64>);
 
@@ -47,8 +47,7 @@ impl Milestones {
         }
     }
 
-    /// Returns the nodes with a replica that has not yet applied the log index recorded as its catch-up
-    /// target.
+    /// Returns the nodes with a replica that has not yet applied its catch-up target (a log index).
     #[must_use]
     pub fn nodes(&self) -> BTreeSet<u64> {
         self.0.keys().map(|(node, _)| *node).collect()
@@ -56,7 +55,7 @@ impl Milestones {
 }
 
 impl MilestoneHistory {
-    /// Records the indexes that voters had yet to apply at a poll that ended at `now`.
+    /// Records the log indexes that lagging voters had not yet applied, as of a poll that ended at `now`.
     pub(crate) fn push(&mut self, now: Instant, milestones: Milestones) {
         self.0.push_back((now, milestones));
     }
@@ -93,7 +92,8 @@ impl Facts<'_> {
             let sync = Duration::from_millis(self.status(node)?.sync_outstanding_ms);
             let how = match overdue_catch_up(primary, node) {
                 Some(catch_up) => describe(catch_up),
-                // Check the disk separately: a follower may apply entries before it has synced them.
+                // Check the disk separately, since the applied index hides a slow disk: entries may be
+                // applied unsynced.
                 None if sync >= LAG_MAX && primary.follower(node)?.matched < primary.commit => {
                     format!("has waited {} s for its disk", sync.as_secs())
                 }

@@ -50,11 +50,11 @@ pub struct Facts<'a> {
     pub layout: Option<&'a ClusterLayout>,
     /// Each node's status, or why it gives none.
     pub members: BTreeMap<u64, Result<&'a ProcessStatus, &'a str>>,
-    /// The nodes for which a second process with the same id answers.
+    /// The node ids that two different processes both claim.
     pub running_twice: Vec<u64>,
     /// The routers that are connected to any node, or were recently.
     pub routers: &'a [RouterView],
-    /// The applied indexes that primaries had at least [`LAG_MAX`] ago, and that followers must have reached.
+    /// The log indexes that followers must have applied: their primaries had, at least [`LAG_MAX`] ago.
     pub due: Milestones,
 }
 

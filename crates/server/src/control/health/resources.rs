@@ -8,7 +8,8 @@ use crate::control::status::NodeStatus;
 
 const MEMORY_LOW_PERCENT: u64 = 80;
 const MEMORY_FULL_PERCENT: u64 = 99;
-/// A disk counts as low this many bytes (at most a tenth of its size) before the node would refuse writes.
+/// Disk space counts as low if it is within this margin of the point at which the node refuses writes. The
+/// margin is capped at the data size plus a tenth of the disk's size.
 const DISK_MARGIN_BYTES: u64 = 1 << 30;
 /// A full disk is not reported this soon after a start, when the log's first segment may not exist yet.
 const START_MS: u64 = 2000;
@@ -17,9 +18,9 @@ const CERTIFICATE_WARNING_S: u64 = 14 * 86_400;
 
 impl Facts<'_> {
     pub(super) fn memory(&self) -> [Option<Fault>; 2] {
-        // If any node replies OOM, count the fullest node as full, even below the usual threshold. It need
-        // not be the node that replied, and it refuses large writes well below its limit, since it divides
-        // its free memory among its replicas.
+        // If any node replies OOM, count the fullest node as full, even below the usual threshold. The node
+        // that replied need not be the one that lacks memory. And a node refuses large writes well below its
+        // limit, since it divides its free memory among its replicas.
         let fullest = self
             .statuses()
             .filter_map(memory_percent)
@@ -186,8 +187,8 @@ fn disk_fault(node: &NodeStatus) -> Option<Kind> {
     if node.disk_full && node.lost.is_none() && node.uptime_ms >= START_MS {
         return Some(Kind::DiskFull);
     }
-    // Warn while twice the data size is still free, since the log and the next snapshots each grow to about
-    // that size. A small disk gets a smaller margin, but always enough for the snapshots.
+    // Warn while twice the data size is still free: the log and the next snapshots each grow to about the
+    // data size. A small disk gets a smaller margin, but always enough for the snapshots.
     let data = node.logical_bytes();
     let margin = DISK_MARGIN_BYTES
         .max(data.saturating_mul(2))

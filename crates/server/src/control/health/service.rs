@@ -119,8 +119,7 @@ impl Facts<'_> {
         })
     }
 
-    /// Returns the fault for shards that have too few replicas, unless the shard manager is still making
-    /// changes.
+    /// Returns the fault for shards with too few replicas; `None` while the shard manager is making changes.
     fn too_few_replicas(&self) -> Option<Fault> {
         let layout = self
             .layout

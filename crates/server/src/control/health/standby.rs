@@ -32,7 +32,7 @@ impl Facts<'_> {
     /// Describes the nodes of a standby cluster that would evict keys or refuse writes after its promotion.
     #[must_use]
     pub fn memory_shortage(&self) -> Option<String> {
-        // Eviction begins `margin` bytes below the memory limit, so compare the data size with that.
+        // Compare the data size with the point at which eviction begins: `margin` bytes below the limit.
         let nodes = self.statuses().filter_map(|status| {
             let why = self.shortage_at(status.node, |limit, margin| limit - margin)?;
             Some(format!("at node {}, {why}", status.node))
@@ -59,8 +59,8 @@ impl Facts<'_> {
         ]
     }
 
-    /// Returns why a node of a standby cluster lacks memory, if it does. `bytes_max` computes the allowed
-    /// data size from the node's memory limit, and from how far below that limit eviction begins.
+    /// Returns why a node of a standby cluster lacks memory, if it does. `bytes_max(limit, margin)` gives the
+    /// allowed data size. `limit` is the node's memory limit, and eviction begins `margin` bytes below it.
     fn shortage_at(&self, node: u64, bytes_max: impl Fn(u64, u64) -> u64) -> Option<String> {
         let status = self.status(node)?;
         let limit = status.standby.as_ref()?.memory_max_bytes;

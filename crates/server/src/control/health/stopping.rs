@@ -25,8 +25,8 @@ impl Facts<'_> {
             .filter_map(|(id, replicas)| {
                 let name = group_name(id);
                 let Some(primary) = leader(&replicas) else {
-                    // A group without a primary forbids the stop, unless a crashing command has paused all
-                    // its replicas: a restart may be the cure.
+                    // Do not stop nodes while a group has no primary. The exception is a group whose replicas
+                    // are all paused before a crashing command, since a restart may fix that.
                     let is_paused =
                         !replicas.is_empty() && replicas.iter().all(|one| one.paused_at.is_some());
                     return (!is_paused).then(|| format!("No primary of {name} answers."));
@@ -60,7 +60,7 @@ impl Facts<'_> {
         obstacles.collect()
     }
 
-    /// Checks that the node's replica works and has reached `commit`. An error reads like "is still loading".
+    /// Checks that the node's replica works and has reached `commit`. Errors are phrases like "is paused".
     fn check_voter(&self, node: u64, primary: &GroupStatus, commit: u64) -> Result<(), String> {
         let process = self.process(node).ok_or("does not answer")?;
         let status = process.status.as_ref().ok_or("is still loading")?;
@@ -88,7 +88,7 @@ impl Facts<'_> {
         if let Some(catch_up) = follower.and_then(|follower| follower.catch_up) {
             return Err(describe(catch_up));
         }
-        // Check the disk directly: a primary whose disk hangs still commits, through its followers' syncs.
+        // Check the disk directly: a primary with a hung disk still commits, since its followers sync.
         if status.sync_outstanding_ms >= SILENT_MS {
             return Err("waits for its disk".to_owned());
         }

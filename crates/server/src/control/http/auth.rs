@@ -27,8 +27,8 @@ pub use kvorum_client::credentials::PROOF_HEADER;
 /// The maximum difference between this node's clock and the timestamp in a request signed with the secret.
 const PROOF_AGE_MS: u64 = 300_000;
 
-/// Checks that a request may use the admin API: it proves the secret, or is local and direct. `is_direct`
-/// means that it was sent to an IP address, by no web page and through no proxy.
+/// Checks that a request may use the admin API. It must prove knowledge of the secret, or be local and
+/// `is_direct`: sent to an IP address, not by a web page, and not through a proxy.
 pub fn authorise(
     from: IpAddr,
     is_direct: bool,

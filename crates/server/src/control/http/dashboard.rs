@@ -55,8 +55,8 @@ pub(crate) fn routes() -> Router<Arc<Shared>> {
 }
 
 impl Embedded {
-    /// Serves the file, or 304 if the browser has it. Browsers must always ask, since an upgrade may change
-    /// it.
+    /// Serves the file, or 304 if the browser's copy is current. Browsers must revalidate their copy each
+    /// time, since an upgrade may change the file.
     fn answer(&self, headers: &HeaderMap) -> Response {
         let tag = format!("\"{:08x}\"", crc32c(self.bytes));
         let known = headers.get(header::IF_NONE_MATCH);

@@ -106,8 +106,9 @@ async fn healthz(State(shared): App) -> Response {
     }
 }
 
-/// Returns true if this node is a healthy spare, with no replica of a shard. A node that has taken over
-/// another node's addresses is not a spare: the other node is gone, so its shards may lack a replica.
+/// Returns true if this node is a healthy spare: it has no replica of a shard. A node that has taken over
+/// another node's addresses does not count. That other node is gone, so its shards may be waiting for a
+/// replacement.
 fn is_spare(shared: &Shared) -> bool {
     let (Some((_, status)), Some(cluster)) = (shared.published(), shared.cluster()) else {
         return false;
@@ -238,8 +239,7 @@ pub(super) async fn process_status(shared: &Shared) -> ProcessStatus {
     }
 }
 
-/// Returns the cluster's nodes from the shard manager's `state`, or until that is known from the initial
-/// `plan`.
+/// Returns the cluster's nodes from the shard manager's `state` if known, or else from the initial `plan`.
 pub(crate) fn members(
     state: Option<&Arc<kvorum_cluster::State>>,
     plan: Option<Plan>,
@@ -316,8 +316,8 @@ async fn decide_paused(
     State(shared): App,
     Admitted { what, .. }: Admitted<paused::Order>,
 ) -> Response {
-    // Use a separate task, so that a disconnect cannot cancel the work after pausing a replica and before
-    // recording that.
+    // Use a separate task, so that a client's disconnect cannot cancel the work halfway. Otherwise a replica
+    // could be paused without a record of it.
     let deciding = tokio::spawn(async move { shared.decide_paused(what).await });
     answer(deciding.await.expect("a panic ends the process"))
 }
@@ -420,7 +420,7 @@ fn admit<T: DeserializeOwned>(
     headers: &HeaderMap,
     body: &[u8],
 ) -> Result<T, (StatusCode, String)> {
-    // Against CSRF: a web page can make the operator's browser post a form here, but not with this type.
+    // Requiring JSON prevents CSRF: a web page can make a browser post a form here, but not as JSON.
     let json = headers
         .get(header::CONTENT_TYPE)
         .is_some_and(|kind| kind == "application/json");

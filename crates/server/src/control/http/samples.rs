@@ -222,7 +222,7 @@ fn an_overview() {
     compare("overview.json", &sources.overview(Default::default()).0);
 }
 
-/// Returns the load of a node with half a core, nearly all of which one key uses.
+/// Returns a sample load: the node has half a core, and requests for one key use nearly all of it.
 fn hot_load() -> NodeLoad {
     let work = |primary| Work {
         replicated: 0,

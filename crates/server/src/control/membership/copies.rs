@@ -19,7 +19,8 @@ use crate::control::status::ProcessStatus;
 use crate::control::{Shared, lock};
 use crate::identity::Manifest;
 
-/// How long a node at a new address waits for another node to answer: all may be starting.
+/// How long a node that starts at a new address waits for any other node to answer. The wait is limited,
+/// since all the other nodes may be starting too.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_secs(1);
 
@@ -130,8 +131,8 @@ impl Shared {
     }
 }
 
-/// Refuses an outdated copy of a data directory: the other nodes know of a later start of this node, or of
-/// entries that it has acknowledged and now lacks.
+/// Refuses to start from an outdated copy of a data directory. It is outdated if the other nodes know of a
+/// later start of this node, or of entries that this node has acknowledged and now lacks.
 pub(crate) fn check_not_stale(
     own: &kvorum_node::Status,
     others: &[ProcessStatus],

@@ -39,10 +39,9 @@ use crate::identity::{Manifest, Plan, PlannedNode};
 pub(crate) const NUMBER_FILE: &str = "JOINING";
 /// The pause between attempts to join.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long a restarting node waits to learn which cluster the `--join` nodes are in. All may be down.
+/// How long a restarting node waits to learn which cluster the `--join` nodes are in. They may all be down.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A new node's request to join.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Join {
     /// The random number that identifies the node's data directory.

@@ -26,8 +26,7 @@ pub(crate) enum Standing {
 }
 
 impl Shared {
-    /// Fails once this node has learned that it was removed from the cluster. The error lists the other
-    /// nodes.
+    /// Fails once this node has learned of its removal from the cluster. The error lists the other nodes.
     pub(crate) fn check_member(&self) -> Result<(), String> {
         self.removal.get().cloned().map_or(Ok(()), Err)
     }
@@ -52,9 +51,9 @@ impl Shared {
         duplicate.map_or(Standing::Member, Standing::Duplicate)
     }
 
-    /// Determines whether this node is a member, when no shard manager state that it has seen lists it. Such
-    /// a state may predate its joining or follow its removal. So the node counts as removed only if a shard
-    /// manager primary that has applied its whole log does not list it.
+    /// Determines whether this node is a cluster member, when it has seen no shard manager state that lists
+    /// it. That may mean that the node has just joined, or that it was removed. It counts as removed only if
+    /// the shard manager's primary has applied its whole log and still does not list the node.
     fn standing_of_newcomer(&self, manifest: &Manifest) -> Standing {
         if self.metrics.peer_links.get() > 0 {
             return Standing::Member;
@@ -76,7 +75,7 @@ impl Shared {
     fn maybe_query_others(&self, state: &State, manifest: &Manifest) -> Option<ClusterLayout> {
         let nodes = state.nodes().iter();
         let mut others = nodes.filter(|(node, _)| node.get() != manifest.node);
-        // Skip the query if at least half of the peers are connected. Each connected peer has two links.
+        // Skip the query if at least half of the peers are connected. `peer_links` counts each peer twice.
         if self.metrics.peer_links.get() >= others.clone().count() as u64 {
             return None;
         }

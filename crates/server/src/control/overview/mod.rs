@@ -238,7 +238,6 @@ pub struct PollResult<T> {
     pub silent_ms: u64,
 }
 
-/// The inputs of an overview.
 #[derive(Clone, Debug)]
 pub struct Sources<'a> {
     /// The time, in milliseconds since 1970.
@@ -253,8 +252,8 @@ pub struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    /// Builds the overview. A replica counts as lagging if it has not applied its log index in `due`. Also
-    /// returns the new indexes that a later overview should check in that way.
+    /// Builds the overview. `due` has the log index that each replica must have applied, or else it counts as
+    /// lagging. Also returns the `due` for a later overview.
     #[must_use]
     pub fn overview(&self, due: Milestones) -> (Overview, Milestones) {
         let own = self.own;
@@ -311,8 +310,8 @@ impl Sources<'_> {
         (overview, milestones)
     }
 
-    /// Returns the routers, deduplicated. A router on the machine of a node with a host name is found twice:
-    /// under that name through that node, and under its IP address through all others.
+    /// Returns the routers, deduplicated. A router can be found twice if it shares a machine with a node that
+    /// has a host name. That node leads to it by the host name, and the other nodes by its IP address.
     fn routers(&self) -> Vec<RouterView> {
         let mut seen = BTreeSet::new();
         let routers = self.routers.iter().filter(|router| match &router.answer {
@@ -383,7 +382,7 @@ pub fn address_taken(by: &ProcessStatus, cluster: Option<&str>) -> String {
 /// The nodes' status reports, indexed by node, group and slot move for speed: there may be a thousand shards.
 #[derive(Debug, Default)]
 struct Said<'a> {
-    /// The statuses, by the node id that each reports. An address is no key: it may pass to another node.
+    /// Each node's status, keyed by the id that it reports. An address could later belong to another node.
     nodes: BTreeMap<u64, &'a ProcessStatus>,
     /// The ids of the nodes that are running twice: two processes with different addresses claim each id.
     twice: Vec<u64>,
@@ -435,18 +434,17 @@ impl<'a> Said<'a> {
     /// Returns what the overview shows of a Raft group, and the status of its most up-to-date replica.
     fn group(&self, state: &State, id: GroupId) -> (GroupView, Option<&'a GroupStatus>) {
         let reports = self.replicas.get(&id.get()).map_or(&[][..], Vec::as_slice);
-        // A deposed primary may not know it yet: the highest term wins.
+        // A deposed primary may still claim to lead, so choose the one with the highest term.
         let leading = reports.iter().filter(|(_, group)| group.role == "leader");
         let leader = leading.max_by_key(|(_, group)| group.term).copied();
-        // A primary that this node cannot reach may still serve clients, so ask whom the followers follow.
+        // A primary that this node cannot reach may still serve clients, so check whom its followers name.
         let followed = || {
             let last = reports
                 .iter()
                 .max_by_key(|(_, group)| (group.term, group.primary));
             last.and_then(|(_, group)| group.primary)
         };
-        // Do not show a loading replica as primary: if elected, it serves no clients and gives up the
-        // leadership.
+        // Do not show a loading replica as primary: if elected, it serves no clients and soon steps down.
         let serves = |node: &u64| {
             !reports
                 .iter()

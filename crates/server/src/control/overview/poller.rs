@@ -29,8 +29,8 @@ use crate::router::http::RouterReport;
 
 /// How long the result of a poll is cached.
 const AGE: Duration = Duration::from_millis(450);
-/// If two polls of the cluster are further apart than this, the times for which processes have been silent
-/// are reset: they may have been up in between.
+/// If two polls of the cluster are further apart than this, the record of how long each process has been
+/// unreachable is reset. A process may have been up between the polls.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
 const OF_NODES: Question<'static> = Question {
@@ -38,7 +38,7 @@ const OF_NODES: Question<'static> = Question {
     bytes_max: 16 << 20,
     takes_any_name: false,
 };
-/// The request for a router's status, which is smaller than a node's: a few hundred bytes per command name.
+/// The request for a router's status. The response has only a few hundred bytes per Redis command name.
 const OF_ROUTERS: Question<'static> = Question {
     path: STATUS_PATH,
     bytes_max: 512 << 10,
@@ -49,7 +49,7 @@ const OF_ROUTERS: Question<'static> = Question {
 /// The overview from one poll, with its JSON, which is serialised once for all callers.
 #[derive(Debug)]
 pub(crate) struct CachedOverview {
-    /// The overview for any caller: the bounds of key ranges, which are key names, are blanked.
+    /// The overview that anyone may see. The bounds of key ranges are blanked, since they reveal key names.
     pub(crate) overview: Overview,
     pub(crate) balance: Option<Balance>,
     json: String,
@@ -117,15 +117,13 @@ impl Shared {
         let (overview, milestones) = sources.overview(due);
         seen.milestones.push(Instant::now(), milestones);
         let poll = Arc::new(CachedOverview::new(overview, Balance::of(&sources)));
-        // Date the cached result from the poll's end, not its start. A hanging process makes a poll outlast
-        // the cache's lifetime `AGE`, and each waiting caller would then find the result stale and poll
-        // again.
+        // Date the cached result from the poll's end, not its start. A hanging process makes a poll take
+        // longer than `AGE`. Each waiting caller would then find the result stale, and poll again.
         seen.last = Some((Instant::now(), poll.clone()));
         poll
     }
 
-    /// Returns the other nodes' HTTP addresses, without duplicates: a new node may reuse a dead one's
-    /// address.
+    /// Returns the other nodes' HTTP addresses, deduplicated since a new node may reuse a dead one's.
     pub(super) fn http_of_others(&self, own: &ProcessStatus) -> Vec<String> {
         let Some(state) = self.cluster() else {
             return Vec::new();
@@ -176,7 +174,7 @@ impl Seen {
             silent_ms: 0,
         });
         self.routers.meet(&nodes, now);
-        // Routers found in this poll are queried in the next one. Only the very first poll queries them now.
+        // Newly found routers are not queried until the next poll, unless this is the very first poll.
         let routers = match is_first {
             true => query_all(self.routers.addresses(), OF_ROUTERS).await,
             false => routers,

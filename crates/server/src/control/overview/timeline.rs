@@ -23,7 +23,7 @@ use crate::control::{Shared, http, lock};
 pub(crate) const NOTES_PATH: &str = "/api/v1/timeline/notes";
 /// The maximum number of timeline events that a node keeps, and that an HTTP response contains.
 const EVENTS_MAX: usize = 200;
-/// Moves between two shards are merged into one event if they are closer than this.
+/// Slot moves between the same two shards form one timeline event if less than this time lies between them.
 const MOVES_APART_MS: u64 = 300_000;
 /// How long the timeline, merged from all nodes' events, is cached.
 const AGE: Duration = Duration::from_secs(1);
@@ -111,8 +111,8 @@ impl Notes {
                     .or(known)
                     .map(|term| (group.group, term)),
             );
-            // On first seeing a group's primary, report an election only if this node won it: another node
-            // may have been elected long ago.
+            // The first time that this node sees a group's primary, report an election only if this node is
+            // that primary. Any other primary may have been elected long ago.
             let is_new =
                 |primary: &u64| known.map_or(*primary == status.node, |known| known < term);
             if let Some(primary) = group.primary.filter(is_new) {
@@ -240,8 +240,8 @@ fn merge(mut all: Vec<Notes>) -> Vec<Event> {
     }
     let mut events: Vec<Event> = all.into_iter().flat_map(|notes| notes.events).collect();
     events.sort_by_key(|event| event.at_ms);
-    // Nodes notice an election or a balancer action at different times, so deduplicate those by text alone,
-    // which has the term or the action's number.
+    // Nodes notice the same election or balancer action at different times, so ignore the time when
+    // deduplicating those events. Their text is unique: it has the term or the action's number.
     let mut seen = BTreeSet::new();
     events.retain(|event| {
         seen.insert((

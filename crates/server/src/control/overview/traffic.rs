@@ -20,7 +20,7 @@ use crate::control::{Shared, http, lock};
 pub(crate) const SAMPLES_PATH: &str = "/api/v1/traffic/samples";
 /// The interval between a node's samples, and between the points of the traffic chart.
 const STEP: Duration = Duration::from_secs(2);
-/// The minimum time between traffic samples: every other one of the once-a-second statuses is sampled.
+/// The minimum time between traffic samples. A status is published each second, so every other one is used.
 const STEP_LEAST: Duration = Duration::from_millis(1500);
 /// How many samples are kept: ten minutes.
 const SAMPLES_MAX: usize = 300;
@@ -28,7 +28,8 @@ const SAMPLES_MAX: usize = 300;
 const PAST_MS: u64 = SAMPLES_MAX as u64 * STEP.as_millis() as u64;
 /// The size limit of a node's response with its traffic samples. All of its samples fit.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
-/// How long the cluster's summed traffic is cached. A request for older data can cause a second poll.
+/// How long the cluster's total traffic is cached. A request for older samples than the cache has can poll
+/// the nodes again sooner.
 const AGE: Duration = Duration::from_secs(1);
 /// A node whose newest traffic sample is older than this counts as stuck: the chart advances without it.
 const LATE_MAX_MS: u64 = 6000;
@@ -83,7 +84,7 @@ pub struct Point {
     pub at_ms: u64,
     pub reads: u64,
     pub writes: u64,
-    /// Commands a second that were applied by replicas; each copy counts.
+    /// The commands per second that replicas have applied. A command counts once for each replica.
     pub replicated: u64,
     /// The nodes' error replies in this interval, not counting redirects.
     #[serde(default)]
@@ -229,8 +230,8 @@ impl Shared {
 }
 
 impl AddedUp {
-    /// Returns the cached chart points after `after_ms`. On a cache miss, `Err` has the time to recompute
-    /// from.
+    /// Returns the cached chart points after `after_ms`. On a cache miss, returns `Err` with the time from
+    /// which the points must be recomputed.
     fn behind(&self, after_ms: u64, now: Instant) -> Result<Traffic, u64> {
         if now.saturating_duration_since(self.when) >= AGE {
             Err(after_ms)
@@ -289,8 +290,7 @@ fn add_at(sum: &mut [f64], samples: &[Sample], age_ms: u64) {
     let next = samples.partition_point(|sample| sample.age_ms > age_ms);
     let (before, after) = match (next.checked_sub(1), samples.get(next)) {
         (Some(before), Some(after)) => (&samples[before], after),
-        // Outside the sampled time span, use the nearest sample: the node was not running, or nothing is
-        // known.
+        // Outside the sampled period the node was down or its traffic is unknown, so use the nearest sample.
         (Some(last), None) => (&samples[last], &samples[last]),
         (None, Some(first)) => (first, first),
         (None, None) => return,

@@ -3,7 +3,7 @@
 use kvorum_node::status::CatchUpStatus;
 use kvorum_transfer::units::{amount, time};
 
-/// Returns the end of a sentence about the replica: "catches up: 20 MB of 60 MB, 10 MB/s, 4s left".
+/// Describes a replica's progress, to follow its name: "catches up: 20 MB of 60 MB, 10 MB/s, 4s left".
 #[must_use]
 pub fn describe(status: CatchUpStatus) -> String {
     let verb = match status.needs_snapshot {

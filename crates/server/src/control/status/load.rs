@@ -18,8 +18,7 @@ pub struct LoadStatus {
     pub shards: Vec<(u64, u32)>,
     /// The busiest slots, each with its CPU time in microseconds per second.
     pub hot_slots: Vec<(u16, u32)>,
-    /// The CPU time of all slots that are not in `hot_slots`, summed in equal buckets of slots, by bucket
-    /// number.
+    /// The CPU time of the slots that are not in `hot_slots`, summed in equal buckets, as (bucket, time).
     pub buckets: Vec<(u16, u32)>,
     pub hot_keys: Vec<HotKey>,
 }

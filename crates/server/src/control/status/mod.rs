@@ -324,8 +324,9 @@ impl NodeStatus {
         self.replicas().map(|group| group.logical_bytes).sum()
     }
 
-    /// Returns the shards that are not paused by a crashing command. Only these count for readiness, or one
-    /// paused shard would make all its nodes unready, cut off other shards, and stop the rollout of a fix.
+    /// Returns the shards that are not paused by a crashing command. Only these count for readiness.
+    /// Otherwise one paused shard would make all its nodes unready, which would cut off their other shards
+    /// and stop the rollout of a fix.
     fn unpaused(&self) -> impl Iterator<Item = &GroupStatus> {
         self.groups.iter().filter(|group| group.paused_at.is_none())
     }
@@ -339,8 +340,8 @@ impl NodeStatus {
         }
     }
 
-    /// Like [`Self::ready`], but tolerates shards that lack a primary because other nodes are down. To rule
-    /// out that this node is the isolated one, it must know some group's primary, or hear from most nodes.
+    /// Like [`Self::ready`], but tolerates shards that lack a primary because other nodes are down. This node
+    /// must not be the one that is cut off, so it must know some group's primary, or hear from most nodes.
     pub fn partly_ready(&self) -> Result<(), String> {
         let heard = self
             .peers
@@ -373,8 +374,8 @@ impl NodeStatus {
                 .is_none_or(|primary| group.loading && primary == self.node)
         };
         match self.unpaused().find(is_unled) {
-            // Blame a full disk for the missing primary: a starting node cannot vote until it has rewritten
-            // its recovered state.
+            // Report the full disk as the reason why a shard has no primary. A node that is starting cannot
+            // vote until it has written its recovered state to the disk again.
             Some(_) if self.disk_full => Err("the disk is full".to_owned()),
             Some(group) => Err(format!("shard {} has no primary", group.group)),
             None => Ok(()),
@@ -382,7 +383,7 @@ impl NodeStatus {
     }
 }
 
-/// One process: the answer of `/api/v1/status`.
+/// The status of one process, as served at `/api/v1/status`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ProcessStatus {
     /// `uninitialised`, `prepared`, `starting` or `started`.
@@ -407,8 +408,8 @@ pub struct ProcessStatus {
 }
 
 impl ProcessStatus {
-    /// Returns the release that the process runs. Release 0.2.0 reports 0.1.0, so its feature level
-    /// identifies it.
+    /// Returns the release that the process runs. Release 0.2.0 wrongly calls itself 0.1.0, so it is
+    /// recognised by its feature level.
     #[must_use]
     pub fn release(&self) -> &str {
         match (self.version.as_str(), &self.status) {
@@ -417,8 +418,8 @@ impl ProcessStatus {
         }
     }
 
-    /// Returns this process's node id. While it is starting, the id is inferred: the highest among the
-    /// members that have this process's addresses.
+    /// Returns this process's node id. A starting process does not report one, so this then returns the
+    /// highest id among the members that have the process's addresses.
     #[must_use]
     pub fn node(&self) -> Option<u64> {
         let members = self.members.iter();

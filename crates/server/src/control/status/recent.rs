@@ -20,8 +20,8 @@ pub struct RecentLoad {
     pub busy_ms: u64,
     /// The number of reads and writes that this node's replicas have accepted.
     pub requests: u64,
-    /// The requests at the port that serves the cluster as a single Redis. Reads count only if served
-    /// locally.
+    /// The number of requests at the port that serves the cluster as a single Redis. A read counts only if
+    /// this node served it without forwarding.
     pub one_redis_requests: u64,
     /// The number of command batches that were applied on other threads than the event loop's.
     pub parallel_steps: u64,

@@ -18,7 +18,7 @@ const LOAD_MS: u64 = 1500;
 /// For how long after an OOM reply the node's status still says that it refuses writes.
 const REFUSAL_MS: u64 = 10_000;
 
-/// The latest measurements. Its timestamps are in milliseconds of the node's uptime.
+/// The latest measurements of the node's health. Timestamps are in milliseconds of the node's uptime.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Vitals {
     disk_total_bytes: u64,

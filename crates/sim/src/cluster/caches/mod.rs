@@ -24,7 +24,7 @@ use crate::checkers::tracking::{Cache, STALE_TICKS_MAX};
 use crate::world::{Joining, Time, ms};
 use connection::Caching;
 
-/// The database that has an eviction policy in runs that test eviction. The caching clients use it there.
+/// In runs that test eviction, this database has an eviction policy, and the caching clients use it.
 const DATABASE: u8 = 1;
 const CLIENTS: usize = 5;
 

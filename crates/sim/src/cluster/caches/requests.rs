@@ -5,7 +5,7 @@ use crate::cluster::client::{Client, Request};
 use crate::cluster::options::Options;
 use crate::cluster::workload::request;
 
-/// How long clients keep using a key. Short, or later writes to it would hide a lost invalidation.
+/// How long clients keep using a key. It is short, since later writes would hide a lost invalidation.
 const KEY_LIFE_MS: u64 = 120;
 /// The prefixes of all keys. Clients in `BCAST` mode subscribe to all but the last.
 const PREFIXES: [&str; 3] = ["page:", "user:", "cart:"];
