@@ -17,7 +17,7 @@ pub use kvorum_base::receipt::{Question, ReceiptId};
 use kvorum_base::{GroupId, Index, SlotSet, Term};
 use kvorum_resp::{Replies, replay};
 
-/// One term of a group's primary. The default, with term 0, stands for none.
+/// Identifies a Raft group's primary by its term. The default, with term 0, means no known primary.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Leadership {
     pub group: GroupId,
@@ -65,7 +65,7 @@ impl Leadership {
 }
 
 impl<'a> Verdict<'a> {
-    /// Writes whether a write has run as a reply. [`Self::Ran`] must hold a reply as stored for retries.
+    /// Encodes this verdict as a RESP reply. The bytes in [`Self::Ran`] must be in the stored-reply format.
     pub fn write_reply(self, replies: &mut Replies<'_>) {
         match self {
             Self::Ran(stored) => {

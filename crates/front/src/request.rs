@@ -109,11 +109,11 @@ impl<'a> Call<'a> {
 pub(crate) enum Cause {
     /// Waits for a primary, or for capacity in a group that last made progress at this tick.
     Group(u64),
-    /// Waits for a node to confirm a router's subscription.
+    /// On a router (a proxy process): waits for a node to confirm a pub/sub subscription.
     SubscriptionLink,
-    /// A login waits until this process has the cluster's ACL users. At its deadline it runs without them.
+    /// A login waits until this process knows the cluster's ACL users. On timeout it proceeds without them.
     Users,
-    /// Waits for the subscriptions to the shards' changed keys to start, with a timeout of its own.
+    /// Waits until the shards have begun to report their changed keys. This wait has its own timeout.
     Feeds,
     /// Waits for an event-loop iteration that has time for another published message.
     Messages,
@@ -123,7 +123,7 @@ pub(crate) enum Cause {
     Earlier,
     /// A request that lists this node's keys waits until no other thread is using the shards' data.
     Keys,
-    /// Waits for all other nodes to answer a query. In a MULTI that happens before the command is queued.
+    /// Waits for all other nodes to answer a query. Inside MULTI, it waits before the command is queued.
     Broadcast,
 }
 

@@ -30,7 +30,6 @@ impl RouterCore {
         Self(Front::new(config))
     }
 
-    /// Handles one event, and appends the resulting actions to `effects`.
     pub fn step(&mut self, event: Event<'_>, effects: &mut Vec<Effect>) {
         self.0.step(event, &mut NoGroups);
         effects.extend(self.0.effects());

@@ -53,7 +53,7 @@ impl Scripts {
         hash
     }
 
-    /// Returns the script with this hash, ignoring case, and marks it as used.
+    /// Returns the script with this hex hash, in upper or lower case, and marks the script as recently used.
     pub(crate) fn find(&mut self, hash: &[u8]) -> Option<Arc<[u8]>> {
         let (text, used) = self.known.get_mut(&*lower_case(hash))?;
         if *used < self.uses {

@@ -8,7 +8,7 @@ use kvorum_base::name::DATABASES;
 use crate::limits::STALENESS_MS_MAX;
 use crate::policy::pairs_by_database;
 
-/// Each database's staleness bound in milliseconds, written `0=100,2=500`. With 0 reads are linearizable.
+/// Each database's bound on stale reads in ms, written `0=100,2=500`. A bound of 0 means linearizable reads.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Staleness([u32; DATABASES as usize]);
 

@@ -24,7 +24,7 @@ pub struct Status {
     pub refusals: Vec<(&'static str, u64)>,
     /// The number of clients that are blocked on keys, as by BLPOP.
     pub blocked: usize,
-    /// The number of blocked clients, of any process, that are queued on keys whose primary is here.
+    /// The number of blocked clients waiting on keys whose primary is here, wherever they are connected.
     pub waiters: u64,
     /// The number of requests that wait for a primary, for capacity, or for the end of CLIENT PAUSE.
     pub held: u64,

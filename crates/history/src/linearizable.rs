@@ -113,7 +113,7 @@ struct Frame<S> {
     others: Vec<S>,
 }
 
-/// How far the search has got in trying the candidates for the next operation of the order.
+/// The search's progress through the candidates for the next operation of the linearization.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cursor {
     Start,
@@ -122,7 +122,7 @@ enum Cursor {
     Known(Time, usize),
     /// This many of the operations with unknown outcomes were tried.
     Unknown(usize),
-    /// The search has no other candidate to try as the next operation of the linearization.
+    /// The chosen operation was the only candidate to try, so backtracking has no alternative here.
     Forced,
 }
 
@@ -134,7 +134,7 @@ struct Search<'a, M: Model> {
     operations: Vec<&'a Operation<M::Input, M::Output>>,
     /// The call and return events as a circular linked list, whose sentinel is element 0.
     links: Vec<Link>,
-    /// For each operation, the indexes of its call and return links; `None` if its outcome is unknown.
+    /// For each operation, the indexes in `links` of its call and return; `None` if its outcome is unknown.
     indexes: Vec<Option<(usize, usize)>>,
     /// The operations with an unknown outcome, in order of their calls.
     unknown: Vec<usize>,
@@ -185,7 +185,8 @@ impl<'a, M: Model> Search<'a, M> {
         search
     }
 
-    /// Links all call and return events in time order. At equal times calls come first, so they overlap.
+    /// Links all call and return events in time order. At equal times calls come first, so that the two
+    /// operations count as concurrent.
     fn link(&mut self) {
         let mut moments: Vec<(Time, bool, usize)> = Vec::new();
         for (at, operation) in self.operations.iter().enumerate() {
@@ -292,7 +293,7 @@ impl<'a, M: Model> Search<'a, M> {
         self.indexes[operation].is_none()
     }
 
-    /// Picks the next operation to try, after `cursor`. One with an unknown outcome qualifies if `may_chain`.
+    /// Picks the next operation to try after `cursor`. Those with unknown outcomes need `may_chain` set.
     fn choose(
         &self,
         state: &M::State,
@@ -314,9 +315,9 @@ impl<'a, M: Model> Search<'a, M> {
         })
     }
 
-    /// Picks a completed read whose reply fits `state`. The search need try no alternative: a valid order
-    /// stays valid if that read moves to this point. That is not so for a write that merely leaves `state`
-    /// unchanged, since a later operation may need its effect.
+    /// Picks a completed read whose reply fits `state`. No alternative has to be tried, since any valid order
+    /// stays valid if that read is moved here. A write that leaves `state` unchanged is different: a later
+    /// operation may need its effect.
     fn choose_read(&self, state: &M::State) -> Option<Choice<M::State>> {
         let print = print_of_state(state);
         let mut nexts = Vec::new();
@@ -400,8 +401,8 @@ impl<'a, M: Model> Search<'a, M> {
         Time::NEVER
     }
 
-    /// Prunes from `nexts` the states that `operation` reaches from `before` even if the preceding operation,
-    /// whose outcome is unknown, is left out.
+    /// Drops from `nexts` each state that `operation` can also reach directly from `before`. Such a state
+    /// does not need the preceding operation, whose outcome is unknown, to have run.
     fn drop_pointless(&self, before: &M::State, operation: usize, nexts: &mut Vec<M::State>) {
         let mut without = Vec::new();
         self.model
@@ -410,9 +411,8 @@ impl<'a, M: Model> Search<'a, M> {
         nexts.retain(|next| !without.contains(&print_of_state(next)));
     }
 
-    /// Returns whether only one operation can come next. There is then no branch to prune, so the search
-    /// skips its check of upcoming reads. That is the usual case in most histories, and that check costs more
-    /// than all other steps.
+    /// Returns whether only one operation can come next, as is usual in most histories. There is then no
+    /// branch to prune, so the search skips its most expensive step: checking the upcoming reads.
     fn is_alone(&self) -> bool {
         self.unknown.is_empty() && self.candidates().nth(1).is_none()
     }
@@ -428,7 +428,7 @@ impl<'a, M: Model> Search<'a, M> {
         None
     }
 
-    /// Returns whether the reply of one of the next reads has become impossible in any order from `state`.
+    /// Returns true if an upcoming read can no longer get its recorded reply, whatever follows `state`.
     fn is_hopeless(&self, state: &M::State) -> bool {
         let mut at = self.links[HEAD].next;
         let mut examined = 0;
@@ -550,7 +550,7 @@ fn describe<I: Debug, O: Debug>(operation: &Operation<I, O>) -> String {
     format!("client {client} [{called}, {returned}] {input:?} -> {outcome:?}")
 }
 
-/// Returns a pseudo-random hash for an operation's number. A set of operations is hashed by their sum.
+/// Returns a pseudo-random hash of an operation's number. A set's hash is the sum of its operations' hashes.
 fn print_of(number: u64) -> u128 {
     let mut hasher = Fingerprint::default();
     hasher.write_u64(number);

@@ -138,7 +138,7 @@ impl Model for Strings {
             Outcome::Unknown => None,
         };
         let (may_live, may_be_gone) = fate(state, operation);
-        // The search tries the last state of `next` first, so the case of an unexpired key goes last.
+        // The search pops states from the end of `next`. Push the unexpired case last, to try it first.
         for (possible, before) in [(may_be_gone, &ABSENT), (may_live, state)] {
             let fits = match &operation.input {
                 Input::AppendTo(read, _) => before.value == *read,

@@ -41,7 +41,7 @@ pub fn difference(old: &Document<'_>, new: &Document<'_>) -> Option<Vec<(Vec<u8>
         dirty: dirty_nodes(old, new),
         path: b"$".to_vec(),
         patches: Vec::new(),
-        // Limit the patches, so that the document stays within its size limit while they are applied.
+        // Limit the patches' total size, so that applying them never takes the document over its limit.
         bytes_left: new
             .text_len()
             .min(DOCUMENT_BYTES_MAX.saturating_sub(old.text_len())) as usize,
@@ -184,7 +184,7 @@ impl Comparison<'_> {
                 None => self.patch(&selector(old.name), Patch::Delete)?,
             }
         }
-        // JSON.SET can add a member only at the end of an object.
+        // The remaining members are new. JSON.SET can only append members, so give up unless these come last.
         new.try_for_each(|new| {
             is_last.then(|| self.patch(&selector(new.name), Patch::Set(self.text(new.item))))?
         })
@@ -223,7 +223,7 @@ impl Comparison<'_> {
     }
 }
 
-/// Returns the JSON path step `["name"]`. It escapes only quotes and backslashes, which every server accepts.
+/// Returns the JSON path step `["name"]`. It uses only the escapes `\"` and `\\`, which every server accepts.
 fn selector(name: &[u8]) -> Vec<u8> {
     let mut out = b"[\"".to_vec();
     for byte in unescape(name).iter() {

@@ -111,8 +111,8 @@ impl Editor<'_, '_> {
         change: &Change<'_>,
     ) -> Option<()> {
         let document = self.document();
-        // Large arrays and objects are stored in blocks of their own. Find the innermost such value above
-        // `location` (`holder`), and its child that contains `location` (`held`).
+        // Large arrays and objects are stored in blocks of their own. `holder` becomes the innermost one that
+        // encloses `location`. `held` becomes its child on the way to `location`.
         let (mut holder, mut held, mut value) = (None, document.root(), document.root());
         for step in location {
             let child = value.child(step)?;
@@ -306,8 +306,8 @@ impl Editor<'_, '_> {
     }
 }
 
-/// Groups an array's `items` into storage blocks. An append fills each block. Any other insertion halves an
-/// overfull block, or else every further insertion would push one item into a block of its own.
+/// Groups an array's `items` into storage blocks. After an append, blocks are filled to the limit. After any
+/// other insertion an overfull block is halved, or each later insertion would spill a one-item block.
 fn cut_runs(items: &[&[u8]], is_appended: bool) -> Runs {
     let bytes: usize = items.iter().map(|item| item.len() + 1).sum();
     let mut runs = match is_appended || items.len() <= RUN_ITEMS_MAX && bytes <= RUN_BYTES {

@@ -77,7 +77,8 @@ pub enum Precision {
 }
 
 impl Precision {
-    /// Rounds to this float type the numbers in each JSON array that has only numbers, and not only integers.
+    /// Rounds the numbers in float arrays to this precision. An array counts as a float array if it holds
+    /// only numbers, and at least one of them is not an integer.
     ///
     /// # Errors
     /// If a number is too large for the float type.

@@ -158,7 +158,7 @@ impl Header {
         out
     }
 
-    /// Decodes a header block. Also returns its rest: a string's text, or an array's item count per block.
+    /// Decodes a header block. Also returns the bytes after it: a string's text, or an array's block sizes.
     pub(crate) fn decode(block: &[u8]) -> (Self, &[u8]) {
         let mut reader = Reader::new(block);
         let mut number = || reader.varint("header").expect("the header of a node");

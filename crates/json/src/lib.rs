@@ -47,7 +47,7 @@ pub use plan::Plan;
 pub use text::{put_string, unescape};
 pub use value::{Document, Step, Type, Value};
 
-/// Fuzz target: panics unless the input is refused, or is a text that reparses unchanged, or a usable path.
+/// Fuzz target. If `data` is JSON, checks that it reparses unchanged. If it is a path, evaluates it.
 pub fn fuzz(data: &[u8]) {
     if let Ok(text) = parse(data) {
         let again = parse(text.bytes()).expect("canonical text");

@@ -172,7 +172,7 @@ impl<'t> Plan<'t> {
         }
     }
 
-    /// Returns the most bytes by which the text can grow, even if other changes are applied first.
+    /// Returns an upper bound on the growth of the document's text. It holds even if other plans run first.
     #[must_use]
     pub fn added_bytes(&self) -> u64 {
         self.added_bytes

@@ -139,7 +139,6 @@ pub(crate) fn escaped_char(text: &[u8]) -> Option<(char, usize)> {
     Some((found, 6 * found.len_utf16()))
 }
 
-/// Appends `string` to `out` as JSON text, with quotes and escapes.
 pub fn put_string(mut string: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     loop {

@@ -238,8 +238,7 @@ impl<'a> Node<'a> {
         runs.map(|run| (run.name.text(), run.value.text()))
     }
 
-    /// Returns bucket `number` of this JSON object's hash table of member names: its position among the
-    /// document's stored blocks, and its bytes.
+    /// Returns the block index and the bytes of bucket `number` in this JSON object's hash table of names.
     pub(crate) fn bucket(self, number: u64) -> (u64, &'a [u8]) {
         let index = self.index + 1 + self.header.runs + number;
         let bucket = self.document.row.get(index);

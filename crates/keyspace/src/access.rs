@@ -32,8 +32,8 @@ use crate::table::Table;
 use crate::undo::UndoLog;
 use crate::value::ValueRef;
 
-/// A bit that is set in the version of a key that has expired but is not removed yet. It makes that version
-/// differ from both earlier ones: that of the live key, and that of the absent key before it was created.
+/// A bit that is set in the version of a key that has expired but is not removed yet. The version then
+/// differs from the one the key had while live, and from the one it had before it was created.
 const EXPIRED_VERSION: u64 = 1 << 62;
 
 /// A bit that is set in the version of a hash whose expired fields are not removed yet. The other bits then
@@ -168,8 +168,8 @@ impl KeyAccess {
         held.map_or(0, CollectionRef::len)
     }
 
-    /// Returns the version of the key's last change. An absent key has the version of the last removal from
-    /// its slot; in a database sharded by key range, from its hash partition of the range.
+    /// Returns the version of the key's last change. For an absent key, returns its slot's version at the
+    /// last removal of a key. In a key range, only removals from the key's hash partition count.
     #[must_use]
     pub fn version_of(&self, key: &[u8]) -> u64 {
         let at = self.locate(key);
@@ -229,16 +229,16 @@ impl KeyAccess {
         self.guard.affords(units, &self.table)
     }
 
-    /// As [`Self::affords`], for an upper estimate of the work. It checks only whether the request must move
-    /// from the event loop to another thread, not whether it exceeds its work limit.
+    /// As [`Self::affords`], but `units` may be an overestimate. So it only decides whether the request must
+    /// move from the event loop to another thread, and never fails it for exceeding its work limit.
     #[must_use]
     pub fn has_time_for(&self, units: u64) -> bool {
         self.guard.has_time_for(units, self.meter())
     }
 
-    /// Returns true if a command may do `units` of work without interruption. If no work limit applies, only
-    /// a command that `is_small` may. The same holds for batched and tentatively run commands, since they are
-    /// rerun without a limit at commit.
+    /// Returns true if a command may do `units` of work without interruption. Without a work limit, the
+    /// answer is `is_small`. The answer is also `is_small` for batched and tentatively run commands, since
+    /// they are rerun without a limit when they commit.
     #[must_use]
     pub fn permits(&self, is_small: bool, units: u64) -> bool {
         self.guard.permits(is_small, units, &self.table)
@@ -249,9 +249,9 @@ impl KeyAccess {
         self.guard.units_left(self.meter())
     }
 
-    /// Returns the temporary memory that one command may use. It is derived from the memory limit and the
-    /// free memory recorded in the log entry, so all replicas agree. A command outside the request limits may
-    /// use any amount, since it is either small or has already stayed within them in a tentative run.
+    /// Returns the temporary memory that one command may use. All replicas agree on it, since it derives from
+    /// the memory limit and free memory in the log entry. It is unlimited for a command that runs without
+    /// request limits. Such a command is either small, or has already kept to the limits in a tentative run.
     pub fn scratch_room(&self) -> u64 {
         (self.scratch_below_ceiling()).min(self.guard.scratch_headroom(&self.table))
     }
@@ -286,7 +286,7 @@ impl KeyAccess {
         !self.guard.is_stopped()
     }
 
-    /// Checks memory for copies of a reply with [`Self::has_room_for`], unless a reply limit is configured.
+    /// As [`Self::has_room_for`], for copies of a reply. With a reply limit configured, `bytes` is ignored.
     #[must_use]
     pub fn has_room_for_reply(&self, bytes: u64) -> bool {
         self.has_room_for(bytes * u64::from(!self.catalog.limits().is_reply_set))

@@ -47,7 +47,7 @@ kvorum_base::bugs! {
     UNCONFIRMED_TRIAL_RUN = "unconfirmed-trial-run",
     /// A shard commits all commands that it ran tentatively for another shard's script, even unused ones.
     UNUSED_COMMANDS_RUN = "unused-commands-run",
-    /// A command on another shard's key gets that shard's next reply, even if it answers another command.
+    /// A command on another shard's key takes that shard's next reply without checking that it matches.
     REMOTE_COMMAND_UNCHECKED = "remote-command-unchecked",
     /// A request reads another shard's key as it was before a write that the request itself sent there.
     REMOTE_WRITE_UNSEEN = "remote-write-unseen",
@@ -63,9 +63,9 @@ kvorum_base::bugs! {
     HIDDEN_SLOT_SEARCHED = "hidden-slot-searched",
     /// A shard compares the log indexes of its keys' last writes with a position in another shard's log.
     POINT_OF_OTHER_GROUP = "point-of-other-group",
-    /// A shard compares the log indexes of its keys' last writes with a log position from before a recovery.
+    /// A shard checks for changed keys against a log position from another term, as from before a recovery.
     POINT_OF_OTHER_TERM = "point-of-other-term",
-    /// A key that another shard changes counts as written when it was locked, not when the change came back.
+    /// A lent key's last write is dated to when it was locked, not to when the borrower's change came back.
     STAMPED_AT_LEND = "stamped-at-lend",
     /// Removing a key does not update the log index of its last write, so the key seems unchanged.
     REMOVAL_UNSTAMPED = "removal-unstamped",

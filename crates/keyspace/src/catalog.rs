@@ -158,8 +158,8 @@ impl Catalog {
         })
     }
 
-    /// Encodes `rows` as the next version of the metadata. The version is at least the clock, so that it
-    /// still grows if the metadata's Raft group is restored to an older state than the shards have seen.
+    /// Encodes `rows` as the next version of the metadata. The version number is at least `clock`, so that it
+    /// keeps rising even if the metadata's Raft group is restored to an older state than the shards know.
     pub(crate) fn encode_next(&self, rows: &Rows, clock: UnixMillis) -> Vec<u8> {
         let mut encoded = Vec::new();
         put_varint(&mut encoded, clock.get().max(self.version + 1));

@@ -114,7 +114,7 @@ impl Collection {
         self.kind
     }
 
-    /// Defragments by moving the next tree nodes to new allocations. Returns true when it has finished.
+    /// Does one slice of defragmentation, moving tree nodes to new allocations. Returns true when finished.
     pub(crate) fn compact(&mut self, pass: &mut Compaction) -> bool {
         let len = self.elements.row().len();
         self.elements.compact(0, pass)
@@ -293,7 +293,8 @@ impl<'a> CollectionRef<'a> {
         }
     }
 
-    /// Returns the edits that build this collection, and true if they apply to `old`, not to an empty one.
+    /// Returns the edits that produce this collection. The flag is true if they start from `old`, and false
+    /// if they start from an empty collection.
     pub(crate) fn splices_since(self, old: Option<Self>) -> (VecDeque<Splice>, bool) {
         // The insertion-ordered and hash-ordered forms cannot be diffed, so a changed form is sent whole.
         let form = |collection: Self| (collection.kind, collection.is_listed());
@@ -336,8 +337,8 @@ impl<'a> CollectionRef<'a> {
     }
 }
 
-/// Returns true if untrusted elements form a complete, ordered and consistent stream. They are in the format
-/// of kvorum's first release, which has no data for XNACK or idempotent XADD, and no idle-time index.
+/// Returns true if untrusted elements form a complete, ordered and consistent stream. They must be in the
+/// format of kvorum's first release: no data for XNACK or idempotent XADD, and no idle-time index.
 pub fn is_stream(locator: &Locator, encoded: &[u8]) -> bool {
     if !CollectionRef::empty(Kind::Stream).fits(locator, 0, 0, encoded) {
         return false;

@@ -17,7 +17,7 @@ use crate::limits::{
 };
 use crate::position::{KeyHash, Located, Name};
 
-/// The side effects that the node cannot derive from a request's keys.
+/// The side effects of a request that the node cannot infer from the keys named in its arguments.
 #[derive(Default, Debug)]
 pub struct SideEffects {
     /// The messages that scripts have published, as PUBLISH and SPUBLISH requests.
@@ -44,7 +44,7 @@ pub enum Changed {
     Flushed,
 }
 
-/// The changed keys, for CLIENT TRACKING. No keys follow an item that says that any key may have changed.
+/// The changed keys, for CLIENT TRACKING. No keys are listed after an `Unlisted` or `Flushed` item.
 pub type Changes = Vec<Changed>;
 
 /// A command that a script called: the database, and the arguments as the script gave them, the name first.

@@ -67,14 +67,13 @@ impl Clock {
         }
     }
 
-    /// Returns true if `fixed`, the time pinned for a request's reruns, is set and at most
-    /// [`FIXED_CLOCK_MS_MAX`] old.
+    /// Returns true if `fixed`, a request's first timestamp, is set and at most [`FIXED_CLOCK_MS_MAX`] old.
     pub(crate) fn is_recent(&self, fixed: UnixMillis) -> bool {
         fixed != UnixMillis::ZERO && self.logged - fixed <= FIXED_CLOCK_MS_MAX
     }
 
-    /// Chooses the clock for a rerun of a request whose keys expire at `expiries`: the time `fixed` of its
-    /// first run, or the log's clock if `fixed` is too old or would revive a key or field that has expired.
+    /// Chooses the clock for a rerun of a request. Normally that is `fixed`, the time of its first run. It is
+    /// the log's clock if `fixed` is too old, or if one of its keys' `expiries` has passed since.
     pub(crate) fn for_request(
         &self,
         fixed: UnixMillis,
@@ -142,7 +141,8 @@ impl ExpiryIndex {
 
     /// Adds the keys of a slot that this shard starts to serve, or removes them when it stops serving it.
     pub(crate) fn set_served(&mut self, keys: &Directory<Entry>, slot: Slot, is_served: bool) {
-        // Skip the loop if possible: each key is a cache miss, and a migration gives up many slots at once.
+        // An empty index has nothing to remove. Skipping the loop matters, since each key is a cache miss,
+        // and a migration gives up many slots at once.
         if !is_served && self.is_empty() {
             return;
         }

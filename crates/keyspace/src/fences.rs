@@ -27,7 +27,7 @@ use kvorum_base::UnixMillis;
 use crate::hash;
 use crate::limits::{FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX};
 
-/// A shard's fences, which refuse writes with a stale fencing token: (expiry time, name) to current token.
+/// A shard's current fencing tokens, by expiry time and name. Writes with a stale token are refused.
 pub type Fences = BTreeMap<(UnixMillis, Bytes), u64>;
 
 /// Why a fencing token cannot be raised, or why a write with a fencing token is refused.
@@ -60,7 +60,8 @@ impl FenceTable {
         self.0.get(&(end, Bytes::copy_from_slice(name))).copied()
     }
 
-    /// Creates a fencing token or raises it to `number`. A rerun request's `clock` may lag `logged_clock`.
+    /// Creates a fencing token or raises it to `number`. `clock` is the request's time. For a rerun request
+    /// it may be earlier than `logged_clock`, the log's latest timestamp.
     pub(crate) fn raise(
         &mut self,
         end: UnixMillis,
@@ -86,8 +87,8 @@ impl FenceTable {
         Ok(())
     }
 
-    /// Adds a fencing token that arrives with migrating slots; the higher number wins. No limit applies,
-    /// since its writers may still be active. Returns false for an invalid name.
+    /// Adds a fencing token that arrives with migrating slots, or raises the existing one. The limits on
+    /// tokens are not checked, since writers may still be using this one. Returns false for an invalid name.
     pub(crate) fn stage(
         &mut self,
         end: UnixMillis,

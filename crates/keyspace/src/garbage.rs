@@ -19,7 +19,7 @@ pub(crate) struct Garbage {
     batches: Vec<Batch>,
     /// The sorted key names of dropped key ranges, which have yet to be freed.
     names: Vec<btree_set::IntoIter<Box<[u8]>>>,
-    /// The total number of garbage batches that commands' work has so far made due for freeing.
+    /// How many batches of garbage should have been freed by now, given the total work done by commands.
     steps_paid: u64,
 }
 

@@ -103,8 +103,7 @@ pub fn bytes(data: &[u8]) -> u64 {
 /// The size of the blocks of a value that are hashed separately.
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
-/// Hashes a value as the sum of its block hashes, so that changing a long value rehashes only the touched
-/// blocks.
+/// Hashes a value as the sum of its block hashes, so that an edit rehashes only the blocks it touches.
 pub(crate) fn value(data: &[u8]) -> u64 {
     match data.len() {
         1..=BLOCK_BYTES => bytes(data),

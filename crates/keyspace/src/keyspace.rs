@@ -55,8 +55,7 @@ pub struct Keyspace<D = ()> {
 }
 
 impl<D: Default> Keyspace<D> {
-    /// Creates an empty keyspace that serves all slots. `secret` keys the hash: it is cluster-wide, and never
-    /// changes.
+    /// Creates an empty keyspace that serves all slots. `secret` is the cluster's permanent hash key.
     #[must_use]
     pub fn new(secret: [u8; 16]) -> Self {
         Self::serving(secret, SlotSet::all(), SessionId(1))
@@ -147,7 +146,7 @@ impl<D> Keyspace<D> {
         self.draw(slot, count)
     }
 
-    /// Marks the start (`true`) or the end (`false`) of a read that runs from the log.
+    /// Marks the start (`true`) or end (`false`) of a read that runs as part of applying a log entry.
     pub fn set_reading_in_log(&mut self, is_logged: bool) {
         self.access.rng.set_logged(is_logged);
     }

@@ -36,7 +36,7 @@ pub enum Rule {
     LagAfterRemovals,
     /// Shards lend keys to each other for cross-shard requests. Transactions may contain KEYS and the like.
     Loans,
-    /// The commands and options that came after Redis 7.2, and with them TTLs of hash fields.
+    /// Enables the commands and options that came after Redis 7.2, including TTLs of hash fields.
     NewerCommands,
     /// Shards replicate cluster-wide metadata (the catalog), which stores function libraries.
     Functions,
@@ -62,10 +62,10 @@ pub enum Rule {
     Eviction,
     /// A follower includes its term in a ReadIndex request.
     AsksInTerm,
-    /// Scripts and transactions send commands to the shard that has a large value, instead of fetching it.
+    /// Scripts and transactions run a command on another shard's large value there, instead of fetching it.
     RemoteKeys,
-    /// Applying a log entry removes expired data before its commands run, and afterwards again, as much as
-    /// the commands added.
+    /// Expired data is removed before a log entry's commands run, and again after them. The second removal is
+    /// limited to as much data as the commands added.
     ExpiryKeepsPace,
     /// Memory limits count collections at their packed size.
     PackedSizes,
@@ -82,8 +82,8 @@ pub enum Rule {
     DataInKeys,
     /// A write may carry a value of up to `proto-max-bulk-len`.
     LargeValues,
-    /// The definition of a search index may have a FILTER. Also, the steps of a search read a JSON path as
-    /// numbers, which changes their results and adds a kind of value to a shard's reply.
+    /// The definition of a search index may have a FILTER. Also, the stages of a search pipeline read a JSON
+    /// path as numbers. That changes their results, and adds a new value type to a shard's reply.
     IndexFilters,
     /// Log entries carry the nodes' free memory, and a request that needs more is rolled back. Commands whose
     /// reply can contain one value many times are subject to the request limits.
@@ -91,8 +91,8 @@ pub enum Rule {
     /// Shards can report which of a read's keys have changed since a given log position. This changes nothing
     /// about how writes are applied.
     Points,
-    /// One shard coordinates the pipelined batches of all nodes, and runs them as one atomic unit. Commands
-    /// that it forwards to other shards may be mixed with precomputed replies.
+    /// The pipelined batches of all nodes are combined, and one shard coordinates them as an atomic unit. The
+    /// list of commands that it forwards to another shard may include precomputed replies.
     Epochs,
     /// Log entries and node connections carry a script's text once, and then refer to it by number.
     TextsOnce,

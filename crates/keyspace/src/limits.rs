@@ -16,8 +16,8 @@ pub const STRING_BYTES_MAX: usize = 512 << 20;
 /// The chunk size of a long string, which is how much a write copies while a snapshot shares the string.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
-/// The size limit for a key and value that are stored inline, in one allocation. They are copied with their
-/// whole bucket of keys, so the first write after a snapshot copies at most a quarter of a MiB.
+/// The size limit for a key and value that are stored inline, in one allocation. The first write after a
+/// snapshot may copy a whole bucket of such entries. This limit keeps that copy within 256 KiB.
 pub(crate) const INLINE_BYTES_MAX: usize = 1024;
 
 /// The longest key of an inline entry, whose key length is stored in one byte.
@@ -33,7 +33,7 @@ pub(crate) const LISTED_BYTES_MAX: u64 = 64 * 1024 + 8 * LISTED_MEMBERS_MAX;
 /// The most keys in a bucket: a leaf of the key trie, and the unit of copy-on-write.
 pub(crate) const BUCKET_ITEMS_MAX: usize = 256;
 
-/// The most new keys that a bucket's index by key name may hold unsorted. A scan prefetches them all at once.
+/// The most unsorted keys in a bucket's index by key name. Few enough for a scan to prefetch them together.
 pub(crate) const INDEX_UNSORTED_MAX: usize = 16;
 
 /// Two neighbouring buckets are merged when together they hold at most this many items. It is far below the
@@ -43,8 +43,8 @@ pub(crate) const BUCKET_ITEMS_JOIN: usize = BUCKET_ITEMS_MAX / 4;
 /// The accounted memory of a key beyond its own bytes; about the measured overhead.
 pub const KEY_OVERHEAD_BYTES: u64 = 48;
 
-/// The most requests that a session may have outstanding, over all shards. By sending a sequence number, the
-/// client promises that it has the replies to all requests this far below it.
+/// The most requests that a session may have outstanding, over all shards. A client that sends sequence
+/// number `n` promises that it has the replies to all requests up to `n - SESSION_WINDOW`.
 pub const SESSION_WINDOW: u64 = 32;
 
 /// The most open sessions. At the limit new ones are refused. No session is ever evicted, since its retried
@@ -71,8 +71,8 @@ pub(crate) const CLOCK_WAVER_MS_MAX: u64 = 1000;
 /// The most expired but not yet removed keys that RANDOMKEY skips.
 pub(crate) const EXPIRED_PASSED_MAX: usize = 1000;
 
-/// The most named snapshots of a shard. Each may end up holding a second copy of all keys, as they are
-/// overwritten. More are refused with VIEWLIMIT, and nothing is done.
+/// The most named snapshots of a shard. More are refused with VIEWLIMIT, to no effect. Each snapshot keeps
+/// the old values of overwritten keys, so it may come to hold a second copy of all the data.
 pub const VIEWS_MAX: usize = 16;
 
 /// The longest lease of a named snapshot: an hour, in milliseconds. Readers renew it, so a crashed reader
@@ -86,9 +86,8 @@ pub const VIEW_NAME_BYTES_MAX: usize = 128;
 /// except for tokens that arrive with migrating slots, since clients may still be writing under those.
 pub const FENCES_MAX: usize = 100_000;
 
-/// The latest expiry time accepted for a fencing token, in milliseconds from now: a week. A token is never
-/// removed before it expires, since a stalled writer could then recreate it. A later time gets an error
-/// reply.
+/// The latest expiry time accepted for a fencing token, in ms from now: a week. A later one is an error. A
+/// token is never removed before it expires, since a stalled writer could then recreate it.
 pub const FENCE_LIFE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 
 /// The longest name of a fencing token, in bytes. A longer one gets an error reply.
@@ -98,7 +97,7 @@ pub const FENCE_NAME_BYTES_MAX: usize = 128;
 /// change and each slot move. A change beyond the limit is refused with an error reply.
 pub const CATALOG_BYTES_MAX: usize = 2 << 20;
 
-/// Each time this many keys are added, one bucket of removed keys (usually more than this) is freed.
+/// Adding this many keys frees one bucket of removed keys. A bucket usually holds more, so freeing keeps up.
 pub(crate) const KEYS_PER_FREED_BUCKET: u64 = 32;
 
 /// How many buckets (up to 256 removed keys each) one step of cleanup frees: a fraction of a millisecond.
@@ -118,7 +117,7 @@ pub(crate) const COMPACTED_BYTES_MAX: usize = 512 << 10;
 pub(crate) const UNITS_PER_GARBAGE_STEP: u64 =
     GARBAGE_BUCKETS_AT_ONCE as u64 * BUCKET_COPY_UNITS / 2;
 
-/// The most batches of garbage freed at a time. One event-loop iteration's commands make fewer than this due.
+/// The most batches of garbage freed at a time. Fewer than this fall due in one event-loop iteration.
 pub(crate) const GARBAGE_STEPS_MAX: u64 = 128;
 
 /// The depth, in inner nodes, of the B-tree of the largest collections.
@@ -154,12 +153,12 @@ pub(crate) const BUCKET_COPY_UNITS: u64 = 30_000;
 /// The keys that one step of a single database's flush examines: about 10 ms. A slot is never divided.
 pub const REMOVED_AT_ONCE: u64 = 20_000;
 
-/// The memory limit for script calls recorded for MONITOR, until the node fetches them: one script can make
-/// hundreds of thousands. A call that does not fit still runs, but MONITOR does not show it.
+/// The memory limit for the commands of scripts that are buffered for MONITOR. One script can call hundreds
+/// of thousands. A command that does not fit still runs, but MONITOR does not show it.
 pub const NOTED_CALLS_BYTES_MAX: usize = 16 << 20;
 
-/// An XREADGROUP that returns nothing bypasses the Raft log, so the primary keeps its time in memory, for at
-/// least this many consumers. For other consumers, XINFO may report the time of their last logged read.
+/// For at least this many consumers, the primary remembers when their last empty XREADGROUP ran. Such reads
+/// bypass the Raft log. For other consumers, XINFO may report the time of their last logged read.
 pub(crate) const POLLS_MAX: usize = 1 << 15;
 
 /// A key of up to this size is lent to another shard with its value, even if the request does not read the
@@ -188,14 +187,14 @@ pub const HEADROOM_BYTES_MIN: u64 = 64 << 20;
 /// The memory of an undo record, or of an item in another per-request list, not counting its key.
 pub(crate) const RECORD_BYTES: u64 = 96;
 
-/// Keyspace notifications may use the free memory divided by this, since each is published twice.
+/// Keyspace notifications get the free memory divided by this. Each is published on two channels.
 pub(crate) const EVENT_COPIES: u64 = 4;
 
 /// The memory of all slots' counters, which the undo log saves whenever the keys are flushed.
 pub(crate) const SAVED_SLOTS_BYTES: usize = SLOT_COUNT as usize * 64;
 
-/// The most requests that are assumed to write at once to keys borrowed from one shard. A request whose keys
-/// grow by at most that shard's free memory divided by this is accepted without further memory checks.
+/// The most requests that are assumed to write at once to keys borrowed from one shard. Each may grow its
+/// keys by an equal share of that shard's free memory, without further memory checks.
 pub(crate) const LOANS_AT_ONCE: u64 = 8192;
 
 const _: () = assert!(SLOT_COUNT.is_power_of_two());
@@ -225,8 +224,8 @@ pub(crate) const FIXED_CLOCK_MS_MAX: u64 = 1000;
 /// to fetch real ones: guessed replies can make a loop endless.
 pub(crate) const MISSES_MIN: u64 = 1024;
 
-/// A shard that runs commands for another shard gives up on a key after [`TRIAL_UNITS_MAX`] work, and sends
-/// its value instead. After this many such keys it tries no more, since its event loop is blocked meanwhile.
+/// A shard that runs commands for another gives up on a key after [`TRIAL_UNITS_MAX`] work, and sends the
+/// key's value instead. That work blocks its event loop, so after this many such keys it tries no more.
 pub(crate) const TRIAL_STOPS_MAX: u32 = 2;
 
 /// A script may run [`MISSES_MIN`] commands on guessed replies, plus this many for each real reply from
@@ -236,10 +235,10 @@ pub(crate) const MISSES_PER_MATCH: u64 = 16;
 /// The work limit for a batch of pipelined commands. Beyond it the commands run one by one.
 pub(crate) const BRIEF_UNITS_MAX: u64 = 60 * UNITS_PER_MS;
 
-/// The largest reply that a request builds on the event loop. Beyond it, it is rerun on another thread.
+/// The largest reply built on the event loop. A request with a larger reply is rerun on another thread.
 pub(crate) const INLINE_REPLY_BYTES_MAX: u64 = 16 << 20;
 
-/// A request that hits another shard's key may do at least this much more work, to find its other keys.
+/// The least extra work allowed once a request meets another shard's key, to discover its other keys.
 pub(crate) const FINDING_UNITS_MIN: u64 = 1000 * UNITS_PER_MS;
 
 /// The work of lending one key to another shard, or of receiving it, in units of about a nanosecond.
@@ -248,8 +247,8 @@ pub(crate) const LENT_KEY_UNITS: u64 = 2000;
 /// The work for each byte of the commands that a shard runs for another, in units of about a nanosecond.
 pub(crate) const REMOTE_UNITS_PER_BYTE: u64 = 40;
 
-/// Returns how far a script or transaction that has started may exceed the memory limit `bytes`: enough for
-/// the largest request. Beyond that it is rolled back.
+/// Returns how far a running script or transaction may exceed the memory limit `bytes` before it is rolled
+/// back. The margin is large enough for the largest request.
 pub(crate) fn overdraft_of(bytes: u64) -> u64 {
     (bytes / 4).max(128 << 20)
 }
@@ -272,8 +271,7 @@ pub(crate) fn allocation_size(bytes: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
 }
 
-/// The longest time for which a stream remembers a request of idempotent XADD, as in Redis. XCFGSET refuses
-/// more.
+/// The most seconds that a stream remembers an idempotent XADD, as in Redis. XCFGSET refuses more.
 pub const RETAINED_SECONDS_MAX: u64 = 86_400;
 
 /// The most idempotent XADDs that a stream remembers per producer, as in Redis. XCFGSET refuses more.

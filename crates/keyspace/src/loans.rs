@@ -116,12 +116,12 @@ impl<'a> Loans<'a> {
         self.borrows.bytes()
     }
 
-    /// Returns the replies of commands that another shard ran for this one, unless their keys have changed.
+    /// Returns the replies to commands that another shard ran for this one; `None` if their keys changed.
     pub fn trial_replies(self, id: LoanId) -> Option<&'a [u8]> {
         self.borrows.trial_answer(id, REPLIES)
     }
 
-    /// Returns true if `loans` is not empty, and each lending shard has sent still valid command replies.
+    /// Returns true if `loans` is not empty, and the replies sent by each lending shard are still valid.
     pub fn has_remote_results(self, loans: &[LoanId]) -> bool {
         !loans.is_empty()
             && (loans.iter()).all(|id| self.borrows.trial_answer(*id, RESULTS).is_some())

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use crate::limits::POLLS_MAX;
 use crate::position::Position;
 
-/// Identifies a stream consumer: the position (slot and hash) of the key, the group and consumer numbers.
+/// Identifies a stream consumer by its key's position (slot and hash), its group number and its own number.
 type Poller = (Position, u64, u64);
 
-/// The time of each stream consumer's last XREADGROUP that found nothing. To bound the memory, `newer`
-/// replaces `older` when it is full.
+/// The time of each stream consumer's last XREADGROUP that found nothing. To bound the memory, `older` is
+/// dropped whenever `newer` fills up, and `newer` takes its place.
 #[derive(Default, Debug)]
 pub(crate) struct Polls {
     newer: BTreeMap<Poller, u64>,

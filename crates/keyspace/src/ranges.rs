@@ -171,8 +171,7 @@ impl RangeTable {
         hashes.fold(0, u64::wrapping_add)
     }
 
-    /// Hashes the table. It is zero if no database has key ranges, to match the hash of kvorum's first
-    /// release.
+    /// Hashes the table. Without key ranges the hash is zero, to keep the first release's state hash.
     pub(crate) fn hash(&self) -> u64 {
         self.hash_of(&SlotSet::all())
             .wrapping_add(self.ordered.into())
@@ -245,10 +244,11 @@ impl Ranges {
         slots.map(|slot| (slot, &self.table.by_slot[&slot]))
     }
 
-    /// Returns a checksum of the key ranges in `slots`. Splits and joins move keys between slots, so a
-    /// command that visits each slot once may still miss or repeat a key. Each range adds a hash of its start
-    /// and subtracts one of its end, and slot 0 cancels the start of the lowest range. So the checksums from
-    /// all shards sum to zero exactly if they cover every key once, barring collisions.
+    /// Returns a checksum of the key ranges in `slots`, to detect keys that a command has missed or repeated.
+    /// That can happen even if it visits each slot once, since splits and joins move keys between slots. Each
+    /// range adds the hash of its start and subtracts the hash of its end. Slot 0 subtracts the hash of the
+    /// empty key. So all shards' checksums sum to zero if and only if they cover every key once, barring
+    /// collisions.
     pub(crate) fn seam(
         &self,
         database: Option<u8>,
@@ -278,8 +278,8 @@ impl Ranges {
             || slot_of(name) == slot
     }
 
-    /// Returns the version that the key has if it is absent, provided that it lies in a key range of this
-    /// shard. The range keeps the version of the last removal for each partition of the keys' hashes.
+    /// Returns the version that an absent key has; `None` unless it lies in one of this shard's key ranges.
+    /// That is the version at which the range last removed a key of the same hash partition.
     #[inline]
     pub(crate) fn last_removal(&self, at: Located<'_>, served: &SlotSet) -> Option<u64> {
         let range = self.table.by_slot.get(&at.slot())?;
@@ -313,8 +313,9 @@ impl Ranges {
         found.map_or_else(|| slot_of(name), |(slot, _)| slot)
     }
 
-    /// Returns this shard's slots that hold no key range, beginning at a random one. Ranges are scattered
-    /// over the slots, so that a new shard gets its share of them with its share of the slots.
+    /// Returns this shard's slots that hold no key range, beginning at a random one. That scatters ranges
+    /// over the slots, so that a new shard which takes over a share of the slots gets as large a share of
+    /// ranges.
     pub(crate) fn free_slots(&self, random: u64, served: &SlotSet) -> impl Iterator<Item = Slot> {
         let first = random as u16 % SLOT_COUNT;
         let slots = (first..SLOT_COUNT).chain(0..first).map(Slot);

@@ -28,12 +28,12 @@ pub(crate) struct Rng {
 }
 
 impl Rng {
-    /// Makes random draws use a request's fixed seed from now on, or with `None` the keyspace's state again.
+    /// Seeds random draws from a request's `fixed` seed. With `None`, seeds them from the keyspace's state.
     pub(crate) fn fix(&self, fixed: Option<Fixed>) {
         self.fixed.set(fixed);
     }
 
-    /// Advances the counter, so that the next request gets different random numbers even on borrowed keys.
+    /// Advances the draw counter, so that the next request's random numbers differ, even on borrowed keys.
     pub(crate) fn next_step(&mut self) {
         self.logged += 1;
     }
@@ -74,8 +74,9 @@ impl Rng {
         self.logged | 1 << 61
     }
 
-    /// Returns a counter to mix into a write's random seed. The slot's version normally makes each seed
-    /// differ, but it does not change when a key borrowed from another shard is written.
+    /// Returns a counter to mix into a write's random seed. Normally the slot's version makes each seed
+    /// unique. A write to a key borrowed from another shard does not raise that version, so it needs the
+    /// counter.
     pub(crate) fn of_write(&self, is_borrowed: bool) -> u64 {
         1 << 62 | if is_borrowed { self.logged } else { 0 }
     }

@@ -59,7 +59,7 @@ pub(crate) struct Sessions {
     locator: Locator,
     rows: Directory<Arc<SessionRow>>,
     next_id: SessionId,
-    /// The number of sessions that expire at each whole second. Past seconds may linger.
+    /// The number of sessions by expiry time, in whole seconds. It may still have entries for past times.
     open: BTreeMap<UnixMillis, u64>,
     expiries: BTreeSet<(UnixMillis, Position, SessionId)>,
     bytes: u64,
@@ -141,7 +141,8 @@ impl Sessions {
         Some(Token { session, end })
     }
 
-    /// Decides whether a command is new or a retry. A rerun request's `clock` may lag `logged_clock`.
+    /// Decides whether a command is new or a retry. `clock` is the request's time, which for a rerun request
+    /// may be earlier than the log's latest timestamp, `logged_clock`.
     pub(crate) fn judge(
         &self,
         once: Once,
@@ -221,8 +222,7 @@ impl Sessions {
         self.weigh(slots.get_mut(slot), before, after);
     }
 
-    /// Copies the stored replies of slot `from` to slot `to`. Sequence numbers span all slots, so none
-    /// collide.
+    /// Copies the replies stored in slot `from` to `to`. Their sequence numbers are unique across slots.
     pub(crate) fn copy_replies(
         &mut self,
         from: Slot,
@@ -327,8 +327,8 @@ impl Sessions {
     }
 }
 
-/// Returns how far a session's number is below the first number issued after a restore from backup. The
-/// result is 0 unless the session is older than the restore.
+/// Returns 0, unless the session was opened before a restore from backup. Then it returns the distance from
+/// the session's number up to the first number issued after the restore.
 fn lead_of_restore(catalog: &Catalog, session: SessionId) -> u64 {
     let count = session.get() % (1 << SESSION_COUNT_BITS);
     catalog.first_session().saturating_sub(count)

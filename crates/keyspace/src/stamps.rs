@@ -60,7 +60,7 @@ pub(crate) struct Cell {
 pub(crate) enum Since<'a> {
     All,
     None,
-    /// The keys whose last write, according to this hash table, has a log offset above the given one.
+    /// The keys that this hash table of last writes shows as written after the given log offset.
     Above(&'a [Cell], u32),
 }
 
@@ -155,7 +155,7 @@ impl Since<'_> {
     }
 }
 
-/// Returns a key's hash table index and fingerprint. Both ignore the slot, which a range split changes.
+/// Returns a key's cell index and fingerprint. Neither depends on its slot, which a range split may change.
 fn cell_of(at: Position) -> (usize, u32) {
     let (hash, cells) = (at.key_hash(), STAMP_CELLS as u64);
     ((hash % cells) as usize, (hash / cells) as u32)

@@ -107,9 +107,9 @@ impl Step {
         self.is_carried_out.set(false);
     }
 
-    /// Decides whether a request's result is valid; `stop` says which limit it hit, if any. Unavailable keys
-    /// take precedence over a limit, since running without them may have caused it. But a request that is too
-    /// long for the event loop reports that first, so that its rerun finds the rest of its keys.
+    /// Decides whether a request's result is valid. `stop` is the limit that it hit, if any. Unavailable keys
+    /// are reported instead of a limit, since running without them may be why it was hit. The exception is a
+    /// request too long for the event loop: it is reported as such, so that its rerun finds all its keys.
     pub(crate) fn end_read(&self, stop: Option<TakenBack>) -> Result<(), TakenBack> {
         self.reach.set(None);
         if stop.is_none() && !self.has_wants() {
@@ -230,8 +230,8 @@ impl Step {
         }
     }
 
-    /// Returns the other shards' answers to a query about all keys. If the shards that answered and this one
-    /// do not cover all slots, as during a migration, the request is rolled back and the query is sent again.
+    /// Returns the other shards' answers to a query about all keys. Together with this shard they must cover
+    /// all slots. If they do not, as during a migration, the request is rolled back and the query is resent.
     pub(crate) fn query_others<'a>(
         &self,
         database: u8,
@@ -256,8 +256,7 @@ impl Step {
         self.flushed |= database.map_or(u16::MAX, |database| 1 << database);
     }
 
-    /// Returns true if a key must be looked up among those borrowed from other shards, not in this one's
-    /// table.
+    /// Returns true if the key must be looked up among the borrowed keys, not in this shard's table.
     #[inline]
     pub(crate) fn is_away(&self, at: Located<'_>, served: &SlotSet) -> bool {
         self.reach().is_some() && !served.contains(at.slot()) && !self.visitors.contains_key(at.key)
@@ -270,8 +269,8 @@ impl Step {
         (removal > *came_at).then_some(removal)
     }
 
-    /// Copies a key borrowed from another shard into the table, so that it can be written. It replaces any
-    /// copy of the key that a slot migration has put there.
+    /// Copies a key borrowed from another shard into the table, so that commands can write it. If a slot
+    /// migration has already put the same key into the table, that copy is replaced.
     pub(crate) fn visit(
         &mut self,
         at: Located<'_>,

@@ -204,8 +204,8 @@ impl Table {
             .find_guessed(at.position, guess, |entry| entry.compare(at.key))
     }
 
-    /// Returns the version that the key has if it is absent: that of the last removal from its slot or, in a
-    /// key range, from the keys in the same partition of hashes.
+    /// Returns the version that an absent key has: its slot's version when a key was last removed. If the
+    /// slot holds a key range, only removals of keys in the same hash partition count.
     pub(crate) fn last_removal(&self, at: Located<'_>) -> u64 {
         let in_range = self.ranges.last_removal(at, &self.served);
         in_range.unwrap_or_else(|| self.slots.get(at.slot()).last_removal)
@@ -225,7 +225,7 @@ impl Table {
         self.counts.bytes() + self.sessions.bytes()
     }
 
-    /// Returns how much less memory collections take in their compact form than their counted size.
+    /// Returns the bytes that compact storage of collections saves, compared with their logical size.
     #[inline]
     pub(crate) fn saved_bytes(&self) -> u64 {
         self.counts.saved_bytes()

@@ -164,7 +164,7 @@ impl Views {
         copy
     }
 
-    /// Restores a named snapshot's metadata, not its keys, from a Raft snapshot. False if invalid or known.
+    /// Loads a named snapshot's metadata from a Raft snapshot. Returns false if it is invalid or a duplicate.
     pub(crate) fn load(&mut self, item: &PinnedItem) -> bool {
         (1..=VIEW_NAME_BYTES_MAX).contains(&item.name.len())
             && item.taken <= item.end

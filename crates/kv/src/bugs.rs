@@ -15,7 +15,8 @@ kvorum_base::bugs! {
     SPECULATION_PASSES_LOCK = "speculation-passes-lock",
     /// An optimistic read-only run is validated by a shard that no longer owns the keys.
     SPECULATION_IGNORES_OWNER = "speculation-ignores-owner",
-    /// An optimistic read-only run sees a key that has expired by the clock of another shard that it reads.
+    /// An optimistic read-only run sees a key as live, although the key has expired by the clock of another
+    /// shard that the run reads.
     SPECULATION_IGNORES_DEADLINES = "speculation-ignores-deadlines",
     /// An optimistic read-only run does not validate that a missing key is still missing.
     MISSING_KEY_UNNOTED = "missing-key-unnoted",
@@ -30,8 +31,8 @@ kvorum_base::bugs! {
     POLL_IGNORES_OWNER = "poll-ignores-owner",
     /// A read that is batched with those of other clients uses a key that is lent to another shard.
     SHARED_READ_PASSES_LOCK = "shared-read-passes-lock",
-    /// The shard that coordinates all nodes' pipelined batches runs commands on keys that it lacks or has
-    /// lent.
+    /// The shard that coordinates all nodes' pipelined batches runs commands on keys that it does not own, or
+    /// has lent to another shard.
     EPOCH_TRUSTS_SPLIT = "epoch-trusts-split",
     /// A transaction with watched keys is merged into a batch with the pipelined commands of other nodes.
     EPOCH_TRIES_WATCH = "epoch-tries-watch",

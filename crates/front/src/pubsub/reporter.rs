@@ -42,7 +42,7 @@ enum Listing {
     #[default]
     Done,
     Wanted,
-    /// The list has been sent up to this channel or pattern. Later changes to those go in ordinary reports.
+    /// The list has been sent up to this channel or pattern. Ordinary reports update the part already sent.
     After(Name),
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Reporter {
     had_listeners: bool,
     /// The sequence number of the last batch of new subscriptions that this node has reported to its peers.
     epoch: u64,
-    /// True if a SUBSCRIBE waits for the other nodes to acknowledge a batch of subscriptions not yet sent.
+    /// True if a SUBSCRIBE is waiting for this node to send its next batch of subscriptions to its peers.
     is_epoch_open: bool,
     has_ticked: bool,
     is_heartbeat_due: bool,
@@ -87,8 +87,8 @@ impl Reporter {
         }
     }
 
-    /// Returns the number of the last batch of this node's subscriptions that all peers have acknowledged.
-    /// Only peers that skip messages without a subscriber here count; `None` if there is none.
+    /// Returns the number of the last batch of this node's subscriptions that all filtering peers have
+    /// acknowledged; `None` if no peer filters. A filtering peer sends only messages that have subscribers.
     pub(super) fn acknowledged_epoch(&self) -> Option<u64> {
         let streams = self.streams.values();
         streams.filter_map(|stream| stream.acknowledged).min()
@@ -123,12 +123,12 @@ impl Reporter {
                 .then(|| stream.continue_list(listeners))
                 .flatten();
             let mut bodies: Vec<&[u8]> = listed.iter().chain(&changes).map(Vec::as_slice).collect();
-            // Send an empty report as a heartbeat. An old-version peer needs it only if we have subscribers.
+            // Send an empty report as a heartbeat. An older peer needs it only if this node has subscribers.
             if bodies.is_empty() && is_heartbeat_due && (peer.is_current || had_listeners) {
                 bodies.push(&[]);
             }
             let messages = stream.number_reports(env, &bodies, is_first, self.epoch);
-            // Send none to a peer that may be below feature level 3: it would deliver them to its clients.
+            // Send no reports to a peer that may be below feature level 3: it would pass them to its clients.
             if !messages.is_empty() && (peer.is_current || !env.is_upgrading) {
                 out.push(Delivery {
                     to: vec![peer.node],
@@ -152,8 +152,8 @@ impl Reporter {
             self.streams = peers.iter().map(stream).collect();
         }
         for (peer, stream) in peers.iter().zip(self.streams.values_mut()) {
-            // A peer that only now becomes able to filter messages counts as having acknowledged all earlier
-            // subscriptions: it has their reports, or else has noticed the gap and forwards every message.
+            // A peer may have only now become able to filter messages. It needs no acknowledgement of earlier
+            // subscriptions: it either got their reports, or noticed the loss and forwards every message.
             let acknowledged = stream.acknowledged.unwrap_or(self.epoch);
             stream.acknowledged = peer.is_current.then_some(acknowledged);
         }
@@ -179,8 +179,8 @@ impl Stream {
         Some(counts)
     }
 
-    /// Builds a numbered report for a peer from each chunk of subscriber counts in `bodies`. The last report
-    /// asks the peer to acknowledge the batch of subscriptions numbered `epoch`, unless it already has.
+    /// Builds one numbered report for a peer from each chunk of subscriber counts in `bodies`. The last
+    /// report asks the peer to acknowledge subscription batch number `epoch`, if it has not done so yet.
     fn number_reports(
         &mut self,
         env: &Env,

@@ -32,7 +32,7 @@ struct Source {
     name_count: usize,
     /// True if no report was lost since the node last sent its full list of subscriber counts.
     is_gapless: bool,
-    /// True if the node's last report was complete, and lets us withhold messages without a subscriber there.
+    /// True if the node's last report was complete, and asked for only the messages that it subscribes to.
     has_lease: bool,
     contact_tick: u64,
     contact_us: u64,
@@ -145,7 +145,8 @@ impl SubscriberCounts {
         broken.map(|(node, source)| (*node, source.incarnation))
     }
 
-    /// Returns true if a node's subscriber counts are complete and fresh enough to skip messages for it.
+    /// Returns true if messages without a subscriber at `node` need not be sent there. That requires its
+    /// subscriber counts to be complete and fresh.
     pub(super) fn may_filter(&self, env: &Env, node: NodeId) -> bool {
         self.sources.get(&node).is_some_and(|source| {
             let mut is_fresh = source.silent_ms(env) + source.delay_ms < SUBSCRIBER_COUNTS_LEASE_MS;

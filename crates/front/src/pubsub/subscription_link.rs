@@ -89,9 +89,9 @@ impl PubSub {
         is_confirmed
     }
 
-    /// Returns true if a router must hold a PUBLISH until a pending SUBSCRIBE to its channel is confirmed.
-    /// Many applications publish without waiting for that confirmation, and the message could reach a node
-    /// that does not know of any subscriber here yet.
+    /// Returns true if a router must delay a PUBLISH until a pending SUBSCRIBE to its channel is confirmed.
+    /// Many applications publish without waiting for the confirmation. The message could then reach a node
+    /// that does not know of the subscriber yet.
     pub(crate) fn would_overtake_subscription(&self, args: Args<'_>) -> bool {
         self.subscription_link.early.awaits(args) && self.listeners.reached(args) == 0
     }
@@ -140,7 +140,8 @@ impl PubSub {
         {
             let link = cx.router.remote.touch(SUBSCRIPTION_LINK);
             let left = counts.remove(&name).map_or(0, |count| count - 1);
-            // Nodes before 0.3.0 do not count a router's subscriptions, so tell them only of the last client.
+            // Nodes before 0.3.0 do not count a router's subscribers, so send them an unsubscribe only when
+            // the last subscriber leaves.
             if link.is_up() && (left == 0 || link.led.is_some()) {
                 link.say([name.0.word(false).as_bytes(), &name.1].into_iter());
             }

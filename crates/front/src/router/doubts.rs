@@ -98,8 +98,8 @@ impl Router {
         Some(node)
     }
 
-    /// Abandons an attempt that a node may have received: retries it, asks the shard whether it has run, or
-    /// ends it with an unknown outcome.
+    /// Gives up on an attempt that a node may have received. Depending on its class, the request is then
+    /// retried, or its shard is asked whether it ran, or it ends with an unknown outcome.
     pub(super) fn doubt(&mut self, env: &Env, id: Id) {
         let request = &mut self.table[id];
         let mut is_lost = false;
@@ -117,9 +117,8 @@ impl Router {
         self.table.recall(id);
     }
 
-    /// Abandons the attempts that were sent to a primary which has since been replaced. They are only marked
-    /// at first, and abandoned at the next call, since an old primary still answers after a leadership
-    /// transfer.
+    /// Abandons the attempts whose primary has since been replaced. One call marks such an attempt, and the
+    /// next abandons it. The delay is for an old primary that still answers after a leadership transfer.
     pub(super) fn follow_terms(&mut self, env: &Env) {
         if self.table.len() == 0 || env.config.planted.has(bugs::HIGHER_TERM_IGNORED) {
             return;

@@ -60,8 +60,8 @@ impl Router {
         self.link_down(env, id, reason);
     }
 
-    /// Reroutes the sub-requests on a connection whose node does not own their slots. Unsent ones are always
-    /// rerouted; sent ones only if the node is silent and they cannot change data.
+    /// Reroutes those sub-requests on a connection whose slots its node does not own. A sub-request that was
+    /// already sent is rerouted only if the node is silent and the sub-request cannot change data.
     fn recall_astray(&mut self, env: &Env, index: u32) {
         let link = &self.remote[index];
         let is_silent = link.is_silent(env.now_tick, LINK_DOUBT_TICKS);

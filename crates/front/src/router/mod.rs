@@ -36,13 +36,13 @@ pub(crate) struct Router {
     at_groups: Numbered<Ticket>,
     /// The sub-requests that the router has ended itself, whose outcome has yet to be passed on.
     ended: VecDeque<(SubRequest, Outcome<'static>)>,
-    /// True if a connection to a node has closed or a key has moved since blocked clients were last rerouted.
+    /// True if blocked clients must be rerouted, since a node's connection has closed or a key has moved.
     pub(crate) routes_changed: bool,
     /// A scratch buffer for the encoded unique id of the write that is being sent.
     id_bytes: Vec<u8>,
-    /// Which CLIENT TRACKING client made each recent write (by Raft group and write number), and the tick
-    /// when this entry expires. The client is `None` for a blocking command, since it is then notified of its
-    /// own write.
+    /// Maps each recent write (Raft group, write number) to the CLIENT TRACKING client that made it, and to
+    /// the tick at which to forget the write. A blocking command has `None` as its client, so that the client
+    /// is notified even of its own write.
     pub(crate) writers: BTreeMap<(GroupId, u64), (Option<ConnId>, u64)>,
     pub(crate) remote: Remote,
     pub(crate) wait_queues: WaitQueues,

@@ -24,7 +24,7 @@ const UNANSWERED: Outcome<'_> = Outcome::Unknown(
 );
 
 impl Router {
-    /// Takes the attempt that a local Raft group has answered. `None` if its sub-request ended or was resent.
+    /// Looks up the sub-request that a local Raft group has answered; `None` if it has ended or was resent.
     #[inline]
     pub(crate) fn take_attempt(&mut self, number: u32) -> Option<(Ticket, &SubRequest)> {
         let ticket = self
@@ -131,8 +131,8 @@ impl Router {
         env.counters.parked += 1;
     }
 
-    /// Times out overdue sub-requests. One that was already sent gets a grace period. A local Raft group
-    /// always ends the requests that it has accepted, so a cluster client waits for that without limit.
+    /// Times out overdue sub-requests. One that was already sent gets a grace period. A sent request of a
+    /// cluster client never times out, since the local Raft group always finishes what it has accepted.
     pub(super) fn give_up_overdue(&mut self, env: &mut Env) {
         let overdue = self.table.select(|request| match request.is_handed() {
             true if kvorum_kv::search::is_shard_search(request.spec) => {

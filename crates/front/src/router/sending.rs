@@ -285,8 +285,8 @@ fn reads_one_replica(request: &SubRequest, groups: &dyn Groups) -> bool {
         && (replicas.next().flatten()).is_some_and(|first| replicas.all(|one| one == Some(first)))
 }
 
-/// Returns true if a read may return a TTL or an idle time. It then goes to the primary, whose clock
-/// transactions use, since time must not go back between two reads of a client.
+/// Returns true if a read may return a TTL or an idle time. Such a read goes to the primary, as transactions
+/// do. With one clock for both, a client never sees time go backwards.
 fn may_return_time(spec: &Spec, args: Args<'_>) -> bool {
     match spec.keys {
         Keys::Burst => burst::may_return_time(args),

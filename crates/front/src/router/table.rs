@@ -66,7 +66,7 @@ pub(crate) enum Owner {
     Broadcast(NodeAt),
     /// An attempt to run the blocking command (such as BLPOP) of the waiting client with this id.
     Wait(u64),
-    /// Enqueues a blocked client (by its id) for a key that is in a different slot than its first key.
+    /// Queues the blocked client with this id on one of its keys that is outside its first key's slot.
     Registration(u64),
     /// Checks whether a blocked client's keys in one shard have an element. Holds the client's waiter id.
     Probe(u64),
@@ -86,7 +86,7 @@ pub(crate) enum Owner {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
     Due,
-    /// Given to a local Raft group or written to a node's connection; if not `is_handed`, only queued.
+    /// Assigned to `via`: a local Raft group or a node's connection. Only queued until `is_handed` is set.
     Sent {
         via: Via,
         is_handed: bool,
@@ -120,7 +120,7 @@ pub(crate) struct SubRequest {
     pub(crate) deadline_tick: u64,
     pub(super) stage: Stage,
     attempt: u64,
-    /// The number of immediate retries since the last backoff, and (`waits`) the number of backoffs.
+    /// `redirects` counts the immediate retries since the last backoff. `waits` counts the backoffs.
     pub(super) redirects: u32,
     pub(crate) waits: u32,
     /// True if an earlier attempt may have run.

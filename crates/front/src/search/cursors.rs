@@ -31,7 +31,7 @@ pub(super) struct Cursors {
 #[derive(Debug)]
 struct Open {
     cursor: Cursor,
-    /// The index definition. Its synonyms are left out, since they would escape the cursors' memory limit.
+    /// The index definition, without its synonyms: those would not count against the cursors' memory limit.
     index: Arc<Definition>,
     end_tick: u64,
     /// The arguments of the search that opened this cursor. It is run again to fetch each batch of rows.
@@ -55,7 +55,7 @@ impl Cursors {
         }
     }
 
-    /// Opens one cursor and replies with its first rows; for FT.HYBRID, opens two and replies with their ids.
+    /// Opens a cursor and replies with its first rows. FT.HYBRID opens two, and gets only their ids.
     pub(super) fn open(
         &mut self,
         cx: &mut Context,

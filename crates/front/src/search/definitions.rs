@@ -22,7 +22,7 @@ pub(super) type Request<'a> = (&'static Spec, Args<'a>);
 const NO_PERMISSIONS: &str =
     "NOPERM User does not have the required permissions to query the index";
 
-/// Returns an error's reply text. Client libraries match the start of a syntax error, so it has no code.
+/// Returns an error's reply text. Syntax errors lose their `ERR` prefix: client libraries match their start.
 pub(super) fn text_of(error: &Error) -> Vec<u8> {
     let bare = error.text().strip_prefix("ERR ");
     let bare = bare.filter(|text| text.starts_with("Syntax error"));
@@ -136,7 +136,8 @@ impl<'a> Draft<'a> {
     fn run(&mut self) -> Done {
         let (spec, args) = self.request;
         let Run::Node(NodeCommand::Search(command)) = spec.run else {
-            // A flush drops all indexes. Add a dummy row, or an empty change would get OK without flushing.
+            // A flush drops all indexes. Add a dummy row in case there are none: an empty change would be
+            // answered with OK, and the flush would never run.
             self.read(b"");
             self.rows
                 .extend(rows::all(self.catalog).map(|(name, _)| (name, Vec::new())));

@@ -14,7 +14,7 @@ use crate::limits::{SEARCH_BYTES_MAX, SMALL_READ_BYTES, UNREAD_REPLIES, UNREAD_S
 pub(super) struct Memory {
     /// The memory in bytes that each running large search holds, by its attempt number.
     large: BTreeMap<u64, usize>,
-    /// The tick since which replies that clients have not yet read have used up the memory for large reads.
+    /// Set while clients' unread replies use up all memory for large reads: the tick at which that began.
     full_since_tick: Option<u64>,
     /// The searches that wait for memory, each with an estimate of its bytes.
     waiting: VecDeque<(Order, usize)>,

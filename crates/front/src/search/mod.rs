@@ -55,7 +55,7 @@ pub(crate) struct Searches {
     /// The running searches, by attempt number. A reply to an earlier attempt finds no entry.
     running: BTreeMap<u64, Search>,
     attempts: u64,
-    /// The slots grouped by the shard that answered for them in a recent search.
+    /// A cache of which slots belong to the same shard, learned from the replies to a recent search.
     division: Vec<SlotSet>,
     /// Searches numbered up to this began before the cache `division` was last reset, and must not refill it.
     divided_after: u64,
@@ -88,8 +88,8 @@ struct Search {
     stage: Stage,
     /// The number of unanswered sub-requests.
     open: usize,
-    /// The slots that each shard has answered for in this round of queries. `seam` is the sum of the shards'
-    /// checksums of their key range bounds. It is nonzero if keys have moved between ranges meanwhile.
+    /// `covered` has the slots that each shard has answered for in this round of queries. `seam` sums each
+    /// shard's checksum of its key range bounds. The sum is zero unless keys moved between ranges meanwhile.
     covered: Vec<SlotSet>,
     seam: i64,
     /// The keys that FT.DROPINDEX has found at each shard.
@@ -314,8 +314,8 @@ impl Searches {
 
     fn end_phase(&mut self, cx: &mut Context, mut search: Search) -> Done {
         let request_id = search.order.request_id;
-        // Stop a long FT.DROPINDEX DD if its client has disconnected. Otherwise the client's retry could find
-        // the index gone, or documents that the client writes after reconnecting could be deleted.
+        // Stop a long FT.DROPINDEX DD if its client has disconnected. If it went on, the client's retry could
+        // find the index gone. It could also delete documents that the client writes after reconnecting.
         let has_left = (cx.clients.get(request_id.conn)).is_none_or(|client| client.has_ended);
         if search.order.is_long_drop && has_left {
             return Err(ABANDONED.into());
@@ -439,8 +439,8 @@ fn writing(write: ArgsBuf, args: Args<'_>) -> Done<Stage> {
     Ok(Stage::Writing(named.unwrap_or(write), slot))
 }
 
-/// Refuses a command or an option that not all nodes support yet (`is_known` is false). At feature level 1
-/// nothing is refused, since a new cluster starts there and may just not have raised its level yet.
+/// Refuses a command or option that is not `is_known` to all nodes. It refuses nothing at feature level 1: a
+/// new cluster starts at that level, and may be about to raise it.
 pub(crate) fn check_level(cx: &Context, is_known: bool) -> Done {
     match is_known || cx.env.level <= 1 {
         true => Ok(()),
@@ -449,8 +449,7 @@ pub(crate) fn check_level(cx: &Context, is_known: bool) -> Done {
 }
 
 impl Order {
-    /// Returns the parameters for a sub-request of this search, which gets a fresh deadline and may go to any
-    /// shard.
+    /// Returns the parameters for a sub-request of this search: a fresh deadline, and access to any shard.
     fn call(&self, cx: &Context) -> Call<'_> {
         Call::new(
             self.request_id,
@@ -521,7 +520,7 @@ impl Search {
         };
     }
 
-    /// Merges a shard's reply, and retries uncovered slots. Returns the shard's cluster metadata if newer.
+    /// Merges a shard's reply, and asks again for slots it left out. Returns the shard's metadata if newer.
     fn take(
         &mut self,
         cx: &mut Context,
@@ -537,7 +536,7 @@ impl Search {
             }
             return Ok(None);
         };
-        // Only a search covers slots. After a request that installed index definitions, search them again.
+        // Only a search's reply completes slots. If this request installed index definitions, search again.
         if is_shard_search(request.spec) {
             let covered = Covered::read(reply).filter(|covered| !covered.slots.is_empty());
             let mut covered = covered.ok_or(MALFORMED)?;

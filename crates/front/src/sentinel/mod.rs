@@ -200,8 +200,8 @@ impl Sentinel {
             .retain(|node, _| self.seen.silent_ms.contains_key(node));
         for (node, (hello, heard_ms)) in &mut self.others {
             if self.seen.silent_ms[node] > self.seen.down_after_ms {
-                // When this silent node is heard again, it will count as up before its vote has arrived. For
-                // that interval, assume that it votes for the current master.
+                // When this silent node reconnects, it will count as up before its vote arrives. Until the
+                // vote does arrive, assume that the node votes for the current master.
                 (hello.healthy_since_ms, hello.vote) = (None, Some(self.master.node));
                 *heard_ms = now_ms;
             } else if now_ms.saturating_sub(*heard_ms) > HELLO_KEEP_MS {
@@ -220,7 +220,7 @@ impl Sentinel {
         }
         let next = self.master_that_stays(now_ms).cloned().unwrap_or(eldest);
         self.own.vote = Some(next.node);
-        // Changing the master needs a majority, unless it is this node, which names itself at startup.
+        // Replacing the master needs a majority, unless the master is this node, as it is at startup.
         let is_free = [next.node, self.own.node].contains(&self.master.node);
         if !self.is_cut_off() && (is_free || self.has_majority_against_master()) {
             self.master = next;
@@ -228,7 +228,7 @@ impl Sentinel {
     }
 
     /// Returns the current master, or `None` if it is unhealthy or steps down for a node that has been
-    /// healthy for longer. This node steps down immediately if it has only just become healthy.
+    /// healthy for longer. As master, this node steps down at once if it has only just become healthy.
     fn master_that_stays(&self, now_ms: u64) -> Option<&Hello> {
         if self.master.node != self.own.node {
             let (master, _) = self.others.get(&self.master.node)?;
@@ -240,14 +240,14 @@ impl Sentinel {
             .then_some(&self.own)
     }
 
-    /// Returns true if this node has been cut off for so long that the other Sentinels have chosen another
-    /// master. A client that is turned away earlier would be sent back here, and with the rueidis client
-    /// library it would then hang on its unanswered writes.
+    /// Returns true if this node has been cut off so long that the other Sentinels have chosen another
+    /// master. Until then, a client that this node turns away would be directed back here. A client that uses
+    /// the rueidis library would then hang on its unanswered writes.
     pub(crate) fn is_given_up(&self) -> bool {
         self.seen_at_ms.saturating_sub(self.connected_at_ms) > self.seen.down_after_ms / 2
     }
 
-    /// Returns true if a majority of voters was heard recently, and does not vote for the current master.
+    /// Returns true if a majority of voters were heard from recently and do not vote for the current master.
     fn has_majority_against_master(&self) -> bool {
         let agrees = |node: &&NodeId| {
             let silent_ms = self.seen.silent_ms.get(node).copied().unwrap_or(0);

@@ -193,8 +193,8 @@ impl Tuning {
         });
         let mut values: BTreeMap<_, _> = values.collect();
         if catalog.is_standby() {
-            // Turn off the memory limit and eviction in a standby cluster. It replays the evictions of its
-            // source cluster, and a limit of its own would stop the copying once the source is full.
+            // Turn off the memory limit and eviction in a standby cluster. It replays its source cluster's
+            // evictions. A limit of its own would halt replication once the source is full.
             let unset = [
                 Setting::MaxMemory,
                 Setting::Policy,
@@ -238,7 +238,8 @@ pub(crate) fn row_in<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a [u8]> {
     rows.find_map(|(known, value)| (known == name.as_bytes()).then_some(value))
 }
 
-/// Encodes `local-reads` for storage; empty for `default`. "Off" is stored, to override the command line.
+/// Encodes the setting `local-reads` for storage. The value `default` is encoded as empty. A value that turns
+/// it off is stored explicitly, so that it overrides the command line.
 pub(crate) fn row_of_staleness(value: &[u8]) -> Result<Vec<u8>, String> {
     if value.eq_ignore_ascii_case(UNSET.as_bytes()) {
         return Ok(Vec::new());

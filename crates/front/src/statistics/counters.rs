@@ -15,9 +15,10 @@ pub struct Counters {
     pub at_replicas: u64,
     /// The number of reads that the setting `local-reads` served without a ReadIndex round of their own.
     pub local_reads: u64,
-    /// The number of this process's client requests that were answered optimistically, without the Raft log.
+    /// The number of requests from this process's clients that were answered as reads, skipping the Raft log.
     pub speculations_confirmed: u64,
-    /// The number of requests, of any process, that this one answered optimistically, without the Raft log.
+    /// The number of requests that this process answered as reads, skipping the Raft log. It includes those
+    /// that other processes forwarded.
     pub speculated_reads: u64,
     /// The number of requests that were tried as reads, but had to go through the Raft log after all.
     pub speculations_given_up: u64,

@@ -17,13 +17,13 @@ use crate::limits::{HOT_KEY_BYTES_MAX, HOT_KEYS_MAX, HOT_KEYS_OF_REQUEST_MAX, HO
 const WINDOW_TICKS: u64 = 1000;
 /// The number of finished time windows that count in addition to the current one.
 const PAST_WINDOWS: usize = 5;
-/// The fewest samples for a key to count as hot. Among millions, some are sampled once or twice by chance.
+/// The fewest samples for a key to count as hot. Among millions of keys, some get two samples by chance.
 const SAMPLES_MIN: u64 = 3;
 
 #[derive(Default, Debug)]
 struct Window {
     names: Vec<Box<[u8]>>,
-    /// How often the sampling rate was halved. Each sample stands for 2 to this power of requests.
+    /// How many times the sampling rate was halved. Each sample stands for `2^halvings` requests.
     halvings: u32,
 }
 

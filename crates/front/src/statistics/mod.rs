@@ -47,14 +47,13 @@ pub struct Stamp {
 /// A histogram whose buckets are powers of two.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Powers {
-    /// Bucket `i` counts the values of at most `2^i` and more than half of that. The last bucket also counts
-    /// all larger values.
+    /// Bucket `i` counts the values in `(2^(i-1), 2^i]`. The last bucket also counts all larger values.
     pub counts: [u64; Self::BUCKETS],
     pub sum: u64,
 }
 
 impl Powers {
-    /// The number of buckets. They reach 16 million, which is 16 seconds in microseconds.
+    /// The number of buckets. The highest bound is about 16 million: 16 seconds, if values are microseconds.
     pub const BUCKETS: usize = 25;
 
     pub fn note(&mut self, number: u64, times: u64) {
@@ -129,7 +128,7 @@ pub struct CommandStatus {
     pub refused: u64,
     /// The number of calls that ran and returned an error, such as WRONGTYPE. They count in `refused` too.
     pub failed: u64,
-    /// The number of calls with the wrong number of arguments. They also count as refused "other" commands.
+    /// The number of calls with the wrong argument count. They also count in `refused` of the row "other".
     pub malformed: u64,
     pub unknown: u64,
     /// The latency histogram of the successful calls, in microseconds.
@@ -191,7 +190,7 @@ impl Statistics {
         }
     }
 
-    /// Drops the finished requests, and logs the slow ones with the client's address and name.
+    /// Removes the finished requests from `pending`. Adds the slow ones to the slow log under `client`.
     pub(crate) fn log_slow(
         &mut self,
         pending: &mut Pending,

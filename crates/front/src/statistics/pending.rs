@@ -56,8 +56,7 @@ impl Pending {
         bytes[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
     }
 
-    /// Removes the oldest requests up to the first unfinished one, and passes each one's arrival time and
-    /// arguments to `show`.
+    /// Removes finished requests from the front of the queue. `show` gets their arrival time and arguments.
     pub(super) fn drain(
         &mut self,
         is_over: impl Fn(u32) -> bool,

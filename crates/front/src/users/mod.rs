@@ -18,7 +18,7 @@ use kvorum_resp::ArgsBuf;
 
 use user::User;
 
-/// The name of the user that a client is if it names none.
+/// The user that a client acts as, unless it authenticates as another.
 pub(crate) const DEFAULT: &[u8] = b"default";
 
 /// All users of a cluster, as one process knows them.

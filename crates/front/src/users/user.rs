@@ -126,8 +126,8 @@ impl User {
         self.is_on && self.needs_no_password
     }
 
-    /// Applies ACL SETUSER rules; a selector may span arguments. `Err` is the error text, without a code.
-    /// `may_be_done` tolerates rules that are already applied: a cluster client sends them to every node.
+    /// Applies ACL SETUSER rules. A selector may span several `words`. `Err` is the error text, without a
+    /// code. `may_be_done` allows rules that are already applied: cluster clients send them to every node.
     pub(crate) fn apply_all<'a>(
         &mut self,
         words: impl Iterator<Item = &'a [u8]>,
@@ -235,7 +235,6 @@ impl User {
         flags
     }
 
-    /// Returns the ACL rules that recreate this user.
     fn rules(&self) -> Vec<Vec<u8>> {
         let mut rules: Vec<Vec<u8>> = self.flags().into_iter().map(Vec::from).collect();
         rules.extend(self.hashes.iter().map(|hash| [b"#", &hash[..]].concat()));

@@ -49,7 +49,7 @@ pub struct Match<'a> {
     pub value: Value<'a>,
 }
 
-/// The methods that select fail if the path takes too much work, or selects too many values.
+/// Evaluating a path fails if it takes too much work, or selects too many values.
 impl Path {
     /// Reads a path.
     ///
@@ -66,7 +66,7 @@ impl Path {
             && !text.windows(2).any(|pair| pair == b"..")
     }
 
-    /// Returns true if the path lacks the `$`.
+    /// Returns true for a path in RedisJSON's legacy syntax, which does not start with `$`.
     #[must_use]
     pub fn is_legacy(&self) -> bool {
         self.is_legacy

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::limits::{PATTERN_BYTES_MAX, PATTERN_RANGES_MAX, PATTERN_UNITS_MAX, VISIT_UNITS};
 use crate::value::Document;
 
-/// The cost of parsing one byte of a regular expression, and of compiling one character range, in about 1 ns.
+/// The cost, in about nanoseconds, of parsing a byte of a regex, and (below) of compiling a character range.
 const BYTE_UNITS: u64 = 2000;
 const RANGE_UNITS: u64 = 500;
 /// The cost of case-folding a class of all characters, in work units of about a nanosecond.

@@ -19,8 +19,8 @@ impl KeyAccess {
         self.clock.logged()
     }
 
-    /// Returns the clock from which replies such as TTL are computed. A read that runs from the Raft log uses
-    /// the log's timestamp, not an estimate of now, since all replicas may store its reply for retries.
+    /// Returns the clock for computing replies such as TTL: normally an estimate of now. A read in the Raft
+    /// log gets the log's timestamp instead, since all replicas may store its reply and must agree on it.
     pub fn reading_clock(&self) -> UnixMillis {
         match self.rng.is_logged() {
             true => self.clock(),

@@ -169,8 +169,8 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Prepares to remove `removed` elements. Returns the old length, and whether the edit is to be charged
-    /// for building a sorted set's whole member index, instead of updating it.
+    /// Prepares to remove `removed` elements. Returns the old length and a flag. If the flag is set, the edit
+    /// is charged for building a sorted set's member index from scratch, not for updating it.
     #[inline]
     fn begin(&mut self, removed: u64) -> (u64, bool) {
         self.is_changed = true;
@@ -206,7 +206,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Stores member hashes once a hash or set is too large for insertion order; drops them well below that.
+    /// Stores member hashes once a hash or set outgrows insertion order. Drops them when it is far smaller.
     fn maybe_repack(&mut self) {
         let (row, form) = (self.view().row(), self.collection.elements.form());
         let is_short = row.len() <= SMALL_ELEMENTS_MAX && row.bytes() <= LISTED_BYTES_MAX / 2;

@@ -66,7 +66,6 @@ impl<'a> Element<'a> {
         self.expiry.is_some_and(|expiry| expiry < clock)
     }
 
-    /// Compares the element with a sort key.
     #[inline]
     pub(super) fn compare(&self, rank: Rank, name: &[u8]) -> Ordering {
         self.rank.cmp(&rank).then_with(|| match rank {

@@ -24,7 +24,7 @@ pub enum Kind {
     Stream,
     /// A JSON document, in the blocks that `kvorum_json` lays out.
     Json,
-    /// A Bloom filter: a header, and the blocks in which a bit is set.
+    /// A Bloom filter: a header, and those blocks of its bit array that are not all zero.
     Bloom,
 }
 
@@ -78,7 +78,7 @@ const LAYOUTS: &[Layout] = &[
     by_key(Kind::Bloom, "MBbloom--", Form::Blocks, |_, _| true),
 ];
 
-/// Builds the usual layout: at least one element, and strictly ascending keys.
+/// Builds the usual layout, which requires at least one element, and strictly ascending sort keys.
 const fn by_key(
     kind: Kind,
     name: &'static str,

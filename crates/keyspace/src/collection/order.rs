@@ -35,8 +35,8 @@ fn encoded_len(records: &[Record<'_>]) -> u64 {
     records.iter().map(|record| record.encoded_len()).sum()
 }
 
-/// Encodes a whole hash or set: in insertion order if it is small (a set of integers by value), and in hash
-/// order if it is large or `keeps_order` is false.
+/// Encodes a whole hash or set. A small one keeps insertion order, except that a set of integers is sorted by
+/// value. A large one is sorted by member hash, as is any if `keeps_order` is false.
 pub fn arranged(kind: Kind, mut records: Vec<Record<'_>>, keeps_order: bool) -> Vec<u8> {
     let integer_in = |record: &Record<'_>| parse_integer(&record.key[HASH_BYTES..]);
     let bytes = encoded_len(&records);
@@ -79,7 +79,7 @@ impl CollectionRef<'_> {
         if row.form().has_hashes() {
             return row.search(Rank::Hash(hash), member);
         }
-        // Below a certain feature level, small collections are sorted by hashes that they do not store.
+        // At old feature levels a small collection is sorted by member hash, but does not store the hashes.
         let (mut low, mut high) = (0u64, row.len());
         while let Some(middle) = row.get(low.midpoint(high)).filter(|_| low < high) {
             match (middle.hash(locator), &*middle.member()).cmp(&(hash, member)) {

@@ -312,7 +312,7 @@ fn within_group(key: &[u8]) -> Option<&[u8]> {
     first_numbers::<1>(key.get(1..)?)?.1.get(1..)
 }
 
-/// Returns the key prefix of a consumer's pending entries. The bare prefix stores the consumer's name.
+/// Returns the key prefix of a consumer's pending entries. The prefix itself is the key of its name.
 fn of_consumer(group: u64, consumer: u64) -> Vec<u8> {
     joined(of_group(group, HELD), [consumer])
 }
@@ -570,7 +570,7 @@ impl<'a> StreamRef<'a> {
         len_of(&self.released_indexes(group))
     }
 
-    /// Returns a group's entries that XNACK has released, in that order, except the first `skipped`.
+    /// Returns a group's entries that XNACK has released, in order of release, omitting the first `skipped`.
     pub fn released(self, group: u64, skipped: u64) -> impl Iterator<Item = (Id, Pending)> {
         let Range { start, end } = self.released_indexes(group);
         let start = start.saturating_add(skipped).min(end);

@@ -61,7 +61,7 @@ pub(crate) struct Child {
     sums: Sums,
     /// The prefix of the subtree's first key: see [`beginning_of`].
     beginning: u64,
-    /// The memory of the subtree and this summary. It depends on the order of past edits.
+    /// The memory of the subtree, plus this struct. It depends on the order of past edits.
     memory_bytes: u64,
 }
 
@@ -106,7 +106,6 @@ impl Tree {
         }
     }
 
-    /// Returns the packed elements if the tree is a single leaf.
     #[inline]
     pub(crate) fn as_leaf(&self) -> Option<&[u8]> {
         match &self.root.node {
@@ -129,8 +128,8 @@ impl Tree {
         self.root.inner_nodes()
     }
 
-    /// Defragments by moving the next nodes to new allocations. Returns true when finished. `first` is the
-    /// number of the collection's elements in earlier trees.
+    /// Does one slice of defragmentation, moving nodes to new allocations. Returns true when finished. A
+    /// collection may have several trees: `first` is the number of elements in those before this one.
     pub(crate) fn compact(&mut self, first: u64, pass: &mut Compaction) -> bool {
         self.root.compact(first, pass)
     }
@@ -142,8 +141,8 @@ impl Tree {
     }
 }
 
-/// Frees up to `steps` inner nodes from `garbage`, and returns how many of `steps` are left. Nodes that
-/// another tree still shares do not count, since each copy-on-write leaves dozens of them.
+/// Frees up to `steps` inner nodes from `garbage`, and returns the number of unused steps. Dropping a node
+/// that another tree still shares costs no step, since each copy-on-write leaves dozens of those.
 pub(crate) fn free(garbage: &mut Vec<Node>, mut steps: usize) -> usize {
     while steps > 0
         && let Some(node) = garbage.pop()

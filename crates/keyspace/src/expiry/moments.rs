@@ -80,7 +80,7 @@ impl Moments {
         true
     }
 
-    /// Merges the sorted vector of expiry times stored under `bound` into the next one, if both are short.
+    /// Merges the sorted vector of expiry times at map key `bound` with the next vector, if both are short.
     fn maybe_join(&mut self, bound: Moment, len: usize) {
         let later = (Bound::Excluded(bound), Bound::Unbounded);
         let next = self.0.range(later).next();

@@ -100,8 +100,8 @@ impl<D> Keyspace<D> {
     }
 
     /// Switches an empty database from hash slots to sorted key ranges. `question` is the query that asks the
-    /// other shards whether the database is empty there. Until they have answered it, the request is rolled
-    /// back, whatever this returns.
+    /// other shards whether the database is empty there. If their answers have not arrived yet, the result is
+    /// meaningless, and the request will be rolled back.
     pub fn order_database(&mut self, database: u8, question: &[u8]) -> Result<(), NotOrdered> {
         if self.ranges().is_ordered(database) {
             return Ok(());

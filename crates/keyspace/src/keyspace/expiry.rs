@@ -10,7 +10,7 @@ impl<D> Keyspace<D> {
         self.access.clock.advance(clock);
     }
 
-    /// Sets the time since the last entry's timestamp. Otherwise TTL replies would freeze on an idle shard.
+    /// Sets the time elapsed since the last log entry, so that TTL replies keep falling on an idle shard.
     pub fn set_since_clock(&mut self, since_clock_ms: u64) {
         self.access.clock.set_elapsed(since_clock_ms);
     }
@@ -56,8 +56,8 @@ impl<D> Keyspace<D> {
     }
 
     /// Removes expired named snapshots, and up to `limit` each of expired keys, fields, session records and
-    /// fencing tokens. Returns the number of keys and session records. Call it only between applying two log
-    /// entries, and at least once for each entry.
+    /// fencing tokens. Returns how many keys and session records it removed. Call it only between log
+    /// entries, and at least once per entry.
     pub fn remove_expired(&mut self, limit: usize) -> usize {
         let keys = self.access.remove_expired_keys(limit);
         let (clock, table) = (self.clock(), &mut self.access.table);

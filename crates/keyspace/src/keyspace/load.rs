@@ -43,7 +43,7 @@ pub struct Loader {
     has_meta: bool,
     /// The header of the slot that is being loaded.
     slot: Option<SlotItem>,
-    /// The key that was loaded last, if it holds a collection, whose elements come next in the snapshot.
+    /// The last key loaded, if its value is a collection. The snapshot's next items hold the elements.
     collection: Option<Vec<u8>>,
     /// The key that was loaded last, if its value was an empty string: chunks of a long string may follow.
     string: Option<Vec<u8>>,

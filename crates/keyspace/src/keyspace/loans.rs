@@ -91,7 +91,7 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// Encodes the changes to borrowed keys for the shard that owns them. For `None` there are no changes.
+    /// Encodes the changes to the borrowed keys, to send to their owning shard. `None` encodes no changes.
     pub fn pack_returned(&self, loan: Option<&Borrowed>) -> Bytes {
         let nothing = Parcel::default();
         let parcel = loan.map_or(&nothing, |loan| &loan.parcel);

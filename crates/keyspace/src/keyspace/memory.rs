@@ -118,14 +118,14 @@ impl<D> Keyspace<D> {
         bytes + share as u64
     }
 
-    /// Returns `saved_bytes` if the feature level lets memory limits count collections at their compact size,
-    /// else 0: an older replica may not store them compactly.
+    /// Returns `saved_bytes`, the memory saved by storing collections compactly, if memory limits may count
+    /// on it. Before [`Rule::PackedSizes`] it returns 0, since an older replica may not store them compactly.
     #[inline]
     pub(super) fn counted_savings(&self, saved_bytes: u64) -> u64 {
         saved_bytes * u64::from(self.follows(Rule::PackedSizes))
     }
 
-    /// Evicts a key if this shard owns it, and it is unlocked and still at `version`. True if it was removed.
+    /// Evicts a key that this shard owns, unless it is locked or no longer at `version`. True if it did so.
     pub fn evict(&mut self, name: &[u8], version: u64) -> bool {
         let at = self.locate(name);
         self.meter().on_lookups(1);

@@ -40,7 +40,8 @@ impl<D> Keyspace<D> {
         };
         if catalog.version() > self.catalog().version() {
             self.access.catalog = Arc::new(catalog);
-            // Treat all keys as changed: new metadata may promote a standby cluster, which lets keys expire.
+            // Treat all keys as changed. The new metadata may end standby mode, and keys would then expire
+            // without any write.
             let planted = self.table().planted();
             self.access.table.stamps.raise_floor(planted);
         }
@@ -67,7 +68,7 @@ impl<D> Keyspace<D> {
         self.fences.rows()
     }
 
-    /// Checks a write's fencing token `number` against the current one, while the write is being applied.
+    /// Checks that a write's fencing token is current: the token `name` must exist and equal `number`.
     pub fn passes(&self, end: UnixMillis, name: &[u8], number: u64) -> Result<(), Fenced> {
         let stands = self.fences.number(end, name).ok_or(Fenced::Absent)?;
         let verdict = match end >= self.logged_clock() {

@@ -69,14 +69,14 @@ impl<D: Default> Keyspace<D> {
         Frozen::new(slots, self.table(), self.fences.rows(), self.catalog())
     }
 
-    /// Frees a snapshot in bounded steps: it may be the last holder of the keys that were removed since.
+    /// Frees a snapshot in bounded steps, since it may hold the last reference to many removed keys.
     pub fn let_go(&mut self, view: Frozen) {
         view.into_garbage(self.table_mut().garbage_mut());
     }
 
     /// Applies a change to one of `slots`, which are migrating here and not served yet. Returns false, and
-    /// changes nothing, for any other slot, for invalid data, if a key's version is above its slot's version
-    /// counter, or if that counter would decrease.
+    /// changes nothing, if the change is for another slot or is invalid. It is also refused if it would lower
+    /// the slot's version, or give a key a version above its slot's.
     pub fn stage(&mut self, slots: &SlotSet, change: Change<'_>) -> bool {
         let table = &mut self.access.table;
         let awaits = |slot: Slot, served: &SlotSet| {

@@ -41,8 +41,8 @@ impl<D> Keyspace<D> {
         access.rng.fix(None);
         let result = (access.step).end(stop, overdraft, &mut access.table, &mut access.borrows);
         access.end_undo(result.is_err());
-        // Rewind the random generator, since replicas may have drawn different counts: they stop the request
-        // at different points, and skip reads that no client waits for.
+        // Rewind the random generator after a rollback. Replicas may have drawn different amounts, since they
+        // stop the request at different points, and skip reads that no client waits for.
         let forgets_draws = result.is_err() && pace.is_some();
         if forgets_draws && !access.has_planted(bugs::HAND_OVER_LEAVES_TRACE) {
             access.rng.rewind(draws);
@@ -180,8 +180,8 @@ impl<D> Keyspace<D> {
         self.current_step().need_all_here(self.table());
     }
 
-    /// Returns the reply that the shard which owns `name` computed for `command`. Once the request has issued
-    /// a command that that shard has not seen, the result is a guess, or `None`.
+    /// Returns the reply to `command` from the shard that owns the key `name`. Once the request has issued a
+    /// command that this owner has not run, it returns a guessed reply, or `None`.
     pub fn remote_reply(&self, name: &[u8], command: Vec<u8>, is_write: bool) -> Option<Vec<u8>> {
         (self.current_step()).remote_reply(name, command, is_write, self.table(), self.guard())
     }
@@ -191,13 +191,13 @@ impl<D> Keyspace<D> {
         self.access.step.reach() == Some(Reach::Cluster) && !self.served().covers(0, SLOT_COUNT - 1)
     }
 
-    /// Returns the other shards' answers to a query about a database's keys, which omit keys lent to us.
+    /// Returns the other shards' answers to a query about a database. They omit keys lent to this shard.
     pub fn query_others(&self, database: u8, question: &[u8]) -> Vec<&[u8]> {
         (self.current_step()).query_others(database, question, self.served(), &self.access.borrows)
     }
 
-    /// Returns a database's live keys that are borrowed from other shards and `is_wanted`, sorted, with
-    /// types.
+    /// Returns the name and type of each live borrowed key of `database` that `is_wanted` accepts, sorted by
+    /// name. A borrowed key is one that another shard has lent to this one.
     pub fn borrowed_keys(
         &self,
         database: u8,

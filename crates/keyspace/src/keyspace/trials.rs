@@ -36,8 +36,8 @@ impl<D> Keyspace<D> {
         self.run_as_of(clock, Fixed { clock, seed }, trial, run)
     }
 
-    /// Runs commands for another shard's request. They run twice, tentatively and at commit, and must give
-    /// the same result, so no memory limit applies.
+    /// Runs commands for another shard's request, without a memory limit. They run twice, tentatively and at
+    /// commit, and a limit could make the two results differ.
     fn run_as_of(
         &mut self,
         clock: UnixMillis,
@@ -48,8 +48,8 @@ impl<D> Keyspace<D> {
         let logged_clock = self.access.clock.replace(clock);
         let memory = std::mem::take(&mut self.access.guard.memory);
         self.access.rng.fix(Some(fixed));
-        // These commands run twice: tentatively, then at commit. Eviction must count each key access once, so
-        // a pipelined batch counts at commit, and other requests when their keys are locked.
+        // These commands run twice, tentatively and at commit, but eviction must count each key access once.
+        // A pipelined batch is counted at commit. Other requests were counted when their keys were locked.
         let counts_uses = trial_of_burst(trial).is_some() && !self.is_undoable();
         let uses = (!counts_uses).then(|| self.effects_mut().replace_uses(None));
         let replies = run(self, trial);

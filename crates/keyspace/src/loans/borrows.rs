@@ -98,15 +98,16 @@ impl Borrows {
             .collect()
     }
 
-    /// Returns the lending shard's answer to a query, if the keys borrowed as `id` are usable and unchanged.
+    /// Returns the lending shard's answer to `question`. Returns `None` if the keys borrowed as `id` are not
+    /// usable, or if one of them has changed since.
     pub(crate) fn trial_answer(&self, id: LoanId, question: &[u8]) -> Option<&[u8]> {
         let loan = (self.by_id.get(&id)).filter(|loan| loan.phase == Phase::Open)?;
         let is_untouched = loan.parcel.keys.values().all(|key| !key.is_changed);
         Some(loan.parcel.answers.get(question).filter(|_| is_untouched)?)
     }
 
-    /// Registers keys that shard `lender` is lending. Returns true if more chunks of them are expected, and
-    /// `since` is the log entry with which that shard locked them.
+    /// Registers the keys that shard `lender` is lending, which it locked at log entry `since`. Returns true
+    /// if their chunks are still arriving, and any earlier registration of `id` had the same `since`.
     pub(crate) fn admit(&mut self, id: LoanId, lender: GroupId, since: LockedAt) -> bool {
         let loan = self.by_id.entry(id).or_insert_with(|| Borrowed {
             lender,
@@ -129,7 +130,7 @@ impl Borrows {
         if !loan.parcel.receive(chunk, tools, |_| None) {
             return None;
         }
-        // Refuse a key that is already borrowed. That happens only if its shard recovered from quorum loss.
+        // Refuse a key that is already borrowed. Its shard lends it twice only after a quorum loss.
         if !index_keys(&mut self.by_name, id, &loan.parcel) {
             self.close(id, garbage);
             return None;
@@ -144,8 +145,8 @@ impl Borrows {
             && self.by_id.insert(id, loan).is_none()
     }
 
-    /// Commits a request's writes to borrowed keys, if the shards that own them have enough memory. `growths`
-    /// has the bytes that the request's commands add to values that stayed at those shards.
+    /// Commits a request's writes to borrowed keys, if the owning shards have enough memory. Some values were
+    /// not sent here but are changed at their own shard: `growths` says by how many bytes those grow.
     pub(crate) fn commit(
         &mut self,
         changes: Vec<(KeyIndex, Option<Entry>, u64)>,
@@ -212,8 +213,7 @@ impl Borrows {
         Ok(())
     }
 
-    /// Tells all shards whose keys are borrowed to flush `databases` (a bit mask) when they get the keys
-    /// back.
+    /// Records that each lending shard must flush `databases` (a bit mask) when it gets its keys back.
     pub(crate) fn flush(&mut self, databases: u16) {
         let open = (self.by_id.values_mut()).filter(|loan| loan.phase == Phase::Open);
         open.for_each(|loan| loan.parcel.flushed |= databases);

@@ -22,7 +22,7 @@ pub struct Lock {
     pub wants: Wants,
     /// The number of bytes by which the keys may grow while they are lent.
     pub(super) room: u64,
-    /// The time at which this shard tentatively ran the borrowing shard's commands, and their replies.
+    /// When this shard tentatively ran commands for the borrowing shard, and the replies that they gave.
     pub(crate) tried: (UnixMillis, Vec<u8>),
     /// The part of the changes to the keys that has come back from the borrowing shard so far.
     pub(crate) returning: Parcel,

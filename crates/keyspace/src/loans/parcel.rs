@@ -46,7 +46,7 @@ const SPLICE: u8 = 5;
 const CONFIRMED: u8 = 6;
 const FOUNDING: u8 = 7;
 
-/// A lending shard returns a map of answers by query. Replies to tentative commands use this reserved key.
+/// The reserved key under which a lending shard's map of answers holds the replies to tentative commands.
 pub(crate) const REPLIES: &[u8] = b"";
 
 const STRING: u8 = 0;
@@ -143,8 +143,9 @@ impl LentKey {
     }
 }
 
-/// Returns a placeholder for a value that is not sent to the borrowing shard. It holds the size, as 8 bytes.
-/// For a hash with field TTLs it has two fields, with the earliest and latest expiry, so it expires alike.
+/// Returns a placeholder for a value that is not sent to the borrowing shard. It holds the value's size, as 8
+/// bytes. If the value is a hash with field TTLs, the placeholder is a hash of two fields. They have the
+/// earliest and the latest expiry time, so that the placeholder expires when the real value does.
 pub(super) fn hollow(entry: &Entry, locator: &Locator) -> Entry {
     let (size, due) = (entry.weight().bytes.to_le_bytes(), entry.due());
     if due.first_field.is_none() {
@@ -244,7 +245,8 @@ impl Parcel {
         self.keys.len() as u64 * LENT_KEY_UNITS + self.bytes()
     }
 
-    /// Adds a chunk if it is the next one. Returns true if the message is complete. Resets a malformed one.
+    /// Adds a chunk to this message, if it is the next chunk. Returns true once the message is complete. A
+    /// malformed message is discarded.
     pub(crate) fn receive(
         &mut self,
         chunk: &ParcelChunk,
@@ -357,8 +359,8 @@ impl Parcel {
         (self.answers, self.partial) = Default::default();
     }
 
-    /// Encodes this message as far as it has arrived. `known` returns the value of a key that the receiver
-    /// already has, so that only a diff is sent.
+    /// Encodes this message, which may be incomplete. `known` returns a key's old value if the receiver has
+    /// it. For such a key only a diff is encoded.
     pub(crate) fn pack(
         &self,
         clock: UnixMillis,
@@ -396,7 +398,7 @@ impl Parcel {
         out
     }
 
-    /// Hashes the message. Its `slots` and `answers` never change, so only the received length covers them.
+    /// Hashes the message. `slots` and `answers` never change, so the received length stands in for them.
     pub(super) fn hash(&self) -> u64 {
         let (stream, bytes) = self.received;
         let head = hash::numbers([

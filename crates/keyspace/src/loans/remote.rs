@@ -33,7 +33,7 @@ use crate::position::Name;
 /// The first byte of an encoded [`RemoteTrial`], which tells it from the other formats of `Wants::trial`.
 const MARK: u8 = 1;
 
-/// A lending shard returns a map of answers by query. Its [`RemoteTrial`] results use this reserved map key.
+/// The reserved key under which a lending shard's map of answers holds the [`RemoteTrial`] results.
 pub(crate) const RESULTS: &[u8] = &[255];
 
 /// The timestamp and random seed that are pinned for all reruns of one request. Otherwise a script that
@@ -47,7 +47,7 @@ pub struct Fixed {
 /// The commands that a request asks other shards to run tentatively on their keys, to get the replies.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct RemoteTrial {
-    /// The timestamp and random seed that all reruns of the request share. The time is zero before it runs.
+    /// The timestamp and random seed shared by all runs of the request. The time is zero until the first run.
     pub fixed: Fixed,
     /// The logged commands of each key, in order.
     pub commands: BTreeMap<Name, Vec<Vec<u8>>>,
@@ -105,8 +105,7 @@ impl RemoteTrial {
         out
     }
 
-    /// Returns the request that asks another shard to lock these keys and run the commands, sending no
-    /// values.
+    /// Returns the request for another shard to lock these keys and run the commands, but not send values.
     pub fn wants(&self) -> Wants {
         let keys = self.commands.keys().map(|name| (name.clone(), false));
         Wants {

@@ -34,7 +34,7 @@ const OF_BURST: &[u8] = &[0];
 /// The receiving shard must validate them and find their keys itself.
 const OF_PARTS: &[u8] = &[2];
 
-/// Returns the commands if `trial` is part of a pipelined batch. The asking shard then gets only replies.
+/// Returns the commands in `trial` if they are from a pipelined batch, which needs replies but no values.
 pub fn trial_of_burst(trial: &[u8]) -> Option<&[u8]> {
     trial.strip_prefix(OF_BURST)
 }
@@ -74,7 +74,7 @@ impl Wants {
         *self.keys.entry(name.into()).or_default() |= needs_value;
     }
 
-    /// Merges `more` into these wants. Returns true if that added a key or a question.
+    /// Adds the needs in `more` to these. Returns true if that added a key, or a query about all keys.
     pub fn merge(&mut self, more: Self) -> bool {
         let before = self.keys.len() + self.questions.len();
         let mut keys: Vec<_> = std::mem::take(&mut self.keys).into_iter().collect();

@@ -65,8 +65,8 @@ impl Ranges {
         self.table.by_slot[&slot].goal.is_some() || !self.is_still(slot, all_locked)
     }
 
-    /// Begins to split a range at `at`, moving its upper keys to the slot that `choose` returns. `choose` is
-    /// passed the placeholder slot of other shards' keys. Returns `None` if no key has to move.
+    /// Begins to split a range at `at`. The upper keys will move to the slot that `choose` returns. `choose`
+    /// gets the slot that is reserved to stand for other shards' keys. Returns `None` if no key has to move.
     pub(crate) fn split(
         &mut self,
         at: KeyPosition<'_>,
@@ -188,7 +188,7 @@ impl Ranges {
     }
 }
 
-/// Returns the shortest key in `(lower, higher]`. Bounds are kept short because every node receives them.
+/// Returns the shortest key in `(lower, higher]`. Range bounds must be short, since all nodes receive them.
 fn between<'a>(lower: &[u8], higher: &'a [u8]) -> &'a [u8] {
     let common = lower.iter().zip(higher).take_while(|(a, b)| a == b).count();
     &higher[..=common]

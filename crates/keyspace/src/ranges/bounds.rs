@@ -18,7 +18,7 @@ pub struct Bounds {
     pub to: Bytes,
 }
 
-/// A position in key order: at a key, or just before it. Before the empty key stands for after all keys.
+/// A position in key order: at a key, or just before it. "Just before the empty key" means after all keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyPosition<'a> {
     pub database: u8,

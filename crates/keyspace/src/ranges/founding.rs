@@ -64,8 +64,8 @@ impl Founding {
         self.database
     }
 
-    /// Plans each shard's initial key ranges from the shards' `answers`. Fails if the database has keys in a
-    /// shard for whose index `is_heard` is true.
+    /// Plans each shard's initial key ranges from the shards' `answers`. Fails if the database already has
+    /// keys. Only the keys of the shards whose index `is_heard` accepts are counted.
     pub(crate) fn plan(
         database: u8,
         answers: &[&[u8]],
@@ -109,7 +109,7 @@ impl Ranges {
         Arc::make_mut(&mut self.table).ordered |= 1 << founding.database;
         for bounds in founding.ranges {
             let seed = [&[founding.database], &bounds.from[..]].concat();
-            // This cannot fail: the shard had free slots when the ranges were planned, and is locked since.
+            // This cannot fail: the shard had free slots at planning time, and has been locked ever since.
             let Some(slot) = self.free_slots(locator.draw(&seed), served).next() else {
                 break;
             };

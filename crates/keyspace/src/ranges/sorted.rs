@@ -80,7 +80,7 @@ impl Ranges {
         sorted.map_or((0, 0), |sorted| (sorted.keys.len() as u64, sorted.bytes))
     }
 
-    /// The keys of a slot's range within these bounds, in order, expired ones too. Panics without a range.
+    /// Iterates in order over a slot's keys in `within`, expired ones too. The slot must hold a key range.
     pub fn keys<'a>(
         &'a self,
         slot: Slot,

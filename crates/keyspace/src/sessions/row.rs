@@ -49,7 +49,7 @@ pub struct SessionRow {
     pub replies: Vec<Recorded>,
 }
 
-/// A session token: `<id>-<end in ms>`.
+/// A client session's token, written as `<session id>-<expiry time in ms>`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Token {
     pub session: SessionId,
@@ -146,7 +146,7 @@ impl SessionRow {
         )
     }
 
-    /// Returns the hash and size that a stored reply adds to this session record. It need not be in it yet.
+    /// Returns the hash and size that the reply `recorded` adds to this session record, once stored in it.
     pub(crate) fn reply_weight(&self, slot: Slot, recorded: &Recorded) -> Weight {
         let Recorded {
             sequence,

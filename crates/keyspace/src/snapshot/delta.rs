@@ -48,8 +48,8 @@ pub enum Change<'a> {
         slot: Slot,
         session: SessionId,
     },
-    /// The current state of a new or changed key. Its name or its range determines the slot. A collection
-    /// starts empty, and its elements follow.
+    /// The current state of a new or changed key. The receiver derives the slot from the key's name or key
+    /// range. A collection is sent empty, and its elements follow as further changes.
     Key(KeyItem<'a>),
     /// A changed key whose collection or long string the receiver already has. Edits to that value follow.
     Kept {
@@ -105,7 +105,7 @@ pub struct Delta {
     encoded: Vec<u8>,
     /// For a long string that was just returned, the offsets of its chunks that are still to be returned.
     chunks: VecDeque<usize>,
-    /// The number of keys and session records examined in the slot ranges that are fully compared.
+    /// The number of keys and session records examined, in the slot ranges whose comparison has finished.
     examined: u64,
 }
 

@@ -86,7 +86,7 @@ pub struct SlotItem {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyItem<'a> {
     pub key: &'a [u8],
-    /// The elements of a collection and the chunks of a long string follow as separate items.
+    /// The value. A collection's elements and a long string's chunks follow as separate snapshot items.
     pub value: ValueRef<'a>,
     pub expiry: Option<UnixMillis>,
     pub version: u64,
@@ -219,7 +219,6 @@ impl View {
         &self.meta
     }
 
-    /// Returns the next item. Each is borrowed until the next call.
     pub fn next_item(&mut self) -> Option<Item<'_>> {
         if std::mem::take(&mut self.meta_is_due) {
             return Some(Item::Meta(&self.meta));

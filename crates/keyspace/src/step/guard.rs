@@ -122,8 +122,8 @@ pub struct Guard {
     footprint: Footprint,
     room_for_trial: u64,
     pace: Cell<Option<Pace>>,
-    /// The work counter's value at the request's start; at which it is stopped (`limit`); and at which it
-    /// must leave the event loop for another thread (`timeout`).
+    /// Three readings of the work counter. The request started at `begun`, and is stopped at `limit`. At
+    /// `timeout` it must move from the event loop to another thread.
     begun: Cell<u64>,
     limit: Cell<u64>,
     timeout: Cell<u64>,
@@ -212,7 +212,7 @@ impl Guard {
         }
     }
 
-    /// Counts an item that stays in memory until the request ends, with its key or text of `bytes`.
+    /// Charges the request for an item that it holds until it ends. `bytes` is the item's key or text length.
     #[inline]
     pub fn keep(&self, bytes: usize) {
         let bytes = RECORD_BYTES + allocation_size(bytes) as u64;
@@ -236,7 +236,7 @@ impl Guard {
         (self.footprint.saved).update(|saved| saved.wrapping_add(bytes));
     }
 
-    /// Counts a key borrowed from another shard as existing data, since it was in memory before the request.
+    /// Counts a borrowed key's `bytes` as existing data, so that the running request is not charged for them.
     pub(super) fn note_visitor(&self, bytes: u64) {
         (self.footprint.data).update(|data| data.wrapping_add(bytes));
     }
@@ -288,8 +288,7 @@ impl Guard {
         }
     }
 
-    /// Returns the memory limit for an empty scratch keyspace, so that commands there get as much temporary
-    /// memory as in this shard.
+    /// Returns the memory limit that gives an empty scratch keyspace as much temporary memory as this shard.
     pub(crate) fn blank_ceiling(&self, table: &Table) -> Option<u64> {
         let ceiling = self.memory.ceiling?;
         let room = ceiling.saturating_sub(table.logical_bytes());
@@ -316,7 +315,7 @@ impl Guard {
         })
     }
 
-    /// Aborts a request whose reply exceeds `limit`. On the event loop, it reruns on another thread instead.
+    /// Stops a request whose reply exceeds `limit`. If it ran on the event loop, it reruns on another thread.
     pub(crate) fn stop_reply(&self, limit: Limit) {
         match self.pace.get() {
             Some(Pace::Inline(_)) => self.stop(TakenBack::Long),
@@ -324,7 +323,7 @@ impl Guard {
         }
     }
 
-    /// Records how much another shard's commands may add to the data. Returns the resulting size limit.
+    /// Sets how much commands run for another shard may add to the data. Returns the total size allowed.
     pub(crate) fn allow_trial(&mut self, table: &Table) -> u64 {
         let bytes_max = self.memory.ceiling().max(table.logical_bytes());
         self.room_for_trial = bytes_max - table.logical_bytes();

@@ -68,8 +68,8 @@ impl Footprint {
     #[inline]
     pub(super) fn room(&self, logical_bytes: u64) -> Option<u64> {
         let data = self.data.get();
-        // Count written bytes even if the data does not grow, since the undo log keeps the old values. Count
-        // no more than those: a saved collection shares its unchanged parts with the new version.
+        // Overwrites use memory even if the data does not grow, since the undo log keeps the old values.
+        // Charge at most the bytes written: a saved collection shares its unchanged parts with the new one.
         let unshared = (logical_bytes + self.saved.get()).saturating_sub(data);
         let new = (logical_bytes.saturating_sub(data)).max(unshared.min(self.written.get()));
         let held = new + self.kept.get() + self.script.get();

@@ -21,7 +21,7 @@ use crate::position::Name;
 use crate::storage::Entry;
 use crate::table::Table;
 
-/// The running request's keys whose values are not fetched: its commands are sent to their shards instead.
+/// The keys of other shards that the running request uses by sending commands there, not by fetching values.
 #[derive(Debug)]
 pub(crate) struct Remote {
     keys: BTreeMap<Name, RefCell<RemoteKey>>,
@@ -30,7 +30,7 @@ pub(crate) struct Remote {
     /// The microsecond part of the reply to TIME in the next script. The log's clock has only milliseconds.
     script_us: Cell<u64>,
     misses_left: Cell<u64>,
-    /// True once a reply was guessed. With real replies, the request might not issue its later commands.
+    /// True once a reply was guessed. Commands issued after that might not occur with the real replies.
     has_guessed: Cell<bool>,
     /// True while a command is run as if its key were absent, to guess the other shard's reply.
     is_guessing: Cell<bool>,
@@ -42,7 +42,7 @@ struct RemoteKey {
     tried: Vec<TriedCommand>,
     /// The number of replies from the key's shard that the request has used.
     used: usize,
-    /// How many of this key's commands its shard must commit: those up to the request's last write.
+    /// How many of the commands on this key the owning shard must commit: all up to the last write.
     written: usize,
     /// The request's commands on this key, starting at the first whose reply is not yet known.
     missed: Vec<Vec<u8>>,
@@ -51,7 +51,7 @@ struct RemoteKey {
 }
 
 impl RemoteKey {
-    /// Records a command that the key's shard has sent no reply for, and returns the best guess for one.
+    /// Records a command that the shard owning the key has not answered yet. Returns a guess at its reply.
     fn miss(&mut self, command: Vec<u8>) -> Option<Vec<u8>> {
         for TriedCommand { command, reply, .. } in self.tried.drain(self.used..) {
             self.guesses.entry(command).or_default().push_back(reply);
@@ -78,8 +78,8 @@ impl Remote {
         growths
     }
 
-    /// Tells another shard to commit those of its tentative writes that this request has used. A read-only
-    /// request must record nothing here, since replicas without a waiting client do not run it.
+    /// Tells the lending shard to commit its tentative writes whose replies this request has used. For a
+    /// read-only request this must change nothing, since replicas without a waiting client skip that request.
     pub(crate) fn confirm(&self, id: LoanId, table: &Table, borrows: &mut Borrows) {
         let keys = self.keys.values().map(RefCell::borrow);
         let mut counts = Vec::new();
@@ -102,9 +102,9 @@ impl Remote {
 }
 
 impl Step {
-    /// Gives the next request the command replies that other shards sent with `loans`. Returns true if one of
-    /// their keys has since expired. Its replies are dropped, or the request would see that key as live while
-    /// other keys with the same expiry time are gone.
+    /// Prepares the next request to use the replies that other shards sent along with their lent keys.
+    /// Returns true if one of those keys has expired since. That key's replies are dropped. Otherwise the
+    /// request would see it as live, while other keys with the same expiry time are gone.
     pub(crate) fn begin_remote(
         &mut self,
         loans: &[LoanId],
@@ -159,7 +159,7 @@ impl Step {
         (self.remote.as_ref()).is_some_and(|remote| !remote.is_guessing.get())
     }
 
-    /// Returns true if commands on this key are sent to its shard; false once the request overwrote it here.
+    /// Returns true if commands on this key go to its owning shard. A local overwrite of the key ends that.
     pub fn is_remote(&self, name: &[u8]) -> bool {
         let key = (self.remote.as_ref()).and_then(|remote| remote.keys.get(name));
         key.is_some_and(|key| !key.borrow().missed.is_empty() || !self.visitors.contains_key(name))
@@ -188,7 +188,7 @@ impl Step {
             remote.misses_left.update(|left| left + MISSES_PER_MATCH);
             return reply;
         }
-        // A reply that is present but empty means that the key's shard hit a limit. Fetch the value.
+        // An empty reply means that the owning shard hit a limit on this command. Fetch the value instead.
         let must_travel = reply.is_some() && !remote.has_guessed.get();
         remote.has_guessed.set(true);
         match remote.misses_left.get() {
@@ -240,14 +240,14 @@ impl Step {
         true
     }
 
-    /// Returns the log's newest timestamp, if the clock is set back to that of the request's first run.
+    /// A rerun request's clock is set back to its first run. For such a request, returns the log's real
+    /// latest timestamp.
     pub(crate) fn logged_clock(&self) -> Option<UnixMillis> {
         self.remote.as_ref().map(|remote| remote.logged_clock)
     }
 
     /// Returns the microsecond part of TIME for the next script, if the request sends commands to other
-    /// shards. It increments with each call, since all scripts of one pipelined batch see the same
-    /// millisecond.
+    /// shards. It rises with each call, since all scripts of a pipelined batch see the same millisecond.
     pub fn next_script_us(&self) -> Option<u64> {
         let us = &self.remote.as_ref()?.script_us;
         Some(us.replace(us.get() + 1))

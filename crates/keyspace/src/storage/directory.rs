@@ -99,9 +99,8 @@ impl<T: Clone> Directory<T> {
         self.copies.count
     }
 
-    /// Examines up to `buckets` copy-on-write overlays, and merges each with its original bucket if no
-    /// snapshot needs that. Returns the number merged. Snapshots in `views` that share an overlay get the
-    /// result too.
+    /// Examines up to `buckets` copy-on-write overlays. Merges each into its base bucket, unless a snapshot
+    /// needs the base. Snapshots in `views` that share the overlay get the result too. Returns the count.
     pub(crate) fn flatten_some(&mut self, buckets: usize, views: &mut [&mut Self]) -> usize {
         let mut flattened = 0;
         for _ in 0..buckets.min(self.copies.layered.len()) {

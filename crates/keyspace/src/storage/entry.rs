@@ -350,7 +350,7 @@ impl Entry {
         }
     }
 
-    /// Returns all that a snapshot must carry. `Large` is destructured in full, so no field is forgotten.
+    /// Returns key, value, expiry and version for a snapshot. The full pattern on `Large` catches new fields.
     pub(crate) fn parts(&self) -> (&[u8], ValueRef<'_>, Option<UnixMillis>, u64) {
         match self {
             Self::Inline(_) => (self.key(), self.value(), self.expiry(), self.version()),
@@ -509,8 +509,8 @@ impl Entry {
         }
     }
 
-    /// Edits a flat string, in place unless it is shared. `changed` covers all bytes that differ, new and
-    /// lost ones included. Returns the bytes that were copied because of sharing.
+    /// Edits a contiguous string, in place unless it is shared. `changed` must cover every byte that differs,
+    /// including appended and truncated ones. Returns how many bytes had to be copied due to sharing.
     pub(crate) fn edit(
         &mut self,
         changed: Range<usize>,

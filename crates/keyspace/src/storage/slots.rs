@@ -28,8 +28,8 @@ pub(crate) struct SlotState {
     pub(crate) bytes: u64,
     /// How much less memory than `bytes` the keys take, since collections are compact. Not replicated.
     pub(crate) saved_bytes: u64,
-    /// The slot's version when a key was last removed, which every absent key has as its version. Without it,
-    /// a key that was set and deleted between two reads would seem untouched.
+    /// The slot's version at the last removal of a key. Every absent key reports this as its own version.
+    /// Otherwise a key that was set and deleted between two reads would seem untouched.
     pub(crate) last_removal: u64,
     pub(crate) rows: u64,
     pub(crate) row_bytes: u64,
@@ -75,7 +75,7 @@ type States = [SlotState; PAGE_SLOTS];
 #[derive(Clone, Debug)]
 struct Page {
     states: Arc<States>,
-    /// A bit for each slot that may have changed, so that iterating over few slots does not read a megabyte.
+    /// A bit for each slot that may have changed. Iteration skips the others, instead of reading a megabyte.
     touched: u64,
 }
 
@@ -88,7 +88,7 @@ impl Page {
         }
     }
 
-    /// Iterates over those slots of this array that may ever have changed, with their indexes in it.
+    /// Iterates over this page's slots, with their indexes. Skips the slots that are known to be unchanged.
     fn touched(&self) -> impl Iterator<Item = (usize, &SlotState)> {
         let mut left = self.touched;
         std::iter::from_fn(move || {
@@ -138,7 +138,6 @@ impl Slots {
         &mut own(&mut page.states)[index]
     }
 
-    /// Increments a slot's version, and returns the new one.
     #[inline]
     pub(crate) fn next_version(&mut self, slot: Slot) -> u64 {
         let state = self.get_mut(slot);
@@ -151,7 +150,6 @@ impl Slots {
         (self.touched_from(0)).filter(|(slot, state)| state.keys > 0 && among.contains(*slot))
     }
 
-    /// Resets a slot's counters, as if it had never changed.
     pub(crate) fn reset(&mut self, slot: Slot) {
         if self.get(slot) != &UNTOUCHED {
             *self.get_mut(slot) = UNTOUCHED;

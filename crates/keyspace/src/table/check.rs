@@ -15,8 +15,8 @@ impl Table {
         state.keys_hash.wrapping_add(state.rows_hash)
     }
 
-    /// Returns the hash of the keys, stored replies, key ranges and counters of these slots, whichever shard
-    /// holds them. The hashes of disjoint sets add up. O(slots).
+    /// Hashes the keys, stored replies, key ranges and counters of these slots. The result does not depend on
+    /// the shard. The hash of a union of disjoint slot sets is the sum of their hashes. O(slots).
     #[must_use]
     pub fn slots_hash(&self, slots: &SlotSet) -> u64 {
         self.slots

@@ -108,8 +108,8 @@ impl Table {
         self.removed_within(database, slots, REMOVED_AT_ONCE)
     }
 
-    /// Returns as many leading `slots` as a flush can clear by examining at most `keys_max` keys, but at
-    /// least one slot that has keys.
+    /// Returns the longest prefix of `slots` that a flush can clear by examining at most `keys_max` keys. The
+    /// prefix always includes the first slot that has keys, however many.
     #[must_use]
     pub fn removed_within(&self, database: Option<u8>, slots: &SlotSet, keys_max: u64) -> SlotSet {
         let is_all = database.is_none_or(|database| self.is_only(database));

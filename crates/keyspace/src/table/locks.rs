@@ -38,7 +38,8 @@ impl Table {
         wants.keys.keys().all(is_served) && !(wants.is_all() && self.served.is_empty())
     }
 
-    /// Locks keys for another shard. That counts as an access for eviction, except in a pipelined batch.
+    /// Locks keys for another shard. Eviction treats them as just used, unless the lock is for a batch of
+    /// pipelined commands.
     pub(crate) fn lock(&mut self, id: LoanId, mut lock: Lock, effects: &mut Effects) {
         let counts_uses = effects.lists_uses() && trial_of_burst(&lock.wants.trial).is_none();
         if counts_uses || self.expiries.next().is_some() {
@@ -82,7 +83,7 @@ impl Table {
         Some(lock)
     }
 
-    /// Stores a key that another shard has changed, with a version above all earlier ones, so WATCH notices.
+    /// Stores a lent key that the borrowing shard has changed. It gets a new version, so that WATCH notices.
     pub(crate) fn put_returned(&mut self, name: &[u8], key: LentKey) {
         let at = self.locate(name);
         let lent = self.take_entry(at);

@@ -48,7 +48,7 @@ impl Prefetched {
         self.positions.push(position);
     }
 
-    /// Returns a prefetched key's position. Commands look keys up in order, but may repeat or skip one.
+    /// Returns a prefetched key's position. Lookups follow the prefetch order, but may repeat or skip a key.
     #[inline]
     fn position_of(&mut self, name: &[u8]) -> Option<Position> {
         let is_it = |number: usize| {

@@ -12,8 +12,8 @@ use crate::ranges::{Founding, KeyPosition, RANGES_EACH, Ranges, SlotPair, Unchan
 use crate::storage::StoredKey;
 
 impl Table {
-    /// Returns a checksum of the key ranges in `slots`, of one database or all; `None` if none has key
-    /// ranges. Summed over all shards' replies to a command, it is zero if they have covered every key once.
+    /// Returns a checksum of the key ranges in `slots`, for one database or all; `None` without key ranges.
+    /// The checksums in all shards' replies to a command sum to zero if they covered every key exactly once.
     pub fn seam(&self, database: Option<u8>, slots: &SlotSet) -> Option<u64> {
         self.ranges.seam(database, slots, &self.locator)
     }

@@ -108,15 +108,14 @@ impl Table {
             .map(StoredKey)
     }
 
-    /// Requests that background work indexes by name the keys of every bucket that has no such index.
+    /// Asks background work to build the index by key name for every bucket of keys that has none.
     pub fn want_index(&self) {
         let next = &self.unindexed;
         next.set(next.get().or(Some(Position(0))));
     }
 
-    /// Estimates where the next `keys` keys after `from` end, at most at the end of `last_slot`. Returns that
-    /// position, rounded up to a SCAN cursor, and the key count. It uses only per-slot counts, so replicas
-    /// agree.
+    /// Estimates the position `keys` keys after `from`, capped at the end of `last_slot`. Returns it, rounded
+    /// up to a SCAN cursor, and the keys covered. It uses only per-slot counts, so all replicas agree.
     pub fn stretch_of(&self, keys: u64, from: Position, last_slot: Slot) -> (Position, u64) {
         let mut counted = 0;
         let slots = self.slots.touched_from(from.slot().get());
@@ -138,8 +137,8 @@ impl Table {
         KeyWalk(self.keys.walk())
     }
 
-    /// Returns a random key of a database in these slots: a slot weighted by its keys, then the first key
-    /// from a random position. O(slots), plus the keys of other databases in one slot.
+    /// Returns a random key of `database` in `slots`. It draws a slot, weighted by key count, then takes the
+    /// first key after a random position in it. O(slots), plus that slot's keys of other databases.
     pub fn some_key(
         &self,
         database: u8,
@@ -199,8 +198,8 @@ impl Table {
         }
     }
 
-    /// For a database sharded by key range, returns the keys of these slots from the SCAN cursor `cursor` on,
-    /// sorted by cursor and each with its cursor. It also yields the slots' keys of other databases.
+    /// Iterates over the keys of `slots` in SCAN cursor order from `cursor` on, yielding each with its
+    /// cursor. `database` must be sharded by key range. Keys of other databases are not filtered out.
     pub fn keys_by_cursor(
         &self,
         database: u8,
@@ -237,7 +236,7 @@ impl Table {
         std::array::from_fn(|database| (all[database], self.expiries.by_database()[database]))
     }
 
-    /// Iterates over all keys once, from `from` on and wrapping around, even in slots that are not served.
+    /// Iterates over every stored key, owned by this shard or not. Starts at `from` and wraps around.
     pub fn residents_from(&self, from: Position) -> impl Iterator<Item = Resident<'_>> {
         let all = self.keys.range(Position(0));
         let before = all.take_while(move |item| item.position < from);
@@ -252,7 +251,7 @@ impl Table {
             if passed < spacing {
                 continue;
             }
-            // Take adjacent keys from a random start. They are in hash order, so that is a random sample.
+            // Take consecutive keys from a random position. Keys are in hash order, so the sample is random.
             let (first, last) = Position::range_of(slot);
             let from = |at| self.keys.between(at, last);
             let around = from(Position(first.0 | prng.below(1 << HASH_BITS))).chain(from(first));

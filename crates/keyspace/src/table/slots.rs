@@ -28,7 +28,7 @@ const BUCKET_UNITS: u64 = BUCKET_COPY_UNITS / 2;
 /// How many buckets of keys one slice of background work checks for a missing index by key name.
 const CHECKS_AT_ONCE: usize = 256;
 
-/// How many session records the deliberate bug [`bugs::SESSION_EVICTED`] does not evict.
+/// With the deliberate bug [`bugs::SESSION_EVICTED`], session records beyond this many are evicted.
 const EVICTING_ROWS: u64 = 4;
 
 /// The number of keys that [`Table::percent_older_than`] samples, for an error of about two percent.

@@ -27,7 +27,7 @@ impl Table {
         self.served = served;
     }
 
-    /// Adds encoded key ranges, if `fits` accepts the slot of each. `fits` also gets this shard's own slots.
+    /// Adds encoded key ranges if `fits` accepts them all. It is passed a range's slot and the owned slots.
     pub(crate) fn stage_ranges(
         &mut self,
         bytes: &[u8],
@@ -119,7 +119,7 @@ impl Table {
         fits
     }
 
-    /// Writes a chunk of a long string, if it is valid. The last chunk arrives first, and sets the length.
+    /// Writes a chunk of a long string, if valid. The sender starts with the final chunk, to set the length.
     pub(crate) fn put_chunk(&mut self, at: Located<'_>, offset: u64, bytes: &[u8]) -> bool {
         let end = (offset as usize).saturating_add(bytes.len());
         let fits = (self.find(at).and_then(Entry::string_len))

@@ -111,7 +111,7 @@ impl Table {
         self.index_expiry(at, old, new);
         self.weigh(at, before, after);
         // If the undo log or a snapshot shares the tree, each edit has copied a root-to-leaf path. Free as
-        // many garbage nodes, to keep pace.
+        // many garbage nodes as were copied, so that garbage cannot pile up.
         self.garbage
             .free_nodes((units / SPLICE_UNITS) as usize * PATH_NODES);
         self.garbage.add_nodes(garbage);

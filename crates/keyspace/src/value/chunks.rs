@@ -10,7 +10,7 @@ use crate::limits::CHUNK_BYTES;
 
 static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 
-/// A chunked string. Invariant: all chunks have [`CHUNK_BYTES`], zero-padded past `len`; none is all padding.
+/// A chunked string. Invariant: it has just enough chunks for `len`, each zero-padded to [`CHUNK_BYTES`].
 #[derive(Clone, Default, Debug)]
 pub struct Chunks {
     /// The string's chunks. `None` stands for a chunk of zeros.

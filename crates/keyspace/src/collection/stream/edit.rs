@@ -217,7 +217,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         });
     }
 
-    /// Removes an entry from its consumer's list, or from the list of released ones. True if it is pending.
+    /// Removes a pending entry from its consumer's list or XNACK's released list. False if it is not pending.
     fn unlist(&mut self, group: u64, id: Id) -> bool {
         let listing = self.view().listing_of(group, id);
         listing.is_some_and(|key| self.take(&key))

@@ -145,7 +145,7 @@ pub(super) fn producer_key(producer: &[u8], newest: Id) -> Vec<u8> {
     [&with_id(vec![PRODUCER], newest)[..], producer].concat()
 }
 
-/// Returns true if an untrusted element is a valid part of a stream's state for XNACK and idempotent XADD.
+/// Validates an untrusted stream element that stores state for XNACK or idempotent XADD.
 pub(super) fn is_element(Record { key, value, .. }: Record<'_>) -> bool {
     match key.split_first() {
         Some((&EXTENSION, [])) => Extension::read(value).is_some(),
@@ -201,8 +201,8 @@ impl<'a> StreamRef<'a> {
         len_of(&self.producer_indexes(now_ms).1)
     }
 
-    /// Returns the number of remembered idempotent XADDs, and the number of searches that counting them took.
-    /// Expired ones are subtracted only for the [`PRODUCERS_INSPECTED_MAX`] longest idle producers.
+    /// Returns how many idempotent XADDs the stream remembers, and how many lookups the count took. The count
+    /// may include expired XADDs, except for the [`PRODUCERS_INSPECTED_MAX`] producers idle the longest.
     pub fn requests_len(self, now_ms: u64) -> (u64, u64) {
         let first_kept = self.retention().first_kept(now_ms);
         let (mut len, mut searches) = (len_of(&self.request_indexes()), 0);

@@ -48,7 +48,7 @@ impl StreamRef<'_> {
         rank_of(id, self.find(&with_id(of_group(group, PENDING), id))?.value)
     }
 
-    /// Counts the idle index's elements. Returns `None` if one does not match a pending entry.
+    /// Counts the elements of the group's index by idle time; `None` if one does not match a pending entry.
     pub(super) fn count_of_idle_index(self, group: u64) -> Option<u64> {
         let mut count = u64::from(self.has_idle_index(group));
         for rank @ [.., ms, sequence] in self.idle_ranks(group) {

@@ -35,7 +35,7 @@ fn number_in(packed: &mut &[u8]) -> u64 {
 }
 
 impl<'a> Shared<'a> {
-    /// Returns the milliseconds and field names of `first`, relative to which its leaf stores stream entries.
+    /// Takes the id's milliseconds and the field names of a leaf's `first` entry, as the base for the others.
     pub(crate) fn of(first: &Element<'a>) -> Self {
         match first.rank {
             Rank::Id(id) => Self {

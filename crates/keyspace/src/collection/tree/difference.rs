@@ -11,8 +11,8 @@ use std::collections::VecDeque;
 
 use super::{Child, Part, Row, child_at};
 
-/// The replacement of a range of old elements by new ones. `index` is an index in the new version, since
-/// earlier splices are already applied.
+/// An edit that replaces `removed` elements at `index` with `added` new ones. `index` assumes that the
+/// earlier splices have been applied, so it is an index into the new version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Splice {
     pub index: u64,

@@ -16,7 +16,7 @@ pub(crate) enum Form {
     Values,
     /// Only a name, as in a small set. The name's hash is added when the element is serialized.
     Members,
-    /// A name, a value and an optional expiry time, as in a small hash. Serializing adds the name's hash.
+    /// A field of a small hash: name, value and any expiry time. The serialized form adds a hash of the name.
     Fields,
     /// A member of a large set: the hash value of its name, then the name.
     HashedMembers,
@@ -129,7 +129,7 @@ impl Form {
         }
     }
 
-    /// Reads the first element's rank and advances `packed` past it. Not for streams.
+    /// Reads the first element's score or member hash, if stored, and advances `packed`. Not for streams.
     #[inline(always)]
     pub(super) fn unpack_rank(self, packed: &mut &[u8]) -> Rank {
         if self == Self::Scored {

@@ -79,7 +79,6 @@ impl Leaf {
         }
     }
 
-    /// Replaces a range of the packed bytes.
     pub(super) fn replace(&mut self, gone: Range<usize>, fresh: &[u8]) {
         let old_len = self.packed().len();
         let len = old_len - gone.len() + fresh.len();
@@ -111,7 +110,7 @@ pub(crate) struct Elements<'a> {
     pub(super) rest: &'a [u8],
 }
 
-/// Compiles a separate copy of a loop over packed elements for each frequent form.
+/// Expands `$body` once per element layout (`Form`), so that its loop is specialized for that layout.
 macro_rules! by_form {
     ($form:expr, $name:ident => $body:expr) => {
         by_form!($form, $name => $body; Values, Members, Fields, HashedMembers, HashedFields, Scored,
@@ -184,8 +183,8 @@ impl<'a> Elements<'a> {
         passed
     }
 
-    /// Skips elements below the sort key in groups of eight, and returns their number. It compares only every
-    /// eighth, since comparing a stream element costs far more than skipping it.
+    /// Skips elements below `(rank, name)`, eight at a time, and returns how many. Only every eighth element
+    /// is compared, since comparing a stream element costs far more than skipping it.
     fn leap(&mut self, rank: Rank, name: &[u8]) -> u64 {
         let mut passed = 0;
         loop {

@@ -176,7 +176,7 @@ impl Splicing<'_, '_> {
     }
 
     /// Edits a leaf in place, without unpacking the other elements. Returns `false`, and changes nothing, if
-    /// the leaf would overflow, or must be rebuilt because its start is replaced.
+    /// the leaf would overflow, or if the edit replaces all its elements or its first stream entry.
     fn splice_within(
         &mut self,
         child: &mut Child,
@@ -297,8 +297,8 @@ impl Splicing<'_, '_> {
         leaves
     }
 
-    /// Finishes an edit that began in the child at `first` and gave it `more` siblings: removes the following
-    /// `removed` elements, and merges or splits nodes. Returns the nodes that no longer fit.
+    /// Finishes an edit that began in `children[first]`. Inserts the new siblings `more`, removes the next
+    /// `removed` elements, and rebalances. Returns the overflow nodes, for the parent to insert.
     fn rearrange(
         &mut self,
         children: &mut Vec<Child>,
@@ -319,7 +319,7 @@ impl Splicing<'_, '_> {
             self.tools.garbage.extend(between.filter(Node::is_inner));
             touched.end += 1;
         }
-        // Reserve exactly: doubling the vector would waste as much memory as its children take in it.
+        // Reserve exactly. Doubling the capacity could leave half of the vector unused.
         children.reserve_exact(more.len());
         children.splice(first + 1..first + 1, more);
         for at in touched.clone().rev() {

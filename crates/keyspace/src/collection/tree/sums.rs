@@ -72,8 +72,8 @@ impl Sums {
         }
     }
 
-    /// Returns a sequence's count, size and hash after the part `new` has replaced `old` at index `before`.
-    /// If the length changes, it calls `sums_of` to rehash the elements on the shorter side of the edit.
+    /// Returns the sums after an edit at index `before`, which replaces elements with sums `old` by ones with
+    /// sums `new`. If the length changes, `sums_of` is called to rehash the shorter side of the edit.
     #[inline]
     pub(super) fn replaced(
         self,

@@ -25,18 +25,18 @@ use crate::storage::cow;
 /// The most linear steps that a lookup takes from its guess before it switches to binary search.
 const STEPS_MAX: usize = 16;
 
-/// A shared bucket with fewer items is copied for a write, which costs no more than an overlay on it.
+/// The fewest items for which a write to a shared bucket creates an overlay. A smaller one is cheap to copy.
 const LAYERED_ITEMS_MIN: usize = 4;
 
-/// A copy-on-write overlay is merged with its original bucket after one to three times this many copies. A
-/// bucket that is written after every snapshot would otherwise keep its replaced items forever. The number
-/// varies, so that the buckets are not all duplicated in memory at the same time.
+/// Once a copy-on-write overlay has been copied one to three times this often, it is merged into the bucket
+/// that it covers. Otherwise a bucket that is written after every snapshot would keep its replaced items
+/// forever. The threshold varies, so that not all buckets are duplicated in memory at once.
 const LAYER_COPIES_MIN: u8 = 16;
 
 /// A trie leaf: at most [`BUCKET_ITEMS_MAX`] sorted items, or more only if they all share one position.
 #[derive(Clone, Debug)]
 pub(crate) struct Bucket<T> {
-    /// All items; if the bucket is a copy-on-write overlay, only those written since, in any order.
+    /// The items. A copy-on-write overlay holds only those written since it was created, in any order.
     items: Vec<Item<T>>,
     layer: Option<Box<Layer<T>>>,
     pub(super) index: OnceLock<Index>,
@@ -48,7 +48,7 @@ pub(crate) struct Bucket<T> {
 struct Layer<T> {
     base: Arc<Bucket<T>>,
     indexes: Vec<Source>,
-    /// Its reference count is the number of this overlay's copies. Any further owner of `base` is a snapshot.
+    /// Shared by all copies of this overlay, to count them. If `base` has more owners, a snapshot holds it.
     family: Arc<()>,
     /// How many more times this overlay may be copied while no snapshot holds `base`. After that, the overlay
     /// and `base` are merged into one plain bucket.
@@ -71,7 +71,7 @@ pub(super) struct Copies<T> {
     pub(super) count: u64,
     /// One key position from each bucket that is a copy-on-write overlay. Some entries may be stale.
     pub(super) layered: BTreeSet<Position>,
-    /// The position in `layered` at which the background merging of overlays stopped last.
+    /// The position in `layered` at which the background task that merges overlays will resume.
     pub(super) examined: Position,
     /// Old items that writes to overlays have replaced. They may be large, so the table frees them in steps.
     pub(super) replaced: Vec<T>,
@@ -191,7 +191,7 @@ impl<T> Bucket<T> {
         low
     }
 
-    /// Counts the consecutive items that this bucket from `index` shares with `later` from `later_index`.
+    /// Counts the consecutive items that both buckets share, from `self[index]` and `later[later_index]` on.
     pub(super) fn shared_run(&self, index: usize, later: &Self, later_index: usize) -> usize {
         let Some(layer) = &later.layer else {
             return 0;
@@ -220,7 +220,7 @@ impl<T> Bucket<T> {
             .is_some_and(|layer| Arc::strong_count(&layer.base) == 1)
     }
 
-    /// Returns the item's index, or its insertion point.
+    /// Returns the index of the item at position `at` that `order` matches, or else its insertion point.
     pub(super) fn search(
         &self,
         depth: u8,
@@ -265,7 +265,7 @@ impl<T> Bucket<T> {
         ((u128::from(fraction) * self.len() as u128) >> u64::BITS) as usize
     }
 
-    /// Refines the guessed index `index`, by the distance between the position there and the wanted one.
+    /// Improves the guess `index` for the item at `at`, by interpolating from the item that is at `index`.
     #[inline]
     pub(super) fn corrected(&self, depth: u8, at: Position, index: usize) -> usize {
         let Some(there) = self.get(index) else {
@@ -277,8 +277,7 @@ impl<T> Bucket<T> {
     }
 
     /// Returns the index of the first item at or after `at`, by interpolation search. Positions are about
-    /// uniform, so among n items the first guess is off by about sqrt(n)/2, and the second by its square
-    /// root.
+    /// uniform, so among n items the first guess errs by about e = sqrt(n)/2, and the second by sqrt(e).
     pub(super) fn first_at_least(&self, depth: u8, at: Position) -> usize {
         self.step_to(at, self.corrected(depth, at, self.interpolated(depth, at)))
     }
@@ -356,8 +355,8 @@ impl<T: Clone> Bucket<T> {
             return true;
         }
         // Grow the vector to the allocator's next size class instead of doubling it: unused capacity is a
-        // key's largest overhead. Stop at a full bucket's size, or the vector would be reallocated just
-        // before the bucket is split, and leave a hole in the heap.
+        // key's largest overhead. Cap the capacity at that of a full bucket. A larger one would cost a
+        // reallocation just before the bucket splits, and leave a hole in the heap.
         if len == self.items.capacity() {
             let bytes = (len + if is_last { 32 } else { 4 }) * size_of::<Item<T>>();
             let room = (allocation_size(bytes) / size_of::<Item<T>>()).min(BUCKET_ITEMS_MAX);

@@ -27,13 +27,13 @@ use crate::position::Position;
 /// One past the largest 64-bit position of an item.
 const END: u128 = 1 << u64::BITS;
 
-/// A copy-on-write snapshot of the items between two positions, both included. It shares little of the trie
-/// outside that range, so writes there rarely have to copy anything.
+/// A copy-on-write snapshot of the items in an inclusive range of positions. It holds few trie nodes outside
+/// that range, so writes to other positions rarely have to copy anything.
 #[derive(Clone, Debug)]
 pub(crate) struct Span<T> {
-    /// The children that overlap the range, in order, from the deepest node that covers all of it.
+    /// Subtrees that overlap the range, in order. Their parent is the deepest node that covers the range.
     pub(super) children: Vec<Child<T>>,
-    /// The lowest position in the first child; `shift` is the position bits below the children's trie level.
+    /// The lowest position in the first child. `shift` is how many position bits lower levels consume.
     low: u64,
     shift: u32,
     first: Position,
@@ -292,7 +292,7 @@ impl<T: Clone> Passage<T> {
         self.bucket.as_ref()?.get(index)
     }
 
-    /// Returns the next child to visit, and its node's shift: the position bits below that trie level.
+    /// Returns the next child to visit, and its parent's shift: how many position bits lower levels consume.
     fn first_child(&self) -> Option<(u32, &Child<T>)> {
         let (shift, children) = self.levels.last()?;
         Some((*shift, children.as_slice().first()?))

@@ -15,7 +15,8 @@ impl<T: Clone> Node<T> {
         usize::from(self.index[(at.0 >> shift) as usize % NODE_WIDTH])
     }
 
-    /// Inserts a trie level above a bucket that only one entry of `index` points to, so that it can be split.
+    /// Puts the bucket `child` under a new trie node, so that it can be split. That is needed when only one
+    /// entry of `index` points to the bucket.
     pub(super) fn deepen(&mut self, child: usize) {
         let bucket = self.children[child].clone();
         assert!(matches!(bucket, Child::Bucket(..)), "a node is deepened");

@@ -37,8 +37,8 @@ const PUT: u16 = 327;
 const AGAIN: &[u8] = b"AGAIN";
 const TOO_LARGE: &str =
     "ERR users, settings and libraries together have at most 2 MiB; nothing was changed";
-/// A marker row that is sent with the definition of a search index that has a FILTER, and is never stored.
-/// Release 0.4.0 refuses the marker, and so never stores a FILTER that it cannot read.
+/// A dummy metadata row, sent along with a search index definition that has a FILTER. It is never stored.
+/// Release 0.4.0 refuses any change with this row, and so never stores a FILTER that it cannot read.
 const NEEDS_FILTERS: &[u8] = b"?filters";
 /// A marker row that is sent with synonyms, so that release 0.5.0, which cannot read them, refuses them.
 const NEEDS_SYNONYMS: &[u8] = b"?synonyms";

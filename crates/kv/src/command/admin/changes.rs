@@ -61,7 +61,7 @@ pub(super) fn changes(
     if args.get(6).eq_ignore_ascii_case(b"since") {
         let (earlier, old_keys) = shown_with(keyspace, args.get(7), slots)?;
         page.old_clock = earlier.taken;
-        // A database can switch to key ranges only while empty, so its keys must be resent, not diffed.
+        // Databases that switched to key ranges were empty in between, so resend their keys without a diff.
         let emptied = keys.ordered & !old_keys.ordered;
         keys.changes(Some(old_keys), from, last, |pair| {
             let key = pair.latest();
@@ -81,8 +81,8 @@ pub(super) fn changes(
         }
         let _ = digests.covered(keys, from, last).try_for_each(|key| {
             cursor.visit(key.position(), |begun| match digests.keys.get(key.name()) {
-                // Compare the SCAN cursor too: if a range split or join has moved the key, it is reported as
-                // deleted at its old cursor, and so must be sent again.
+                // Compare the SCAN cursor too. A range split or join may have moved the key to another
+                // cursor. The key is then reported as deleted at its old cursor, so it must be sent again.
                 Some(old) if *old == (key.position().cursor(), key.digest()) => Ok(()),
                 Some(_) => page.put(Before::Unknown, key, begun),
                 None => page.put(Before::Absent, key, begun),
@@ -154,7 +154,7 @@ impl<'a> Digests<'a> {
         })
     }
 
-    /// Returns the keys of `view` within `self.cursors`, from position `from` to the end of slot `last`.
+    /// Returns the keys of the snapshot `view` within `self.cursors`, from `from` to the end of slot `last`.
     fn covered<'v>(
         &self,
         view: PinnedKeys<'v>,

@@ -12,7 +12,7 @@ use crate::types::rdb::PartPosition;
 #[derive(Clone, Copy, Default)]
 struct Beginning {
     cursor: u64,
-    /// How many keys with this SCAN cursor, which several keys can share, earlier pages have returned.
+    /// Several keys can share the SCAN cursor `cursor`. This counts those that earlier pages have returned.
     passed: u64,
     /// The position at which to resume within the next key's value, if an earlier page had a part of it.
     position: Option<PartPosition>,
@@ -44,7 +44,7 @@ impl Cursor {
         })
     }
 
-    /// Returns the first position to visit among the slots from `first` on.
+    /// Returns the position at which this page starts: the cursor, or the start of slot `first` if later.
     pub(super) fn start(&self, first: u16) -> Position {
         Position::of_cursor(self.from.cursor).max(Position::first_of(Slot(first)))
     }

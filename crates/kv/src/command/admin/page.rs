@@ -57,7 +57,7 @@ const SLOT_KEYS: u64 = 16;
 pub struct Head {
     /// The key's full name: database and key.
     pub name: Vec<u8>,
-    /// `None` if the key was deleted since the earlier snapshot.
+    /// The kind of the value; `None` if the page is a diff of two snapshots and the key was deleted.
     pub kind: Option<Kind>,
     /// True if the value needs a newer RDB format: a hash with field TTLs, or a stream of Redis 8.8.
     pub is_extended: bool,

@@ -48,8 +48,8 @@ const KEYS: u16 = 250;
 const RANDOM: u16 = 251;
 const DATABASES: u16 = 254;
 
-/// Describes a command that works on all keys of the slots that it names: where the slots are among a
-/// request's arguments. In the logged form they are always the first argument.
+/// Says which arguments name the slots, for a command that works on all keys of those slots. Once the command
+/// is in the log, the slots are always its first argument.
 pub(crate) struct Sweeping {
     pub(crate) operation: u16,
     /// The index of the argument where the slot ranges begin, or of a database number that precedes them.
@@ -304,7 +304,7 @@ pub(crate) fn is_sweep(spec: &Spec) -> bool {
     sweeping(spec).is_some()
 }
 
-/// Returns true if a command that goes through the log names slots.
+/// Returns true for a write that works on all keys of the slots that it names.
 pub(crate) fn is_logged_sweep(spec: &Spec) -> bool {
     spec.is_write() && sweeping(spec).is_some()
 }

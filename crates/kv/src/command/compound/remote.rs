@@ -38,9 +38,9 @@ enum Plan<'a> {
     SetMove,
 }
 
-/// Returns how to run a command at its keys' shards, or `None` if their values must be fetched instead.
+/// Returns how to run a command at the shards that own its keys; `None` if it needs the values fetched here.
 fn plan_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Plan<'a>> {
-    // Scripts and KVORUM commands contain others, or read key versions, which can change under a lock.
+    // Scripts and KVORUM commands nest other commands, or read key versions, which locks do not freeze.
     if spec.group == Group::Kvorum || finds_keys(spec) {
         return None;
     }
@@ -60,7 +60,7 @@ fn plan_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Plan<'a>> {
     }
 }
 
-/// Returns the logged form of a command, from its arguments as they are applied.
+/// Encodes a command for the log. `args` must already be in the form in which they are applied.
 fn encoded(spec: &Spec, args: Args<'_>) -> Vec<u8> {
     let mut out = Vec::with_capacity(4 + 2 * args.len() + args.payload_bytes());
     (Encoder::new(&mut out).begin(spec.operation, args.len())).arguments(args, 0);
@@ -177,7 +177,7 @@ fn stored_reply(access: &mut Access<'_>, spec: &Spec, args: Args<'_>) -> Vec<u8>
     reply
 }
 
-/// Encodes a one-key command, into which a valid command was split, for the log.
+/// Encodes, in its logged form, one of the single-key commands into which a valid command was split.
 fn part_of(args: &[&[u8]]) -> Vec<u8> {
     let (args, mut logged) = (ArgsBuf::from_iter(args), Vec::new());
     find(args.as_args())
@@ -213,7 +213,7 @@ fn parts_at_source(args: Args<'_>) -> [Vec<u8>; 2] {
     ]
 }
 
-/// Runs LMOVE in parts. The push comes before the pop, since it fails if the target has another type.
+/// Runs LMOVE as one-key commands. It pushes before it pops, since the push may fail on a wrong type.
 fn move_element(keyspace: &mut Keyspace, args: Args<'_>) -> Vec<u8> {
     let [look, pop] = parts_at_source(args);
     let push = ["lpush", "rpush"][usize::from(args.get(2)[1])];
@@ -309,9 +309,9 @@ fn read_streams(
 }
 
 impl Command<'_> {
-    /// Predicts from the request's arguments which commands it will run on each key in `names`, so that they
-    /// can be sent to the key's shard in advance. Omits keys whose values must be fetched, and commands that
-    /// use the clock, since the request gets its timestamp only when it first runs.
+    /// Predicts which commands the request will run on each key in `names`, to send them to the key's shard
+    /// in advance. Omits keys whose values must be fetched. Also omits commands that use the clock, since the
+    /// request gets its timestamp only when it first runs.
     pub fn first_trial(&self, names: impl Iterator<Item = Name>) -> BTreeMap<Name, Vec<Vec<u8>>> {
         let mut trial: BTreeMap<Name, Vec<Vec<u8>>> =
             names.map(|name| (name, Vec::new())).collect();

@@ -154,7 +154,7 @@ impl Session {
 }
 
 /// Hashes a command, to tell a retry from another command with the same sequence number. It hashes the raw
-/// arguments, since log encodings vary by release, and omits the attached ACL permissions, which may change.
+/// arguments, since log encodings vary by release. It skips the attached ACL permissions, which may change.
 fn hash_of(command: Args<'_>) -> u64 {
     let name = hash::bytes(&command.get(0).to_ascii_lowercase());
     command.iter().skip(1).fold(name, |state, argument| {
@@ -235,7 +235,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
             if !run_stored(inner, keyspace, inner_args, &mut stored) {
                 return void(replies);
             }
-            // Send the whole reply now, even if too long to store for retries: it may hold popped elements.
+            // Send the whole reply, even one too long to store for retries: popped elements must not be lost.
             replay(&stored, replies);
             keyspace.meter().add(stored.len() as u64);
             if stored.starts_with(b"-OOM ") && hash_if_full == Some(keyspace.state_hash()) {
@@ -260,7 +260,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     }
 }
 
-/// Runs a command, and writes its reply to `stored`. If it is too long, aborts the request and returns false.
+/// Runs a command and writes its reply to `stored`. An overlong reply aborts the request and returns false.
 fn run_stored(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, stored: &mut Vec<u8>) -> bool {
     let room = keyspace.reply_room(2);
     let room = room.filter(|_| keyspace.follows(Rule::Headroom));

@@ -207,7 +207,8 @@ fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Resul
     Ok(())
 }
 
-/// Logs a range split or join: its key, whether an operator asked for it, and the most keys to move.
+/// Encodes a range split or join for the log. `is_fixed` is true if an operator asked for it. `keys` is the
+/// most keys to move.
 fn encode(
     operation: u16,
     position: KeyPosition<'_>,

@@ -88,7 +88,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Returns the rest of the query, after a shard has returned `keys` keys up to the key `reached`.
+    /// Returns the query for the remaining keys, after a shard has returned `keys` keys and got to `reached`.
     #[must_use]
     pub fn behind(self, keys: u64, reached: &'a [u8]) -> Self {
         let (from, to) = match self.is_reversed {
@@ -104,7 +104,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Returns the request for the query's first part.
+    /// Encodes the query as a KVORUM.RANGES PART request, for the shard at which the query starts.
     #[must_use]
     pub fn args(&self, database: u8) -> ArgsBuf {
         let (database, limit) = (database.to_string(), self.limit.to_string());
@@ -291,7 +291,7 @@ fn page_of<'a>(
     )
 }
 
-/// Filters the next `count` keys for SCAN, and any further keys that share the last one's cursor.
+/// Builds a SCAN page from the next `count` keys, plus any further keys with the last one's cursor.
 fn examine<'a>(
     keyspace: &Keyspace,
     request: &Request<'_>,

@@ -24,11 +24,11 @@ use crate::refusal::Refusal;
 use crate::spec::{Keys, Spec};
 use crate::state::Keyspace;
 
-/// An instruction among the commands of a logged pipelined batch, mostly for assembling a reply. It is stored
-/// in the place of a precomputed reply, as a byte with which no RESP reply starts, and a `u32`.
+/// An instruction between the commands of a logged pipelined batch, mostly for assembling replies. It is
+/// stored like a precomputed reply, but consists of a `u32` after a tag byte that starts no RESP reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Marker {
-    /// Use the next reply from the other shard with this number, which ran its commands tentatively.
+    /// Take the next reply from the tentative run at another shard. The number says which shard.
     Tried = 1,
     /// The replies of the next `count` commands form one array.
     List = 2,
@@ -38,7 +38,8 @@ pub(super) enum Marker {
     Sum = 4,
     /// The next `count` commands share one reply, OK.
     Ok = 5,
-    /// The shard's tentative replies become invalid as soon as any key of the next command expires.
+    /// Tells a shard that runs commands tentatively that its replies are valid only until a key of the next
+    /// command expires.
     Expiries = 6,
 }
 
@@ -49,7 +50,7 @@ impl Marker {
         put_answer(&bytes, &[], out);
     }
 
-    /// Appends [`Self::Expiries`] to the commands that another shard is to run tentatively.
+    /// Appends an [`Self::Expiries`] marker to `trial`: the commands that another shard will run tentatively.
     pub(super) fn put_expiries(trial: &mut Vec<u8>) {
         let mut marker = Vec::new();
         Self::Expiries.put(0, &mut marker);
@@ -165,9 +166,9 @@ pub(super) fn commands_in(trial: &[u8]) -> impl Iterator<Item = Logged<'_>> {
     std::iter::from_fn(move || reader.block("command").ok().map(Logged::of))
 }
 
-/// Runs this shard's part of a pipelined batch that another shard coordinates. The first, tentative run
-/// returns the time until which its replies are valid (8 bytes) and the replies, or nothing if the part is
-/// too large. The final run, at commit, has no size limit, since the client already has its replies.
+/// Runs this shard's part of a pipelined batch that another shard coordinates. The first run is tentative. It
+/// returns an 8-byte expiry time for the replies, then the replies, or nothing if the part is too large. The
+/// final run, at commit, has no size limit, since the client already has its replies.
 pub(crate) fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
     if keyspace.is_undoable() {
         return foresee(trial, keyspace.guard().room_for_trial(), |_| true)
@@ -218,7 +219,7 @@ pub(super) fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> 
                 continue;
             }
         };
-        // Give up the whole batch: refusing one command for memory could leave half of a split MSET.
+        // Memory is full, so give up the whole batch. Refusing just this command could apply half an MSET.
         if keyspace.is_full() && takes_memory(keyspace, spec, decoded.args()) {
             return None;
         }

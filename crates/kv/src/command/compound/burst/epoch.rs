@@ -72,8 +72,9 @@ pub fn is_epoch(spec: &Spec) -> bool {
     std::ptr::eq(spec, &raw const EPOCH)
 }
 
-/// Returns true if a request may be batched with those of other nodes, provided that its keys are in one
-/// shard or it can be split by key. It must not read key versions, which can change before the batch commits.
+/// Returns true if a request may join a batch that combines the commands of several nodes. The caller must
+/// check that its keys are in one shard, or that it can be split by key. Commands that read key versions are
+/// excluded, since versions can change before the batch commits.
 #[must_use]
 pub fn may_join(spec: &Spec, args: Args<'_>, role: Role) -> bool {
     let is_plain = matches!(role, Role::Read | Role::Write) && spec.group != Group::Kvorum;
@@ -194,8 +195,8 @@ fn checked(member: &[u8]) -> Option<Member<'_>> {
 }
 
 /// Encodes this shard's commands of a batch for a tentative run, and lists their keys. Calls `count` for each
-/// client request. Returns `None` if a command is invalid, or if a part of a command that was split across
-/// shards is refused, since the other parts would still run.
+/// client request. Returns `None` if a command is invalid. It also does so if it refuses this shard's part of
+/// a command that spans shards, since the other parts would still run.
 pub fn resolve(
     fragments: &[u8],
     keyspace: &Keyspace,
@@ -247,8 +248,8 @@ pub fn keys_of_trial(trial: &[u8]) -> Vec<&[u8]> {
     keys
 }
 
-/// Commits the coordinating shard's share of a batch, all or nothing. The result has the format of the other
-/// shards' results.
+/// Commits the coordinating shard's own share of a batch, all or nothing. Encodes the replies in the same way
+/// as the other shards encode theirs.
 pub fn run_at_home(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
     let commands = trial_of_burst(trial)?;
     let is_trusting = keyspace.has_planted(bugs::EPOCH_TRUSTS_SPLIT);

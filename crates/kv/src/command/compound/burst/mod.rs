@@ -92,8 +92,9 @@ pub enum Role {
     Write,
     /// A transaction of reads and writes that name their keys.
     Transaction {
-        /// True to send the commands to their keys' shards. A short transaction on strings fetches the values
-        /// instead: its shard can then keep a hot key for the next transaction, and needs only one commit.
+        /// True to send each command to the shard that owns its keys. False for a short transaction on
+        /// strings. Its shard fetches the values, so it commits only once, and can keep a hot key for the
+        /// next transaction.
         splits: bool,
     },
     /// May use keys that it does not name, as a script does.
@@ -110,7 +111,7 @@ impl Role {
             (Keys::None | Keys::Wrapped { .. } | Keys::Burst, _) => None,
             (Keys::Transaction, _) => Self::of_transaction(&Transaction::parse(args).ok()?),
             _ if Fence::guards(spec) || queries_usage(spec) => None,
-            // A node of an earlier release would treat a batch with such a command as malformed.
+            // A node of an earlier release would reject as malformed a batch with overlong data in a command.
             _ if has_overlong_data(spec, args) => None,
             _ if finds_keys(spec) => {
                 (args.get(1).len() <= SCRIPT_TEXT_BYTES_MAX).then_some(Self::Finding)

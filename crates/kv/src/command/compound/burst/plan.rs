@@ -40,7 +40,7 @@ pub struct Plan {
 #[derive(Default)]
 struct Parts {
     all: ArgsBuf,
-    /// For each part, whether it belongs to a command that was split by key.
+    /// For each item of `all`, whether it belongs to a command that was split by key.
     are_shared: Vec<bool>,
     next: Vec<u8>,
 }
@@ -142,8 +142,8 @@ fn lenders(
     if travelling.is_empty() {
         return lenders;
     }
-    // A command that uses a key fetched to this shard runs here, so its other keys must be fetched too, which
-    // can affect further commands. To avoid quadratic time, all multi-key commands then run here.
+    // A command on a key that is fetched to this shard must run here, so its other keys are fetched too. That
+    // can cascade. To avoid quadratic time, once it starts, all multi-key commands run here.
     let several = parts.iter().zip(&lenders);
     let several =
         several.filter(|(part, lender)| lender.is_some() && keys_of_member(part).nth(1).is_some());
@@ -158,8 +158,8 @@ fn lenders(
 }
 
 impl Command<'_> {
-    /// Decides which shard runs each command of a batch; `None` if no other shard gets any. `lender_of`
-    /// returns a key's shard, or `None` for a key that this shard has or will fetch.
+    /// Decides which shard runs each command of a batch. Returns `None` if all run at this shard. `lender_of`
+    /// returns the shard that owns a key, or `None` if the key is here or will be fetched.
     #[must_use]
     pub fn plan(&self, lender_of: &dyn Fn(&[u8]) -> Option<GroupId>) -> Option<Plan> {
         let Parts {

@@ -32,7 +32,7 @@ const RETURNS_TIME: u8 = 32;
 pub enum Wish {
     /// The reads' replies, with a [`Flag`] for each if `is_shared` or `since` is set.
     Replies {
-        /// True if the reads belong to several clients, so that none may wait for a lock.
+        /// True if the reads come from several clients. None may then wait for a lock and delay the others.
         is_shared: bool,
         /// The log position after which key changes are flagged. Needs [`kvorum_keyspace::Rule::Points`].
         since: Option<Point>,
@@ -55,7 +55,7 @@ pub enum Flag {
 }
 
 impl Wish {
-    /// Only the replies, for one client.
+    /// Asks for the reads' replies without key versions, in a batch that serves a single client.
     pub const REPLIES: Self = Self::Replies {
         is_shared: false,
         since: None,
@@ -121,7 +121,7 @@ pub fn runs_members(spec: &Spec, args: Args<'_>) -> bool {
     spec.is_write() || has(args, WISHES_REPLIES)
 }
 
-/// Returns the versions of keys, encoded for a batch of reads; `None` if the shard does not serve all.
+/// Encodes the keys' versions for the reply to a read batch; `None` if any key is not served by this shard.
 #[must_use]
 pub fn versions(keyspace: &Keyspace, names: &[&[u8]]) -> Option<Vec<u8>> {
     let mut versions = Vec::with_capacity(names.len() * size_of::<u64>());

@@ -137,7 +137,7 @@ fn list<'a>(reader: &Reader<'a>, listing: Listing<'_>) -> Option<Page<'a>> {
             if keyspace.len_of(listing.database, keyspace.served()) == 0 {
                 return Some(page.next);
             }
-            // Estimate the worst case first: the listing cannot be interrupted, and a match is quadratic.
+            // Check the worst case first: listing cannot be interrupted, and glob matching is quadratic.
             let steps = listing.pattern.len().saturating_sub(1) as u64;
             let units = (keyspace.logical_bytes().saturating_mul(steps))
                 .saturating_add(keyspace.table().stored_len() * 3 * ELEMENT_UNITS);

@@ -104,9 +104,9 @@ pub enum Stop {
 /// The result of running some requests optimistically, outside the log. It has yet to be validated.
 #[derive(Debug)]
 pub struct Run {
-    /// The replies to as many leading requests as have run: at least one, unless `stop` is set.
+    /// The replies, in request order. The run may end early, but has at least one reply unless `stop` is set.
     pub replies: Vec<Vec<u8>>,
-    /// Why the first request could not be answered outside the log, if it could not.
+    /// If the first request could not be answered outside the log, the reason.
     pub stop: Option<Stop>,
     /// The reads that the replies and `stop` depend on, for validation.
     pub reads: ReadSet,
@@ -196,7 +196,7 @@ impl Requests {
             });
             stop = match (reader.take_stop(), result) {
                 (None, Ok(())) => (is_cut || out.len() > room).then_some(Stop::NeedsLog),
-                // Keys copied from other nodes may be the cause. Retry through the log, which copies none.
+                // Copying keys from other nodes may have hit the limit. Retry via the log, which copies none.
                 (None, Err(TakenBack::Limit(_))) if reader.has_copied() => Some(Stop::NeedsLog),
                 (None, Err(TakenBack::Limit(limit))) => {
                     out = OutBuf::new();
@@ -285,7 +285,7 @@ impl Reader<'_> {
             let mut elements = Elements::new(&reply);
             is_untouched &= elements.array().and_then(|_| elements.integer()) == Some(*version);
         }
-        // A version that is not fetched yet proves no conflict, so go on to find the other remote reads.
+        // A mismatch may only mean that a version is not fetched yet. Then go on, to find all remote reads.
         if !is_untouched && self.misses() == 0 {
             return replies.null_array();
         }

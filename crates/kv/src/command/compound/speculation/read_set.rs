@@ -68,7 +68,7 @@ pub struct Fetch {
     pub args: ArgsBuf,
 }
 
-/// The replies that an optimistic run has fetched from other nodes, with one set of parallel requests.
+/// The replies that an optimistic read-only run has fetched from other nodes, in one parallel round.
 #[derive(Default, Debug)]
 pub struct Fetched {
     replies: BTreeMap<Fetch, FetchedReply>,
@@ -198,7 +198,7 @@ impl LocalReads {
         keys.all(is_same) && self.slots.as_ref().is_none_or(has_same_slots)
     }
 
-    /// Returns true if the run would read the same from `keyspace`, an up-to-date state of the shard.
+    /// Returns true if these reads would give the same results in `keyspace`, the shard's current state.
     #[must_use]
     pub fn holds_in(&self, keyspace: &Keyspace) -> bool {
         let mut names = self.names.as_args().iter();
@@ -207,7 +207,8 @@ impl LocalReads {
         !has_lock && self.has_rules_of(keyspace) && self.is_unchanged_in(keyspace)
     }
 
-    /// Returns true if the shard is open to clients, and its feature level and metadata are as in the run.
+    /// Returns true if the shard is open to clients, and neither its feature level nor its metadata has
+    /// changed since these reads.
     #[must_use]
     pub fn has_rules_of(&self, keyspace: &Keyspace) -> bool {
         keyspace.level() <= self.rules.0
@@ -271,7 +272,7 @@ impl Times {
         }
     }
 
-    /// Returns a shard's clocks, with the earliest expiry time of all its stored keys, even if that is past.
+    /// Returns a shard's clocks and the earliest expiry time among its keys, which may be in the past.
     pub(super) fn of_all_keys(replica: Replica<'_>) -> Self {
         let (keyspace, none) = (replica.keyspace, Self::of(replica.keyspace, []));
         let expiry = replica.expiry_of_view.or_else(|| keyspace.next_expiry());
@@ -344,8 +345,8 @@ impl PartialEq for Fetch {
 impl Eq for Fetch {}
 
 impl Fetched {
-    /// Adds a shard's response to a batch of `fetches`. Returns `None` if it lacks a command's reply, a key's
-    /// version or the shard's clocks. Nodes below cluster feature level 5 send no clocks.
+    /// Adds a shard's response to a batch of `fetches`. Returns `None` if the response is missing a reply, a
+    /// key version or the shard's clocks. Nodes below cluster feature level 5 never send their clocks.
     pub fn add(&mut self, fetches: Vec<Fetch>, reply: &[u8]) -> Option<()> {
         let Answers {
             replies,
