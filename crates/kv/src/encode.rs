@@ -46,13 +46,12 @@ impl<'a> Encoder<'a> {
         Self { level, ..self }
     }
 
-    /// Returns true if `rule` applies at the feature level for which the arguments are validated.
     pub(crate) fn follows(&self, rule: Rule) -> bool {
         rule.holds_at(self.level)
     }
 
-    /// Returns an encoder whose command is nested in an outer command `operation`. The outer command's first
-    /// argument is `head` plus the inner operation number; the inner command's arguments follow.
+    /// Returns an encoder that nests its command in the outer command `operation`. The outer command's first
+    /// argument is `head` followed by the inner operation number. The inner command's arguments come next.
     pub(crate) fn wrapped_in<'b>(&'b mut self, operation: u16, head: &'b [u8]) -> Encoder<'b> {
         Encoder {
             out: self.out,
@@ -82,7 +81,6 @@ impl<'a> Encoder<'a> {
         self
     }
 
-    /// Appends the request's arguments from index `from` on, unchanged.
     pub(crate) fn arguments(&mut self, args: Args<'_>, from: usize) {
         for argument in args.iter().skip(from) {
             self.argument(argument);
@@ -180,8 +178,8 @@ pub fn fuzz(data: &[u8]) {
     }
 }
 
-/// A key's expiry as the log encodes it. A relative time stays relative, and starts at the clock of its log
-/// entry, which is not known yet when the command is encoded.
+/// A key's expiry as the log encodes it. A relative time stays relative, because it counts from the log
+/// entry's clock, which is not known yet when the command is encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LoggedExpiry {
     /// The key does not expire.
@@ -240,8 +238,7 @@ impl LoggedExpiry {
         }
     }
 
-    /// Returns the absolute expiry time in a log entry with this `clock`, if there is one. Times before 1970
-    /// give 0.
+    /// Returns the absolute expiry time, if any, given the log entry's `clock`. Times before 1970 give 0.
     pub(crate) fn expiry(self, clock: UnixMillis) -> Option<UnixMillis> {
         let clock = i64::try_from(clock.get()).unwrap_or(i64::MAX);
         let ms = match self {
@@ -260,8 +257,8 @@ pub(crate) fn number(bytes: &[u8]) -> u64 {
     u64::from_le_bytes(number)
 }
 
-/// Logs a write with its arguments unchanged: they need no parsing, or Redis checks the key before it checks
-/// them.
+/// Logs a write with its arguments unchanged. For commands whose arguments need no parsing, and for those
+/// where Redis reports an error about the key before one about the arguments.
 pub(crate) fn as_it_is<const OPERATION: u16>(
     args: Args<'_>,
     out: &mut Encoder<'_>,

@@ -16,7 +16,6 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
     pattern.len() <= NAME_PATTERN_BYTES_MAX && found() == Some(true)
 }
 
-/// Matches a name against a pattern, ignoring the case of ASCII letters.
 #[must_use]
 pub fn matches_ignoring_case(pattern: &[u8], name: &[u8]) -> bool {
     pattern.len() <= NAME_PATTERN_BYTES_MAX
@@ -30,7 +29,7 @@ pub(crate) const STEPS_AT_ONCE: u64 = 4 * VALUE_BYTES_MAX as u64;
 /// The resumable state of matching one text against a glob pattern.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Trial {
-    /// The current offset in the pattern; `read` is the offset in the text.
+    /// The current offsets in the pattern and in the text.
     at: usize,
     read: usize,
     /// The position in the pattern after the last star, and the end of the text that the star has matched.
@@ -92,8 +91,8 @@ pub(crate) fn prefix_of(mut pattern: &[u8]) -> Vec<u8> {
     prefix
 }
 
-/// Returns the runs of literal bytes that each matching name contains in this order. The name begins with the
-/// first run, which alone may be empty. `None` if the pattern is too long to match any name.
+/// Returns the literal pieces of a glob pattern. Every matching name contains them in this order, and begins
+/// with the first. Only the first may be empty. `None` if the pattern is too long to match any name.
 #[must_use]
 pub fn literals_of(mut pattern: &[u8]) -> Option<Vec<Vec<u8>>> {
     if pattern.len() > NAME_PATTERN_BYTES_MAX {

@@ -29,7 +29,7 @@ pub(crate) const FLUSH_STEP_KEYS: u64 = 2_000;
 /// The most commands in one transaction. More are refused with an error reply before anything is proposed.
 pub const TRANSACTION_COMMANDS_MAX: usize = 1 << 20;
 
-/// The most commands of a transaction at feature levels 1 and 2, where a longer one would be cut short.
+/// The most commands of a transaction at feature levels 1 and 2. There a longer one would run only in part.
 pub(crate) const CUT_COMMANDS_MAX: usize = 64 * 1024;
 
 /// The work limit of a transaction at feature levels 1 and 2, in units of about a nanosecond. Commands beyond
@@ -48,12 +48,12 @@ pub(crate) const LISTED_ELEMENT_BYTES: u64 = 48;
 /// The least memory per randomly drawn member: its index, and its share of the reply.
 pub(crate) const DRAW_BYTES: u64 = 16;
 
-/// A script or transaction outside the log may use the free memory divided by this for its reply, since the
-/// reply is copied on its way to the client. With a longer reply the request goes through the log.
+/// A script or transaction that runs outside the Raft log limits its reply to the free memory divided by
+/// this, since the reply is copied on its way to the client. With a longer reply it goes through the log.
 pub(crate) const SPECULATED_REPLY_COPIES: usize = 4;
 
-/// The nanoseconds of work after which a pipelined batch stops: one event-loop iteration. Its sender resends
-/// the remaining commands. Replicas must stop at the same point, so a change needs a new feature level.
+/// A batch of pipelined commands stops after this many estimated nanoseconds, and its sender resends the
+/// rest. Replicas must stop at the same command, so changing this value needs a new feature level.
 pub(crate) const BURST_UNITS: u64 = 20_000_000;
 
 /// The bytes of replies after which a batch of pipelined commands runs no further command.
@@ -71,22 +71,23 @@ pub(crate) const FETCHED_BYTES_MAX: usize = 2 << 20;
 /// multi-key read such as SINTER. A request that needs more goes through the log.
 pub(crate) const COPIED_BYTES_MAX: u64 = 2 << 20;
 
-/// The estimated nanoseconds to restore one byte of a key that was copied from another node.
+/// The estimated nanoseconds per byte to decode a key's value that was copied from another node.
 pub(crate) const COPIED_BYTE_UNITS: u64 = 20;
 
-/// How long, in estimated nanoseconds, a script or transaction that runs outside the log continues after a
-/// read that needs another node, to find further such reads and fetch them together.
+/// After a read that needs another node, a script or transaction outside the Raft log runs on for this many
+/// estimated nanoseconds. It thus finds further such reads, which are then fetched together.
 pub(crate) const UNITS_AFTER_MISS_MAX: u64 = 100_000_000;
 
-/// When a script tried outside the Raft log must go through it after all, it passes on the key names that it
-/// has used, for prefetching from other shards. This limits their bytes; the rerun finds any further keys.
+/// A script that is tried outside the Raft log may have to be rerun through it. It then passes on at most
+/// this many bytes of the key names it used, to prefetch those keys from other shards. The rerun finds any
+/// others.
 pub(crate) const LEARNT_BYTES_MAX: usize = 256 << 10;
 
 /// The most work of a script, including its commands, in units of about a nanosecond.
 pub(crate) const SCRIPT_UNITS_MAX: u64 = TRANSACTION_UNITS_MAX;
 
-/// The bytes that a script may allocate in total, including those that it no longer uses. All are freed when
-/// the script ends. Beyond that it is stopped with an error.
+/// The bytes that a script may allocate in total, including garbage, which is freed only when it ends. A
+/// script that allocates more is stopped with an error.
 pub(crate) const SCRIPT_BYTES_MAX: usize = 512 << 20;
 
 /// The deepest nesting of a script's calls, as `Limits::levels` counts it. A level takes up to 800 bytes of a
@@ -115,8 +116,8 @@ pub(crate) const SCRIPT_REPLY_DEPTH_MAX: usize = 100;
 /// ones are some tens of KiB at most. A longer one gets an error reply before anything is proposed.
 pub const SCRIPT_TEXT_BYTES_MAX: usize = 256 * 1024;
 
-/// The bytes of script text whose parsed form is cached, which takes about twenty times as much memory.
-/// Beyond that the cache is cleared.
+/// The cache of parsed scripts is cleared once their source text exceeds this many bytes. The parsed form
+/// takes about twenty times as much memory.
 pub(crate) const KEPT_SCRIPTS_BYTES_MAX: usize = 2 << 20;
 
 /// The most reply bytes that are cached to answer a retry of one request: enough for the longest value. In a
@@ -128,8 +129,8 @@ pub const KEPT_REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX;
 /// there is no error.
 pub(crate) const SCAN_COUNT_MAX: u64 = 10_000;
 
-/// The most keys that one SCAN skips because they lack its pattern's literal prefix. That takes a millisecond
-/// or two if the keys are not indexed by name.
+/// The most keys that one SCAN skips because they do not start with its pattern's literal prefix. Skipping
+/// that many takes a millisecond or two, unless the keys are indexed by name.
 pub(crate) const SCAN_SKIPPED_MAX: u64 = 65_536;
 
 /// The work of each key that SCAN skips, in units of about a nanosecond.
@@ -150,17 +151,17 @@ pub const KEYS_REPLY_BYTES_MAX: usize = 128 << 20;
 /// The error for a KEYS that matches too many keys.
 pub const TOO_MANY_KEYS: &str = "ERR more than 128 MiB of keys match: SCAN tells them part by part";
 
-/// The most string bytes that one BITOP reads: the size of the longest string. All replicas run it in one
-/// step, and do nothing else meanwhile. More is refused with an error reply.
+/// The most bytes that one BITOP reads: the size of the longest string. More is refused with an error reply,
+/// since every replica runs the command without a pause and does nothing else meanwhile.
 pub(crate) const BITOP_BYTES_MAX: usize = VALUE_BYTES_MAX;
 
 /// The size limit for the table that LCS would need in Redis, at four bytes per pair of input bytes. More is
 /// refused with Redis's error for the same limit.
 pub(crate) const LCS_TABLE_BYTES_MAX: u64 = VALUE_BYTES_MAX as u64;
 
-/// The most bytes that one SORT reads: elements, the keys that they name, and those keys' values. Replicas
-/// store its result in one step, and a short request can fetch a long string many times. More is refused with
-/// an error.
+/// The most bytes that one SORT reads: elements, the keys that its patterns name, and those keys' values.
+/// More is refused with an error. The limit is needed because even a short request can fetch a long string
+/// many times, and replicas store the result without a pause.
 pub(crate) const SORTED_BYTES_MAX: usize = 128 << 20;
 
 /// One KVORUM.VIEW READ ends at this many bytes of keys and values, whatever its COUNT: the value that
@@ -196,7 +197,8 @@ pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'max
 /// The work to read any command, find its key and answer it, in units of about a nanosecond.
 pub(crate) const COMMAND_UNITS: u64 = 300;
 
-/// The nanoseconds charged for starting an incremental read, such as KEYS: the length of its first slice.
+/// The nanoseconds of work charged for starting an incremental read, such as KEYS. They cover its first
+/// slice.
 pub const BEGIN_UNITS: u64 = 50_000;
 
 /// An XREADGROUP that finds nothing normally skips the Raft log, but not if the consumer's last logged read
@@ -208,30 +210,31 @@ pub(crate) const POLL_UNLOGGED_MS_MAX: u64 = 60_000;
 /// else is served meanwhile. Nothing is refused, since a client asks again for the rest.
 pub(crate) const STREAM_ENTRIES_AT_ONCE: u64 = 10_000;
 
-/// How many of a group's most recently XNACKed entries count when blocked clients are woken. It is small
-/// since each costs a lookup. Further clients are woken later if these entries stay unclaimed.
+/// To decide how many blocked clients to wake, only this many of the entries that XNACK released last are
+/// counted, since each costs a lookup. More clients are woken later if the entries stay unclaimed.
 pub(crate) const RELEASED_WAKES_MAX: u64 = 16;
 
 /// The byte limit for stream entries in one reply; the last entry may cross it. A larger reply could not be
 /// cached for retries.
 pub(crate) const STREAM_BYTES_AT_ONCE: u64 = VALUE_BYTES_MAX as u64;
 
-/// The most pending entries that a stream's consumer may have when it is deleted. Each may cost a tree
-/// lookup, and all replicas do that in one step. More is refused with an error that says what to do.
+/// A stream's consumer cannot be deleted if it has more pending entries than this; the error says what to do.
+/// Each entry may cost a tree lookup, and every replica does them all without a pause.
 pub(crate) const PENDING_LET_GO_MAX: u64 = 100_000;
 
 /// The most elements that one command combines, counting a collection each time it is named. More are
 /// refused: they would take longer than a primary may go without heartbeats.
 pub(crate) const COMBINED_ELEMENTS_MAX: u64 = 2_000_000;
 
-/// The largest DUMP payload whose value surely fits [`VALUE_BYTES_MAX`]: LZF expands less than 128-fold.
+/// The largest DUMP payload whose value surely fits [`VALUE_BYTES_MAX`] after LZF decompression, which
+/// expands data less than 128-fold.
 pub(crate) const SMALL_PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX / 128;
 
 /// How many copies of a large value DUMP or RESTORE holds in memory at once.
 pub(crate) const PAYLOAD_COPIES: u64 = 3;
 
-/// The most matching keys that a shard lists for a script or transaction on another shard, since all shards
-/// are locked meanwhile. Beyond it KEYS fails with an error that suggests SCAN, and SCAN sends another query.
+/// The most keys that a shard lists for a script or transaction on another shard. All shards are locked
+/// meanwhile. With more matches, KEYS fails with an error that suggests SCAN, and SCAN sends another query.
 pub(crate) const LISTED_KEYS_MAX: u64 = 100_000;
 
 /// The most bytes of keys that one shard lists for a script or transaction that runs in another shard.
@@ -244,12 +247,12 @@ pub(crate) const LISTING_UNITS_MAX: u64 = 150_000_000;
 /// The minimum page size of a SCAN across shards in a script. It is small enough for Lua's `unpack`.
 pub(crate) const LISTED_PAGE_KEYS: u64 = 1000;
 
-/// The most (entry, consumer group) checks for references in one command: each is a search, and may be two
-/// changes. XDELEX and XACKDEL that need more are refused; trimming stops at the limit.
+/// How often one command may check whether a consumer group refers to a stream entry. Each check is a tree
+/// search, and may lead to two changes. An XDELEX or XACKDEL that needs more is refused; trimming just stops.
 pub const REFERENCES_AT_ONCE: u64 = 200_000;
 
-/// How far the version of the cluster metadata, a timestamp, may be ahead of a shard's clock, in ms: a day. A
-/// version far in the future would block all later ones, so it is refused with an error reply.
+/// The version of the cluster metadata is a timestamp. It may be at most this many ms (a day) ahead of a
+/// shard's clock. One further ahead gets an error reply, since it would block all later versions.
 pub(crate) const CATALOG_AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 
 /// The byte limit for the caller's ACL permissions in one transaction, where each script carries its own
@@ -266,8 +269,8 @@ pub(crate) const RANGE_PART_KEYS: u64 = 2048;
 /// The bytes of keys and values at which a shard ends its reply to one request of KVORUM.RANGE.
 pub(crate) const RANGE_PART_BYTES: u64 = 1 << 20;
 
-/// In a database sharded by key range, a shard with at most this many keys with SCAN's prefix returns them in
-/// one page.
+/// In a database sharded by key range: if at most this many of a shard's keys have the literal prefix of
+/// SCAN's pattern, the shard returns them all in one page.
 pub(crate) const PREFIX_KEYS_FEW: usize = 1024;
 
 /// The fewest keys that a SCAN page examines if more than [`PREFIX_KEYS_FEW`] keys have its prefix. A million
@@ -283,7 +286,8 @@ pub(crate) const FILTER_CAPACITY_MAX: u64 = 1 << 30;
 /// The largest EXPANSION of a Bloom filter (the growth factor from one layer to the next), as in Redis.
 pub(crate) const FILTER_GROWTH_MAX: u64 = 1 << 15;
 
-/// A Bloom filter command with more items than this gets a work limit, which it checks after each this many.
+/// A Bloom filter command with more items than this runs under a work limit. It checks the limit once per
+/// batch of this size.
 pub(crate) const FILTER_ITEMS_AT_ONCE: usize = 256;
 
 /// The most search indexes and aliases in a cluster. Each change of the metadata examines all of them.
@@ -307,22 +311,23 @@ pub(crate) const PURGE_DELAY_TURNS: u32 = 200;
 /// With more dirty (not yet indexed) keys than this, writes wait, and a search scans the shard.
 pub const DIRTY_KEYS_MAX: usize = 16 * 1024;
 
-/// The work that a search first spends on indexing recently written keys, which it and later searches would
-/// otherwise evaluate one by one.
+/// The nanoseconds that a search spends up front on indexing recently written keys. Otherwise this search and
+/// later ones would have to evaluate those keys one by one.
 pub(crate) const DIRTY_UNITS_PER_SEARCH: u64 = 200_000;
 
-/// An HNSW graph is saved again once its unsaved work reaches this many nanoseconds per document, which is
-/// about the cost of inserting 5% of its documents.
+/// An HNSW graph is saved again once its unsaved changes took this many nanoseconds times its number of
+/// documents. That is about the time to insert 5% of them.
 pub(crate) const GRAPH_SAVE_UNITS_PER_KEY: u64 = 20_000;
 
 /// The least unsaved work on an HNSW graph, in nanoseconds, for which its cache file is rewritten.
 pub(crate) const GRAPH_SAVE_UNITS_MIN: u64 = 100_000_000;
 
-/// The most work, in nanoseconds, that a search does at a time on slots that are not indexed yet. It is small
-/// because applications poll FT.INFO during a build, and other requests wait for several such slices.
+/// The most nanoseconds for which a search scans unindexed slots without a pause. It is small because
+/// applications poll FT.INFO during an index build, and another request may wait for several such scans.
 pub(crate) const SCAN_UNITS_AT_ONCE: u64 = 40_000;
 
-/// An HNSW graph counts as built with at most this many unlinked vectors. Each search compares them all.
+/// An HNSW index counts as built once at most this many vectors are not in its graph yet. Each search
+/// compares the query with all of those.
 pub(crate) const UNLINKED_VECTORS_FEW: usize = 2000;
 
 /// The number of HyperLogLog estimates that a replica caches. Others are recomputed.

@@ -25,7 +25,7 @@ impl LoginFlags {
         Login::new(self.user.clone(), self.password.clone())
     }
 
-    /// Makes this process use the same login at HTTP ports.
+    /// Makes this process also log in to HTTP ports with this user and password.
     pub(crate) fn use_for_http(&self) {
         if let Some(password) = &self.password {
             credentials::set_login(self.user.as_deref().unwrap_or_default(), password);

@@ -16,8 +16,8 @@ use kvorum_client::printable;
 use kvorum_server::config::NodeOptions;
 use kvorum_server::router::RouterOptions;
 
-/// Every request and reply allocates and frees small blocks on one thread: this allocator does that in half
-/// the time of the system's, at the same memory per key.
+/// Every request and reply allocates and frees small blocks on one thread. mimalloc does that twice as fast
+/// as the system allocator, and needs the same memory per key.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

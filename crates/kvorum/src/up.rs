@@ -260,8 +260,8 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
     for number in 1..=options.nodes + 1 {
         let dir = node_dir(&options.dir, number);
         if number > options.nodes {
-            // An extra node directory is an error, unless an earlier one has confirmed `--nodes`: then that
-            // node simply joined later.
+            // A directory beyond `--nodes` is an error, unless an earlier node's manifest shows that the
+            // cluster was created with `--nodes` nodes. Then the extra node simply joined later.
             if !is_made && dir.join(kvorum_server::identity::MANIFEST_FILE).exists() {
                 return Err(format!(
                     "{} holds a cluster of more than {}: start it with its own --nodes",

@@ -26,7 +26,7 @@ const CALL_UNITS: usize = 40;
 const RESULT_UNITS: usize = 2;
 
 /// The kilobytes of thread stack that are charged for a native call. In `Dialect::Shallow` a Lua call is
-/// charged this too, plus the nesting depth of its function's code.
+/// charged this too, plus one for each level of nested blocks and expressions in the called function.
 const CALL_LEVELS: u32 = 2;
 
 /// The kilobytes of thread stack that are reserved for each nested run of the interpreter loop.
@@ -35,7 +35,6 @@ const CHAIN_LEVELS: u32 = 3;
 /// The memory counted for a call frame. Its real size may change with the compiler, and replicas must agree.
 const FRAME_BYTES: usize = 64;
 
-/// The call frame of a running Lua function.
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub(crate) code: Arc<Code>,
@@ -69,7 +68,7 @@ pub(crate) struct Yield {
 /// A stack of Lua calls, each made by the one before, that runs without recursion in Rust.
 #[derive(Default, Debug)]
 pub(crate) struct Chain {
-    /// The frames of all calls but the running one.
+    /// The frames of the callers of the running function.
     waiting: Vec<Frame>,
     /// The stack index at which the values of these calls begin.
     bottom: usize,
@@ -114,7 +113,7 @@ impl Frame {
 impl Run<'_> {
     // Calls from Rust into Lua, such as those by a library function or of a metamethod.
 
-    /// Calls a Lua function from a built-in function, so errors get no line number. Returns all results.
+    /// Calls a Lua function from a built-in one, and returns all results. Errors get no line for this call.
     pub(crate) fn call_with(
         &mut self,
         function: &Value,
@@ -289,7 +288,7 @@ impl Run<'_> {
         })
     }
 
-    /// Reserves slots for the locals of a function with arguments from `first` on. Returns the frame's base.
+    /// Reserves stack slots for a function's locals; its arguments begin at `first`. Returns the frame base.
     #[inline(always)]
     fn lay_out(&mut self, code: &Code, first: usize) -> usize {
         let (parameters, locals) = (code.parameters, code.is_shared.len());
@@ -430,8 +429,7 @@ impl Run<'_> {
     fn call_native(&mut self, native: Native, at: usize) -> Outcome<()> {
         let levels = self.levels;
         self.take_levels(CALL_LEVELS)?;
-        // Take the stack out of `self`, so that the function can borrow its arguments and still call into
-        // Lua.
+        // Move the stack out of `self`, so that the callee can borrow its arguments and still call Lua.
         let stack = std::mem::take(&mut self.stack);
         let values = &stack[at + 1..];
         let results = match native {

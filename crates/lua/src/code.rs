@@ -100,40 +100,40 @@ pub(crate) enum Action {
     NewTable,
     /// Sets `table[key] = value` in a table constructor. The new table is on the stack below both operands.
     Field(Source, Source),
-    /// Moves all values above the new table in this slot into its array part.
+    /// Moves the values above this stack slot into the array part of the new table in that slot.
     Fill(Slot),
     /// Reads `table[key]`.
     Get(Source, Source, Target),
     /// Sets `table[key] = value`.
     Put(Source, Source, Source),
-    /// Pushes the object's method that this constant names, and then the object.
+    /// For `a:b()`: pushes the method, and then the object `a`. The number is the constant with the name `b`.
     Method(Source, u32),
     Not(Source),
     Negate(Source),
     Length(Source),
     Compute(Arithmetic, Source, Source, Target),
     Compare(Comparison, Source, Source),
-    /// Concatenates all values from this slot on.
+    /// Concatenates the values from this stack slot to the top of the stack.
     Join(Slot),
     Jump(Address),
     JumpUnless(Source, Address),
     JumpUnlessCompared(Comparison, Source, Source, Address),
-    /// Jumps if the top value has this truth value, and pops it otherwise: `and`, `or`.
+    /// For `and` and `or`: jumps if the top value's truthiness equals the flag. Otherwise pops that value.
     Decide(bool, Address),
-    /// Converts the top value to a number. The text names that part of a numeric `for`, for errors.
+    /// Converts the top value to a number for a numeric `for`. The text is the operand's name in errors.
     ToNumber(&'static str),
-    /// Numeric `for`: jumps to the body if the top three values (counter, limit, step) allow it.
+    /// Numeric `for`: jumps to the body unless the loop is done. Counter, limit and step are atop the stack.
     Count {
         is_first: bool,
         variable: u16,
         body: Address,
     },
-    /// Generic `for`: calls the iterator, and jumps to the body unless it returns nil. The fields are the
+    /// Generic `for`: calls the iterator, and jumps to the body unless the result is nil. The fields are the
     /// first loop variable, the number of variables, and the body's address.
     Each(u16, u16, Address),
-    /// Calls the function in this slot with all values above it. The flag marks a method call (`a:b()`).
+    /// Calls the function in this stack slot. The later slots are its arguments. The flag marks `a:b()`.
     Call(Slot, Wanted, bool),
-    /// Returns all values from this slot on.
+    /// Returns the values from this stack slot to the top of the stack.
     Return(Slot),
 }
 

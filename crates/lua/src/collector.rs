@@ -22,7 +22,7 @@ const GROWTH_BYTES_MIN: usize = 8 << 20;
 /// The memory that is counted for a value or an instruction.
 const SLOT_BYTES: usize = 24;
 
-/// The garbage collector counts a string this long or longer once, and a shorter one once per reference.
+/// A string of at least this length counts once towards memory use. A shorter one counts once per reference.
 const SHARED_TEXT_BYTES_MIN: usize = 256;
 
 /// The cost of tracing a value or sweeping a slot, in work units of about a nanosecond.
@@ -32,7 +32,7 @@ const VISIT_UNITS: u64 = 10;
 /// that call count as roots.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scope {
-    /// The heap's number of allocations when this call from Rust into Lua began. `bytes` is its size then.
+    /// The heap's allocation count and size when this call from Rust into Lua began.
     things: u64,
     bytes: usize,
     /// The heap size at which the next collection is due.

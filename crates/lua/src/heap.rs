@@ -94,7 +94,6 @@ impl Heap {
         Value::Table(id)
     }
 
-    /// Creates a table with one field.
     pub fn new_record(&mut self, name: &str, value: Value) -> Value {
         let id = self.new_table();
         self.set_text(id, name, value);
@@ -120,7 +119,6 @@ impl Heap {
         self.table_mut(id).set(key, value)
     }
 
-    /// As [`Self::set`], for a string key.
     pub(crate) fn set_text(&mut self, id: TableId, name: &str, value: Value) {
         self.make(size_of::<Value>());
         self.table_mut(id).set_text(name, value);

@@ -54,8 +54,8 @@ pub use crate::value::{ClosureId, CoroutineId, Native, TableId, Text, Value};
 /// The subset of Lua that an interpreter supports. All replicas must run a script in the same dialect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// A dialect without coroutines. Each call counts against the stack limit [`Limits::levels`] with the
-    /// nesting depth of the called function's code. A call through `__call` is never a tail call.
+    /// A dialect without coroutines. A call uses more of the stack limit [`Limits::levels`] the deeper the
+    /// called function's blocks and expressions nest. A call through `__call` is never a tail call.
     Shallow,
     /// The dialect with coroutines, and with calls as deep as in Redis. Call frames count as script memory.
     Full,
@@ -68,8 +68,8 @@ pub struct Limits {
     pub units: u64,
     /// The memory limit, in bytes.
     pub bytes: usize,
-    /// Whether garbage is collected. If not, every allocation counts against `bytes`. If so, the host must
-    /// not keep any table or function.
+    /// Whether garbage is collected. Without collection, every allocation counts against `bytes` for good.
+    /// With it, the host must not hold on to any table or function.
     pub collects: bool,
     /// The deepest nesting of calls through libraries, metatables and coroutines; see also
     /// [`Dialect::Shallow`]. Each level takes up to a kilobyte of the thread's stack.
@@ -81,7 +81,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Returns true if `values` arguments and results exceed [`Self::call_values`].
+    /// Returns true if a call with `values` arguments plus results exceeds [`Self::call_values`].
     fn overflows(&self, values: usize) -> bool {
         self.call_values.is_some_and(|most| values > most)
     }
@@ -120,10 +120,9 @@ pub struct HostCall<'a> {
 /// The callback that runs the host's functions. An `Err` value is thrown unchanged, as by `error`.
 pub type Host<'a> = dyn FnMut(HostCall<'_>) -> Result<Value, Value> + 'a;
 
-/// A callback that returns the function to call, and its arguments, once a script has finished.
+/// A callback that runs after a script has finished. It returns a Lua function to call next, with arguments.
 pub type Call<'a> = &'a dyn Fn(&mut Heap) -> (Value, Vec<Value>);
 
-/// The error with which a script failed.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Failure {
     /// The thrown value: usually a message prefixed with chunk name and line.
@@ -173,8 +172,8 @@ impl Machine {
         }
     }
 
-    /// Runs a script, and calls `finish` with the result before the script's heap is freed. `lists` are
-    /// global variables while it runs.
+    /// Runs a script, and calls `finish` with the result before the script's heap is freed. Each of `lists`
+    /// becomes a global array for the script, such as `KEYS`.
     pub fn run<T>(
         &mut self,
         script: &Script,

@@ -8,7 +8,7 @@ pub(crate) const CALLS_MAX: usize = 16_383;
 /// thread's stack. One more fails with "C stack overflow".
 pub(crate) const NESTED_CALLS_MAX: u32 = 200;
 
-/// The bytes of call frames that each call from Rust into Lua may use free of charge to the script's memory
-/// limit. Charges are not refunded when a frame is freed, so a loop around `pcall` would otherwise exhaust
-/// the limit. The frames of coroutines are always charged, since there can be many coroutines.
+/// The bytes of call frames that each call from Rust into Lua may use without a charge to the script's memory
+/// limit. Charges are never refunded, so a loop around `pcall` would otherwise exhaust the limit. The frames
+/// of coroutines are always charged, since there can be many coroutines.
 pub(crate) const UNCOUNTED_CHAIN_BYTES_MAX: usize = 32 << 10;

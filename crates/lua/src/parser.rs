@@ -53,7 +53,7 @@ struct Scope {
     is_open: bool,
     /// The number of loops that are open in the function.
     loops: u32,
-    /// The parser's nesting depth at the function's start; `deepest` is the greatest depth inside it.
+    /// The parser's nesting depth at the function's start, and the greatest depth reached inside it.
     begins: u32,
     deepest: u32,
 }
@@ -176,7 +176,6 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Runs `read` one nesting level deeper.
     fn deeper<T>(&mut self, read: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         let levels = self.levels;
         self.sink()?;
@@ -187,7 +186,7 @@ impl Parser<'_> {
 
     // Declaring and resolving variables.
 
-    /// Declares a local variable that is not in scope yet.
+    /// Declares a local variable, but does not bring it into scope yet.
     fn declare(&mut self, name: Text) -> Parsed<u16> {
         let count = self.scope().locals.len();
         if count >= LOCALS_MAX {

@@ -37,9 +37,9 @@ pub(crate) struct Run<'a> {
     pub(crate) host: &'a mut Host<'a>,
     chunk: &'a str,
     pub(crate) stack: Vec<Value>,
-    /// The source line that is running; 0 during a call from a library or the host.
+    /// The running source line; 0 during a call that a library function or the host has made.
     pub(crate) line: u32,
-    /// The source lines of the open calls.
+    /// For each call in progress, the source line from which it was made.
     pub(crate) callers: Vec<u32>,
     /// An estimate of the thread stack in use, in kilobytes. [`Limits::levels`] is its limit.
     pub(crate) levels: u32,

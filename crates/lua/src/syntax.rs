@@ -141,7 +141,7 @@ impl Expression {
         }
     }
 
-    /// Detaches the left operand if it has a left operand itself, so that long chains drop without recursion.
+    /// Detaches the left operand if it has a left operand too. This lets `Drop` free long chains in a loop.
     fn take_chain(&mut self) -> Option<Self> {
         let left = match self {
             Self::Index(both, _)

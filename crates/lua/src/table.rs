@@ -23,7 +23,6 @@ impl BuildHasher for Secret {
     }
 }
 
-/// A value used as a table key.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Key {
     Text(Text),
@@ -55,7 +54,7 @@ impl Equivalent<Key> for TextKey<'_> {
 }
 
 impl Key {
-    /// Converts a value to a key. Returns `None` for nil and NaN, which cannot be keys.
+    /// Converts a value to a table key. Returns `None` for nil and NaN, which cannot be keys.
     fn of(value: &Value) -> Option<Self> {
         Some(match value {
             Value::Text(text) => Key::Text(Text::clone(text)),
@@ -204,7 +203,6 @@ impl Table {
         true
     }
 
-    /// As [`Self::set`], for a string key, which is copied only if it is new.
     pub(crate) fn set_text(&mut self, key: &str, value: Value) {
         match self.index_of_text(key.as_bytes()) {
             Some(at) => self.replace(at, value),
@@ -295,7 +293,6 @@ impl Table {
         Ok(None)
     }
 
-    /// Iterates over all keys with a non-nil value.
     pub fn pairs(&self) -> impl Iterator<Item = (Value, &Value)> {
         let listed = self.list.iter().enumerate();
         let listed = listed.map(|(index, value)| ((index + 1).into(), value));

@@ -19,7 +19,7 @@ pub enum Value {
     Number(f64),
     Text(Text),
     Table(TableId),
-    /// A function with captured state, usually written in Lua.
+    /// A Lua function with its upvalues, or a native function with a bound argument.
     Closure(ClosureId),
     /// A function of a library or of the host.
     Native(Native),
@@ -76,7 +76,6 @@ impl Value {
         }
     }
 
-    /// Returns the value as a number, parsing a string if necessary.
     #[must_use]
     pub fn to_number(&self) -> Option<f64> {
         match self {

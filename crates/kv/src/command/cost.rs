@@ -45,7 +45,7 @@ fn cost_at(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Cost {
     }
 }
 
-/// Returns true if a read may copy a whole collection into its reply. A new command group defaults to true.
+/// Returns true if a read may copy a whole collection into its reply. Unlisted groups are assumed to.
 fn copies_elements(spec: &Spec) -> bool {
     !spec.flags.has(Flags::FAST)
         && !matches!(
@@ -54,7 +54,7 @@ fn copies_elements(spec: &Spec) -> bool {
         )
 }
 
-/// Returns true if a read names several keys, and may reply their values.
+/// Returns true if a read has several keys and its reply may contain their values.
 fn names_several(spec: &Spec, args: Args<'_>) -> bool {
     spec.group != Generic && keys_of_applied(spec, args).nth(1).is_some()
 }
@@ -97,7 +97,8 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
                     count += keys_of_applied(spec, args).count() as u64;
                 }
             });
-            // Worst case: for each key, a command processes all bytes that earlier commands wrote or copied.
+            // Worst case: every key that a command uses holds all bytes that earlier commands wrote or
+            // copied.
             sum.saturating_add(args.payload_bytes() as u64)
                 .saturating_mul(count.max(1))
         }
@@ -139,9 +140,9 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
     }
 }
 
-/// Returns the time limit under which a command must run, or `None` if it is cheap. `timeout` is the work
-/// allowed on the event loop before the command moves to another thread. A pipelined batch never moves, since
-/// its commands can be run one by one instead.
+/// Returns the time limit for a command, or `None` if it is cheap. After `timeout` units of work on the event
+/// loop, a command moves to another thread. A pipelined batch never moves, since its commands can be run one
+/// by one instead.
 #[must_use]
 pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, timeout: u64) -> Option<Pace> {
     let is_large =

@@ -21,8 +21,9 @@ fn state_of(keyspace: &Keyspace, name: &[u8]) -> KeyState {
     Some((found.version, found.expiry))
 }
 
-/// Records the state of a write's keys before it is applied, to derive keyspace notifications. `None` if they
-/// are off, and for scripts, transactions and other wrappers, whose inner commands are recorded singly.
+/// Returns the state of a write's keys before it is applied, from which keyspace notifications are derived.
+/// `None` if notifications are off. Also `None` for scripts, transactions and other wrappers, since each
+/// inner command is handled by itself.
 pub(crate) fn state_before(
     keyspace: &Keyspace,
     spec: &Spec,

@@ -187,14 +187,15 @@ pub fn waits_ms(spec: &Spec, args: Args<'_>) -> Result<Option<u64>, Refusal> {
     (waits.for_ms)(args)
 }
 
-/// Returns true if this blocking request gets CROSSSLOT ahead of any other error, as in Redis Cluster.
+/// Returns true if a blocking request must get CROSSSLOT, whatever else is wrong with it, as in Redis
+/// Cluster.
 #[must_use]
 pub fn waits_across_slots(spec: &Spec, args: Args<'_>) -> bool {
     slot_of_keys(keys_of(spec, args)).is_err()
         && (spec.group != Group::Stream || streams::is_well_formed(args))
 }
 
-/// Answers a read. Anything else is answered with an error.
+/// Runs a read command and writes its reply. Any other command gets an error reply.
 pub fn read(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Replies<'_>) {
     if keyspace.current_step().has_remote_keys()
         && remote::maybe_run(Access::Reads(keyspace), spec, args, replies)
@@ -244,7 +245,7 @@ fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     goes_on
 }
 
-/// As [`read`], but a panic fails only this request. Not for log entries, where replicas could diverge.
+/// As [`read`], but a panic fails only this request. Never use it for a log entry: replicas could diverge.
 #[inline]
 pub fn read_contained(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Replies<'_>) {
     if !replies.contained(|replies| {
@@ -347,8 +348,8 @@ impl<'a> Command<'a> {
         self.spec().spread() == Spread::All
     }
 
-    /// Returns a slot of the command that this shard does not own, if any. The command must then not be
-    /// applied.
+    /// Returns a slot that the command uses but this shard does not own. If there is one, the command must
+    /// not be applied.
     #[must_use]
     pub fn slot_not_served(&self, keyspace: &Keyspace) -> Option<Slot> {
         let is_elsewhere = |slot: &Slot| !keyspace.served().contains(*slot);
@@ -464,7 +465,6 @@ pub fn keys_of_encoded(command: &[u8]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// An iterator over the keys among a command's arguments.
 #[derive(Clone, Debug)]
 pub struct KeysOf<'a> {
     args: Args<'a>,

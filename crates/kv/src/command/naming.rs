@@ -58,8 +58,8 @@ pub(crate) fn named_at(
     let mut argv: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
     for at in spec.keys.positions(args) {
         argv[at] = match spec.script {
-            // Prefix even overlong items of KEYS, since the first item's prefix selects the script's
-            // database.
+            // Prefix even an item of KEYS that is too long for a key. The first item's prefix selects the
+            // script's database.
             Some(_) => name_of(database, args.get(at)).into_owned(),
             None => checked_name(database, args.get(at))?,
         };
@@ -86,7 +86,7 @@ pub(super) fn checked_name(database: u8, key: &[u8]) -> Result<Vec<u8>, Refusal>
     }
 }
 
-/// Encodes the selected database into a keyspace-wide request, such as KEYS, SCAN, DBSIZE or FLUSHDB.
+/// Adds the client's selected database to the arguments of a command such as KEYS, SCAN, DBSIZE or FLUSHDB.
 fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<ArgsBuf> {
     let (job, sign) = (spec.all_keys?, sign_of(database));
     let mut argv: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
@@ -111,7 +111,8 @@ fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<Ar
                 argv[at] = name_of(database, &argv[at]).into_owned();
             }
             if matches.is_empty() && database != 0 {
-                // Put our MATCH first, or an incomplete last option of the client would take it as its value.
+                // Insert MATCH before the client's options. If the last of those lacks its value, it would
+                // consume a MATCH that followed it.
                 let all = [b"MATCH".to_vec(), name_of(database, b"*").into_owned()];
                 argv.splice(2..2, all);
             }

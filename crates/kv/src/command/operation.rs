@@ -86,8 +86,8 @@ impl<'a> Operation<'a> {
         self.session.is_some() || self.spec.is_write()
     }
 
-    /// Returns true if the operation can be refused before logging when memory is full. A retry-deduplicated
-    /// one cannot: it may be the retry of a write that has run, which is known only when it is applied.
+    /// Returns true if the operation may be refused before logging when memory is full. One with a session
+    /// may not: it could be the retry of a write that has already run, and only applying it reveals that.
     #[must_use]
     pub fn needs_memory(&self) -> bool {
         let grows = |spec: &Spec| spec.flags.has(Flags::DENYOOM);
@@ -150,7 +150,7 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// Returns true if `level` supports a command. A read's options are not checked until the read runs.
+/// Returns true if feature level `level` supports a command. A read's options are checked only when it runs.
 fn is_known_at(level: u32, spec: &Spec, args: Args<'_>) -> bool {
     if !Rule::DataInKeys.holds_at(level) && has_overlong_data(spec, args) {
         return false;

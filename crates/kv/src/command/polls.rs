@@ -19,7 +19,7 @@ pub struct Poll<'a> {
 }
 
 impl<'a> Poll<'a> {
-    /// Returns a `Poll` if the command changes nothing when its keys are missing, whether or not it blocks.
+    /// Returns a `Poll` if the command, blocking or not, changes nothing when its keys are missing.
     #[must_use]
     #[inline]
     pub fn of(spec: &'static Spec, args: Args<'a>) -> Option<Self> {
@@ -27,8 +27,8 @@ impl<'a> Poll<'a> {
     }
 
     /// Returns the request if the primary may answer it without a log entry when it finds no data. That holds
-    /// for a non-blocking pop, and for XREADGROUP, whose consumer's last-seen time the primary tracks by
-    /// itself.
+    /// for a non-blocking pop and for XREADGROUP. The primary then records the consumer's last-seen time
+    /// locally.
     #[must_use]
     #[inline]
     pub fn at_primary(spec: &'static Spec, args: Args<'a>) -> Option<Self> {
@@ -77,7 +77,8 @@ impl<'a> Poll<'a> {
         let kept = &keyspace.derived().blank;
         let mut blank = kept.take().unwrap_or_else(|| Box::new(keyspace.blank()));
         blank.take_rules_of(keyspace);
-        // Ignore the memory limit copied from the last log entry: it may be stale, and the primary checks it.
+        // Drop the memory limit, which came from the last log entry and may be stale. The primary checks
+        // memory.
         blank.set_ceiling(None);
         apply(&mut blank, &logged, replies);
         assert!(blank.is_empty(), "'{}' has made a key", spec.name);

@@ -65,7 +65,7 @@ fn announce_in_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
     }
 }
 
-/// Calls `each` with every command that a logged one contains, and with whether it is in a transaction.
+/// Calls `each` with every command inside a logged command. The flag is true for one in a transaction.
 pub(super) fn each_plain(spec: &Spec, args: Args<'_>, each: &mut dyn FnMut(&Spec, Args<'_>, bool)) {
     match spec.keys {
         Keys::Wrapped { .. } => each_plain(session::wrapped(args).1, args.skip(1), each),
@@ -163,12 +163,12 @@ fn parts_name_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
         })
 }
 
-/// Returns true if `redis` and `KEYS` appear in a script only as `redis.call('command of one key',
-/// KEYS[number]`, and the script has no other way to reach them.
+/// Returns true if a script mentions `redis` and `KEYS` only in calls like `redis.call('GET', KEYS[1])`, with
+/// a single-key command. It must also have no indirect way to reach them, such as `_G` or `load`.
 pub(super) fn calls_only_named_keys(text: &[u8]) -> bool {
     let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     let words = text.chunk_by(|one, next| is_letter(one) && is_letter(next));
-    // Keep line breaks, so that a multi-line call never matches: its first line might be a Lua comment.
+    // Keep line breaks, so that a call over several lines is rejected: its first line might be a Lua comment.
     let mut words = words.filter(|word| !matches!(word, [b' ' | b'\t']));
     while let Some(word) = words.next() {
         match word {

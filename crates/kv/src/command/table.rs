@@ -88,12 +88,11 @@ pub fn all() -> impl Iterator<Item = &'static Spec> + Clone {
     ALL.iter().copied()
 }
 
-/// Iterates over all commands, each followed by its subcommands.
 pub fn with_subcommands() -> impl Iterator<Item = &'static Spec> {
     all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
 }
 
-/// Returns the command of `container|name`, or of a name alone.
+/// Looks up a command by name, or a subcommand by `container|name`.
 pub(crate) fn by_full_name(name: &[u8]) -> Option<&'static Spec> {
     match name.iter().position(|&byte| byte == b'|') {
         None => lookup(name),
@@ -106,7 +105,6 @@ pub const fn count() -> usize {
     COUNT
 }
 
-/// Looks up a command by name, ignoring case.
 #[must_use]
 pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
     NAMES[index_of(name)?]
@@ -181,7 +179,7 @@ pub(crate) fn by_operation(operation: u16) -> Option<&'static Spec> {
     *BY_OPERATION.get(usize::from(operation))?
 }
 
-/// Hashes a command name with FNV-1a, ignoring case. That suffices: names are short, and no client adds any.
+/// Hashes a command name with FNV-1a, ignoring case. A weak hash is safe, since clients cannot add names.
 const fn hash_name(name: &[u8]) -> usize {
     let mut hash = 0x811c_9dc5u32;
     let mut at = 0;

@@ -68,7 +68,7 @@ bits! {
         LOADING = "loading",
         /// Allowed on a replica that lost its primary.
         STALE = "stale",
-        /// Hidden from MONITOR, which shows the commands that it runs instead.
+        /// MONITOR does not show this command, but shows the commands that it runs.
         SKIP_MONITOR = "skip_monitor",
         /// Not recorded in SLOWLOG.
         SKIP_SLOWLOG = "skip_slowlog",
@@ -138,8 +138,8 @@ bits! {
         ONLY_REMOVES,
         /// The command changes nothing if its source keys are missing, so it can then be answered as a read.
         POLLS,
-        /// The command may write a key in another database, so its arguments do not give that key's stored
-        /// name.
+        /// The command may write a key in another database. That key's stored name, which includes its
+        /// database, is then not among the arguments.
         HIDES_TARGET,
         /// A stateless command that scripts may call, since it replies the same in every release of kvorum.
         SAME_IN_ALL_RELEASES,
@@ -148,7 +148,7 @@ bits! {
         /// The command can grant any ACL permission, so its caller must have them all. Its arguments are
         /// secret.
         GRANTS_RIGHTS,
-        /// A key that is named twice gets two events.
+        /// A key that the command names twice gets two keyspace notifications.
         EVENT_PER_MENTION,
         /// If the command removes a key, only `del` is notified, without the command's own event before it.
         ONLY_DEL_EVENT,

@@ -87,7 +87,7 @@ impl Keys {
 }
 
 impl<'a> Decoded<'a> {
-    /// Iterates over the command's keys. `name` is 1 if its logged arguments omit the command name, else 0.
+    /// Iterates over the command's keys. `name` is 1 if the log omits the command's name, and otherwise 0.
     pub(crate) fn keys(&self, keys: Keys, name: i32) -> impl Iterator<Item = &'a [u8]> {
         let (next, end, step) = range_of(keys, self.args().len(), name);
         let told = variable_positions(keys, self.args().len(), name, |at| self.argument(at));
@@ -168,7 +168,7 @@ fn stored_at<'a>(
     stored
 }
 
-/// Returns the key after the last STORE or STOREDIST of a logged command: the same as in the request.
+/// Returns a logged command's destination key, which follows its last STORE or STOREDIST, as in the request.
 pub(crate) fn stored_key(keys: Keys, args: Args<'_>) -> Option<&[u8]> {
     stored_at(keys, args.len(), 1, |at| args.get(at)).map(|at| args.get(at))
 }

@@ -80,13 +80,12 @@ pub struct Spec {
     /// Whether the logged command reads its keys' values. If not, a cross-shard request only locks those
     /// keys, and does not transfer their values.
     pub(crate) reads_values: fn(Args<'_>) -> bool,
-    /// Whether the logged command replies OK and replaces its keys, whatever they hold.
+    /// Whether the logged command replaces its keys and replies OK, regardless of their old values.
     pub(crate) overwrites: fn(Args<'_>) -> bool,
-    /// For a write that gained options in a later release: whether a feature level supports those in a
-    /// request.
+    /// For a write that gained options in a later release: whether a feature level has a request's options.
     pub(crate) options_known: Option<fn(&Spec, u32, Args<'_>) -> bool>,
-    /// For a spec with `variable_flags`: returns the key access flags of a request that does not both read
-    /// and update its key, such as SET without GET.
+    /// For a spec whose `access` has `variable_flags`. If a request only reads or only updates its key, as
+    /// SET without GET does, this returns its narrower access flags.
     pub(crate) less_access: fn(Args<'_>) -> Option<&'static [&'static str]>,
 }
 
@@ -433,7 +432,8 @@ impl Spec {
         self
     }
 
-    /// Marks a command, such as EVAL, that goes through the log but may not write, so has no `write` flag.
+    /// Clears the `write` flag of a command, such as EVAL, that goes through the log but does not always
+    /// write.
     pub(crate) const fn perhaps_writes(self) -> Self {
         self.without(Flags::WRITE)
     }
@@ -490,13 +490,11 @@ impl Spec {
         self
     }
 
-    /// Returns true if a shard at this feature level supports the command.
     #[must_use]
     pub fn is_known_at(&self, level: u32) -> bool {
         self.rule.is_none_or(|rule| rule.holds_at(level))
     }
 
-    /// Returns true if a feature level supports the options of a request.
     #[must_use]
     #[inline]
     pub fn knows_options(&self, level: u32, args: Args<'_>) -> bool {
@@ -504,7 +502,8 @@ impl Spec {
             .is_none_or(|are_known| are_known(self, level, args))
     }
 
-    /// Returns false if a write's arguments are valid at the newest feature level, but not at `level`.
+    /// Returns false only for a write whose arguments are invalid at `level` but valid at the newest feature
+    /// level.
     pub(crate) fn resolves_at(&self, level: u32, args: Args<'_>) -> bool {
         let Run::Write { resolve, .. } = self.run else {
             return true;
@@ -550,7 +549,6 @@ impl Spec {
             && letters.all(|(own, other)| own == other.to_ascii_lowercase())
     }
 
-    /// Returns true if the command reads the keyspace without changing it.
     #[must_use]
     pub const fn is_read(&self) -> bool {
         matches!(self.run, Run::Read(_) | Run::Long(_))

@@ -23,19 +23,20 @@ pub(crate) enum Clock {
     UsedWithTime,
 }
 
-/// The size that a command's work is proportional to, apart from its arguments.
+/// What a command's work grows with, besides the size of its arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cost {
     Nothing,
     /// The work is proportional to the reply, which is at most as large as the stored values that are read.
     Reply,
-    /// The work grows with the size of the keys' values. The command checks its own limit after the lookup.
+    /// The work grows with the size of the keys' values. The command checks the work limit itself, once it
+    /// has looked them up.
     Values,
     /// The work is proportional to the keys' values, which the command may search from end to end.
     Search,
     /// The command copies a stored value. The cost is the value's size from feature level 5 on, else nothing.
     Copy,
-    /// The command serializes a value, like DUMP. It costs `Values` from feature level 5 on, else `Reply`.
+    /// The command serializes a value, like DUMP. Counts as `Values`, or as `Reply` before feature level 5.
     Payload,
     /// The reply may repeat a stored value once per argument. Before feature level 6 that is ignored: a read
     /// then costs `Reply`, and a write `Nothing`.
@@ -119,19 +120,19 @@ pub enum Script {
 pub(crate) enum Event {
     CommandName,
     Named(&'static str),
-    /// An event name computed from the logged arguments and the key's index.
+    /// The function computes the event name from the logged arguments and the key's index among the keys.
     Chosen(fn(Args<'_>, usize) -> &'static str),
-    /// `expire`, `persist` or `del`, by the key's new state.
+    /// The event is `expire`, `persist` or `del`, depending on the key's state after the write.
     Expiry,
-    /// The command emits its notifications itself, because in Redis they do not match changes of the key: a
-    /// group read notifies only if it creates a consumer, and XSETID notifies even if nothing changes.
+    /// The command emits its notifications itself, since Redis does not tie them to changes of the key.
+    /// XREADGROUP notifies only if it creates a consumer, and XSETID notifies even if nothing changes.
     Own,
 }
 
 impl Spec {
-    /// Returns true if the spec of a command that shards run leaves `script`, `all_keys` or `clock` unset
-    /// although it needs it. Exempt are kvorum's own commands, which the client's node handles case by case,
-    /// and commands with key patterns (SORT), which run entirely on a primary.
+    /// Returns true if this spec needs `script`, `all_keys` or `clock` but leaves it unset. Only commands
+    /// that run on shards need them. kvorum's own commands do not, since the client's node handles them case
+    /// by case. Nor does SORT with its key patterns, since it runs entirely on a primary.
     pub(crate) const fn is_incomplete(&self) -> bool {
         let has_keys = !matches!(self.keys, Keys::None);
         match self.group {
@@ -139,8 +140,7 @@ impl Spec {
             Group::Kvorum => false,
             Group::Scripting => has_keys && self.script.is_none(),
             _ if !has_keys && self.all_keys.is_none() => true,
-            // A write with operation number 0 is logged as another command, so it needs no `clock` of its
-            // own.
+            // A write with operation number 0 is logged as another command, whose `clock` applies.
             _ => self.clock.is_none() && (self.operation != 0 || self.is_read()),
         }
     }

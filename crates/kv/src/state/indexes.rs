@@ -48,7 +48,7 @@ pub(crate) struct Indexes {
     /// The node's memory pressure at the last background work. Indexes in `idle` get it when they wake up.
     memory: Memory,
     garbage: Vec<Garbage>,
-    /// Queued loads, saves and deletions of HNSW cache files. Background work hands them to its caller.
+    /// Queued loads, saves and deletions of HNSW cache files. `do_upkeep` passes them to its caller to run.
     jobs: Vec<GraphJob>,
 }
 
@@ -65,12 +65,12 @@ pub(crate) struct Maintained {
     /// The event-loop iterations that remain until deleted documents are purged from the index.
     purge_delay: u32,
     pub(crate) stale: SlotSet,
-    /// The stale slot that is being reindexed; `None` exactly if no slot is stale.
+    /// The progress of reindexing one of the `stale` slots; `None` if and only if there are none.
     refresh: Option<Refresh>,
     graphs: Graphs,
     /// Whether the first build is nearly complete, or has run out of memory.
     is_built: bool,
-    /// True if an update panicked, or the node builds no indexes. The index stays empty, and searches scan.
+    /// True if an update panicked or the node builds no indexes. Searches then scan the keys instead.
     is_off: bool,
     /// The contents that the index had when it was turned off. They are freed a little at a time.
     garbage: Option<Garbage>,
@@ -157,8 +157,8 @@ pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) 
             });
         }
         indexes.set_idle_aside();
-        // Build HNSW graphs last, the smallest first: comparing the vectors that are not yet in a graph slows
-        // a search much less than scanning unindexed keys.
+        // Build HNSW graphs last, the smallest first. They are less urgent: vectors outside the graph slow a
+        // search much less than unindexed keys do.
         let unlinked = indexes
             .busy
             .values_mut()
@@ -171,7 +171,8 @@ pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) 
     })
 }
 
-/// Restores a search index's HNSW graphs from the files of a [`GraphTask::Load`]; missing ones are empty.
+/// Restores a search index's HNSW graphs from the `files` of a [`GraphTask::Load`]. A missing file is passed
+/// as empty bytes.
 pub fn restore_graphs(keyspace: &Keyspace, index: u64, files: Vec<Vec<u8>>) {
     with_indexes(keyspace, |indexes| {
         indexes.wake_all();
@@ -423,7 +424,7 @@ impl Maintained {
                 .served_key(&name)
                 .and_then(|key| document_of(key, keyspace.locator()));
             spent += match stored {
-                // For each added document, free one that is only marked as deleted, so none pile up.
+                // For each added document, free one that was marked as deleted, so that those do not pile up.
                 Some(stored) if may_grow => {
                     self.index.put(stored, keyspace.expiry_clock()) + self.index.purge(1)
                 }
@@ -470,8 +471,8 @@ impl Maintained {
                         &mut spent,
                         upkeep.units,
                         |key| {
-                            // Skip a key that is not in its current slot: after a switch to range sharding,
-                            // an expired key of the same name may remain in its old hash slot.
+                            // Skip a key that is stored in the wrong slot. After a switch to range sharding,
+                            // an expired key may remain in its old hash slot.
                             let is_current = keyspace.slot_of(key.name()) == at.slot();
                             let stored =
                                 document_of(key, keyspace.locator()).filter(|_| is_current);

@@ -29,8 +29,7 @@ pub type Keyspace = kvorum_keyspace::Keyspace<Derived>;
 #[derive(Default)]
 pub struct Derived {
     indexes: RefCell<Option<Box<Indexes>>>,
-    /// The Lua interpreter, cached since it is costly to create. Its hash tables use this keyspace's hash
-    /// key.
+    /// The Lua interpreter, cached since it is costly to create. Its tables use this keyspace's hash seed.
     interpreter: Cell<Option<Box<Interpreter>>>,
     is_in_script: Cell<bool>,
     pub(crate) estimates: Estimates,
@@ -70,7 +69,7 @@ impl Derived {
         self.interpreter.set(Some(interpreter));
     }
 
-    /// Ends a read-only script that has panicked, if there is one. Its interpreter is gone.
+    /// Ends the running read-only script, if any, after a panic. The panic has dropped its interpreter.
     pub(crate) fn abandon_script(&self) {
         self.is_in_script.set(false);
     }

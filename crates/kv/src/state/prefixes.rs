@@ -28,8 +28,8 @@ impl Prefixes {
         self.indexes.keys()
     }
 
-    /// Iterates over the search indexes that have a key prefix matching `key`: each name once per such
-    /// prefix.
+    /// Iterates over the names of the search indexes that cover `key`. An index comes once for each of its
+    /// key prefixes that matches.
     pub(super) fn covering(&self, key: &[u8]) -> impl Iterator<Item = &Vec<u8>> {
         let lengths = self.lengths.range(..=key.len());
         lengths

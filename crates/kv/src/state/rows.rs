@@ -87,7 +87,7 @@ pub fn row_of<'a>(catalog: &'a Catalog, name: &[u8]) -> &'a [u8] {
         .map_or(&[], |row| row)
 }
 
-/// Returns the name and the row of the index that a name or an alias stands for.
+/// Looks up a search index by name or alias. Returns its real name and its encoded definition.
 #[must_use]
 pub fn resolve<'a>(catalog: &'a Catalog, name: &'a [u8]) -> (&'a [u8], &'a [u8]) {
     let row = row_of(catalog, name);

@@ -13,8 +13,8 @@ use crate::types::collections::peek;
 use crate::types::lists::taken_of;
 use crate::types::streams::waiting as streams;
 
-/// A placeholder for the read that checks whether a blocked client's keys have an element. The code that
-/// serves the client answers it, not this handler.
+/// The spec of the internal read that checks whether a blocked client's keys have an element. Its handler is
+/// a dummy: the code that serves the client does the check.
 pub static PROBE: Spec = Spec::read(0, "kvorum.look", -2, |_, _, replies| replies.null_array())
     .keys(ALL_KEYS, &[])
     .flags(Flags::FAST);
@@ -53,7 +53,7 @@ impl Demand {
 /// The state of a blocking command's keys.
 #[derive(Default, Debug)]
 pub struct Preview {
-    /// The available elements of each key, in the order of the keys; `None` where the command would fail.
+    /// For each key in order, how many elements the command could get; `None` if it would fail on that key.
     pub supplies: Vec<Option<u64>>,
     /// Whether XREADGROUP must run even without new entries: to claim pending ones, or to record its
     /// consumer.

@@ -18,7 +18,8 @@ use super::rdb::PartPosition;
 use super::{CollectionType, strings};
 use crate::limits::{PAGE_BYTES, PAGE_KEYS};
 
-/// The most elements that one page of a diff examines. A changed key counts as several, for its lookup.
+/// The most elements that one page of a diff examines. A changed key counts as several elements, to pay for
+/// looking it up.
 const PAGE_ELEMENTS: u64 = 2 * PAGE_KEYS;
 const ELEMENTS_PER_KEY: u64 = 8;
 /// A generated command takes no further element once it has this many arguments.
@@ -30,8 +31,8 @@ const REWRITING: u64 = 1 << 62;
 pub(crate) enum Stop {
     /// The page of generated commands is full; the next page resumes the diff.
     Full,
-    /// The key must be deleted and written whole, since commands cannot express the difference, or would cost
-    /// more than the value. Never returned for an empty old value.
+    /// The key must be deleted and written whole: either no commands can express the difference, or they
+    /// would cost more than writing the value. Never returned for an empty old value.
     Rewrite,
 }
 
@@ -55,7 +56,7 @@ pub(crate) enum Before<'a> {
 /// The progress of the diff within one key, so that the next page can resume it.
 pub(crate) struct Steps {
     position: PartPosition,
-    /// Counts the calls of [`Self::run`] for this key, so that stages done in earlier pages can be skipped.
+    /// The number of the next stage ([`Self::run`] call) of this key's diff. Finished stages are skipped.
     next: u64,
 }
 
@@ -96,8 +97,8 @@ impl Steps {
         self.run(|_| out.visit().map(|()| out.command(verb, args)))
     }
 
-    /// Runs a stage of the diff that calls `each` with the elements that may differ between two sorted
-    /// versions.
+    /// Runs a stage of the diff that compares the old and new version of a sorted collection. It calls `each`
+    /// with the elements that may differ.
     pub(crate) fn compare<'a>(
         &mut self,
         versions: Versions<'a>,
@@ -198,8 +199,8 @@ impl<'a> Changes<'a> {
                     _ => CollectionRef::empty(new.kind()),
                 };
                 (CollectionType::of(new).changes)(Versions { old, new }, steps, self)?;
-                // Treat a wanted TTL as missing, so that it is set again: the commands may briefly empty the
-                // key.
+                // If the key should have a TTL, always set it again. The commands above may briefly empty the
+                // collection, which deletes the key and its TTL.
                 old_expiry.filter(|_| key.expiry().is_none())
             }
         };
@@ -234,8 +235,7 @@ impl<'a> Changes<'a> {
         self.close_command();
     }
 
-    /// Appends an element to the last generated command if that is also `verb`, and else starts a new
-    /// command.
+    /// Appends an element to the last generated command if its name is `verb`. Otherwise starts a new one.
     pub(crate) fn element(&mut self, verb: &str, args: &[&[u8]]) {
         let open = self.open.as_args();
         if open.iter().next() != Some(verb.as_bytes()) || open.len() >= COMMAND_ARGS {
@@ -273,8 +273,8 @@ pub(crate) fn digits(number: u64) -> Vec<u8> {
     number.to_string().into_bytes()
 }
 
-/// Returns true if two versions of a hash or set are both small, and so unsorted. A small and a large version
-/// cannot be diffed, so that returns `Stop::Rewrite`.
+/// Returns true if both versions of a hash or set are small, and so kept in insertion order. Fails with
+/// `Stop::Rewrite` if only one is small, since they then cannot be compared.
 pub(crate) fn are_listed(versions: Versions<'_>) -> Result<bool, Stop> {
     let Versions { old, new } = versions;
     match old.is_empty() || old.is_listed() == new.is_listed() {

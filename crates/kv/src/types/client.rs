@@ -14,14 +14,13 @@ pub struct Copying {
     pub width: usize,
     /// The command that iterates with a cursor; `None` if `lookup` takes a range of indexes instead.
     pub scan: Option<&'static str>,
-    /// The command that looks up elements by their first string, such as a field or member.
+    /// The command that looks up elements by name: a hash's field, or a set's member.
     pub lookup: &'static str,
-    /// Verifies a copied element: returns true if the next item in the reply to `lookup` matches it.
+    /// Verifies a copy: returns true if the next item in the reply to `lookup` matches the given element.
     pub confirms: fn(&mut Elements<'_>, &[&[u8]]) -> bool,
     /// The command that adds elements, and the order in which it takes each element's strings.
     pub add: (&'static str, &'static [usize]),
-    /// For a type that is copied as one string (JSON): the arguments of `add` between the key and that
-    /// string.
+    /// For a type that is copied as one string (JSON): the arguments that `add` takes between key and value.
     pub single: Option<&'static [&'static str]>,
     /// True if elements can have TTLs, as hash fields do.
     pub has_expiries: bool,
@@ -53,9 +52,10 @@ pub(super) type Rows = Vec<Vec<String>>;
 /// One page of a value in the key browser.
 #[derive(Debug)]
 pub struct Page<'a> {
-    /// The `next` of the page before, or "0".
+    /// The previous page's `next` cursor, or "0" for the first page.
     pub cursor: &'a str,
-    /// The wanted element indexes. For a type that is read with a SCAN cursor, only their number counts.
+    /// The indexes of the wanted elements. For a type that is read with SCAN, only the range's length
+    /// matters.
     pub positions: Range<i64>,
     /// The cursor of the following page, if there is one.
     pub next: Option<String>,

@@ -69,7 +69,8 @@ pub(super) fn typed(found: Option<Found<'_>>, kind: Kind) -> Result<CollectionRe
     of_kind(found, kind).ok_or(WRONG_TYPE)
 }
 
-/// Looks up a collection for a read, as [`held`] does.
+/// Looks up a collection for a read. As in [`held`], an absent key gives an empty one, and another type gets
+/// an error reply.
 pub(crate) fn look_up<'a>(
     keyspace: &'a KeyAccess,
     key: &[u8],
@@ -89,7 +90,8 @@ pub(super) fn peek<'a>(
     of_kind(keyspace.found(keyspace.locate(key)), kind)
 }
 
-/// Looks up a collection for a write, as [`held`] does. Returns its location and its length.
+/// Looks up a collection for a write, and returns its location and length. As in [`held`], a key of another
+/// type gets an error reply.
 pub(super) fn settle<'a>(
     keyspace: &mut KeyAccess,
     key: &'a [u8],
@@ -181,7 +183,7 @@ pub(super) fn may_take_out(keyspace: &KeyAccess, taken: u64, len: u64) -> bool {
         && keyspace.has_time_for(taken * LOOKUP_UNITS)
 }
 
-/// How collections are combined, which decides how many of their members are listed in memory.
+/// A set operation on collections. It determines how many members must be held in a temporary list.
 #[derive(Clone, Copy)]
 pub(super) enum Combination {
     Union,
@@ -225,8 +227,8 @@ pub(super) fn check_work<'a>(
     Ok(())
 }
 
-/// Returns a buffer for the encoded elements of a result that is to be stored, given their lengths. `None` if
-/// the request has no memory for that, and is aborted.
+/// Allocates a buffer for the encoded elements of a result to be stored; `lens` are their lengths. If the
+/// request has no memory for it, aborts the request and returns `None`.
 pub(crate) fn buffer_to_store(
     keyspace: &KeyAccess,
     lens: impl Iterator<Item = usize>,
@@ -266,7 +268,7 @@ enum Draws {
 }
 
 impl Draws {
-    /// Parses the count after the key, and whether WITHVALUES or WITHSCORES follows.
+    /// Parses the count after the key. Also returns whether WITHVALUES or WITHSCORES follows it.
     fn parse(args: Args<'_>, kind: Kind) -> Result<(Self, bool), Refusal> {
         let arg = match kind {
             Kind::Hash => Some(b"withvalues"),
@@ -295,8 +297,8 @@ impl Draws {
         Ok((draws, has_arg))
     }
 
-    /// Draws random indexes. An absent key gives none, whatever the count. Otherwise an excessive count gets
-    /// an error reply, and gives `None`.
+    /// Draws random indexes below `len`. For an absent key the list is empty, whatever the count. For an
+    /// existing key and an excessive count, writes an error reply and returns `None`.
     fn indexes(
         self,
         keyspace: &KeyAccess,
@@ -363,7 +365,7 @@ pub(super) fn reply_random(
         return;
     };
     let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
-    // `fields` skips expired hash fields. Sets and sorted sets have none, so it returns all their members.
+    // `fields` skips expired hash fields. For a set or sorted set it returns all members, since none expire.
     let live = collection.fields(keyspace.expiry_clock());
     let Some(indexes) = draws.indexes(keyspace, live.len(), &mut chance, replies) else {
         return;
@@ -508,7 +510,7 @@ fn walk(
                 true => (0, element),
                 false => (element.hash(keyspace.locator()), element),
             });
-    // If the collection has shrunk during the scan, skip the members that earlier calls have returned.
+    // The collection may have shrunk since the scan began. Skip the members that earlier calls returned.
     let rest = hashed.filter(|(hash, _)| !is_listed || is_small || u64::from(*hash) >= cursor);
     reply_page(keyspace, collection.kind(), rest, &options, replies);
 }
@@ -549,7 +551,7 @@ fn reply_page<'a>(
     reply_found(&found, told_as, replies);
 }
 
-/// Replies the scanned members with their values or scores. A small sorted set is in score order.
+/// Replies with the scanned members, each followed by its value or score unless `kind` is `Set`.
 fn reply_found(found: &[Element<'_>], kind: Kind, replies: &mut Replies<'_>) {
     replies.array(found.len() * if kind == Kind::Set { 1 } else { 2 });
     let mut text = Vec::new();

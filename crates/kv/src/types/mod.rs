@@ -48,7 +48,6 @@ pub static TYPES: &[&ValueType] = &[
     &bloom::TYPE,
 ];
 
-/// The description of a value type.
 #[derive(Debug)]
 pub struct ValueType {
     /// The reply of TYPE.
@@ -60,7 +59,7 @@ pub struct ValueType {
     pub(crate) collection: Option<CollectionType>,
     /// The type in RDB files and payloads.
     pub rdb: kvorum_rdb::Kind,
-    /// The type's tag byte before each key in the [pages](crate::page) of a backup: 1 to 15, but not 7.
+    /// The byte that marks a key of this type in the [pages](crate::page) of a backup: 1 to 15, except 7.
     pub(crate) page_code: u8,
     /// The command (and subcommand) that returns the length of a value, such as `LLEN`.
     pub(crate) len_command: &'static str,

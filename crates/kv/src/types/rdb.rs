@@ -16,7 +16,8 @@ pub(crate) struct PartPosition {
     /// that has seen XNACK or an idempotent XADD has a fourth per group, for released entries, and two final
     /// ones, for the idempotency settings and the remembered XADDs.
     pub(crate) step: u64,
-    /// Within a stream's `step`: the index of a consumer, released entry or idempotent XADD, or a pending id.
+    /// The position inside a stream's `step`: a pending entry's id, or else the index of a consumer, released
+    /// entry or idempotent XADD.
     pub(crate) within: (u64, u64),
 }
 
@@ -25,7 +26,7 @@ pub(crate) type Sink<'a> = &'a mut dyn FnMut(Part<'_>) -> Option<()>;
 /// Feeds all parts of a value to a sink. Returns `None` if the sink stops or the bytes are invalid.
 pub(crate) type Source<'a> = &'a mut dyn FnMut(Sink<'_>) -> Option<()>;
 
-/// Returns true if a value has a hash field with a TTL that has not expired.
+/// Returns true if a value is a hash in which some unexpired field has a TTL.
 pub(crate) fn is_timed(value: ValueRef<'_>, clock: UnixMillis) -> bool {
     let has_one = |fields: Fields<'_>| {
         fields.expired_len() == 0 || fields.iter().any(|field| field.expiry.is_some())

@@ -31,7 +31,7 @@ pub(super) fn whole_milliseconds(text: &[u8]) -> Result<u64, &'static str> {
     }
 }
 
-/// Splits a blocking request into one short request per key, each waiting for the same data in that key.
+/// Splits a blocking request into one request per key. Each waits for what the original wants from that key.
 #[must_use]
 pub fn waits_by_key(blocked: Blocked<'_>) -> Vec<ArgsBuf> {
     let of_key = |(index, key)| match blocked.spec.group {

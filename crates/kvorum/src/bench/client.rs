@@ -370,7 +370,7 @@ enum Settled {
     },
 }
 
-/// Counts a reply, or says that the request has to be sent again.
+/// Adds a reply to the statistics, or returns that its request must be sent again.
 fn settle(shared: &Shared, job: Job, reply: &[u8]) -> Settled {
     let mut tally = shared.tally.borrow_mut();
     if let Some(text) = &kvorum_client::error_text(reply) {

@@ -40,14 +40,13 @@ pub(crate) struct Count {
 
 #[derive(Serialize, Clone, Debug)]
 pub(crate) struct Second {
-    /// The time of this row, in seconds since the measurement began.
+    /// The time at which these counts were taken, in seconds since the measurement began.
     pub(crate) at_seconds: f64,
     pub(crate) reads: Count,
     pub(crate) writes: Count,
     pub(crate) errors: u64,
 }
 
-/// The statistics of a run in progress.
 pub(crate) struct Tally {
     begin: Instant,
     whole: [Latencies; 2],

@@ -131,7 +131,7 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
 }
 
 impl Looking {
-    /// Reads the backup folder: the backups of all clusters, unless `--of-cluster` or a time selects one.
+    /// Reads the backup folder. With `--of-cluster` or a time, it keeps the backups of only one cluster.
     fn folder(&self, until_ms: Option<u64>) -> Result<Folder, String> {
         let folder = Folder::read(&self.from)?;
         match self.of_cluster.is_some() || until_ms.is_some() {

@@ -110,7 +110,8 @@ fn is_in_no_cluster(address: &str) -> bool {
         })
 }
 
-/// The member with this number or address. Of several members at one address, only the newest can run.
+/// Finds the member with this number or address. If several had the address, takes the newest: only it can
+/// run.
 fn member_of(survey: &Survey, text: &str) -> Option<u64> {
     let advertising = || {
         let nodes = survey.layout.iter().flat_map(|layout| &layout.nodes);

@@ -11,7 +11,6 @@ use super::survey::{Group, Survey};
 /// A recovery loses data, so it is suggested only when a majority has been silent for this many seconds.
 const LOST_S: u64 = 10;
 
-/// Collects the facts from which the cluster's health is judged.
 pub(super) fn facts<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<'a> {
     let members = survey.members.iter().map(|(node, member)| {
         let error = member.error.as_deref().unwrap_or_default();
@@ -119,7 +118,7 @@ fn majority_advice(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
 fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
     let level_max = |node: u64| match facts.status(node) {
         Some(status) => Some(status.level_max),
-        // Releases before 0.5.0 use the high byte of a peer's feature level to flag a held-back upgrade.
+        // Releases before 0.5.0 flag an upgrade hold in the high byte of a peer's feature level. Mask it off.
         None => Some(last_contact(node, survey.running())?.level_max? % 256),
     };
     let newest = survey

@@ -16,8 +16,8 @@ use super::survey::Survey;
 /// Most hosts that an error lists.
 const LISTED_MAX: usize = 20;
 
-/// Returns the nodes on a host, also those with its IP address but not its host name. Fails if there are
-/// none.
+/// Returns the nodes on a host. Nodes are matched by host name, or by IP address where a name is missing.
+/// Fails if there are none.
 pub(super) fn nodes_on(survey: &Survey, host: &str) -> Result<Vec<u64>, String> {
     let places = survey
         .members

@@ -21,7 +21,7 @@ use kvorum_server::identity::{Plan, Shape};
 #[derive(Debug)]
 pub(crate) struct Made {
     pub(crate) cluster: String,
-    /// False if the nodes already were this cluster.
+    /// False if the nodes had formed this cluster before, so that nothing was created.
     pub(crate) made: bool,
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn make_cluster(
         }
         Decision::GoOn(plan) => plan,
     };
-    // An interrupted attempt binds the nodes to its shard and replica counts, so warn if the flags differ.
+    // If an earlier `init` was interrupted, its shard and replica counts stand. Warn if the flags differ.
     let replicas = plan.shards.first().map_or(0, |shard| shard.replicas.len());
     if (plan.shards.len(), replicas, plan.grows)
         != (shape.shards.into(), shape.replicas.into(), shape.grows)

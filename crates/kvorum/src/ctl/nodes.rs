@@ -109,7 +109,7 @@ fn remove(
     Ok(())
 }
 
-/// Prints a note that tells the old node from the new one, if `node` shares its address with another.
+/// If `node` and another node have had the same address, prints which is down and which runs there now.
 fn note_shared_address(survey: &Survey, node: u64) {
     let Some(meant) = survey.known(node) else {
         return;

@@ -148,8 +148,8 @@ impl<'a> Nodes<'a> {
         })
     }
 
-    /// Returns the crashing command at which the shard's most advanced paused replica has stopped. That
-    /// replica has applied any earlier command that crashed other replicas.
+    /// Returns the crashing command at which the shard's most advanced paused replica has stopped. If other
+    /// replicas are paused at an earlier command, this one has applied it successfully.
     fn paused_at(&self, shard: u64) -> Result<Crash, String> {
         let crashes = self.pauses(shard).map(|(_, record)| &record.crash);
         let furthest = crashes
@@ -200,8 +200,8 @@ impl<'a> Nodes<'a> {
             .map_err(|error| format!("Node {node}: {error}"))
     }
 
-    /// Has one replica retry the command that crashed it. Only one, so that if its node crashes again, the
-    /// other shards on that node keep a majority.
+    /// Has one paused replica retry the command that crashed it. The retry may crash its node again. If only
+    /// one node goes down, the other shards keep their majorities.
     fn retry(&self, shard: u64, only: Option<u64>) -> Result<Crash, String> {
         self.paused_at(shard)?;
         let best = self
@@ -230,8 +230,8 @@ impl<'a> Nodes<'a> {
             })
     }
 
-    /// Sends one phase of `kvorum ctl paused skip` to all nodes. Fails unless it succeeds at every node that
-    /// any node's log lists as a member of the shard.
+    /// Sends one phase of `kvorum ctl paused skip` to all nodes. It must succeed at every member of the
+    /// shard. A node counts as a member if the Raft log of any node says so.
     fn order_all(&self, step: Step, crash: &Crash, left_out: &[u64]) -> Result<(), String> {
         let (mut members, mut hosts) = (BTreeSet::new(), BTreeSet::new());
         for node in self.answering.keys() {
@@ -262,8 +262,8 @@ impl<'a> Nodes<'a> {
         Ok(())
     }
 
-    /// Waits until the shard's primary has applied the entry that crashed. A replica still shows as paused
-    /// while it runs a long command, so the retry or skip counts as failed only if a process exits.
+    /// Waits until the shard's primary has applied the entry that crashed. The retry or skip counts as failed
+    /// only if a process exits. A replica that still shows as paused may just be running a long command.
     fn await_service(&self, crash: &Crash) -> Result<(), String> {
         let (shard, mut progress) = (crash.shard, (Vec::new(), Instant::now()));
         let mut hopeful = Instant::now();

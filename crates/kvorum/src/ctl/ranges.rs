@@ -18,7 +18,7 @@ use super::summary::amount;
 use super::survey::{Survey, connector};
 use crate::login;
 
-/// How long a new cluster may take to serve, and a split or join to finish.
+/// How long to wait for a new cluster to become ready, or for a range split or join to finish.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
 /// The maximum number of a shard's ranges that `kvorum ctl status` names.

@@ -54,8 +54,8 @@ pub(super) fn run(options: &Options) -> Result<(), String> {
         changes.push((dir, lock, manifest, new, copy));
     }
     for (dir, _lock, mut manifest, new, copy) in changes {
-        // Store the copy's new cluster id before its addresses. If we crash in between, the node has the
-        // original cluster's addresses but not its id, so the original refuses it.
+        // Store the copy's new cluster id before its new addresses. After a crash in between, the node still
+        // has the original cluster's addresses, but the original refuses the new id.
         manifest.plan.copy = copy.or(manifest.plan.copy);
         manifest
             .store(dir)

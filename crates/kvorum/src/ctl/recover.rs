@@ -57,7 +57,7 @@ struct Left {
     node: u64,
     http: String,
     replica: GroupStatus,
-    /// If the node was taken out of service for outdated data: the request that readmits it, sent first.
+    /// Set if the node was barred for having outdated data. This request readmits it before the recovery.
     pardon: Option<Pardon>,
 }
 
@@ -128,7 +128,7 @@ impl Group {
     }
 }
 
-/// The survivor chosen for each Raft group to recover, and the groups that have none on `--from-node`.
+/// The replica chosen for each Raft group to recover, and the groups without a replica on `--from-node`.
 struct Choice<'a> {
     chosen: Vec<(&'a Group, &'a Left)>,
     others: Vec<&'a Group>,
@@ -220,8 +220,8 @@ fn refuse_starting_nodes(nodes: &[String]) -> Result<(), String> {
     })
 }
 
-/// Returns a warning for each shard that shares an open transaction with a shard being force-recovered, since
-/// that transaction may be incomplete on one of the two.
+/// Returns a warning for each shard that has an open transaction with one of the shards to recover. That
+/// transaction may be incomplete on one of the two.
 fn open_loans(nodes: &[String], chosen: &[(&Group, &Left)]) -> Vec<String> {
     let (all, mut warnings) = (poll(nodes, None).unwrap_or_default(), Vec::new());
     let deals = |left: &Left, with: &Group| {
@@ -473,8 +473,8 @@ fn is_recorded(left: &Left) -> bool {
     recoveries.is_ok_and(|all| all.iter().any(|one| is_it((one.shard, one.node))))
 }
 
-/// Warns of slots on whose owner a recovered shard and the shard manager disagree, because the entry that
-/// moved them was lost. Slots in a running move may differ temporarily.
+/// Warns if a recovered shard and the shard manager disagree on who owns a slot. That happens if the log
+/// entry that moved the slot was lost. During a slot move they may also disagree for a while.
 fn misplaced(nodes: &[String], recovered: &[Recovered]) -> Vec<String> {
     let layout = match layout(nodes) {
         Ok(layout) => layout,

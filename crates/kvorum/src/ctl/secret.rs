@@ -73,7 +73,7 @@ pub(super) fn run(entrances: &[String], command: &Command, access: &Access) -> R
         eprintln!("{what}");
         change.take(step)?;
     }
-    // Of the processes with old-secret connections, report only routers: nodes reconnect by themselves.
+    // Of the processes still connected with the old secret, report only routers. Nodes reconnect unaided.
     let routers = change
         .outdated
         .into_iter()

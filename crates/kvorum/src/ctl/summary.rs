@@ -71,7 +71,8 @@ fn transfers(survey: &Survey, primary: &GroupStatus) -> impl Iterator<Item = Str
     }))
 }
 
-/// Names each zone or host whose loss the cluster would not survive. The operator may intend that.
+/// Names each zone or host whose loss the cluster would not survive. It is no fault: the operator may have
+/// accepted that risk.
 fn survival_note(layout: &ClusterLayout) -> Option<String> {
     let zones = layout.vital_zones.iter().map(|zone| format!("zone {zone}"));
     let all: Vec<_> = zones
@@ -85,7 +86,7 @@ fn survival_note(layout: &ClusterLayout) -> Option<String> {
     })
 }
 
-/// Returns the name of a node's host and its zone, as far as it has them, for the end of its line.
+/// Formats a node's host name and zone, where known, for the end of its line in the status.
 pub(super) fn labels_of(survey: &Survey, node: u64) -> String {
     let place = survey.place_of(node).unwrap_or_default();
     let labels = [("host", place.host_name()), ("zone", place.zone())];
@@ -94,7 +95,7 @@ pub(super) fn labels_of(survey: &Survey, node: u64) -> String {
     shown.concat()
 }
 
-/// Returns the line that lists the nodes' ports that serve the cluster as a single Redis, if there are any.
+/// Formats the line with the addresses at which nodes serve the cluster as a single Redis; `None` if none do.
 pub(crate) fn one_redis_line<'a>(nodes: impl Iterator<Item = &'a ProcessStatus>) -> Option<String> {
     let members = nodes.filter(|node| !node.removed);
     let addresses: Vec<_> = members.filter_map(|node| node.redis.as_deref()).collect();
@@ -185,7 +186,7 @@ pub(super) fn member_line(survey: &Survey, node: u64, member: &Answer) -> String
     )
 }
 
-/// Formats the line of a named address at which no member of the cluster runs.
+/// Formats the status line for an address that the user gave, but at which no cluster member runs.
 pub(super) fn outsider_line(survey: &Survey, outsider: &Answer) -> String {
     let Some(status) = &outsider.status else {
         return outsider.error.clone().unwrap_or_default();

@@ -15,13 +15,12 @@ use crate::login::LoginFlags;
 const LIVE_PAUSE: Duration = Duration::from_millis(200);
 const LINE_PAUSE: Duration = Duration::from_secs(5);
 
-/// Returns a connector to the cluster that has these nodes or routers.
 pub(super) fn connector_of(named: &[String], flags: &LoginFlags) -> Connector {
     flags.use_for_http();
     connector(named, flags.login())
 }
 
-/// Returns the client addresses that a flag has `named`, or else those of the cluster's nodes.
+/// Returns the `named` addresses, which came from `flag`. If there are none, returns those of the nodes.
 pub(super) fn addresses(
     cluster: &[String],
     named: &[String],

@@ -91,8 +91,7 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
     Ok(())
 }
 
-/// Returns true if the feature level is held below that of some node's binary, so that a rollback is
-/// possible.
+/// Returns true if the feature level is held below that of some node's binary, which allows a rollback.
 pub(crate) fn keeps_way_back(survey: &Survey) -> bool {
     let report = Report::of(survey);
     report.held && report.level < report.newest()
@@ -106,7 +105,7 @@ fn hold(named: &[String], before: &Report) -> Result<Report, String> {
         );
     }
     catalog(named, Some(Order::Hold))?;
-    // Wait until all nodes know that upgrades are blocked, so that `report` shows any earlier level increase.
+    // Wait until all nodes know of the hold. Then `report` shows whether the feature level rose before it.
     let report = wait(
         named,
         "the hold is stored, but not all nodes know it",
@@ -154,7 +153,8 @@ fn finish(named: &[String], before: &Report) -> Result<Report, String> {
     wait(named, &what, |report| report.finished && !report.held)
 }
 
-/// Reads from the cluster metadata whether the upgrade is on hold, if all nodes are too old to report it.
+/// Reads from the cluster metadata whether the upgrade is on hold. Does so only if all nodes are too old to
+/// report a hold.
 fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
     if !report.has_catalog() || report.holders().next().is_some() {
         return Ok(false);

@@ -16,7 +16,7 @@ pub(crate) fn run(options: Options) -> Result<ExitCode> {
     command::run(options, Vec::new(), &["mr"])
 }
 
-/// Creates the reader of MapReduce jobs for a node's HTTP pages. It connects to that node as a client.
+/// Creates the callback with which a node's web pages read MapReduce jobs. It acts as a client of that node.
 pub(crate) fn pages(settings: &Settings) -> Arc<ReadJobs> {
     let mut address = settings.listen;
     match address {

@@ -11,7 +11,7 @@ use super::quoted;
 /// The names under which this machine reaches itself.
 const HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// The folder with an authority's certificate, one for all servers, and one for clients.
+/// The folder with three certificates: the CA's, one that all servers share, and one for clients.
 pub(super) struct Certificates(PathBuf);
 
 impl Certificates {

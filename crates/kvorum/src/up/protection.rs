@@ -17,7 +17,8 @@ pub(super) async fn check(dir: &Path, has_tls: bool, address: &str) -> Result<()
     let (marker, name) = (dir.join(PASSWORD_MARKER), dir.display());
     let is_open = is_open(address).await;
     if !has_tls && Certificates::of(dir).exist() {
-        // Mention a missing password here too: release 0.2.0 wrote no marker file for the check below.
+        // Also warn here of a missing password. The check below needs a marker file, which release 0.2.0 did
+        // not write.
         let login = if is_open == Some(true) {
             ", and clients need no password"
         } else {

@@ -41,8 +41,8 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
     }
     let mut groups = survey.needed_groups().into_iter();
     let unled = groups.find(|(id, group)| *id != MANAGER && group.primary().is_none());
-    // Wait for a shard's primary only while some nodes are absent. If all are up, the shard needs `kvorum ctl
-    // recover`, which requires a running cluster, so startup must not fail.
+    // Wait for a shard's primary only while some nodes are absent. With all nodes up, a shard without one
+    // needs `kvorum ctl recover`. That command requires a running cluster, so startup must succeed.
     if let Some((shard, _)) = unled.filter(|_| !absent.is_empty()) {
         return Err(waiting(format!("shard {shard} has no primary")));
     }
@@ -66,9 +66,9 @@ fn level_max(survey: &Survey) -> u32 {
     levels.max().unwrap_or(0)
 }
 
-/// Returns true while a new cluster is still raising its feature level. `up` waits for that, since at level 1
-/// a script reaches only one shard. False if the level cannot rise: a group has no primary, or upgrades are
-/// held.
+/// Returns true while a new cluster is still raising its feature level. `up` waits for the rise, since at
+/// level 1 a script reaches only one shard. False if the level cannot rise, because a Raft group has no
+/// primary or the upgrade is on hold.
 fn is_level_rising(survey: &Survey) -> bool {
     let groups = survey.needed_groups().into_iter();
     let levels: Option<Vec<u32>> = groups
@@ -78,8 +78,8 @@ fn is_level_rising(survey: &Survey) -> bool {
         && !keeps_way_back(survey)
 }
 
-/// Returns `None` for a ready node, a note for one that is only loading or will never serve, and an error for
-/// one that must be waited for.
+/// Checks a node. Returns `None` if it is ready, and an error if it must be waited for. Returns a note if it
+/// is only loading or will never serve.
 fn note_on(survey: &Survey, node: u64) -> Result<Option<String>, String> {
     let Some(member) = survey.member(node) else {
         return Ok(Some(format!("node {node} was removed from the cluster")));

@@ -15,7 +15,7 @@ pub(super) struct RouterProcess {
     port: u16,
     /// The nodes' client addresses, separated by commas.
     cluster: String,
-    /// The private file that passes the cluster's secret, since all users can read a process's arguments.
+    /// A private file that gives the router the cluster's secret. A command line is visible to all users.
     secret_file: PathBuf,
     flags: Vec<String>,
     child: Option<Child>,
@@ -95,7 +95,7 @@ impl RouterProcess {
         report.reason.map_or(Ok(()), Err)
     }
 
-    /// Returns the exit status if the process has ended, but only once.
+    /// Returns the exit status if the process has ended. Later calls return `None`.
     pub(super) fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         self.child = None;

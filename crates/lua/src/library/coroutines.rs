@@ -44,7 +44,8 @@ pub(super) const FUNCTIONS: &[(&str, Body)] = &[
 #[derive(Default, Debug)]
 pub(crate) struct Coroutines {
     all: Vec<State>,
-    /// The running coroutine, and the Rust-to-Lua call depth at its resume. It may yield only at that depth.
+    /// The running coroutine, and the depth of Rust-to-Lua calls when it was resumed. It may yield only at
+    /// that same depth.
     running: Option<(CoroutineId, u32)>,
     /// Set by `coroutine.yield`, to tell the instruction that called it to suspend the coroutine.
     pub(crate) is_yielding: bool,

@@ -17,7 +17,7 @@ impl Map for Count {
     }
 }
 
-/// Parses a record's value as a number. The error suggests the flags that such a table needs.
+/// Parses a record's value as a number. The error suggests command-line flags that may fit the input.
 pub(super) fn number_of(record: &Record<'_>) -> Result<Number> {
     Number::of_input(record.value).map_err(|error| {
         let value = record.value.trim_ascii();

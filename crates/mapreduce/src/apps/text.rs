@@ -81,8 +81,8 @@ impl Map for Words {
     }
 }
 
-/// The map of the inverted index. It remembers the current file's emitted words up to a size limit;
-/// duplicates beyond that are harmless, since the reduce lists each file once.
+/// The map of the inverted index. It emits each word once per file, until its set of seen words reaches a
+/// size limit. Duplicates after that are harmless, since the reduce lists each file once.
 pub(super) struct Index {
     file: String,
     seen: BTreeSet<Vec<u8>>,

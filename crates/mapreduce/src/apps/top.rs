@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::function::{Emit, Map, Record, Reduce, Setup, Values, split_pair};
 use crate::number::Number;
 
-/// The largest `k`, since the top keys are held in memory.
+/// The most keys that the `top` app may be asked for, since it holds them in memory.
 const K_MAX: usize = 1_000_000;
 
 /// The top keys so far, in the order of the output: the largest number first, then the lesser key.

@@ -52,8 +52,8 @@ fn main() -> ExitCode {
     ])
 }
 
-/// Counts the processes in the same phase, including this one, by their marker files. Sleeps for a second
-/// meanwhile.
+/// Counts the live processes in the same phase, including this one, by their marker files. Keeps its own
+/// marker for a second, so that the others see it.
 fn at_work_with(phase: &str) -> Result<usize> {
     let io = |source| Error::Io {
         what: "marker".to_owned(),

@@ -139,8 +139,8 @@ impl<'a> Transaction<'a> {
         find(args).or_else(|refusal| table::of_request(args).filter(is_signed).ok_or(refusal))
     }
 
-    /// Refuses a transaction with a keyspace-wide command, such as KEYS. Used where a transaction cannot span
-    /// shards: for a cluster client, and at feature levels before [`Rule::Loans`].
+    /// Refuses a transaction that contains a keyspace-wide command, such as KEYS. Used where a transaction
+    /// cannot span shards: for a cluster client, and at feature levels before [`Rule::Loans`].
     pub fn check_keyed(&self) -> Result<(), Refusal> {
         let mut specs = self.commands().filter_map(table::of_request);
         specs
@@ -253,8 +253,8 @@ fn count(arg: Args<'_>) -> Result<usize, Refusal> {
     count.ok_or_else(malformed)
 }
 
-/// Returns the keys of a request, the watched ones first. Empty for a malformed request, which is refused
-/// when it is resolved.
+/// Returns a transaction's keys, the watched ones first. Empty if the request is malformed; it is then
+/// refused later, when it is encoded for the log.
 pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     let Ok(parts) = Transaction::parse(args) else {
         return Vec::new();
@@ -292,7 +292,7 @@ pub(crate) fn each_logged(args: Args<'_>, mut each: impl FnMut(&Spec, Args<'_>))
     }
 }
 
-/// Returns true if a queued command runs on a shard, rather than where the client is connected.
+/// Returns true if a command of a transaction runs on a shard, and not on the client's node.
 fn is_keyed(spec: &Spec) -> bool {
     spec.may_be_queued() && spec.is_of_shards()
 }
@@ -329,7 +329,7 @@ pub(crate) fn named(args: Args<'_>, database: u8) -> Result<Option<ArgsBuf>, Ref
     let transaction = Transaction::parse(args)?;
     let mut selected = database;
     let named = transaction.parts.iter().map(|part| match part {
-        // Use `find`, not `spec_of`: that accepts an internal database argument, which a client could forge.
+        // Use `find`, because `spec_of` accepts an internal database argument, which a client could forge.
         Part::Command(argv) => match find(*argv)? {
             spec if is_keyed(spec) => naming::named(spec, *argv, selected),
             // SELECT stays in the request, so that the user's permission for it is checked.

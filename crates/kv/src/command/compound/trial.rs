@@ -17,8 +17,8 @@ use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_UNITS_MAX};
 use crate::spec::{Group, Keys};
 use crate::state::Keyspace;
 
-/// Runs commands that another shard has sent to a key here, so that it need not fetch the key's large value.
-/// Returns their replies, or nothing if a work or size limit is exceeded.
+/// Runs another shard's commands on a key of this shard, so that the key's large value need not be sent
+/// there. Returns their replies, or nothing if a work or size limit is exceeded.
 pub fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
     if let Some(commands) = trial_of_burst(trial) {
         return burst::run_trial(keyspace, commands);
@@ -62,8 +62,8 @@ impl Command<'_> {
             };
             let keys = || keys_of_applied(spec, decoded.args());
             if keys().any(|key| key == name) {
-                // Exclude KVORUM commands: they use key versions and fencing tokens, which can change while a
-                // key is locked.
+                // Exclude KVORUM commands. They use key versions and fencing tokens, and those can change
+                // even while the key is locked.
                 let is_alone = keys().all(|key| key == name) && spec.group != Group::Kvorum;
                 is_alone.then(|| put_block(&mut trial, part))?;
             }
@@ -71,8 +71,8 @@ impl Command<'_> {
         (!trial.is_empty()).then_some(trial)
     }
 
-    /// Re-encodes this transaction with each command that another shard has already run replaced by its
-    /// reply. `replies` holds, for each such key, the replies of its commands in order.
+    /// Re-encodes this transaction, replacing each command that another shard has already run by its reply.
+    /// `replies` pairs each key of those commands with the replies for that key, in order.
     #[must_use]
     pub fn with_replies(&self, mut replies: Vec<(&[u8], Reader<'_>)>) -> Option<Vec<u8>> {
         let (args, parts, mut out) = (self.decoded.args(), self.parts()?, Vec::new());

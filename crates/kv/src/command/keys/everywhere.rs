@@ -98,7 +98,7 @@ impl Listing<'_> {
         Box::new(table.keys_by_cursor(database, ranges.map(|(slot, _)| slot), from))
     }
 
-    /// Returns this shard's matching keys, except those in `lent`, which another shard holds and will list.
+    /// Returns this shard's matching keys. It omits the `lent` ones, which the borrowing shard lists.
     pub(crate) fn here<'k>(self, keyspace: &'k Keyspace, lent: &Wants) -> Page<'k> {
         let mut page = Page {
             keys: Vec::new(),
@@ -132,7 +132,7 @@ impl Listing<'_> {
         page
     }
 
-    /// Returns the other shards' matching keys, except those moved to this shard for the running transaction.
+    /// Returns the other shards' matching keys, except those lent to this shard for the running transaction.
     fn elsewhere(self, keyspace: &Keyspace) -> Page<'_> {
         let mut page = Page {
             keys: Vec::new(),
@@ -153,8 +153,8 @@ impl Listing<'_> {
         page
     }
 
-    /// Merges into `page`, the other shards' matches, those on this shard, including keys moved here for the
-    /// running transaction. The result is in SCAN order.
+    /// Adds this shard's matching keys to `page`, which holds those of the other shards. That includes the
+    /// keys borrowed for the running transaction. The result is in SCAN order.
     fn complete<'k>(
         self,
         keyspace: &'k Keyspace,
@@ -197,8 +197,8 @@ impl Listing<'_> {
     }
 }
 
-/// Answers a keyspace-wide query, such as DBSIZE or KEYS, from a transaction or script on another shard. It
-/// leaves out the keys `lent`, which were handed over to that shard for the transaction.
+/// Answers a keyspace-wide query, such as DBSIZE or KEYS, for a transaction or script that runs on another
+/// shard. It leaves out the `lent` keys, which that shard holds during the transaction.
 #[must_use]
 pub fn answer_question(keyspace: &Keyspace, lent: &Wants, question: &[u8]) -> Vec<u8> {
     answer(keyspace, lent, &mut Reader::new(question)).unwrap_or_default()
@@ -212,7 +212,7 @@ fn answer(
     let (mut out, served) = (Vec::new(), keyspace.served());
     match (question.u8("question")?, question.u8("database")?) {
         (COUNT, database) => {
-            // Subtract the keys that the asking shard holds, even expired ones: they count here until
+            // Subtract the keys lent to the asking shard. Even expired ones count here until they are
             // returned.
             let is_counted =
                 |name: &[u8]| database_of(name) == database && keyspace.is_stored(name);
@@ -262,7 +262,8 @@ pub(crate) fn count(keyspace: &Keyspace, database: u8) -> u64 {
     counts.sum::<u64>() + keyspace.borrowed_keys(database, |_| true).len() as u64
 }
 
-/// Flushes one database, or all, in the other shards. Returns false, doing nothing, if that takes too long.
+/// Flushes one database, or all, in the other shards. If that would take too long, does nothing and returns
+/// false.
 pub(crate) fn flush(keyspace: &mut Keyspace, database: Option<u8>) -> bool {
     let answers =
         keyspace.query_others(database.unwrap_or(0), &[FLUSH, database.unwrap_or(u8::MAX)]);
@@ -302,7 +303,7 @@ pub(crate) fn keys(keyspace: &Keyspace, pattern: &[u8], replies: &mut Replies<'_
     }
 }
 
-/// Returns the keys that a SCAN asks for. Scripts call it in a loop, so they get large pages.
+/// Describes which keys a SCAN asks for. A script gets larger pages, since it calls SCAN in a loop.
 pub(crate) fn listing_of<'a>(keyspace: &Keyspace, request: &Request<'a>) -> Listing<'a> {
     let least = if keyspace.derived().is_in_script() {
         LISTED_PAGE_KEYS
@@ -337,7 +338,7 @@ pub(crate) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Rep
     reply_page(keyspace, request, listing, page, replies);
 }
 
-/// Replies to SCAN with the first keys of a page.
+/// Replies to SCAN with at most `listing.most` keys from the start of a page.
 pub(crate) fn reply_page(
     keyspace: &Keyspace,
     request: &Request<'_>,
@@ -364,7 +365,7 @@ pub(crate) fn reply_page(
     write_reply(&keys, replies);
 }
 
-/// Returns a random key from the first page of keys of all shards.
+/// Lists the first SCAN page over all shards, and returns a random key of it.
 pub(crate) fn some_key(keyspace: &Keyspace, database: u8) -> Option<&[u8]> {
     let listing = Listing {
         database,

@@ -56,7 +56,8 @@ fn keys(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
     Box::new(Matching::new(keyspace, args.get(1), None))
 }
 
-/// The longest KEYS pattern: that of the longest key. Matching can pause only between a pattern's segments.
+/// The longest KEYS pattern, which is as long as the longest key. A limit is needed because matching can
+/// pause only between the segments of a pattern.
 const PATTERN_BYTES_MAX: usize = KEY_BYTES_MAX;
 
 const LONG_PATTERN: &str = "ERR the pattern is longer than 65536 bytes, the longest key";
@@ -81,7 +82,8 @@ pub(crate) struct Matching {
     /// The slots to scan. This shard owned all of them when the command began.
     slots: Arc<SlotSet>,
     /// The slots that the request named, and a checksum of their key ranges if the database is range-sharded.
-    /// Both go into the reply, so that the sender can check that the shards together covered every key once.
+    /// Both go into the reply. The requesting node checks with them that the shards together covered every
+    /// key once.
     named: Option<(SlotSet, Option<u64>)>,
     /// Keys that had expired at this time are left out.
     clock: UnixMillis,
@@ -104,8 +106,7 @@ pub(crate) struct Matching {
 }
 
 impl Matching {
-    /// Starts a search for keys that match `pattern` in the `named` slots, or else in all of the shard's
-    /// slots.
+    /// Starts a search for keys that match `pattern` in the `named` slots, by default all of the shard's.
     pub(crate) fn new(keyspace: &Keyspace, pattern: &[u8], named: Option<SlotSet>) -> Self {
         let slots = match &named {
             Some(named) => Arc::new(named.clone()),
@@ -142,7 +143,7 @@ impl Matching {
                 .table()
                 .stored_bytes()
                 .min(KEYS_REPLY_BYTES_MAX as u64),
-            // Half of the free memory, since the reply is a copy of the found keys.
+            // Allow half of the free memory, since the found keys are copied once more into the reply.
             room: match keyspace.guard().is_on() {
                 true => keyspace.room(),
                 false => keyspace.own_headroom().reply_bytes,
@@ -195,8 +196,8 @@ impl Matching {
     }
 }
 
-/// Runs KEYS without pausing, for a script or transaction. It charges work per key, not per bucket of the key
-/// table, so that all replicas charge the same and stop at the same key.
+/// Runs KEYS without pausing, for a script or transaction. It charges work for each key, and not for each
+/// hash bucket. That way all replicas charge the same and stop at the same key.
 pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     keyspace.need_all_here();
     if !keyspace.affords(keyspace.candidates_len(parts_of(args.get(1)).0) * UNITS_PER_KEY) {
@@ -206,7 +207,7 @@ pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Re
         return everywhere::keys(keyspace, args.get(1), replies);
     }
     let mut matching = Matching::new(keyspace, args.get(1), None);
-    // Allow one unit beyond the request's work limit, so that running out exceeds it and aborts the request.
+    // Allow one unit more than the request has left. Using them all then exceeds its limit, and aborts it.
     let units = keyspace
         .units_left()
         .map_or(SCRIPT_UNITS_MAX, |left| left + 1);

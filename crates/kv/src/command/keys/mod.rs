@@ -154,7 +154,7 @@ fn type_of(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     });
 }
 
-/// Returns the database of a whole-database request, which is encoded in its last argument; 0 by default.
+/// Returns the database number that a command such as DBSIZE carries as its last argument, or else 0.
 pub(crate) fn database(args: Args<'_>) -> u8 {
     by_sign(args.get(args.len() - 1)).unwrap_or(0)
 }

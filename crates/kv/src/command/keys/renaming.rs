@@ -140,7 +140,7 @@ fn apply_rename(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         && keyspace.current_step().reach().is_none()
         && !keyspace.serves(to.key())
     {
-        // Only a cluster client's script gets here: its KEYS could not name the target in the other database.
+        // Only a cluster client's script gets here. It cannot declare a key of another database in KEYS.
         return replies
             .error("ERR the other key is in another shard: send this script to a one-Redis port");
     }

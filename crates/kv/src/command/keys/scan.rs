@@ -25,11 +25,11 @@ const SCAN: u16 = 128;
 
 const COUNT_DEFAULT: u64 = 10;
 
-/// The size in keys of the first range in which SCAN skips to its pattern's prefix; later ranges are larger.
+/// SCAN skips keys without its pattern's prefix in ranges of growing size. The first has this many keys.
 const SKIPPED_FIRST: u64 = 256;
 
-/// SCAN may return one key beyond COUNT for every this many keys that it skips. Otherwise a rare prefix would
-/// yield ten keys per call, and the round trips would take longer than the search.
+/// SCAN may return one key beyond COUNT each time it has skipped this many keys. Otherwise a rare prefix
+/// would yield ten keys per call, and the round trips would take longer than the search.
 const SKIPPED_PER_EXTRA_KEY: u64 = 512;
 
 pub(crate) const SPECS: &[Spec] = &[Spec::shard_read(SCAN, "scan", -2, scan)
@@ -87,13 +87,15 @@ fn parse_cursor(text: &[u8]) -> Result<u64, Refusal> {
     digits.parse().map_err(|_| INVALID_CURSOR)
 }
 
-/// Rewrites a SCAN to run from `cursor` to the end of slot `last`, and then to return the cursor `beyond`.
+/// Rewrites a SCAN to run from `cursor` to the end of slot `last`. On reaching that end, the SCAN replies
+/// with the cursor `beyond`.
 #[must_use]
 pub fn scan_within(args: Args<'_>, cursor: u64, last: Slot, beyond: u64) -> ArgsBuf {
     let is_bounded = args.len() >= 5 && args.get(2).eq_ignore_ascii_case(WITHIN);
     let options = if is_bounded { 5 } else { 2 };
     let (cursor, last, beyond) = (cursor.to_string(), last.to_string(), beyond.to_string());
-    // Put our WITHIN option first, or an incomplete last option of the client would take it as its value.
+    // Insert WITHIN before the client's options. If the last of those lacks its value, it would consume a
+    // WITHIN that followed it.
     let bound = [WITHIN, last.as_bytes(), beyond.as_bytes()];
     let mut bounded = vec![args.get(0), cursor.as_bytes()];
     bounded.extend(bound.into_iter().chain(args.iter().skip(options)));
@@ -212,7 +214,7 @@ impl<'a> Page<'a> {
         let fixed = glob::prefix_of(request.pattern.unwrap_or_default());
         let prefix = name_of(request.database, &fixed);
         let skips = keyspace.follows(Rule::ScanSkips) && !prefix.is_empty();
-        // Skip non-matching keys in ranges of growing size, so that the cost is proportional to the keys
+        // Skip keys without the prefix in ranges that grow, so that the cost is proportional to the keys
         // skipped.
         let mut skipped = 0;
         while skips

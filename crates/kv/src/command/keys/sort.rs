@@ -507,7 +507,7 @@ fn sort_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn resolve_sort(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    // Be lenient about patterns that name other slots: only apply knows whether this request may use them.
+    // Accept patterns that name other slots. Whether this request may use them is known only when applied.
     Request::parse(args.skip(1), true, out.follows(Rule::Loans))?;
     as_it_is::<SORT>(args, out)
 }

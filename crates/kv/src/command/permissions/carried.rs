@@ -147,8 +147,8 @@ fn put_list<'a>(
     }
 }
 
-/// An ACL selector's decoded key patterns, channels or first arguments, each with its access flags or command
-/// number. `None` allows everything.
+/// A decoded list of an ACL selector: key patterns with their access flags, channels, or allowed first
+/// arguments with their command's number. `None` allows everything.
 struct List(Option<Vec<(u16, Vec<u8>)>>);
 
 fn read_list(reader: &mut Reader<'_>) -> Option<List> {

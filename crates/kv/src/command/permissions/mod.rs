@@ -41,7 +41,7 @@ pub struct Permissions {
     pub selectors: Vec<Selector>,
 }
 
-/// The reason for an ACL refusal. Of several reasons, Redis reports the greatest by the derived `Ord`.
+/// The reason for an ACL refusal. The derived `Ord` is Redis's priority: the greatest reason is reported.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Denial<'a> {
     /// The user may not run the command of this name.
@@ -73,7 +73,8 @@ impl Denial<'_> {
 }
 
 impl Denial<'static> {
-    /// Parses the ACL denial that starts a script's error text. Such a text omits the key or channel name.
+    /// Parses the ACL denial at the start of a script's error text. That text does not name the denied key or
+    /// channel.
     #[must_use]
     pub fn of_text(text: &[u8], user: &[u8]) -> Option<Self> {
         let after_user = text.get(b"User ".len() + user.len()..).unwrap_or_default();
@@ -99,8 +100,8 @@ impl Permissions {
         self.selectors.iter().any(Selector::is_admin)
     }
 
-    /// Checks a request whose keys have their database prefix. For a transaction, checks each of its
-    /// commands.
+    /// Checks that the user may run a request, or each command of a transaction. The keys must already be
+    /// prefixed with their database.
     pub fn check<'a>(&self, spec: &'static Spec, args: Args<'a>) -> Result<(), Denial<'a>> {
         self.check_within(spec, args, &mut { STEPS_MAX })
     }
@@ -235,7 +236,8 @@ impl Permissions {
     }
 }
 
-/// Returns the command that a request wraps. A nested wrapper gives `None`, and is refused when it is parsed.
+/// Returns the command inside a wrapper such as KVORUM.ONCE. `None` for a nested wrapper, which is refused
+/// later.
 fn wrapped<'a>(spec: &Spec, args: Args<'a>) -> Option<(&'static Spec, Args<'a>)> {
     let Keys::Wrapped { at } = spec.keys else {
         return None;
@@ -245,7 +247,7 @@ fn wrapped<'a>(spec: &Spec, args: Args<'a>) -> Option<(&'static Spec, Args<'a>)>
     (!matches!(inner.keys, Keys::Wrapped { .. })).then_some((inner, argv))
 }
 
-/// Visits a request's command, or those nested in it. Skips malformed ones, which fail the request later.
+/// Visits a request's command, or the commands nested in it. Malformed ones are skipped, and refused later.
 fn each_command<'a, E>(
     spec: &'static Spec,
     args: Args<'a>,

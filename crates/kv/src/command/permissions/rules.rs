@@ -132,8 +132,8 @@ impl Selector {
         } else {
             return self.allow_first_argument(name, allows);
         }
-        // Any `-` rule after `+@all` also forbids the internal commands, such as KVORUM.SLOTS, that could
-        // evade it.
+        // A `-` rule after `+@all` also forbids internal commands such as KVORUM.SLOTS, since they could be
+        // used to bypass that rule.
         if had_all && !allows {
             for spec in table::all().filter(|spec| is_of_tools(spec)) {
                 self.set(spec, false);
@@ -185,7 +185,6 @@ impl Selector {
         self.command_rules.clone()
     }
 
-    /// Returns the selector's key rules, such as `~cache:*`.
     #[must_use]
     pub fn key_rules(&self) -> Vec<Vec<u8>> {
         let rule = |(access, pattern): &(u8, Vec<u8>)| match *access {

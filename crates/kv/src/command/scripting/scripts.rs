@@ -166,7 +166,8 @@ pub(crate) fn check_count(script: Script, args: Args<'_>) -> Result<usize, Refus
     }
 }
 
-/// As [`check_count`], for an internal request, in which a negative key count encodes the script's database.
+/// Like [`check_count`], for an internal request. There a negative key count stands for the script's
+/// database.
 pub(super) fn check_named(script: Script, args: Args<'_>) -> Result<(), Refusal> {
     match parse_integer(args.get(2)) {
         Some(count @ ..0) if count > -i64::from(DATABASES) => Ok(()),

@@ -14,7 +14,7 @@ use crate::spec::{Keys, Spec};
 /// A callback that receives a script's source text, borrowed from the request's arguments.
 type Each<'a> = &'a mut dyn FnMut(&[u8]);
 
-/// Calls `each`, in order, with every script source in a request that has at least `TEXT_BYTES_MIN` bytes.
+/// Calls `each`, in order, with a request's script sources. It skips those shorter than `TEXT_BYTES_MIN`.
 pub fn texts_of_request(spec: &Spec, args: Args<'_>, each: Each<'_>) {
     match spec.keys {
         Keys::Wrapped { at } if args.len() > at => texts_of_inner(args.skip(at), each),
@@ -39,7 +39,7 @@ pub fn texts_of_request(spec: &Spec, args: Args<'_>, each: Each<'_>) {
     }
 }
 
-/// As [`texts_of_request`], for an unvalidated command in a transaction or a retry-deduplication wrapper.
+/// As [`texts_of_request`], for a command inside a transaction or KVORUM.ONCE. It is not validated yet.
 fn texts_of_inner(args: Args<'_>, each: Each<'_>) {
     if let Some(spec) = table::of_request(args).filter(|spec| burst::has_text(spec)) {
         texts_of_request(spec, args, each);

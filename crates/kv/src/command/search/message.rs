@@ -52,8 +52,7 @@ impl<'a> Question<'a> {
         }
     }
 
-    /// Returns the name and first argument of the KVORUM.SEARCH request. The caller appends the slots to
-    /// search.
+    /// Returns the name and first argument of a KVORUM.SEARCH request. The caller appends the slots.
     #[must_use]
     pub fn args(&self) -> [Vec<u8>; 2] {
         let mut out = Vec::new();
@@ -76,7 +75,8 @@ impl<'a> Question<'a> {
         })
     }
 
-    /// Returns the shard's answer if it needs no search, as when its index definition is not the sender's.
+    /// Returns the shard's answer if no search is needed, for example if the sender has another index
+    /// definition.
     pub(super) fn early_verdict<'c>(&self, catalog: &'c Catalog) -> Option<Verdict<'c>> {
         match self.request {
             [_, ..] if self.row_hash == row_hash(catalog, self.name) => None,

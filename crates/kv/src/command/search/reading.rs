@@ -36,7 +36,7 @@ struct Reading {
     keys: KeysAt,
     /// The unfinished searches: one, plus a second without the index if the result is to be verified.
     passes: Vec<Pass>,
-    /// The shard's encoded answer; empty until the first run of the search ends.
+    /// The shard's encoded answer; empty until the first of `passes` has finished.
     verdict: Result<Vec<u8>, Refusal>,
     begin_units: u64,
 }
@@ -133,7 +133,7 @@ impl Pass {
         let room = (keyspace.own_headroom().step_bytes / 2).max(HEADROOM_BYTES_MIN);
         search.limit_memory(usize::try_from(room).unwrap_or(usize::MAX));
         search.set_building(!unindexed.is_empty());
-        // All shards must read JSON numbers alike, so they stay text until every node is upgraded.
+        // All shards must read JSON numbers alike, so treat them as text until every node is upgraded.
         if !keyspace.follows(Rule::IndexFilters) {
             search.keep_json_as_text();
         }

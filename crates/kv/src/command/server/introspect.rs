@@ -119,10 +119,10 @@ fn names(names: impl Iterator<Item = &'static str> + Clone, replies: &mut Replie
     }
 }
 
-/// How a key specification finds its keys, relative to the first key or to the key count.
+/// The `find_keys` part of a key specification: how to find the keys from the first key or key count on.
 #[derive(Clone, Copy)]
 enum Found {
-    /// The last key and the step between keys; a negative last counts from the end.
+    /// Evenly spaced keys: `last` is the last one's offset from the first, or from the end if negative.
     Range {
         last: i32,
         step: i32,
@@ -136,7 +136,7 @@ enum Found {
     Unknown,
 }
 
-/// Writes the key specifications. The first key has its own if its access flags differ from the others'.
+/// Writes COMMAND INFO's key specifications. The first key gets a separate one if its access flags differ.
 fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
     let one = Found::Range { last: 0, step: 1 };
     let has_first = !spec.first_access.is_empty();

@@ -89,8 +89,8 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
 }
 
 /// Writes the BF.LOADCHUNK commands that update a Bloom filter. Redis refuses a header chunk for an existing
-/// filter, so a filter that has gained a layer is deleted and written whole. Any other header changes only
-/// the item counts, so a Redis replica that refuses it misses nothing else.
+/// filter, so a filter that has gained a layer is deleted and written whole. Otherwise the new header differs
+/// only in its item counts. A Redis replica that refuses it then misses only those counts.
 fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
     let Versions { old, new } = versions;
     let header = header_of(new).expect("a stored filter has a header");

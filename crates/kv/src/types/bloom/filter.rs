@@ -175,8 +175,7 @@ impl Item {
         Self(first, murmur::hash(item, first))
     }
 
-    /// Yields the byte offset and mask of each of the item's bits in the sub-filter that begins at byte
-    /// `start`.
+    /// Yields the byte offset and mask of each of the item's bits in `layer`, which begins at byte `start`.
     fn bits(self, layer: Layer, start: u64) -> impl Iterator<Item = (u64, u8)> {
         (0..u64::from(layer.hashes)).map(move |number| {
             let bit = self.0.wrapping_add(number.wrapping_mul(self.1)) % layer.modulus();

@@ -278,7 +278,7 @@ fn scandump(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> 
     Ok(())
 }
 
-/// Returns the BF.SCANDUMP chunk that follows `cursor`, with its own cursor.
+/// Returns the BF.SCANDUMP chunk that follows `cursor`, and the cursor that the reply gives with it.
 fn chunk_behind(stored: CollectionRef<'_>, header: &Header, cursor: u64) -> Option<(u64, Vec<u8>)> {
     let Some(offset) = cursor.checked_sub(1) else {
         return Some((HEADER_CURSOR, header.encode()));

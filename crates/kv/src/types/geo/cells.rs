@@ -173,13 +173,13 @@ fn gathered(bits: u64) -> u32 {
         .fold(bits & 0x5555_5555_5555_5555, one_step) as u32
 }
 
-/// Returns the score (52-bit geohash) of a location.
+/// Returns the sorted-set score of a location: its 52-bit geohash.
 pub(super) fn score_of(point: Coordinates) -> f64 {
     Cell::of(point, SQUARE, CUTS_MAX).bits as f64
 }
 
-/// Returns the centre of a score's cell. A sorted set may have any scores: an invalid geohash maps to an edge
-/// of the map, as it does in Redis on common CPUs.
+/// Returns the centre of the geohash cell that a score encodes. A sorted set may hold any scores. One that is
+/// no valid geohash maps to an edge of the map, as it does in Redis on common CPUs.
 pub(super) fn point_of(score: f64) -> Coordinates {
     const TWO_TO_63: f64 = 9_223_372_036_854_775_808.0;
     let bits = if score < TWO_TO_63 {

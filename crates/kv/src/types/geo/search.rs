@@ -146,7 +146,7 @@ const fn behind(arg: &'static str, from: i32) -> KeyHint {
 #[derive(Default)]
 struct Request {
     middle: Option<Coordinates>,
-    /// Whether FROMMEMBER gave the centre; `has_point` is for FROMLONLAT.
+    /// Whether the centre was given by FROMMEMBER, and whether by FROMLONLAT.
     has_member: bool,
     has_point: bool,
     shape: Option<Shape>,
@@ -160,7 +160,7 @@ struct Request {
     with_distance: bool,
     with_score: bool,
     with_point: bool,
-    /// Whether the result is stored; with `stores_distance`, the distances become its scores.
+    /// Whether the result is stored in a sorted set, and whether the distances become that set's scores.
     stores: bool,
     stores_distance: bool,
 }
@@ -515,7 +515,8 @@ fn apply_georadiusbymember(keyspace: &mut KeyAccess, args: Args<'_>, replies: &m
     apply_old(keyspace, Form::RadiusByMember, args, replies);
 }
 
-/// Encodes GEOSEARCHSTORE for the log. The name goes last, since an error quotes it as the client spelled it.
+/// Encodes GEOSEARCHSTORE for the log. Appends the command's name, since an error quotes the client's
+/// spelling.
 fn resolve_geosearchstore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     out.begin(GEOSEARCHSTORE, args.len()).arguments(args, 1);
     out.argument(args.get(0));

@@ -10,7 +10,7 @@ pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Chang
         return steps.compare(versions, out, put);
     }
     out.count(old.len() + new.len());
-    // A small hash keeps insertion order, so surviving fields come first in `new`, and added ones follow.
+    // A small hash keeps insertion order. So `new` has the fields kept from `old` first, then the added ones.
     let (mut fields, old_clock) = (new.fields(out.view.taken).iter().peekable(), out.old_clock);
     for before in old.row().iter() {
         let after =

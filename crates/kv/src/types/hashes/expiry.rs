@@ -129,7 +129,7 @@ fn begin<'a, R>(
     Some((at, request.ok()?))
 }
 
-/// Calls `change` for each field. It writes the field's reply, and returns any keyspace event.
+/// Calls `change` for each field. `change` writes that field's reply, and returns any keyspace event.
 fn change_each(
     keyspace: &mut KeyAccess,
     at: Located<'_>,

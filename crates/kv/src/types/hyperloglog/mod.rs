@@ -114,8 +114,8 @@ fn apply_pfadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
     Ok(())
 }
 
-/// Applies the register updates of a PFADD. Returns the new HyperLogLog, or `None` if the existing one is
-/// unchanged, and the estimated nanoseconds spent.
+/// Applies the register updates of a PFADD. Returns the new HyperLogLog (`None` if unchanged) and the
+/// estimated nanoseconds spent.
 fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64), Refusal> {
     let raises = raises.chunks_exact(RAISE_BYTES).map(|raise| {
         let register = u16::from_le_bytes([raise[0], raise[1]]);

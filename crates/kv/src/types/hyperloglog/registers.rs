@@ -31,7 +31,7 @@ const SPARSE_VALUE_MAX: u8 = 32;
 /// With more register updates than this in one command, the HyperLogLog is made dense first. It would outgrow
 /// the sparse form anyway, and each sparse update is a linear scan.
 const SPARSE_RAISES_MAX: usize = 4096;
-/// The longest run of zeros that one sparse opcode byte encodes; `EQUALS_MAX` is the same for other values.
+/// The longest runs that one sparse opcode byte encodes: of zero registers, and of equal non-zero ones.
 const ZEROS_MAX: usize = 64;
 const EQUALS_MAX: usize = 4;
 
@@ -61,7 +61,7 @@ struct Run {
 }
 
 impl Run {
-    /// Decodes the first run of `bytes`.
+    /// Decodes the first sparse opcode in `bytes`.
     fn first(bytes: &[u8]) -> Result<Self, Corrupt> {
         let first = *bytes.first().ok_or(Corrupt)?;
         let low = usize::from(first & 0x3f);
@@ -230,7 +230,7 @@ impl Counter {
         Ok(counter)
     }
 
-    /// Returns the work of raising registers so far, in units of about a nanosecond.
+    /// Returns the estimated nanoseconds spent so far on updating registers.
     pub(super) fn units(&self) -> u64 {
         self.passed
     }

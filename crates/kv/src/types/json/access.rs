@@ -203,8 +203,8 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Applies `look` to each selected value of the `wanted` type, or of any type. Returns `None` if the key
-    /// is absent. A legacy path that selects nothing has the result `None`.
+    /// Applies `look` to each selected value of the `wanted` type (`None`: any type). Returns `None` if the
+    /// key is absent. If a legacy path selects nothing, the results hold a single `None`.
     pub(super) fn read_each<T>(
         &self,
         keyspace: &KeyAccess,

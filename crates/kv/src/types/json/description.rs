@@ -75,8 +75,8 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
     Some(vec![vec![text[start..end].to_owned()]])
 }
 
-/// Writes the commands that update a JSON document, all in one page of the diff. The commands depend on which
-/// blocks this replica's old and new document share in memory, so another replica could not resume them.
+/// Writes the commands that update a JSON document, all in one page of the diff. Another replica could not
+/// resume midway, since the commands depend on which blocks the two versions share in this replica's memory.
 fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
     let Versions { old, new } = versions;
     steps.run(|_| {

@@ -83,7 +83,7 @@ fn options_of_get(args: Args<'_>) -> Done<(Indentation<'_>, Vec<&[u8]>)> {
     Ok((indentation, paths))
 }
 
-/// Appends the first selected value, or an array of all.
+/// Appends the JSON text of the first value that a legacy path selects, or an array of all for a `$` path.
 fn print(target: &Target<'_>, document: &Document<'_>, is_legacy: bool, out: &mut Vec<u8>) -> Done {
     let values = target.path.values(document)?;
     if is_legacy {
@@ -126,7 +126,7 @@ pub(super) fn mget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'
     Ok(())
 }
 
-/// Returns the single null that stands for an absent key.
+/// Returns the result of a JSON read on an absent key: a single null.
 fn null<T>() -> Results<T> {
     Results {
         all: vec![None],
@@ -148,7 +148,8 @@ pub(super) fn kind(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'
 }
 
 /// Applies `look` to each value of the `wanted` type that the request's path selects. As in Redis, an absent
-/// key is an error only for a `$` path, and a legacy path (no `$`) must match unless objects are wanted.
+/// key is an error only for a `$` path. A legacy path (no `$`) that selects no such value is an error, unless
+/// `wanted` is `Object`.
 fn describe<T>(
     keyspace: &KeyAccess,
     args: Args<'_>,

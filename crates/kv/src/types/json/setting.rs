@@ -87,7 +87,7 @@ pub(super) fn mset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repli
         let Some(planned) = plan(keyspace, args, text, Mode::Always, &mut held_bytes)? else {
             return Err(Target::of(keyspace, args, usize::MAX)?.missing());
         };
-        // Bound the document's size by ignoring freed bytes: two paths of this command may replace one value.
+        // Count only added bytes. Two paths may replace the same value, so freed bytes could count twice.
         let (own, sum) = (
             planned.plan.added_bytes(),
             added.entry(args.get(0)).or_insert(0),
@@ -111,7 +111,8 @@ struct Planned<'a> {
     old_bytes: u64,
 }
 
-/// Plans setting `text` at the key and JSON path with which `args` begin; `None` if nothing is to be written.
+/// Plans the write of `text`. `args` begin with the key and the JSON path. `None` if nothing is to be
+/// written.
 fn plan<'a>(
     keyspace: &mut KeyAccess,
     args: Args<'a>,
@@ -160,7 +161,7 @@ fn plan<'a>(
     })
 }
 
-/// For a path without a match: returns the parent object, if it exists, and the name of the member to add.
+/// For a path that matches nothing, finds where to add a member: the parent object, if any, and the name.
 fn new_member<'d>(
     target: &'d Target<'_>,
     document: &'d Document<'d>,

@@ -13,7 +13,8 @@ use crate::types::changes::{Changes, Flow, Steps, Stop, Versions, digits};
 /// The most LINSERTs that a list's diff emits at one index, since each searches the list. For more, it trims
 /// the list's head or tail and pushes those elements again.
 const INSERTS_MAX: u64 = 64;
-/// The most elements compared per changed range. It is small, since each page computes the diff again.
+/// The most list elements compared per changed range. It is small, since the diff is recomputed for each page
+/// of generated commands.
 const COMPARED_MAX: usize = 1024;
 /// The longest list that is searched for a shift (pushes at one end and pops at the other).
 const SHIFTED_LEN_MAX: u64 = 1024;
@@ -76,8 +77,8 @@ pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Chang
     Ok(())
 }
 
-/// Diffs a short list that was pushed at one end and popped at the other. That changes every leaf of its
-/// tree, so the usual diff finds nothing in common.
+/// Diffs a short list that got pushes at one end and pops at the other. That changes every leaf of the list's
+/// tree, so the usual diff would find nothing in common.
 fn shifted(old: Row<'_>, new: Row<'_>) -> Option<[Splice; 2]> {
     let overlap = |one: Row<'_>, other: Row<'_>| {
         let first = other.get(0).filter(|_| one.len() <= SHIFTED_LEN_MAX)?;

@@ -274,10 +274,9 @@ fn scard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// Looks up the input sets of a union, intersection or difference, skipping repeated keys. The first key of a
-/// difference may recur once, since a set minus itself is empty. Writes an error and returns `None` for a
-/// wrong type or too much work; the work limit does not apply to a single set that is returned and not
-/// stored.
+/// Looks up the input sets of a union, intersection or difference, skipping repeated keys. A repeat of a
+/// difference's first key is kept, since it makes the result empty. Writes an error and returns `None` for a
+/// wrong type or too much work. There is no work limit if the only input set is just sent to the client.
 fn sets<'a>(
     keyspace: &'a KeyAccess,
     keys: Args<'_>,
@@ -365,7 +364,7 @@ fn combined<'a>(
         }
     };
     if keeps_order(&found) {
-        // Order them as Redis would: integers by value, until the first member that is no integer.
+        // As in Redis, sort by value the integers that come before the first non-integer member.
         let integers = found.iter().map_while(|key| parse_integer(&key.1)).count();
         found[..integers].sort_by_cached_key(|key| parse_integer(&key.1));
     }

@@ -93,7 +93,8 @@ pub(super) fn over_scores(
     (len - end, len - start)
 }
 
-/// Returns the index range from the first element that is not `is_early` to the first that `is_late`.
+/// Returns the start and end of a range. It starts at the first index that is not `is_early`, and ends before
+/// the first that `is_late`.
 fn run(
     len: u64,
     offset: u64,

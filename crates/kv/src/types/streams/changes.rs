@@ -98,8 +98,8 @@ impl<'a> Edit<'a, '_> {
         })
     }
 
-    /// Runs a stage of the diff that calls `put`, in order, for each id above `after` that the old stream had
-    /// not reached, and that is now an entry or is pending in a consumer group.
+    /// Runs a stage of the diff that calls `put` for each new id, in order. An id is new if it is above both
+    /// `after` and the old stream's last id, and is now an entry or is pending in a consumer group.
     fn each_new_id(
         &mut self,
         after: Id,
@@ -143,8 +143,8 @@ impl<'a> Edit<'a, '_> {
             before.consumer_indexes(group.number),
             self.new.consumer_indexes(group.number),
         );
-        // Pending entries name their consumer by number. Check whether a number may now mean another
-        // consumer.
+        // Pending entries refer to their consumer by number. Check whether any number may have passed to
+        // another consumer between the two versions.
         let is_renumbered =
             self.comparison
                 .pairs(olds.clone(), news.clone(), &mut (0, 0), |pair| {
@@ -222,7 +222,7 @@ impl<'a> Edit<'a, '_> {
         })
     }
 
-    /// Writes an XNACK for each entry that the group has released since `before`, in the order of release.
+    /// Writes an XNACK for each entry that the group released after the version `before`, in release order.
     fn release_entries(&mut self, name: &[u8], group: u64, before: StreamRef<'a>) -> Flow {
         if self.new.extension().is_none() {
             return Ok(());
@@ -313,8 +313,8 @@ impl<'a> Edit<'a, '_> {
         if old.first_id() < first && (!old.is_empty() || may_have_placeholders) {
             self.command("XTRIM", &[b"MINID", &text(first)])?;
         }
-        // Emit XDEL only if the source's `max-deleted-entry-id` is set. Trimming with ACKED leaves gaps
-        // without setting it, and after an XDEL no XSETID could reset it to zero.
+        // Avoid XDEL if the source's `max-deleted-entry-id` is zero, as after trimming with ACKED, which
+        // leaves gaps. XDEL would set that id at the receiver, and no XSETID could reset it to zero.
         let keeps_counter = self.head.deleted > Id::MIN;
         let (olds, news) = (
             old.indexes(first, Id::MAX),

@@ -81,7 +81,8 @@ impl References {
         groups.map(|(_, group)| group).collect()
     }
 
-    /// Applies ACKED or DELREF to the groups' references to entry `id`. Returns whether it may be deleted.
+    /// Prepares deleting entry `id`, and returns whether that is allowed. ACKED checks that no group still
+    /// needs the entry; DELREF removes it from the groups' pending lists.
     fn release(self, stream: &mut StreamEdit<'_, '_>, groups: &[Group], id: Id) -> bool {
         stream.count_lookups(groups.len() as u64);
         if self == Self::Awaited {
@@ -96,8 +97,8 @@ impl References {
         true
     }
 
-    /// Trims up to `most` of the oldest entries, none after `last`, under this reference policy. Returns
-    /// their number. Each run of entries that are not pending in any group is removed in one edit.
+    /// Trims up to `most` of the oldest entries, but none after `last`, and returns their number. Adjacent
+    /// entries that are not pending in any consumer group are removed in one edit.
     pub(super) fn trim(self, stream: &mut StreamEdit<'_, '_>, most: u64, mut last: Id) -> u64 {
         let groups = self.groups(stream.view());
         if self == Self::Awaited {
@@ -163,7 +164,8 @@ fn apply<const ACKNOWLEDGES: bool>(
     Ok(())
 }
 
-/// Implements XDELEX, or with a `group` XACKDEL, which skips ids not pending there. Returns a code per id.
+/// Implements XDELEX, or XACKDEL if a `group` is given. XACKDEL skips ids that are not pending in the group.
+/// Returns a result code for each id.
 fn delete(
     keyspace: &mut KeyAccess,
     key: &[u8],

@@ -149,7 +149,8 @@ fn save_group(
     Some(())
 }
 
-/// Saves the idempotency settings as part number `first`, then the remembered XADDs that have not expired.
+/// Saves a stream's IDMP settings as RDB part number `first`. Then saves the unexpired records by which it
+/// deduplicates XADDs.
 fn save_requests(
     stream: StreamRef<'_>,
     extension: Extension,

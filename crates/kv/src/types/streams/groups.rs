@@ -125,7 +125,6 @@ fn options_of(args: Args<'_>, is_create: bool) -> Options {
     options.expect("checked before it was logged")
 }
 
-/// Returns the error for a stream that exists and lacks the group.
 pub(super) fn no_such_group(key: &[u8], group: &[u8]) -> Refusal {
     let (key, group) = (shown(key_of(key)), shown(group));
     let text = [
@@ -199,8 +198,9 @@ fn apply_destroy(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     Ok(())
 }
 
-/// Returns true if a logged command creates a consumer implicitly, which needs memory as XGROUP
-/// CREATECONSUMER does. Existing consumers may read when memory is full, or no client could drain a stream.
+/// Returns true if a logged command creates a consumer implicitly. Such a command is refused when memory is
+/// full, like XGROUP CREATECONSUMER. Existing consumers may still read then, so that clients can drain a
+/// stream.
 pub(crate) fn makes_consumer(keyspace: &KeyAccess, spec: &Spec, args: Args<'_>) -> bool {
     let is_new = |key: &[u8], group: &[u8], name: &[u8]| {
         let stream = stream_at(keyspace, key);

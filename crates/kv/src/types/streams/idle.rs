@@ -79,8 +79,8 @@ pub(super) fn may_claim(
     }
 }
 
-/// Finds claimable entries for a group that has no index by idle time. It examines only the lowest pending
-/// ids: as many as one XAUTOCLAIM would, divided among the request's `streams`.
+/// Finds claimable entries for a consumer group that has no index by idle time. It examines only the lowest
+/// pending ids. All `streams` of the request together get as many ids as one XAUTOCLAIM examines.
 fn among_lowest_ids<'a>(
     keyspace: &'a KeyAccess,
     stream: StreamRef<'a>,

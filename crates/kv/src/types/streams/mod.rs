@@ -69,7 +69,8 @@ const BELOW_LAST: Refusal =
 const ADDED_TOO_FEW: Refusal =
     fixed("ERR The entries_added specified in XSETID is smaller than the target stream length");
 
-/// One in this many plain XADDs also drops idle idempotent producers: so rarely that the cost is negligible.
+/// One in this many plain XADDs also forgets the stream's idle IDMP producers. That is rare enough to be
+/// cheap.
 const ADDS_PER_SWEEP: u64 = 64;
 
 const READ_ACCESS: &[&str] = &["RO", "access"];
@@ -166,7 +167,7 @@ impl Room {
         self.entries == 0 || self.bytes == 0
     }
 
-    /// Reserves room for an entry of `bytes` bytes. Returns whether there was any.
+    /// Reserves room in the reply for an entry of `bytes` bytes. Returns false if the reply was already full.
     fn take(&mut self, bytes: u64) -> bool {
         let is_full = self.is_full();
         self.entries = self.entries.saturating_sub(1);
@@ -180,7 +181,7 @@ fn stream_or_empty<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<StreamRef<'a
     Ok(typed(keyspace.get(key), Kind::Stream)?.as_stream())
 }
 
-/// Looks up a stream for a write. Returns the key's location, and a number that is 0 only for an absent key.
+/// Looks up a stream for a write. Returns the key's location, and a number that is nonzero if the key exists.
 fn settle<'a>(keyspace: &mut KeyAccess, key: &'a [u8]) -> Done<(Located<'a>, u64)> {
     let at = keyspace.locate(key);
     Ok((at, typed(keyspace.settled(at), Kind::Stream)?.len()))

@@ -43,7 +43,7 @@ pub(super) fn in_whole_nodes(stream: StreamRef<'_>, surplus: u64) -> u64 {
     start
 }
 
-/// Returns an entry's fields, capped at more than fit one Redis listpack node, to bound the work.
+/// Returns an entry's fields. To bound the work, it stops at a count that no Redis listpack node can hold.
 fn fields(entry: Entry<'_>) -> impl Iterator<Item = (Word<'_>, Word<'_>)> {
     entry.fields().take(NODE_BYTES_MAX as usize)
 }

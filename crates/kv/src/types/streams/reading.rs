@@ -108,7 +108,7 @@ pub(super) struct Request<'a> {
     pub(super) reader: Option<(&'a [u8], &'a [u8])>,
     /// The BLOCK timeout in milliseconds; 0 waits for ever.
     pub(super) wait_ms: Option<u64>,
-    /// True if a read that finds nothing returns the resolved ids: see [`PINNING`].
+    /// True if an XREAD that finds nothing replies with the ids that `$` stands for: see [`PINNING`].
     is_pinning: bool,
     /// COUNT: the most entries to return for each stream.
     pub(super) count: u64,

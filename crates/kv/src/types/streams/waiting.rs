@@ -60,7 +60,7 @@ pub(crate) fn count(blocked: Blocked<'_>) -> u64 {
     request_of(blocked).count.min(STREAM_ENTRIES_AT_ONCE)
 }
 
-/// Returns how many blocked XREADs a stream can serve: all if it has an entry after `id`, else none.
+/// Returns how many blocked XREADs a stream can serve: `u64::MAX` if it has an entry after `id`, else 0.
 pub(crate) fn supply_after(keyspace: &KeyAccess, key: &[u8], id: Option<Id>) -> Option<u64> {
     let stream = stream_at(keyspace, key)?;
     let has_more = id.is_some_and(|id| !stream.indexes_behind(id).is_empty());
@@ -79,8 +79,8 @@ pub(crate) fn unread(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
 pub(crate) fn claimable(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     let released = stream_at(keyspace, key).and_then(|stream| {
         let group = stream.group(group)?.number;
-        // Look only at the latest entries that XNACK released: older ones may be trimmed but pending for
-        // ever.
+        // Count only the entries that XNACK released last. Older ones may have been trimmed from the stream,
+        // and then stay pending for ever.
         let older = (stream.released_len(group)).saturating_sub(RELEASED_WAKES_MAX);
         Some(
             (stream.released(group, older))

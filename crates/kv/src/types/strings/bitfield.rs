@@ -110,8 +110,8 @@ impl Step {
         (self.offset as usize / 8, last / 8 + 1)
     }
 
-    /// Runs the operation on `text`, which starts at byte `begin` and is treated as zero-padded. Returns
-    /// `None` on overflow with FAIL.
+    /// Runs the operation on `text`, the part of the string from byte `begin` on. Bytes past its end read as
+    /// zeros. Returns `None` on an overflow under OVERFLOW FAIL.
     fn run(self, text: &mut [u8], begin: usize) -> Option<i64> {
         let offset = self.offset as usize - begin * 8;
         let old = self.signed(read(text, offset, self.width));
@@ -257,7 +257,7 @@ fn apply_bitfield(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replie
         .map(Step::take)
         .collect();
     let at = keyspace.locate(args.get(0));
-    // In a long string, run the operations one by one: together they would copy all bytes between them.
+    // In a long string, run the operations one by one. A joint run would copy all bytes between their fields.
     let is_long = reach(&steps).end > VALUE_BYTES_MAX && keyspace.follows(Rule::LongStrings);
     let runs = steps.chunks(if is_long { 1 } else { usize::MAX });
     runs.clone()

@@ -201,7 +201,7 @@ struct BitScan {
     /// The offset of the next byte to scan.
     at: usize,
     wanted: Wanted,
-    /// The count for BITCOUNT, or the position for BITPOS. It starts as the reply for finding nothing.
+    /// BITCOUNT's count or BITPOS's position so far. Initially the reply for a scan that finds nothing.
     result: i64,
 }
 
@@ -354,7 +354,7 @@ fn bitcount(keyspace: &KeyAccess, args: Args<'_>) -> Box<dyn Work> {
         Ok(found) => found,
         Err(refusal) => return Box::new(refusal),
     };
-    // Check before clamping, which would turn two positions before the start into the same one.
+    // Check for a reversed range before clamping, which moves all positions before the start to 0.
     let is_backwards = part.start < 0 && part.end.is_some_and(|end| end < 0 && part.start > end);
     let bits = text.and_then(|text| Some((text, part.within(text.len())?)));
     match bits {
@@ -500,7 +500,8 @@ fn combined(keyspace: &KeyAccess, operation: u8, keys: Args<'_>) -> Result<Vec<u
     if operation > operation::NOT {
         keyspace.meter().on_bytes(2 * len);
     }
-    // Sort the longest first, so that the loop can drop all but one of the ended strings: all read as zeros.
+    // Sort by falling length, so that the loop can drop the strings whose end it has passed. Those all read
+    // as zeros, so it needs only one of them.
     texts[1..].sort_by_key(|text| std::cmp::Reverse(text.len()));
     let mut result = Vec::with_capacity(len);
     for start in (0..len).step_by(COMBINED_BYTES) {

@@ -7,11 +7,12 @@ use kvorum_keyspace::Text;
 
 use crate::types::changes::{Changes, Steps, Stop, digits};
 
-/// A string is compared in chunks of this size. A shorter string is always set whole.
+/// A diff compares strings in chunks of this size. A string shorter than one chunk is always sent with SET.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The diff of a string finds changed bytes in blocks of this size, and writes them with SETRANGE.
+/// The granularity, in bytes, at which a string's diff finds the changes that it writes with SETRANGE.
 const BLOCK_BYTES: usize = 128;
-/// The longest string that is ever sent whole with SET, since the receiver's transaction has a limited size.
+/// The longest string that a diff sends whole with SET, since the receiving server limits a transaction's
+/// size.
 const WHOLE_BYTES_MAX: usize = 8 << 20;
 
 type Expiry = Option<UnixMillis>;

@@ -147,7 +147,7 @@ fn resolve_delex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     }
 }
 
-/// Removes an existing key if `is_meant` agrees. The predicate gets the key's string, if it holds one.
+/// Removes an existing key if `is_meant` returns true. `is_meant` gets the value if that is a string.
 fn remove_if(
     keyspace: &mut KeyAccess,
     key: &[u8],

@@ -71,10 +71,10 @@ struct Table {
     options: Options,
     /// The next pair of bytes to compare: an index into each string.
     next: [usize; 2],
-    /// One row of the LCS length table: new values before position `next`, the previous row's values after
-    /// it. It is allocated only when computing starts, so that creating a `Table` costs nothing.
+    /// The LCS table's current row up to the column of `next`, and the previous row from there on. It is
+    /// allocated only when computing starts, so that creating a `Table` costs nothing.
     lengths: Vec<u32>,
-    /// The LCS length in the previous row and previous column of position `next`.
+    /// The LCS length in the table cell that is one row above and one column left of `next`.
     corner: u32,
     /// For each table cell whose bytes differ, whether backtracking steps back in the first string or the
     /// second.
@@ -114,8 +114,8 @@ impl Table {
             let refusal = Refusal::new(
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
             );
-            // As in Redis, the script or transaction continues after this error. Older feature levels abort
-            // it.
+            // As in Redis, a script or transaction goes on after this error. At older feature levels it
+            // aborts.
             return Err(match keyspace.level() >= LEVEL_LCS_ERROR {
                 true => refusal,
                 false => refusal.stopping(keyspace),

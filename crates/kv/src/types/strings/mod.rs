@@ -300,8 +300,8 @@ mod set_flags {
     pub(super) const REPLY_NUMBER: u8 = 8;
 }
 
-/// Encodes SET for the log: key, value, flags and expiry (empty for a plain SET), then any comparison and
-/// operand.
+/// Encodes SET for the log. The arguments are the key, the value, and one with the flags and expiry, which is
+/// empty for a plain SET. A comparison such as IFEQ and its operand may follow.
 fn encode_set(
     out: &mut Encoder<'_>,
     key: &[u8],
@@ -331,7 +331,7 @@ fn encode_set(
 pub(crate) enum Taker {
     Getex,
     Msetex,
-    /// SET, and whether the feature level supports its comparison options.
+    /// SET. The flag says whether the feature level supports its comparison options, such as IFEQ.
     Set(bool),
 }
 
@@ -526,7 +526,7 @@ pub(crate) fn lifetime(keyspace: &KeyAccess, expiry: LoggedExpiry) -> Lifetime {
     }
 }
 
-/// The actions of a logged GETEX on the key's expiry.
+/// The tag bytes that say what a logged GETEX does to the key's expiry.
 mod getex {
     /// GETEX sets the key's expiry to the one that is encoded after this byte.
     pub(crate) const CHANGE: u8 = 1;
@@ -534,13 +534,13 @@ mod getex {
     pub(super) const NO_NUMBER: u8 = 2;
 }
 
-/// Encodes GETEX for the log: the key and the new expiry, which is empty for no change and `Never` for
-/// PERSIST.
+/// Encodes GETEX for the log: the key, then the change of expiry. The change is empty if the expiry stays,
+/// and sets `Never` for PERSIST.
 fn resolve_getex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let options = Options::parse(args, 2, Taker::Getex)?;
     let mut change = Vec::new();
     if let Some((unit, value)) = options.time {
-        // Redis validates the time only if the key exists, so errors are deferred to apply.
+        // Redis validates the time only if the key exists. So log any error, to be reported when applied.
         match unit.parse_expiry(value, "getex") {
             Ok(expiry) => {
                 change.push(getex::CHANGE);

@@ -93,7 +93,7 @@ pub(crate) fn draw(result: &ScaleResult) -> String {
     svg
 }
 
-/// Draws a bar chart for each load, each with its own scale. Returns their lower edge.
+/// Draws a bar chart per workload, each with its own scale. Returns the y coordinate below the charts.
 fn draw_loads(svg: &mut String, comparison: &Comparison<'_>) -> f64 {
     let rows = &comparison.rows;
     let distributions = distinct(rows.iter().map(|row| row.distribution));

@@ -140,7 +140,8 @@ impl ScaleOptions {
         }
     }
 
-    /// Returns true if the options ask for more than the default GET and SET runs, so results go by workload.
+    /// Returns true if more than the default GET and SET runs are wanted. Results are then listed per
+    /// workload.
     pub(super) fn compares_loads(&self) -> bool {
         !self.loads.is_empty()
             || self.distribution != [Distribution::Uniform]

@@ -113,8 +113,8 @@ impl<'a> Reader<'a> {
         self.stop.take()
     }
 
-    /// Returns the reads to validate. If only cluster metadata, such as a function library, was read locally,
-    /// adds the first key's shard, so that the metadata is validated there.
+    /// Returns the read set to validate. If the only local read was of cluster metadata, such as a function
+    /// library, it adds the shard of the request's first key. The metadata is then validated at that shard.
     pub(super) fn into_reads(self) -> ReadSet {
         let mut reads = self.reads.into_inner();
         if reads.local.is_empty() && (reads.remote.is_empty() || self.calls_function.get()) {
@@ -135,8 +135,8 @@ impl<'a> Reader<'a> {
         (now, home.keyspace.table().slot_version(slot) % 1000)
     }
 
-    /// Answers a read whose keys have their database prefix. A reply from another node comes in RESP
-    /// `version`.
+    /// Answers a read. Its keys must already be prefixed with their database. A reply that is fetched from
+    /// another node is encoded in RESP `version`.
     pub(crate) fn read(
         &self,
         spec: &'static Spec,
@@ -192,8 +192,8 @@ impl<'a> Reader<'a> {
         if !is_whole && let Some(Split::Each(merge)) = spec.split {
             return self.read_each(merge, spec, args, version, replies);
         }
-        // If an earlier attempt fetched this reply from the primary, use it: the key may be locked again
-        // here.
+        // If an earlier attempt fetched this read's reply from the primary, use that reply. On the local
+        // replica the key may be locked again.
         if !self.fetched.is_empty() && self.replay(Fetch::new(version, spec, args), replies) {
             return;
         }
@@ -240,12 +240,11 @@ impl<'a> Reader<'a> {
             && (!self.has_one_shard() || keys_of(spec, args).all(is_here))
     }
 
-    /// Returns true if a pop's source key is missing, and adds it to the read set. Leaves miss statistics
-    /// alone.
+    /// Returns true if a pop's source key is missing. Adds the key to the read set, but counts no miss.
     fn lacks(&self, spec: &Spec, name: &[u8]) -> bool {
         let args = [b"EXISTS", name];
-        // If an earlier attempt fetched this reply from the primary, use it: the key may be locked again
-        // here.
+        // If an earlier attempt fetched this EXISTS reply from the primary, use that reply. On the local
+        // replica the key may be locked again.
         let is_fetched = || !self.fetched.is_empty() && self.fetched.has(&fetch_of(&args));
         let here = self.replica_for(spec, name).filter(|_| !is_fetched());
         let Some((replica @ Replica { keyspace, .. }, slot)) = here else {
@@ -313,7 +312,8 @@ impl<'a> Reader<'a> {
         self.requests.has_one_shard
     }
 
-    /// Returns this node's replica for the key `name` and the key's slot, if it can answer the command now.
+    /// Returns the local replica that has the key `name`, and the key's slot. `None` if no local replica can
+    /// answer the command now.
     pub(super) fn replica_for(&self, spec: &Spec, name: &[u8]) -> Option<(Replica<'a>, Slot)> {
         let slot = self.replicas.slot_of(name);
         let replica = self.replica_at(slot).filter(|replica| {
@@ -332,8 +332,9 @@ impl<'a> Reader<'a> {
         self.requests.may_move && !home.is_primary && home.keyspace.serves(name)
     }
 
-    /// Returns true if a command's reply may be fetched from another node. The script is then rerun and must
-    /// repeat the same arguments to use the reply, so fetching stops once a rerun has read the time.
+    /// Returns true if a command's reply may be fetched from another node. The script is then rerun, and can
+    /// use the reply only if it passes the same arguments. So fetching stops once a rerun has read the clock,
+    /// since arguments may then vary.
     fn may_fetch(&self, spec: &Spec, args: Args<'_>) -> bool {
         Role::of(spec, args) == Some(Role::Read)
             && !self.requests.has_one_shard
@@ -348,7 +349,7 @@ impl<'a> Reader<'a> {
         if (self.missed_at.get()).is_some_and(|at| now - at > UNITS_AFTER_MISS_MAX) {
             self.stop(Stop::NeedsLog);
         }
-        // Each argument may be a key, whose version and expiry time are looked up.
+        // Allow two lookups per argument: each may be a key, whose version and expiry time are read.
         self.blank.affords(0)
             && self
                 .blank
@@ -409,7 +410,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Records that the run has listed or counted a replica's keys in a range of slots.
+    /// Adds a range of slots to the read set, since the script or transaction listed or counted their keys.
     pub(super) fn note_slots(&self, replica: Replica<'_>, slots: RangeInclusive<u16>) {
         let keyspace = replica.keyspace;
         let slot = keyspace.served().next_from(*slots.start());
@@ -423,8 +424,8 @@ impl<'a> Reader<'a> {
         self.blank.meter().add(keyspace.spent() - before);
     }
 
-    /// Runs `work` on a replica. Its hit and miss statistics are held back in the read set, and counted
-    /// later.
+    /// Runs `work` on a replica. The keyspace hits and misses that it causes are not counted yet: they are
+    /// saved in the read set for later.
     pub(super) fn run_at(&self, replica: Replica<'_>, slot: Slot, work: impl FnOnce(&Keyspace)) {
         let keyspace = replica.keyspace;
         let before = keyspace.effects().lookups();

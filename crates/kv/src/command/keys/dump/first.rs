@@ -30,8 +30,8 @@ const MARK: &[u8] = b"kvorum";
 const VERSION: u8 = 1;
 const CRC_BYTES: usize = 4;
 const SCORE_BYTES: usize = 8;
-/// The most bytes by which an element is smaller in a DUMP payload than in the keyspace's encoding, which
-/// also has a hash, an expiry time and more length fields.
+/// An element in a DUMP payload is at most this many bytes smaller than in the keyspace. The keyspace also
+/// stores a hash, an expiry time and more length fields.
 const OMITTED_BYTES_MAX: u64 = 16;
 
 /// The bytes of a DUMP payload besides its value: marker, version, type and checksum.
@@ -96,7 +96,7 @@ fn bytes_of(kind: Kind, encoded: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Decodes a payload's type number; `None` for a string, or for a type added after feature level 1.
+/// Decodes a DUMP payload's collection type. `None` for a string, or a type added after feature level 1.
 fn collection_of(kind: u8) -> Option<Kind> {
     Kind::of_number(kind.checked_sub(1)?).filter(|kind| ValueType::stored_as(*kind).rule.is_none())
 }

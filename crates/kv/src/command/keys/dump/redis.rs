@@ -18,7 +18,7 @@ use crate::types::rdb::{PartPosition, Sink, Source, is_extended, is_timed, save}
 /// Bytes of a payload around a long string: code, length, version and checksum.
 pub(super) const AROUND_STRING_BYTES: usize = 16;
 
-/// The lookups that DUMP is charged for each consumer group of a stream.
+/// DUMP counts this many lookups as work for each consumer group of a stream.
 const SEARCHES_PER_GROUP: u64 = 8;
 
 /// The running size of a value's parts.
@@ -95,8 +95,8 @@ impl From<rdb::Error> for Unsound {
     }
 }
 
-/// Decodes a payload; `None` if it is invalid or beyond the limits. Its compressed strings expand to at most
-/// `bytes_max` too.
+/// Decodes a DUMP payload in Redis's format; `None` if it is invalid or too large. `bytes_max` limits both
+/// the value and the decompressed size of its strings.
 pub(super) fn restored(
     keyspace: &KeyAccess,
     payload: &[u8],

@@ -117,7 +117,8 @@ const fn changing(name: &'static str, arity: i32) -> Spec {
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
 }
 
-/// Applies FUNCTION LOAD, DELETE, FLUSH or RESTORE atomically to the master copy of the cluster metadata.
+/// Applies FUNCTION LOAD, DELETE, FLUSH or RESTORE atomically to the authoritative copy of the cluster
+/// metadata.
 pub(crate) fn change(
     keyspace: &mut Keyspace,
     args: Args<'_>,
@@ -189,10 +190,9 @@ fn restore(
     add_all(keyspace, rows, &texts, replaces, may_be_done)
 }
 
-/// Returns the texts of the libraries in a payload of Redis.
+/// Returns the source of each library in a FUNCTION DUMP payload in Redis's format.
 fn texts_in(keyspace: &Keyspace, payload: &[u8]) -> Result<Vec<Vec<u8>>, Vec<u8>> {
-    // Charge for the worst case: one library per two payload bytes, and texts that decompress to the size
-    // limit.
+    // Charge for the worst case: a library per two payload bytes, decompressing to the size limit.
     keyspace.meter().on_elements(payload.len() as u64 / 2);
     keyspace.meter().on_bytes(CATALOG_BYTES_MAX);
     if !kvorum_rdb::is_payload(payload) {

@@ -120,14 +120,14 @@ pub(super) struct Calls<'a> {
     named: BTreeSet<&'a [u8]>,
     /// The work of the script's commands so far.
     spent: u64,
-    /// The work budget at the script's start, if it runs under a work limit.
+    /// The work units that the request had left when the script started; `None` without a work limit.
     units_max: Option<u64>,
-    /// The sub-millisecond part of TIME's reply, since the log's clock has only milliseconds. It differs
-    /// between scripts on one slot, because applications derive unique names from the time.
+    /// The microseconds that TIME adds to the log's clock, which has only milliseconds. Successive scripts on
+    /// one slot get different values, because applications derive unique names from the time.
     us: u64,
     /// Guesses the replies for keys of other shards, so that the script goes on and reveals more such keys in
-    /// one attempt. Set outside the log, and for a request that sends commands to other shards or was rolled
-    /// back several times.
+    /// one attempt. It is set if the script runs outside the Raft log, sends commands to other shards, or was
+    /// rolled back several times.
     guesses: Option<Guesses>,
 }
 
@@ -253,8 +253,8 @@ impl<'a> Calls<'a> {
         if self.keyspace().guard().is_stopped() {
             by_command = BEYOND_ANY_LIMIT;
         } else if self.reader.is_some_and(|reader| reader.misses() > 0) {
-            // Other nodes' replies are only placeholders so far, so the script may loop for ever. Cut its
-            // budget.
+            // The script got placeholders for replies that must come from other nodes, so it may loop for
+            // ever. Cut its work budget.
             let left = self.units_max.unwrap_or(0).saturating_sub(*spent);
             by_command = by_command.max(left.saturating_sub(UNITS_AFTER_MISS_MAX));
         }
@@ -284,7 +284,8 @@ impl<'a> Calls<'a> {
             return Err(text.to_vec());
         }
         let reply = self.run_admitted(spec, &args, heap);
-        // Record it afterwards, since Redis's MONITOR shows SELECT with the database that it chose.
+        // Record the call for MONITOR only after running it: Redis shows SELECT with the newly selected
+        // database.
         self.keyspace()
             .effects()
             .note_call(self.database, args.as_args());
@@ -317,7 +318,7 @@ impl<'a> Calls<'a> {
         if !spec.takes(args.len()) {
             return Err("ERR Wrong number of args for redis.acl_check_cmd()".into());
         }
-        // Only commands that scripts can call are in the logged permissions, so any other counts as denied.
+        // A log entry has the user's permissions only for commands that scripts can call. Deny all others.
         let before = self.keyspace().meter().certain();
         let is_allowed = self.permissions.is_none()
             || may_call(spec) && self.check_permissions(spec, args).is_ok();
@@ -325,7 +326,6 @@ impl<'a> Calls<'a> {
         Ok(is_allowed.into())
     }
 
-    /// Runs a command that this script may call, and returns its encoded reply.
     fn run_admitted(
         &mut self,
         spec: &'static Spec,
@@ -460,8 +460,7 @@ impl<'a> Calls<'a> {
             }
             NodeCommand::Wait => {
                 wait_numbers(args.as_args())?;
-                // WAIT in a script always replies 0: replicas would count acknowledgements differently, and
-                // diverge.
+                // WAIT in a script always replies 0. Replicas would count different numbers, and diverge.
                 replies.integer(0);
             }
             NodeCommand::Select => {
@@ -563,14 +562,13 @@ fn admitted(args: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8
     if is_too_new || !may_call(spec) {
         return refuse("ERR This Redis command is not allowed from script");
     }
-    // Of `find`'s checks only the key length is left, and a request this short cannot fail it.
+    // Only the key lengths remain for `command::find` to check, and a request this short has no long key.
     if args.payload_bytes() <= KEY_BYTES_MAX {
         return Ok(spec);
     }
     command::find(args).map_err(|refusal| refusal.stopping(keyspace).into())
 }
 
-/// Returns true if scripts may run a command.
 pub(crate) fn may_call(spec: &Spec) -> bool {
     let is_known_here = match spec.run {
         Run::Node(command) => {
@@ -581,7 +579,8 @@ pub(crate) fn may_call(spec: &Spec) -> bool {
                 )
         }
         Run::Container => false,
-        // Most stateless commands describe the binary, so replicas of different releases would diverge.
+        // Most stateless commands describe the binary, so their replies differ between replicas in an
+        // upgrade.
         Run::Pure(_) => spec.has(Traits::SAME_IN_ALL_RELEASES),
         _ => spec.group != Group::Kvorum,
     };

@@ -11,16 +11,16 @@ const GUESSES_PER_COMMAND: u64 = 3;
 
 #[derive(Default)]
 pub(super) struct Guesses {
-    /// By command name, the last reply before the script first lacked a key. It is the guess for that
-    /// command.
+    /// Each command's last real reply before the script first used a key of another shard. That reply is the
+    /// guess when the same command is called on such a key.
     replies: BTreeMap<&'static str, Vec<u8>>,
     left: u64,
     has_lacked: bool,
 }
 
 impl Guesses {
-    /// Records a command's reply, or if it `lacks` another shard's key, may return an earlier reply as a
-    /// guess.
+    /// Records a command's reply. With `lacks`, the command used a key of another shard, so its reply is not
+    /// real. Then this may return an earlier reply as a guess.
     pub(super) fn instead_of(
         &mut self,
         name: &'static str,

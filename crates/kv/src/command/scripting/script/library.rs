@@ -31,7 +31,6 @@ pub(crate) const FLAGS: [&str; 5] = [
 const WRONG_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and \
     must be at least one character long";
 
-/// A function as its library registers it.
 #[derive(Clone, Debug)]
 pub(crate) struct Function {
     pub(crate) name: String,

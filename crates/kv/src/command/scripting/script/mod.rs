@@ -51,11 +51,11 @@ use crate::state::{Interpreter, Kept, Keyspace};
 #[cfg(test)]
 pub(crate) use crate::command::scripting::script::calls::may_call;
 
-/// The Redis version that HELLO, INFO and scripts report: the latest whose data commands are all supported,
-/// since clients choose their commands by it. Scripts can store it, so a change needs a feature level.
+/// The Redis version that HELLO, INFO and scripts report. Clients choose their commands by it, so it is the
+/// latest whose data commands all work here. Scripts can store it, so changing it needs a new feature level.
 pub const REDIS_VERSION: &str = "8.4.0";
 
-/// The cost of finding an element of a reply, writing it and reading it again.
+/// The estimated nanoseconds per element of a script's reply: to find it in Lua, encode it and decode it.
 const REPLIED_ELEMENT_UNITS: u64 = 200;
 
 /// The initial capacity of a reply buffer, so that a short reply takes one allocation.
@@ -68,7 +68,6 @@ enum Form {
 }
 
 impl Form {
-    /// Returns the Lua chunk name that error messages show.
     fn chunk(self) -> &'static str {
         match self {
             Self::Script => "user_script",
@@ -236,7 +235,8 @@ pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &m
         }
     };
     let machine = interpreter.machine(access.keyspace(), form);
-    // The slot seeds `math.random` and TIME. A script that runs outside the log gets both from `reader`.
+    // The first key's slot seeds `math.random` and TIME. Outside the Raft log, `reader` supplies both
+    // instead.
     let slot = (asked.names.iter())
         .find(|name| asked.reader.is_none() && !is_overlong(name))
         .map_or(Slot::default(), |name| access.keyspace().slot_of(name));
@@ -256,7 +256,7 @@ pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &m
         .meter()
         .add(spent.saturating_sub(by_commands).min(limits.units + 1));
     keyspace.derived().end_script(interpreter);
-    // Report a memory or reply limit only if time has not run out: else a rerun with more time may differ.
+    // Report a memory or reply limit only if time is left. A rerun with more time may end differently.
     if keyspace.affords(0) {
         match reply {
             Err(Failed::Limit(_))

@@ -78,7 +78,8 @@ impl<'a> Reader<'a> {
             (b'-', _) => self.heap.new_record("err", Value::text(line)),
             (b':', _) => (parse_integer(line).unwrap_or(0) as f64).into(),
             (b'_', _) => self.nothing(),
-            // A RESP2 null occurs only if a script outside the log got this reply from another node.
+            // A RESP2 null occurs only in a reply from another node, to a script that runs outside the Raft
+            // log.
             (b'$', _) if line == b"-1" => self.nothing(),
             (b'$' | b'=', _) => {
                 let text = self.cut(count().unwrap_or(0));
@@ -166,7 +167,7 @@ pub(super) enum Failed {
 }
 
 impl Failed {
-    /// Returns the error reply, which is used unless the whole request is rolled back.
+    /// Returns the client's error reply. It is discarded if the whole request is rolled back.
     pub(super) fn text(self) -> Vec<u8> {
         match self {
             Self::Error(text) | Self::Limit(text) => text,
@@ -336,8 +337,8 @@ fn whole(number: f64) -> i64 {
     }
 }
 
-/// Sanitises a script's error: makes it one line of limited length, and prefixes ERR to a code such as MOVED
-/// or TRYAGAIN. With such a code, a client or router would send the script again.
+/// Makes a script's error one line of limited length. If it begins with a code such as MOVED or TRYAGAIN,
+/// prefixes ERR. Otherwise a client or router would send the script again.
 pub(super) fn as_own(text: &[u8]) -> Vec<u8> {
     let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
     let len = text.iter().rposition(|byte| !is_line_end(byte));
