@@ -30,7 +30,6 @@ pub struct Command {
 }
 
 impl Command {
-    /// Returns the value of the argument `name=value`, if given.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.named
@@ -232,7 +231,6 @@ fn escape(chars: &mut impl Iterator<Item = char>) -> Result<char, String> {
     }
 }
 
-/// Returns a diff of the first lines that differ, with some context.
 fn difference(expected: &str, actual: &str) -> String {
     let (expected, actual): (Vec<&str>, Vec<&str>) =
         (expected.lines().collect(), actual.lines().collect());

@@ -81,7 +81,6 @@ impl SlotSet {
         !was_there
     }
 
-    /// Removes a slot. Returns true if it was in the set.
     pub fn remove(&mut self, slot: Slot) -> bool {
         let (word, bit) = index_of(slot);
         let was_there = self.words[word] & bit != 0;

@@ -21,12 +21,12 @@ use crate::cursor::{Malformed, Reader, put_block, put_varint};
 /// The shortest text, such as a script, that is worth sending only once and then referring to by number.
 pub const TEXT_BYTES_MIN: usize = 64;
 
-/// The most bytes in the table of texts already sent. Further texts are sent in full, and the next message
-/// starts a new table. A receiver refuses a larger table, so changing this needs a new feature level.
+/// The most bytes in the table of texts that were sent once and can be referred to by number. If it is full,
+/// the next message starts a new table. Receivers enforce the limit, so a change needs a new feature level.
 pub const TABLE_BYTES_MAX: usize = 1 << 20;
 
-/// The longest message in which repeated texts are replaced by numbers, since the receiver holds it in both
-/// forms. All nodes must agree on this, so a change needs a new feature level.
+/// The longest message that may omit texts sent earlier. It is limited since the receiver holds the message
+/// both short and expanded. All nodes must agree on it, so a change needs a new feature level.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 /// The sender's table of the texts that it has sent, and can now refer to by number.
@@ -45,7 +45,7 @@ pub struct KeptTexts {
     hash: u32,
 }
 
-/// A validated short form: a message whose known texts are replaced by their numbers.
+/// A validated message in compressed form: each text that the receiver already has is replaced by a number.
 #[derive(Clone, Copy, Debug)]
 pub struct ShortForm<'a> {
     encoded: &'a [u8],
@@ -68,9 +68,9 @@ pub fn range_in(whole: &[u8], part: &[u8]) -> Range<usize> {
 }
 
 impl SentTexts {
-    /// Appends `message` to `out`. Each of its substrings at the ascending ranges `texts` that was sent
-    /// before is replaced by its number in this table. The receiver must get every shortened message, in
-    /// order; if it may not have, this table must be dropped.
+    /// Appends `message` to `out`, with each text that was sent before replaced by its number in this table.
+    /// `texts` gives the texts' positions in `message`, ascending. The receiver must get every such message,
+    /// in order. If one may have been lost, this table must be dropped.
     pub fn shorten(&mut self, message: &[u8], texts: &[Range<usize>], out: &mut Vec<u8>) {
         assert!(
             message.len() <= MESSAGE_BYTES_MAX,
@@ -179,7 +179,6 @@ impl KeptTexts {
         fits
     }
 
-    /// Iterates over the texts in the order of their numbers.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         self.texts.iter().map(|text| &**text)
     }

@@ -32,7 +32,7 @@ impl Request {
         Self::with(key, |out| put_args(out, args))
     }
 
-    /// Creates a request for the shard of `key`, which `write` encodes.
+    /// Creates a request for the shard of `key`. The closure `write` encodes the request.
     pub fn with(key: &[u8], write: impl FnOnce(&mut Vec<u8>)) -> Self {
         let mut bytes = Vec::new();
         write(&mut bytes);
@@ -297,7 +297,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the connection to `address`, and opens one if there is none.
     pub(crate) async fn link(&mut self, address: &str) -> Result<&mut Link> {
         if self.links.get(address).map(|(_, selected)| *selected) != Some(self.database) {
             // Take the connection out of the map, so that a cancelled call drops it with its unread reply.
@@ -330,8 +329,8 @@ impl Cluster {
                 .await?;
         }
         if self.purpose == Purpose::Keys {
-            // Ask the server to forward commands on range-sharded databases. One that refuses has no such
-            // database.
+            // Ask the server to forward commands on range-sharded databases. Ignore an error reply: a server
+            // that refuses has no such database.
             link.query(&[b"KVORUM.ROUTED"]).await?;
         }
         Ok(link)

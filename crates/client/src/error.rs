@@ -91,7 +91,6 @@ impl<'a> Retry<'a> {
     }
 }
 
-/// Returns the text of a reply, if it is an error.
 #[must_use]
 pub fn error_text(reply: &[u8]) -> Option<String> {
     let text = reply.strip_prefix(b"-")?;

@@ -198,7 +198,6 @@ impl Link {
         Ok(self.exchange(&request, 1).await?.swap_remove(0))
     }
 
-    /// Sends encoded requests, and returns `count` replies.
     pub async fn exchange(&mut self, requests: &[u8], count: usize) -> Result<Vec<Vec<u8>>> {
         let mut replies = Vec::with_capacity(count);
         self.exchange_into(requests, count, &mut replies).await?;

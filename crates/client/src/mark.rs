@@ -31,9 +31,8 @@ use crate::{Cluster, Purpose, Retry, reply_text};
 
 /// The most milliseconds for which shards delay writes in the first attempt at a cluster-wide snapshot.
 pub const FIRST_HOLD_MS: u64 = 100;
-/// The most milliseconds for which an attempt at a cluster-wide snapshot makes shards delay writes. It must
-/// be at most half of the shards' limit of 2 s, since the first step (`KVORUM.MARK CALM`) asks for twice as
-/// long.
+/// The most milliseconds for which shards delay writes during an attempt at a cluster-wide snapshot. The
+/// attempt's first step (`KVORUM.MARK CALM`) requests twice this time, and shards allow at most 2 s.
 pub const HOLD_MS_MAX: u64 = 1000;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
@@ -45,18 +44,17 @@ pub struct Shard {
     pub slots: SlotSet,
 }
 
-/// A consistent cut: a snapshot of each shard, all of which show the same moment.
+/// A cluster-wide snapshot: one snapshot of each shard, all showing the same moment.
 pub struct Mark {
     /// The latest of the shards' clocks when their snapshots were taken, in milliseconds since 1970.
     pub clock_ms: u64,
-    /// The slots with keys locked by unfinished cross-shard requests. Empty unless the cut was forced.
+    /// The slots with keys locked by unfinished cross-shard requests. Empty if the snapshot waited for those.
     pub lent: SlotSet,
 }
 
-/// Why an attempt at a cluster-wide snapshot failed. The caller drops the shards' snapshots from it.
+/// Why an attempt at a cluster-wide snapshot failed. The caller must drop any shard snapshots that it took.
 pub enum Failure {
-    /// A shard resumed writes before all snapshots were verified: pausing them for this many ms was too
-    /// short.
+    /// A shard resumed writes before all snapshots were verified. Holds the pause (ms) that was too short.
     Late(u64),
     /// A transient failure, with its reason. Another attempt may succeed.
     Spoiled(String),
@@ -135,7 +133,7 @@ async fn pin_and_check(
     }
     let (mut clock_ms, mut lent) = (0, Vec::new());
     for result in &begun {
-        // A forced snapshot's reply lists the slots with locked keys before it gives the shard's clock.
+        // A snapshot taken despite locked keys has a longer reply: those keys' slots, then the clock.
         let forced = Covered::read(result);
         let clock = forced
             .as_ref()

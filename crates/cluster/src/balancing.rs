@@ -127,7 +127,7 @@ pub struct Step {
 /// A primary that an operator or the balancer has chosen. It is not moved to even out the primaries per node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PlacedPrimary {
-    /// The replica that leads whenever it can.
+    /// The replica that should be the primary whenever it is able to.
     pub replica: ReplicaId,
     /// The node that led the shard before the balancer moved the primary; `None` if an operator chose it.
     pub from: Option<NodeId>,
@@ -152,7 +152,6 @@ pub struct Balancing {
 }
 
 impl Balancing {
-    /// Returns the number of steps that the balancer has ever taken.
     #[must_use]
     pub fn steps_taken(&self) -> u64 {
         self.steps.last().map_or(0, |step| step.number)
@@ -170,7 +169,7 @@ impl Balancing {
         placed.from.is_none().then_some(placed.replica)
     }
 
-    /// Returns whether the balancer put this replica on its node, or it or an operator made it the primary.
+    /// Returns whether the balancer placed this replica, or the balancer or an operator made it primary.
     pub(crate) fn has_placed(&self, group: GroupId, replica: ReplicaId) -> bool {
         let primary = self.primaries.get(&group);
         self.replicas.contains_key(&replica) || primary.is_some_and(|it| it.replica == replica)
@@ -379,9 +378,9 @@ impl State {
         Ok(Reply::Joined { config, groups })
     }
 
-    /// Adds the slots that the balancer moved for CPU load to `kept`, the slots that a rebalancing leaves in
-    /// place. No shard keeps more than its even share. Isolated slots are preferred, since they are the hot
-    /// ones.
+    /// Adds the slots that the balancer moved for CPU load to `kept`, so that a rebalancing does not move
+    /// them back. No shard keeps more than its even share. Short slot ranges come first, since they are the
+    /// hot ones.
     pub(crate) fn keep_loaded_slots(&mut self, shards: &BTreeSet<GroupId>, kept: &mut Kept) {
         let share = u32::from(self.slots.slot_count()) / shards.len().max(1) as u32;
         let mut room: BTreeMap<GroupId, u32> = shards.iter().map(|shard| (*shard, share)).collect();

@@ -133,7 +133,7 @@ fn shard_for(state: &State, reported: &ReportedState, slots: &SlotRuns) -> Optio
         state.may_bring(slots, *to).is_ok() && has_room(state, reported, *to, moving(*to))
     });
     let to = able.min_by_key(cost)?;
-    // Before moving large slots, wait for earlier bundles to arrive, since shard sizes omit data in transit.
+    // Move large slots only once earlier sets of slots have arrived, since shard sizes omit data in transit.
     let mut bundles = state.together().bundles.iter();
     (cost(&to).0 == 0 || bundles.all(|bundle| state.have_arrived(&bundle.slots))).then_some(to)
 }

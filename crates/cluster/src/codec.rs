@@ -126,7 +126,7 @@ impl Reply {
     }
 }
 
-/// Fuzz target: tries the bytes as a request, a reply and a state. A decoded value encodes to the same bytes.
+/// Fuzz target: decodes the bytes as a request, a reply and a state. Each must encode to the same bytes.
 ///
 /// # Panics
 /// If it does not, or if planning on a valid state breaks an invariant.

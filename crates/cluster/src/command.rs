@@ -35,8 +35,8 @@ pub struct NewShard {
     pub wanted: u8,
 }
 
-/// A group's primary that confirms that a node has been silent for long enough to count as dead. If most of a
-/// group's voters are silent, the group has no primary, and the shard manager's primary stands in.
+/// A Raft group's primary that confirms that a silent node is dead. If the group has no primary because most
+/// of its voters are silent, the shard manager's primary confirms it instead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Witness {
     /// The group for which the witness speaks. It must have a replica on the silent node.
@@ -83,8 +83,8 @@ pub enum Command {
         addresses: Addresses,
         capacity: Capacity,
     },
-    /// Declares a silent node dead. The shard manager's primary proposes it, with witnesses: a majority of
-    /// the primaries of the groups with a replica there. So a partition between two machines is not enough.
+    /// Declares a silent node dead. Most primaries of the groups with a replica on that node must confirm its
+    /// silence, so a partition between two machines is not enough. The shard manager's primary proposes this.
     ReportDead {
         node: NodeId,
         /// The primaries that have lost contact with the node too.
@@ -147,16 +147,16 @@ pub enum Command {
         to: GroupId,
         reason: Reason,
     },
-    /// Dissolves all bundles of co-accessed slots. Creates the next config if slots move back.
+    /// Stops keeping slots on one shard for being used together. This may reassign some of them.
     ForgetTogether,
     /// Enables `SetBalancing`, `PlacePrimary` and `Balance`. Proposed once every node's version knows them.
     BeginBalancing {
-        /// True if the cluster is new, and so balances by load from the start.
+        /// True to turn balancing by load on at once, as in a newly created cluster.
         is_on: bool,
         /// True if the cluster was created with `--shards auto`.
         adds_shards: bool,
-        /// The slots that store range-sharded databases. Earlier releases marked them as pinned by an
-        /// operator whenever they moved them.
+        /// The slots of range-sharded databases, which this command unpins. Earlier releases pinned them
+        /// whenever they moved them, as if an operator had.
         ranges: SlotRuns,
     },
     /// Changes the balancer's settings. `None` leaves a setting as it is.
@@ -175,12 +175,12 @@ pub enum Command {
     },
     /// Applies the balancer's next step.
     Balance(Step),
-    /// Deletes a shard that has left the config and has no slots left.
+    /// Deletes a shard that is no longer in the desired slot map, and has given away all its slots.
     Retire {
         /// The shard to delete.
         group: GroupId,
     },
-    /// Starts a slot move. The move's id is this command's log index, offset after a forced recovery.
+    /// Starts a slot move. Its id is this command's log index, plus an offset for each forced recovery.
     OpenMove {
         /// The shard that owns the slots; `None` only if they never had an owner.
         from: Option<GroupId>,

@@ -218,8 +218,8 @@ impl Configs {
         self.push_slots(differences(before, &after));
     }
 
-    /// Returns the slots that `Assign` commands have moved since the last rebalancing. It sees only the
-    /// configs that are still in the history.
+    /// Returns the slots that `Assign` commands have moved since the last rebalancing. It misses moves that
+    /// are so old that the history of slot maps has dropped them.
     pub(crate) fn assigned(&self) -> SlotRuns {
         let reshapes = |change: &ConfigChange| !change.joined.is_empty() || !change.left.is_empty();
         let reshaped = self.changes.iter().rposition(reshapes);

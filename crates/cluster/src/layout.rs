@@ -249,8 +249,9 @@ choices! {
     }
 }
 
-/// Encodes the on/off flag, the slots that operators have placed, and the sets of slots kept together. Until
-/// `BeginTogether` it encodes nothing, so that the first release, which lacks this part, can read the state.
+/// Encodes the state for keeping related slots on one shard. Until `BeginTogether` is applied it writes
+/// nothing, so that kvorum's first release, which lacks this feature, can still read the shard manager's
+/// state.
 impl Wire for Together {
     fn put(&self, out: &mut Vec<u8>) {
         let Self {
@@ -278,8 +279,8 @@ impl Wire for Together {
     }
 }
 
-/// Encodes the balancer's state, as the last part of the shard manager's. It encodes nothing until
-/// `BeginBalancing`, so that release 0.4.0, which has no balancer, can read the rest.
+/// Encodes the balancer's state, which comes last in the shard manager's state. Until `BeginBalancing` is
+/// applied it writes nothing, so that release 0.4.0, which has no balancer, can still read the state.
 impl Wire for Balancing {
     fn put(&self, out: &mut Vec<u8>) {
         let Self {

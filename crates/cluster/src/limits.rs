@@ -61,23 +61,23 @@ pub const RECOVERIES_KEPT_MAX: usize = 64;
 /// The most session ids that one command allocates.
 pub const SESSION_BLOCK_MAX: u64 = 1 << 20;
 
-/// The most slots in one bundle (co-accessed slots kept on one shard). One primary serves all its requests.
+/// The most slots that are kept together as one set. It is small, since one primary serves the whole set.
 pub const BUNDLE_SLOTS_MAX: u32 = 64;
 
-/// The most slots that are moved to stay with co-accessed ones; further such slots stay apart. The limit
-/// keeps the slot map small, which every client holds: each such slot may split a slot range in three.
+/// The most slots in the cluster that are kept together with related slots. Every client holds the slot map,
+/// so it must stay small, and each such slot may split one of its ranges in three.
 pub const BUNDLED_SLOTS_MAX: u32 = 1024;
 
-/// Limits a shard's slots in bundles (sets of co-accessed slots that are kept together): its even share of
-/// all slots divided by this, or one full bundle if that is more.
+/// Limits how many of a shard's slots may be in bundles (sets of slots kept together since requests use them
+/// together). The limit is the mean number of slots per shard divided by this, but at least one full bundle.
 pub const BUNDLED_SHARE_DIVISOR: u32 = 16;
 
-/// Limits the size of a shard that receives co-accessed slots: the mean size, plus the mean divided by this,
-/// plus [`BYTES_OVER_MEAN_FREE`].
+/// Limits a shard's size when related slots are brought together on it. It may exceed the mean shard size by
+/// 1/N of that mean (N is this number) plus [`BYTES_OVER_MEAN_FREE`].
 pub const BYTES_OVER_MEAN_DIVISOR: u64 = 4;
 
-/// The bytes by which colocating slots may always make a shard larger than the mean shard. They fit a few
-/// values that are too large to copy for cross-shard requests, even if the cluster holds little data.
+/// Bringing related slots together may always make a shard this many bytes larger than the mean. So even in a
+/// nearly empty cluster, a shard can take a few values that are too large to copy between shards.
 pub const BYTES_OVER_MEAN_FREE: u64 = 512 << 20;
 
 const _: () = assert!(MOVES_OPEN_DEFAULT <= MOVES_OPEN_MAX);
@@ -87,18 +87,18 @@ const _: () = assert!(CONFIG_ITEMS_KEPT_MAX > SLOT_COUNT as usize);
 /// The percentage of its memory limit at which a node is nearly full, so that the planner moves data away.
 pub const NEARLY_FULL_PERCENT: u64 = 85;
 
-/// A new replica fills a node to at most this percentage of its limit. Its shards must still take writes.
+/// A new replica may fill a node's memory to this percentage. The rest is left for the writes of its shards.
 pub const NEW_REPLICA_PERCENT_MAX: u64 = 90;
 
-/// A move off a nearly full node must leave the target's memory at least this many percentage points emptier
-/// than the source's was, so that data does not move back and forth.
+/// Data moves off a nearly full node only if the target ends up this many percentage points less full than
+/// the source is now. That keeps data from moving back and forth.
 pub const RELIEF_PERCENT_MIN: u64 = 5;
 
-/// A node that hosts both shards of a move briefly holds the slots twice. For that it may exceed its memory
-/// limit by the limit divided by this; otherwise no slot could move in a full cluster.
+/// During a slot move, a node that hosts both shards briefly holds the data twice. It may therefore exceed
+/// its memory limit by 1/N, where N is this number. Otherwise no slot could move in a full cluster.
 pub const MOVE_OVERDRAFT_DIVISOR: u64 = 8;
 
-/// A primary reports the size of a slot that has to move if it exceeds the mean slot size by this factor.
+/// A primary reports a slot's own size if the slot is due to move and is this many times the mean slot size.
 pub const REPORTED_SLOT_FACTOR: u64 = 8;
 
 /// The window over which nodes average the load that they report.
@@ -119,14 +119,14 @@ pub const STEPS_KEPT_MAX: usize = 32;
 /// The interval between two checks of the balancer. Nodes report their load equally often.
 pub const CHECK_MS: u64 = 1_000;
 
-/// The time after a change until the reported load shows it in full.
+/// How long it takes until the reported load fully reflects a change.
 pub const SETTLE_MS: u64 = LOAD_WINDOW_MS + 2 * CHECK_MS;
 
-/// How long a balancing step must stay useful before it is taken. A spike is over before a move would help.
+/// How long a balancing step must stay useful before it is taken, so that short load spikes cause no moves.
 pub const LASTING_MS: u64 = 15_000;
 
-/// The shorter wait that replaces [`LASTING_MS`] within [`FOLLOW_UP_MS`] of another balancing step, since the
-/// load has then lasted already. Does not apply to adding shards.
+/// Replaces [`LASTING_MS`] if another balancing step was taken in the last [`FOLLOW_UP_MS`], since the load
+/// is then known to persist. It does not apply to adding shards.
 pub const FOLLOW_UP_LASTING_MS: u64 = 5_000;
 
 /// The time after a balancing step in which the next one needs only [`FOLLOW_UP_LASTING_MS`] of observation.
@@ -152,11 +152,11 @@ pub const SPLIT_BUSY_PERCENT: f64 = 85.0;
 /// The percentage of a node's CPU below which a change is measurement noise.
 pub const NOISE_PERCENT: f64 = 2.0;
 
-/// The expected extra cost of a request whose keys end up in several shards, as a multiple of its work. It
-/// then needs cross-shard locks, with two commits in each shard.
+/// The expected extra CPU cost of a request whose keys end up in several shards, as a multiple of its normal
+/// cost. Such a request needs cross-shard locks, and two commits in each shard.
 pub const SPANNING_COST: f64 = 3.0;
 
-/// The factor by which CPU time is expected to grow if work moves to a new shard, with smaller batches.
+/// The factor by which work is expected to cost more CPU time in a new shard, since batches get smaller.
 pub const NEW_SHARD_FACTOR: f64 = 1.15;
 
 /// The most shards that one balancing step adds for load, and the most from which it takes slots.
@@ -165,7 +165,7 @@ pub const NEW_SHARDS_MAX: usize = 16;
 /// The most busy nodes that the balancer tries to relieve in one check. This bounds its time in big clusters.
 pub const BUSY_NODES_TRIED_MAX: usize = 16;
 
-/// The most shards of a busy node that the balancer tries to relieve, and the most targets it tries for each.
+/// How many of a busy node's shards the balancer tries to move work from, and how many targets per shard.
 pub const SHARDS_TRIED_MAX: usize = 3;
 
 /// The number of ranges in the slot map beyond which the balancer moves a single slot only if it is very hot.
@@ -174,16 +174,16 @@ pub const MAP_RUNS_MAX: usize = 1024;
 /// In a cluster with one shard: the fewest writes per second at a node for the primary to move there.
 pub const FOLLOWED_WRITES_MIN: u32 = 20;
 
-/// In a one-shard cluster: how long writes must arrive at a node without a replica before it gets one.
+/// In a one-shard cluster: how long a node that has no replica must receive the writes before it gets one.
 pub const WRITES_COPY_LASTING_MS: u64 = 300_000;
 
-/// A shard that is added for CPU load also gets nearly idle slots: the total slot count divided by this. They
-/// are spares for range-sharded databases, where splitting a key range takes a free slot of the same shard.
+/// A shard that is added for CPU load also gets 1/N of all slots as nearly idle spares, N being this number.
+/// Range-sharded databases need them, since splitting a key range takes a free slot of the same shard.
 pub const COLD_SLOTS_DIVISOR: u16 = 64;
 
 /// The pause after a move until the reported sizes and request rates of key ranges reflect it.
 pub const RANGE_PAUSE_MS: u64 = 3_000;
 
-/// A key range counts as small and quiet if it is below its size and request limits divided by this. Two such
-/// ranges together are far from either limit, and so can be merged.
+/// A key range counts as small and quiet if its size and its request rate are each below 1/N of their limit,
+/// where N is this number. Two such ranges can be merged, and still stay far from either limit.
 pub const RANGE_SMALL_DIVISOR: u64 = 8;

@@ -32,7 +32,7 @@ pub struct Owned {
     pub open: MoveId,
 }
 
-/// An open slot move. Its progress is not replicated, only reported (`reported.rs`).
+/// A slot move in progress. Nodes report how far it has got, but that is not replicated (`reported.rs`).
 ///
 /// Invariant: the slots belong to `from` in the actual map, and name this move as open.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,7 +57,7 @@ pub enum Evidence {
         /// The index of the entry in the target's log that accepts the move.
         at: Index,
     },
-    /// The target has applied the log entry that refuses the move, and will never get the slots by it.
+    /// The target has applied the log entry that refuses the move. This move can no longer succeed.
     Refused {
         /// The shard to which the slots were to move.
         by: GroupId,
@@ -85,7 +85,7 @@ impl Evidence {
         }
     }
 
-    /// Returns whether the slots have changed their owner.
+    /// Returns whether the slot move has succeeded.
     #[must_use]
     pub fn moved(&self) -> bool {
         matches!(self, Self::Received { .. })

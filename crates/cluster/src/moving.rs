@@ -66,8 +66,7 @@ impl State {
         Ok(Reply::MoveOpened(id))
     }
 
-    /// Counts the open moves whose groups have a majority. The others are stuck, and must not use up the
-    /// limit.
+    /// Counts the open moves whose groups have a majority. Only these count against the concurrency limit.
     pub(crate) fn moves_at_work(&self) -> usize {
         let decides = |group: &GroupId| self.can_decide(&self.shards[group]);
         let works = |open: &&Move| open.from.iter().chain([&open.to]).all(decides);
@@ -112,8 +111,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Assigns a cancelled move's slots back to their source, or the next plan would move them again. Skips
-    /// slots that were reassigned meanwhile, and a source that is leaving.
+    /// Assigns a cancelled move's slots back to their source shard, or the planner would move them again. It
+    /// skips slots that were reassigned meanwhile, and does nothing if the source shard is being removed.
     fn leave_where_they_are(&mut self, ended: &Move) {
         let Some(from) = ended.from.filter(|from| self.is_member(*from)) else {
             return;

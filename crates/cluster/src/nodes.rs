@@ -99,7 +99,6 @@ pub enum NodeState {
 }
 
 impl Node {
-    /// Returns the node's status, from its health and whether it is draining.
     #[must_use]
     pub fn state(&self) -> NodeState {
         match (self.health, self.draining) {

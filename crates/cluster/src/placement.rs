@@ -29,8 +29,9 @@ use crate::shards::{MANAGER, Shard, Stage};
 use crate::state::State;
 use crate::zones::{Crowding, far_apart};
 
-/// Chooses `replicas` nodes for each of `shards` new shards, or fewer if the cluster lacks nodes. Prefers
-/// distinct zones and hosts, then few replicas. Each list starts with the node that has the fewest primaries.
+/// Chooses `replicas` nodes for each of `shards` new shards; fewer nodes if the cluster is too small. It
+/// prefers distinct zones and hosts, then nodes with few replicas. In each list, the node with the fewest
+/// primaries is first.
 #[must_use]
 pub fn place(state: &State, shards: usize, replicas: usize) -> Vec<Vec<NodeId>> {
     let nothing = ReportedState::default();
@@ -152,8 +153,9 @@ impl<'a> Board<'a> {
         board
     }
 
-    /// Returns the node against which a replica counts when replicas are spread evenly. That is its own node,
-    /// or its previous one if the balancer moved it for load.
+    /// Returns the node to which a replica is attributed when evening out the replica counts. That is the
+    /// node that hosts it. But a replica that the balancer has moved for load is attributed to its previous
+    /// node.
     fn counts_at(&self, replica: ReplicaId, node: NodeId) -> NodeId {
         let from = self.state.balancing().replicas.get(&replica);
         *from
@@ -190,9 +192,9 @@ impl<'a> Board<'a> {
         !is_full && !self.taken.contains(&(node, group)) && self.has_memory_for(node, group)
     }
 
-    /// Returns whether a node has the memory for a new replica. Some memory stays in reserve, since a full
-    /// node stops the writes of all its shards. But the node may get as full as one of the group's current
-    /// nodes, or a replica on such a node could never be replaced.
+    /// Returns whether a node has the memory for a new replica. Normally some memory must stay free, since a
+    /// full node stops the writes of all its shards. The reserve is waived if the node ends up no fuller than
+    /// one of the group's current nodes. Otherwise a nearly full node's replica could never be replaced.
     fn has_memory_for(&self, node: NodeId, group: GroupId) -> bool {
         let percent = self.percent_with(node, group);
         let nodes = self.memory.nodes_of(group);
@@ -292,9 +294,9 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Resizes the shard manager's group (from four or five replicas) to the number of nodes that are not
-    /// draining, within 3 to 5. Otherwise a drained node's replica would have nowhere to go. Dead nodes
-    /// count, since they may come back.
+    /// If the shard manager's group has four or five replicas, sets that number to the number of nodes that
+    /// are not draining, clamped to 3..=5. Otherwise a draining node's replica might have no node to move to.
+    /// Dead nodes are counted, since they may come back.
     fn resize_manager(&mut self) {
         let staying = self.state.nodes().values().filter(|node| !node.draining);
         let (group, now) = (MANAGER, self.state.shards()[&MANAGER].wanted);
@@ -304,8 +306,9 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Plans to replace the replicas of one out-of-service node: the one already being emptied, or else the
-    /// one in the worst state that has a replaceable replica.
+    /// Plans to move the replicas off one out-of-service node. A node that is already being emptied comes
+    /// first. Otherwise it picks the node in the worst state, among those with a replica that can be
+    /// replaced.
     fn empty_a_node(&mut self) {
         let mut nodes: Vec<(NodeState, NodeId)> = match self.state.node_being_replaced() {
             Some(node) => vec![(self.state.nodes()[&node].state(), node)],
@@ -354,9 +357,9 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Removes a replica from each shard that has too many. Prefers one that shares a zone or host, is not
-    /// the preferred primary, and is on the node with the most. `empty_a_node` handles nodes that are out of
-    /// service.
+    /// Removes a replica from each shard that has too many. It prefers one that shares a zone or host with
+    /// another, then one that is not the preferred primary, then one on the node with the most replicas.
+    /// Replicas on nodes that are out of service are left to `empty_a_node`.
     fn take_away(&mut self) {
         for (group, shard) in self.idle() {
             if shard.replicas.len() <= usize::from(shard.wanted) || !self.has_room() {
@@ -381,7 +384,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Moves one replica of each group to a node that shares a zone or host with fewer of its replicas.
+    /// Moves up to one replica of each group, if that spreads the group better over zones and hosts.
     fn spread(&mut self) {
         for (group, shard) in self.idle() {
             let steps = shard.replicas.iter().filter_map(|(id, replica)| {

@@ -33,7 +33,8 @@ pub(crate) fn transfers(state: &State, reported: &ReportedState) -> Vec<Command>
         let target = shard.replicas[to].node;
         let leads = reported.primary(*group);
         leads.is_some_and(|leads| {
-            // Delay an optional transfer while the target builds search indexes: searches would be slow.
+            // Postpone the transfer while the target builds search indexes, unless the primary's node is out
+            // of service. Searches at the target would be slow.
             let awaits_indexes = reported.indexing.contains(&target)
                 && state.nodes().get(&leads).is_some_and(Node::is_in);
             let must_wait = awaits_indexes || reported.failed_hand_overs.get(group) == Some(to);

@@ -36,8 +36,8 @@ pub fn rebalance(slots: &[Option<GroupId>], shards: &BTreeSet<GroupId>) -> Vec<O
     rebalance_around(slots, shards, &Kept::new())
 }
 
-/// Like [`rebalance`], but each slot in `kept` goes to its given shard. No shard may get more of those than
-/// the smallest even share of all slots.
+/// Like [`rebalance`], but each slot in `kept` goes to its given shard. `kept` must give no shard more slots
+/// than the total number of slots divided by the number of shards, rounded down.
 pub(crate) fn rebalance_around(
     slots: &[Option<GroupId>],
     shards: &BTreeSet<GroupId>,
@@ -154,8 +154,8 @@ impl Balance {
         }
     }
 
-    /// Unassigns the slots that a shard has beyond its share, by shortening one of its slot ranges (`runs`)
-    /// at one end. Each of these ranges is longer than the surplus.
+    /// Unassigns the slots that a shard has beyond its even share, by trimming one end of one of its slot
+    /// ranges (`runs`). Every range must be longer than the number of slots to remove.
     fn cut(&mut self, shard: usize, runs: &[(usize, usize)]) {
         let surplus = self.surplus(shard) as usize;
         if surplus == 0 {
@@ -180,8 +180,9 @@ impl Balance {
         self.counts[shard] -= (last - first + 1) as u32;
     }
 
-    /// Scores unassigning slots next to a slot whose owner is `neighbour`. A higher score keeps slot ranges
-    /// longer: 2 if that slot is unassigned or its shard needs slots, 1 if its shard has too many, else 0.
+    /// Rates slots as candidates to take from their shard, by the owner of the adjacent slot (`neighbour`). A
+    /// higher score keeps slot ranges longer. It is 2 if the adjacent slot is unassigned or its shard needs
+    /// slots, 1 if its shard has too many, and 0 otherwise.
     fn pull(&self, neighbour: Option<&usize>) -> u32 {
         match neighbour {
             None | Some(&KEPT) => 0,

@@ -50,8 +50,8 @@ pub struct Recovery {
 }
 
 impl State {
-    /// Returns a version that orders the states of one cluster, even across lost entries: the number of the
-    /// manager's forced recoveries in the high bits, and the applied index in the low bits.
+    /// Returns a version of this state that keeps growing even if a forced recovery loses log entries. The
+    /// high bits count the shard manager's forced recoveries, and the low bits are the applied index.
     #[must_use]
     pub fn newness(&self) -> Index {
         Index((self.generation << ENTRIES_BITS) + self.applied.get())
@@ -62,14 +62,13 @@ impl State {
         &self.recoveries
     }
 
-    /// Returns the replica id below which a forced recovery of the shard manager should expel all other
-    /// replicas. It is far above any id that the lost replicas can have issued.
+    /// Returns a replica id far above any that the shard manager can have issued, even in lost log entries. A
+    /// forced recovery of the shard manager expels the replicas with lower ids, except the survivor.
     #[must_use]
     pub fn manager_floor(&self) -> ReplicaId {
         ReplicaId(self.next.replica.get() + NUMBERS_SKIPPED)
     }
 
-    /// Returns the outstanding order to recover this group, if any.
     pub(crate) fn recovery_ordered(&self, group: GroupId) -> Option<OrderNumber> {
         let recovers = |task: &Task| matches!(task, Task::Recover { .. });
         let mut orders = self.orders.iter();
@@ -116,7 +115,7 @@ impl State {
         Ok(Reply::Ordered(order))
     }
 
-    /// Records a forced recovery that a group has committed. A repeated report is refused by its old `floor`.
+    /// Records a forced recovery that a group has committed. A duplicate is refused, since `floor` must rise.
     pub(crate) fn record_recovery(
         &mut self,
         group: GroupId,

@@ -15,7 +15,6 @@ use crate::state::State;
 /// The most labels that a node may have.
 const LABELS_MAX: usize = 16;
 
-/// Returns whether a node's host names and labels are non-empty and within the limits.
 pub(crate) fn addresses_are_sound(addresses: &Addresses) -> bool {
     let short = |text: &str| !text.is_empty() && text.len() <= NAME_BYTES_MAX;
     addresses.labels.len() <= LABELS_MAX && addresses.texts().all(short)
@@ -118,9 +117,10 @@ impl State {
         }
     }
 
-    /// Declares a node dead if most of the shards that have a voter on it confirm its silence, through
-    /// primaries on other nodes. The shard manager's own group does not count, since its primary makes this
-    /// report. Nor does a shard whose replica there is still joining: its primary may not talk to it yet.
+    /// Declares a node dead if most shards with a voter on it confirm its silence, each through a primary on
+    /// another node. The shard manager's own group does not count, since its primary makes this report. Nor
+    /// does a shard that has only a new, non-voting replica on the node, since its primary may not talk to
+    /// that yet.
     pub(crate) fn report_dead(
         &mut self,
         id: NodeId,

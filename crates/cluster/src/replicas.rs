@@ -100,8 +100,8 @@ impl State {
         }
     }
 
-    /// Returns whether a majority of a group's voters is alive. A group without one can change nothing, so
-    /// its stuck changes must not keep others from being repaired.
+    /// Returns whether a majority of a group's voters is alive. If not, the group's replica changes are
+    /// stuck. Such changes must not count against the concurrency limits, or they would block other repairs.
     #[must_use]
     pub fn can_decide(&self, shard: &Shard) -> bool {
         let heard = |node: NodeId| self.nodes[&node].health == Health::Alive;
@@ -174,7 +174,6 @@ impl State {
         Ok(Reply::Ordered(order))
     }
 
-    /// Returns the group's outstanding order to transfer its leadership, if any.
     pub(crate) fn transfer_ordered(&self, group: GroupId) -> Option<OrderNumber> {
         let mut orders = self.orders_for(group);
         let found = orders.find(|(_, order)| matches!(order.task, Task::TransferPrimary { .. }));

@@ -12,7 +12,7 @@ pub enum Reply {
     Done,
     /// The id of the registered node.
     Node(NodeId),
-    /// The number of the newest config, which this command made unless nothing had to change.
+    /// The slot map's newest version number. The command created that version, unless nothing had to change.
     Config(ConfigNumber),
     /// The new shards were added to the desired slot map.
     Joined {
@@ -112,7 +112,7 @@ pub enum Refusal {
     /// The id under which the client numbers its commands is unknown or was evicted. This command was not
     /// applied; the outcome of the client's earlier commands is unknown.
     NoSuchIssuer,
-    /// A later command or balancing step was already applied, so this one is stale and its reply is gone.
+    /// This command is stale: one with a higher sequence number was already applied. Its reply is not kept.
     Outdated,
     /// A majority of the group's voters is alive, so it needs no forced recovery.
     HasMajority(GroupId),

@@ -36,7 +36,7 @@ pub enum Phase {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Progress {
-    /// The source shard's attempt number. A report replaces one with a lower attempt or with less progress.
+    /// The number of the source shard's attempt at this move. Reports are ordered by it, then by progress.
     pub attempt: u64,
     pub phase: Phase,
     /// The number of slots whose first full copy has been sent to the target.

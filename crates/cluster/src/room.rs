@@ -15,8 +15,8 @@ use crate::limits::{
 use crate::reported::ReportedState;
 use crate::state::State;
 
-/// Returns the size above which a slot that is due to move has its size reported individually by its primary.
-/// `bytes` and `slots` are the totals of its shard.
+/// Returns the size above which a primary reports a slot's own size, if that slot is due to move. `bytes` and
+/// `slots` are the size and the slot count of the slot's shard.
 #[must_use]
 pub fn reported_slot_bytes(bytes: u64, slots: u64) -> u64 {
     (REPORTED_SLOT_FACTOR * bytes.div_ceil(slots.max(1)))

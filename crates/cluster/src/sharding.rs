@@ -98,7 +98,6 @@ impl State {
         group
     }
 
-    /// Allocates a replica id that was never used before.
     pub(crate) fn next_replica(&mut self) -> ReplicaId {
         let replica = self.next.replica;
         self.next.replica = ReplicaId(replica.get() + 1);

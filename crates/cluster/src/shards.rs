@@ -83,7 +83,7 @@ pub struct Shard {
     /// The replica that should be the primary, if there is a preference.
     pub preferred: Option<ReplicaId>,
     pub change: Option<Change>,
-    /// A forced recovery has expelled all replicas with lower ids, except those in `replicas`; 0 if none.
+    /// Replicas with a lower id that are not in `replicas` were expelled by a forced recovery. 0 if none ran.
     pub floor: ReplicaId,
 }
 

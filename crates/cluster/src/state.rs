@@ -88,7 +88,7 @@ impl State {
             self.applied
         );
         self.applied = index;
-        // New ids come from `newness()`, not the raw log index, which can repeat after a forced recovery.
+        // Derive new ids from the log index plus an offset, since a forced recovery can repeat indexes.
         let index = self.newness();
         if let Some((issuer, sequence)) = request.once
             && let Some(reply) = self.issuers.answered(issuer, sequence, index)
@@ -179,7 +179,7 @@ impl State {
         self.epoch = self.epoch.next();
     }
 
-    /// Issues an order to a group or node, and returns its number.
+    /// Issues an instruction of the shard manager to a group or node, and returns its number.
     pub(crate) fn order(&mut self, to: Addressee, group: GroupId, task: Task) -> OrderNumber {
         let number = self.next.order;
         self.next.order = number.next();
@@ -244,7 +244,7 @@ impl State {
         }
     }
 
-    /// Returns all existing groups: the shards in service, those that are leaving, and the shard manager.
+    /// Returns all Raft groups: the shards in service, those being removed, and the shard manager's own.
     #[must_use]
     pub fn shards(&self) -> &BTreeMap<GroupId, Shard> {
         &self.shards
@@ -320,13 +320,12 @@ impl State {
         &self.moves
     }
 
-    /// Returns an upper bound on the ids of all moves so far. Future ids are higher, also after a recovery.
+    /// Returns an upper bound on all slot move ids so far. Later ids are higher, even after a recovery.
     #[must_use]
     pub fn moves_through(&self) -> MoveId {
         MoveId(self.newness().get())
     }
 
-    /// Returns the open moves of which a group is the source or the target.
     pub fn moves_of(&self, group: GroupId) -> impl Iterator<Item = (MoveId, &Move)> + '_ {
         self.moves
             .iter()

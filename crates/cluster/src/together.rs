@@ -200,8 +200,8 @@ impl State {
         Ok(Reply::Config(self.newest().number))
     }
 
-    /// Stops keeping co-accessed slots together. Each such slot that is isolated in the slot map is assigned
-    /// to the shard of an adjacent slot, so that the map has long ranges again.
+    /// Stops keeping slots on one shard for being used together. Such a slot is reassigned to the shard of
+    /// its neighbours in the slot map, if it lies elsewhere, so that the map has long ranges again.
     pub(crate) fn forget_together(&mut self) -> Reply {
         let bundles = std::mem::take(&mut self.together.bundles);
         let slots = bundles.iter().flat_map(|bundle| bundle.slots.slots());
@@ -294,9 +294,9 @@ impl State {
     }
 }
 
-/// Moves each bundle (set of co-accessed slots) to the shard with the fewest bundled slots, if it has no
-/// shard yet or if that evens out `loads`. Returns whether any moved. Calling this in a loop terminates,
-/// since each move either places a new bundle or lowers the sum of the squares of `loads`.
+/// Moves bundles (sets of slots that are kept together) to the shard with the fewest slots in bundles. A
+/// bundle moves if it has no shard yet, or if that evens out `loads`. Returns whether any moved. Repeated
+/// calls terminate, since each move either places a new bundle or lowers the sum of the squares of `loads`.
 fn reseat(
     seated: &mut [(Bundle, Option<GroupId>)],
     loads: &mut BTreeMap<GroupId, u32>,

@@ -30,7 +30,6 @@ impl Addresses {
         self.label(ZONE_LABEL)
     }
 
-    /// Returns the name that the operator has given to the node's host, if any.
     #[must_use]
     pub fn host_name(&self) -> Option<&str> {
         self.label(HOST_LABEL)
@@ -125,8 +124,8 @@ fn vital_hosts<'a>(voters: &[&'a Addresses]) -> BTreeSet<&'a str> {
         .collect()
 }
 
-/// Returns the voters that are in a zone or host with at least half of all `voters`. `shares` tells whether
-/// two are in the same one.
+/// Returns the voters whose zone (or host) holds at least half of all `voters`. `shares` tells whether two
+/// voters are in the same zone (or host).
 fn with_half<'a>(
     voters: &[&'a Addresses],
     shares: fn(&Addresses, &Addresses) -> bool,

@@ -5,8 +5,8 @@ pub use kvorum_kv::bugs::*;
 kvorum_base::bugs! {
     /// The planted front-end bugs that the simulator must catch.
     OF_FRONT:
-    /// Requests are queued by the key's range instead of its hash, so a range move can reorder those on one
-    /// key.
+    /// Requests are queued by their key's range, not its hash. Moving the range can then reorder the requests
+    /// on one key.
     QUEUED_BY_RANGE = "queued-by-range",
     /// A connection's pipelined commands on different slots can run out of order.
     PIPELINE_UNORDERED = "pipeline-unordered",
@@ -17,8 +17,8 @@ kvorum_base::bugs! {
     LATE_READER_JOINS = "late-reader-joins",
     /// A multi-shard read queries its shards one by one, and misses the writes that commit in between.
     POINT_REFRESHED = "point-refreshed",
-    /// A multi-shard read checks for conflicting writes from the primary's last log entry on, instead of from
-    /// its last applied entry, and so misses those in between.
+    /// A multi-shard read looks for conflicting writes only after the primary's last log entry. It misses
+    /// those that were logged but not yet applied.
     POINT_UNCOMMITTED = "point-uncommitted",
     /// When a pipelined read must be retried because its key changed, the reads after it are not retried.
     READS_PASS_FLAG = "reads-pass-flag",
@@ -71,7 +71,7 @@ kvorum_base::bugs! {
     MESSAGE_UNSTAMPED = "message-unstamped",
     /// Local reads keep using a ReadIndex round after a replica's slots, role or state have changed.
     ROUND_OUTLIVES_CHANGE = "round-outlives-change",
-    /// A tracking client's reads are served as local reads, which may be stale.
+    /// A tracking client's reads use a local replica without a ReadIndex round, and may be stale.
     TRACKED_READS_LOCALLY = "tracked-reads-locally",
     /// Reads forwarded by another front end are answered without a ReadIndex round, so they may be stale.
     LINK_READS_LOCALLY = "link-reads-locally",

@@ -30,8 +30,9 @@ impl Change {
             .push([[&[kind], name].concat(), before.to_vec(), after]);
     }
 
-    /// Sets the client's reply. After an error the change writes nothing, but its rows are still compared
-    /// with the cluster's, since the error may stem from an outdated local copy.
+    /// Sets the client's reply to this metadata change. After an error the change writes nothing. Its
+    /// expected values are still checked against the cluster's, since an outdated local copy may have caused
+    /// the error.
     pub(crate) fn ended(mut self, done: Result<Option<i64>, Vec<u8>>) -> Self {
         let mut replies = Replies::stored(&mut self.reply);
         match done {

@@ -62,8 +62,8 @@ impl Context {
         self.send(&call, Slot::default(), Owner::Manager(None));
     }
 
-    /// Queues a request for routing to its shard. Reads prefer the local replica, or after READONLY any
-    /// follower.
+    /// Queues a request for routing to its shard. A read goes to the local replica if possible. If its client
+    /// has sent READONLY, any follower may serve it.
     pub(crate) fn send_request(&mut self, mut request: SubRequest) {
         let SubRequest {
             request_id, owner, ..
@@ -111,8 +111,9 @@ impl Context {
         }
     }
 
-    /// Records on a finished request's slots that its client may now have seen new data. Later reads of them
-    /// from a local replica then need a newer ReadIndex round, so they cannot show an older state.
+    /// Notes the time in each slot of a finished request, since its client may now have seen new data there.
+    /// A later read from a local replica then needs a newer ReadIndex round, so it cannot show an older
+    /// state.
     fn stamp(&mut self, request: &SubRequest) {
         let (spec, args) = (request.spec, request.args.as_args());
         let shows_keys = !matches!(

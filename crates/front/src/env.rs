@@ -31,7 +31,7 @@ pub(crate) struct Env {
     pub(crate) tuning: Tuning,
     /// How stale a read from a local replica may be, for each database.
     pub(crate) staleness: Staleness,
-    /// True while a backup is being restored or the cluster is closed. Clients then get `LOADING`.
+    /// True while the cluster is closed to clients, as while a backup is restored. They then get `LOADING`.
     pub(crate) is_loading: bool,
     pub(crate) ranges: Arc<RangeTable>,
     /// True if the cluster is known not to support bursts (batches of pipelined commands) yet.
@@ -52,7 +52,7 @@ impl Env {
         self.config.own_address.is_none()
     }
 
-    /// Widens a wrapping 32-bit reading of the microsecond clock to 64 bits. It must not be before `now_us`.
+    /// Widens a wrapping 32-bit microsecond time to 64 bits. That time must not be before `self.now_us`.
     #[inline]
     pub(crate) fn widen_us(&self, now_us: u32) -> u64 {
         self.now_us + u64::from(now_us.wrapping_sub(self.now_us as u32))

@@ -75,9 +75,9 @@ pub enum Event<'a> {
     /// The monotonic clock in microseconds, which may wrap. It times commands and round trips. The I/O loop
     /// sends it after polling the sockets (before their data), and after writing a batch of replies.
     Moment(u32),
-    /// The monotonic clock of [`Event::Moment`] and the wall clock. The I/O loop sends them at the start, in
-    /// each iteration, and after each socket read. The last is needed since the process may have been
-    /// stalled, and no request may run with a time from before its arrival.
+    /// The monotonic clock of [`Event::Moment`] and the wall clock. The I/O loop sends them at the start and
+    /// in each iteration. It also sends them after each socket read: the process may have been stalled, and
+    /// no request may run with a time from before its arrival.
     Clocks(u32, UnixMillis),
     /// Statistics of the process, for INFO. The I/O loop sends them about once a second.
     Process(Process),

@@ -49,7 +49,6 @@ macro_rules! info_lines {
     };
 }
 
-/// Returns the value of the line `name:value` in an INFO text.
 pub(crate) fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))

@@ -7,16 +7,16 @@ use kvorum_kv::limits::VALUE_BYTES_MAX;
 /// The most arguments of one request. A request with more is read, dropped and answered with an error.
 pub(crate) const ARGS_MAX: u32 = 8 << 20;
 
-/// A value has at most the memory of the process divided by this, whatever `proto-max-bulk-len` says: a node
-/// holds about five copies of it for a moment.
+/// A value may take 1/N of the process's memory, where N is this number, whatever `proto-max-bulk-len` says.
+/// The reason is that a node briefly holds about five copies of the value.
 pub(crate) const VALUE_MEMORY_DIVISOR: u64 = 8;
 
-/// The process's memory divided by this caps both the default of `proto-max-bulk-len` and the total size of
-/// the large requests that are being received.
+/// The default of `proto-max-bulk-len` is at most the process's memory divided by this. So is the total size
+/// of the large requests that are being received.
 pub(crate) const LARGE_REQUESTS_MEMORY_DIVISOR: u64 = 16;
 
-/// The most bytes of all large requests together, so that small ones still fit in [`REQUEST_BYTES_MAX`]. One
-/// large request may always proceed, and further ones wait.
+/// The most bytes of all large requests together, so that small ones still fit in [`REQUEST_BYTES_MAX`].
+/// Beyond it large requests wait, except that one at a time may always proceed.
 pub(crate) const LARGE_REQUESTS_BYTES_MAX: usize = REQUEST_BYTES_MAX / 2;
 
 /// The most unanswered requests of a non-cluster client. Beyond it the front end buffers the client's input
@@ -84,8 +84,9 @@ pub const WAITS_MAP_TICKS: u64 = 100;
 /// larger change means that a clock was set.
 pub(crate) const TIME_WAVER_MS_MAX: u64 = 20;
 
-/// After its clock has jumped, a router keeps asking the nodes for the time for this many ticks, in case
-/// theirs jumped too. Nodes notice a peer's forward jump in a heartbeat, and a backward one in two seconds.
+/// Ticks for which a router keeps asking the nodes for the time after its own clock has jumped. Their clocks
+/// may have jumped too. Nodes need one heartbeat to notice a forward jump, and two seconds for a backward
+/// one.
 pub(crate) const CLOCK_STEP_TICKS: u64 = 250;
 
 /// Ticks without news of a blocked client, after which the front end checks that the node still has it in a
@@ -111,9 +112,9 @@ pub const REDIRECTS_AT_ONCE: u32 = 3;
 /// doubles each time.
 pub const BACK_OFF_TICKS_MAX: u64 = 16;
 
-/// Extra ticks that a request in flight at its deadline may wait for the answer, before its outcome is
-/// reported as unknown. Nodes refuse quickly. Without this grace, a request that is refused again and again
-/// would end as unknown whenever a retry is in flight at its deadline.
+/// Extra ticks for which a request that is in flight at its deadline still waits for the answer. Without
+/// them, a request that is refused and retried many times would often end with an unknown outcome, although
+/// its last refusal was about to arrive.
 pub const ANSWER_GRACE_TICKS: u64 = 50;
 
 /// The longest backoff before reconnecting to an unreachable node, in ticks. It doubles from one tick.
@@ -123,8 +124,8 @@ pub const DIAL_TICKS_MAX: u64 = 50;
 /// node's own request deadline, by which the node answers in any case.
 pub const LINK_SILENCE_TICKS: u64 = 800;
 
-/// Ticks of silence after which a connection to a node is closed if all its requests were retried elsewhere.
-/// After a partition, a new connection works seconds before TCP's retransmission backoff revives the old one.
+/// Ticks of silence after which a connection to a node is closed, if all its requests were retried elsewhere.
+/// Once a partition heals, a new connection works at once, while TCP's backoff delays the old one by seconds.
 pub(crate) const UNUSED_LINK_SILENCE_TICKS: u64 = 150;
 
 /// If a node has not answered its requests for this many ticks, it may be down, so the front end asks other
@@ -181,16 +182,16 @@ pub const LINK_OUTPUT_BYTES_PAUSE: usize = 64 << 20;
 /// repeats its request every second.
 pub const KEY_EVENTS_TICKS: u64 = 300;
 
-/// The most keys that one connection may WATCH. Each is searched for among the others, and EXEC compares all
-/// of them in one step. Beyond it WATCH is refused.
+/// The most keys that one connection may WATCH. Beyond it WATCH is refused. The limit bounds the work of
+/// checking a new key for duplicates, and of checking all keys at EXEC.
 pub const WATCHED_KEYS_MAX: usize = 4096;
 
 /// The most bytes of the keys that one connection watches, since they are kept for as long as the client
 /// likes. Beyond it WATCH is refused.
 pub const WATCHED_BYTES_MAX: usize = 1 << 20;
 
-/// The most bytes of replies to one transaction's keyless commands. The front end builds them at EXEC, and a
-/// short command can have a long reply. Beyond it EXEC is refused.
+/// The most bytes of replies to one transaction's keyless commands. Beyond it EXEC is refused. The limit is
+/// needed since these replies are built in memory, and a short command can have a long one.
 pub const ANSWERS_BYTES_MAX: usize = 16 << 20;
 
 /// The most bytes of a blocking request, since it is kept for as long as its client likes. Beyond it the
@@ -212,25 +213,25 @@ pub const READ_TRIES_MAX: u8 = 3;
 /// speculatively (outside the Raft log). Further scripts wait for the next iteration.
 pub(crate) const SPECULATION_UNITS_PER_TURN: u64 = 10_000_000;
 
-/// How often a script that is tried as a read may fetch keys from other nodes. It reruns after each fetch,
-/// and may then ask for further keys. A script that needs more rounds goes through the Raft log.
+/// The most times that a script running outside the Raft log may fetch keys from other nodes. It reruns after
+/// each fetch, and may then ask for further keys. If it needs more fetches, it goes through the log.
 pub(crate) const FETCH_ROUNDS_MAX: u8 = 64;
 
-/// The most long scripts that are tried as reads at once. Each needs a thread and snapshots of the replicas.
+/// The most long scripts that run outside the Raft log at once. Each needs a thread and replica snapshots.
 pub(crate) const LONG_SPECULATIONS_MAX: usize = 2;
 
-/// Limits the memory that a node needs to restore the script texts that requests omit. A text that the node
-/// already has is sent anyway if its size times the connection's unanswered requests exceeds this.
+/// Requests to a node may omit script texts that it already has. This limits the memory that it needs to fill
+/// them back in: a text is sent anyway if its size times the connection's unanswered requests exceeds this.
 pub(crate) const LINK_SAVED_BYTES_MAX: usize = 8 << 20;
 
 /// The capacity of the cache of scripts that are known to write. When it is full, an arbitrary one is
 /// evicted.
 pub(crate) const WRITERS_MAX: usize = 4096;
 
-/// The most calls in a row for which a script that has written before skips the attempt to run it as a read.
+/// The most calls in a row that go straight to the Raft log because their script has written before.
 pub(crate) const WRITER_SKIPS_MAX: u8 = 100;
 
-/// The most bytes of one user's ACL rules, which each of its scripts carries. Beyond it SETUSER is refused.
+/// The most bytes of one user's ACL rules, which are sent with each script. Beyond it SETUSER is refused.
 pub const USER_BYTES_MAX: usize = 64 << 10;
 
 /// Ticks between two attempts to give a cluster its initial users from the ACL file.
@@ -247,11 +248,11 @@ pub const SETTING_SPREAD_TICKS: u64 = 20;
 /// The most entries of ACL LOG, unless `acllog-max-len` is set. The oldest entry is dropped first.
 pub const DENIALS_MAX: usize = 128;
 
-/// The default offset from a node's port for cluster clients to its port that acts as a standalone Redis.
+/// The default offset from a node's Redis Cluster port to its port that acts as a standalone Redis.
 pub const REDIS_PORT_OFFSET: u16 = 150;
 
-/// How often a command on all keys (such as KEYS) restarts because keys moved between slots while it ran.
-/// After that the client gets TRYAGAIN.
+/// The most restarts of a command on all keys (such as KEYS), each because keys moved between slots while it
+/// ran. After that the client gets TRYAGAIN.
 pub(crate) const SWEEP_TRIES_MAX: u32 = 16;
 
 /// The most pipelined commands of one client in a batch. The others go in the next batch.
@@ -270,23 +271,23 @@ pub const ARG_COST: usize = 64;
 /// After a refusal, a client's batch size drops to one command, and grows by this factor with each success.
 pub const BURST_GROWTH: usize = 4;
 
-/// If a pipeline's commands form at most this many consecutive same-shard groups, the groups are sent one by
-/// one, at two round trips each (fewer at a local primary). Otherwise they go as one cross-shard batch, which
+/// A pipeline splits into runs of consecutive commands for one shard. Up to this many runs are sent one by
+/// one, at two round trips each (fewer at a local primary). More runs go as one cross-shard batch, which
 /// takes three round trips.
 pub const STRETCHES_MAX: usize = 2;
 
 /// Under overload, multi-client batches are throttled so that each is answered within about this many ticks.
-/// That is before the shard that runs a batch repeats its requests to other shards.
+/// If one took longer, the shard that runs it would start to resend its requests to other shards.
 pub(crate) const BURST_WINDOW_TICKS: usize = 15;
 
 /// The most ticks for which the next multi-client batch is held back while the previous one is in flight.
 pub const SHARED_BURST_TICKS: u64 = 3;
 
-/// The most cross-shard batches that one front end has in flight to the shard that coordinates them all.
+/// The most batches that a front end has in flight to the one shard that coordinates cross-shard batches.
 pub(crate) const EPOCH_BURSTS_MAX: usize = 4;
 
-/// How often a refused batch is resent, a tick or more apart, to the shard that coordinates all cross-shard
-/// batches. That is enough to outlast the brief time for which a moving slot refuses requests.
+/// The most times that a refused cross-shard batch is resent to the coordinating shard, a tick or more apart.
+/// The retries outlast the brief time for which a moving slot refuses requests.
 pub(crate) const EPOCH_TRIES_MAX: u8 = 25;
 
 /// Ticks after a slot has lost its primary, during which cross-shard batches that need the slot wait for a
@@ -305,9 +306,9 @@ pub(crate) const EPOCH_PAUSE_TICKS_MAX: u64 = 1_000;
 /// with more keys than this are also ignored when finding slots that are often used together.
 pub(crate) const SHARED_KEYS_MAX: usize = 32;
 
-/// A node counts as far away if a round trip to it takes this many microseconds. Each front end then sends
-/// its own cross-shard batches. That is faster than merging them with those of the other front ends, since
-/// merged batches run only one at a time.
+/// A node counts as far away if a round trip to it takes this many microseconds. With such a node, a front
+/// end does not have its cross-shard batches merged with those of other front ends. Merged batches run one at
+/// a time, which is slow over long distances.
 pub(crate) const FAR_LINK_US: u64 = 1_500;
 
 /// After this many slow PINGs a node counts as far away. The interval between PINGs is then multiplied by the
@@ -317,7 +318,7 @@ pub(crate) const FAR_PROBES: u32 = 20;
 /// Ticks between two PINGs that measure whether a node is near or far away.
 pub(crate) const PROBE_TICKS: u64 = 5;
 
-/// Scripts count as contended if more than one in this many of their recent keys is used by several clients.
+/// Scripts count as contended if several clients use over 1/N of their recent keys (N is this number).
 pub(crate) const CONTENDED_SHARE_DIVISOR: usize = 16;
 
 /// The number of recently used keys that are examined to decide whether clients' scripts contend for keys.
@@ -327,33 +328,35 @@ pub(crate) const CONTENDED_KEYS_SEEN: usize = 64;
 /// at the same shard, so that those batches do not wait for each other's locks.
 pub(crate) const CONTENDED_TICKS: u64 = 200;
 
-/// A multi-shard batch is coordinated by the shard of its most used slot, if more than one in this many of
-/// its commands use that slot.
+/// Sets when a slot is hot: if more than 1/N of a multi-shard batch's commands use it, N being this number.
+/// The shard of the hottest such slot coordinates the batch.
 pub const HOT_SHARE_DIVISOR: usize = 8;
 
-/// After a pipelined command times out, the next ones still get the request timeout divided by this to run.
+/// After a pipelined command times out, later ones still get 1/N of the request timeout (N is this number).
 pub const STALLED_GRACE_DIVISOR: u64 = 5;
 
-/// With `pipeline-order key`: the most single-slot commands that follow a multi-slot command into the
-/// connection's main queue. The next one waits until that queue is empty, and then uses a per-key queue.
+/// With `pipeline-order key`, a multi-slot command uses the connection's main queue, and this many
+/// single-slot commands may follow it there. The next one waits until that queue is empty, and uses a per-key
+/// queue.
 pub const MAIN_QUEUE_GUESTS_MAX: usize = 64;
 
-/// A busy node tells its peers and routers every this many ticks, so that they postpone request deadlines. It
-/// does not report being busy for less than this.
+/// Ticks between a busy node's notices to its peers and routers, which then postpone request deadlines. A
+/// node that is busy for a shorter time sends none.
 pub(crate) const PAUSE_REPORT_TICKS: u64 = 20;
 
-/// The most by which busy shards postpone request deadlines, as a multiple of `request-work-limit` (or of
-/// that setting's default, if higher).
+/// The longest that busy shards may postpone request deadlines, as a multiple of `request-work-limit`. If
+/// that setting is below its default, the default is used.
 pub(crate) const PAUSE_WORK_LIMITS_MAX: u64 = 12;
 
 /// A request or a MULTI of this many bytes may stall the node, so it postpones all request deadlines.
 pub(crate) const LARGE_REQUEST_BYTES: usize = 8 << 20;
 
-/// While a large request arrives, which may stall the node, all request deadlines move by this many ticks.
+/// Ticks by which all request deadlines are postponed while a large request arrives. It may stall the node.
 pub(crate) const LARGE_REQUEST_TICKS: u64 = 400;
 
-/// Ticks between two reports of each primary's last log index to the front ends. That index is a lower bound
-/// for later writes, so a replica that is asked whether one ran can tell if it may be hidden in a snapshot.
+/// Ticks between two reports of each primary's last log index to the front ends. Any write sent later has a
+/// higher index. A replica that is asked whether such a write ran uses this bound to tell whether the write
+/// might be hidden in a snapshot.
 pub(crate) const LED_INDEX_TICKS: u64 = 10;
 
 /// Ticks that a node waits for its routers to answer a command such as CLIENT LIST. A silent one is left out.
@@ -362,59 +365,60 @@ pub(crate) const RELAY_TICKS_MAX: u64 = BROADCAST_TICKS_MAX / 2;
 /// Milliseconds between two reports of subscriber counts to a node, if nothing changes.
 pub(crate) const SUBSCRIBER_COUNTS_HEARTBEAT_MS: u64 = 500;
 
-/// Milliseconds for which a node trusts a peer's report of its subscribers, and sends it no messages for
-/// other channels. It is long enough for one periodic report to be late.
+/// Milliseconds for which a node trusts a peer's list of subscribed channels, and forwards only their
+/// messages to that peer. It is long enough for one periodic report to be late.
 pub(crate) const SUBSCRIBER_COUNTS_LEASE_MS: u64 = 1_200;
 
 /// The most milliseconds that SUBSCRIBE waits until all other nodes know of the subscription. By then even a
 /// silent node has stopped trusting this node's older subscriber counts, and forwards all messages.
 pub const CONFIRMATION_MS_MAX: u64 = SUBSCRIBER_COUNTS_LEASE_MS + 300;
 
-/// Milliseconds without a report after which PUBLISH no longer counts a node's subscribers. Binaries before
-/// feature level 4 report once a second.
+/// Milliseconds without a report from a node, after which the reply to PUBLISH omits that node's subscribers.
+/// It allows for older versions (before feature level 4), which report only once a second.
 pub(crate) const SUBSCRIBER_COUNTS_FORGET_MS: u64 = 2_500;
 
 /// A pub/sub message of at least this many bytes goes to other nodes in a network frame of its own, which is
 /// shared by all of them. Batched with other messages, it might be copied for each node.
 pub(crate) const SHARED_MESSAGE_BYTES_MIN: usize = 64 << 10;
 
-/// The work that one event-loop iteration may spend on new pub/sub messages, counted in pattern bytes
-/// matched: a few milliseconds. Delivering queued messages and forwarding to other nodes each get as much.
+/// The work that one event-loop iteration may spend on new pub/sub messages: a few milliseconds. One unit is
+/// matching one byte of a pattern. Delivering queued messages has a separate budget of the same size, and so
+/// has forwarding to other nodes.
 pub(crate) const MESSAGE_STEPS_PER_TURN: u64 = 1_000_000;
 /// The cost of writing a message to one subscriber. One unit is the work of matching one byte of a pattern.
 pub(crate) const MESSAGE_STEPS_PER_RECEIVER: u64 = 20;
-/// Each this many bytes of a message count as one more unit of work for each subscriber.
+/// Writing this many bytes of a message to one subscriber counts as one more unit of work.
 pub(crate) const MESSAGE_BYTES_PER_STEP: usize = 16;
-/// Subscribers with more unsent bytes than this share one buffer for each further message. The others get
-/// copies, which need fewer socket writes.
+/// Up to this many unsent bytes, a subscriber gets its own copy of each message, which saves socket writes.
+/// Subscribers with more unsent bytes share one buffer per message.
 pub(crate) const COPIED_OUTPUT_BYTES_MAX: usize = 64 << 10;
-/// A shorter pub/sub message is copied for each subscriber, since sharing it would save little memory.
+/// A pub/sub message shorter than this is copied for each subscriber, since sharing would save little memory.
 pub(crate) const COPIED_MESSAGE_BYTES_MAX: usize = 64;
 /// The most pub/sub messages that are sent to other nodes in one event-loop iteration. Further ones wait.
 pub(crate) const ROUTED_MESSAGES_PER_TURN: usize = 32 << 10;
 /// The most bytes of other nodes' messages that await delivery. Further ones are dropped, and that is logged.
 pub(crate) const MESSAGE_BACKLOG_BYTES_MAX: usize = 256 << 20;
 
-/// The subscriptions of one client may take the memory of the process divided by this. Beyond it SUBSCRIBE is
-/// refused: a subscription stays for as long as the client likes.
+/// One client's subscriptions may use 1/N of the process's memory, where N is this number. Beyond that
+/// SUBSCRIBE is refused. A limit is needed since a client can keep its subscriptions for ever.
 pub(crate) const SUBSCRIPTION_MEMORY_DIVISOR: u64 = 16;
 
 /// The subscriptions of one client may take this many bytes, however small the process is.
 pub(crate) const SUBSCRIPTION_BYTES_MIN: u64 = 16 << 20;
 
-/// The most bytes of one client's subscriptions. They are all removed in one go when the client disconnects.
+/// The most bytes of one client's subscriptions. It bounds the cleanup work when the client disconnects.
 pub(crate) const SUBSCRIPTION_BYTES_MAX: u64 = 48 << 20;
 
-/// The bytes of the cluster's size-limited metadata that search synonyms and dictionaries may not use, so
-/// that users, settings, backups and standbys still fit.
+/// The cluster's metadata has a size limit. Search synonyms and dictionaries must leave this many bytes of it
+/// free, so that there is room for users, settings, and the records of backups and standby clusters.
 pub(crate) const CATALOG_RESERVE_BYTES: usize = 256 << 10;
 
 /// The most bytes of channel names in one report of subscriber counts. More names go in further reports.
 pub(crate) const SUBSCRIBER_COUNTS_MESSAGE_BYTES: usize = 256 << 10;
 
-/// The most arguments of a request in the slow log, as in Redis. The last then says how many are left out.
+/// The most arguments of a request in the slow log. As in Redis, the last is replaced by a count of the rest.
 pub(crate) const SLOW_ARGUMENTS_MAX: usize = 32;
-/// The most bytes of an argument in the slow log, as in Redis. A note says how many are left out.
+/// The most bytes of an argument in the slow log, as in Redis. A suffix says how many bytes were cut off.
 pub(crate) const SLOW_ARGUMENT_BYTES_MAX: usize = 128;
 /// The most entries of SLOWLOG GET when it merges the logs of all processes, since each sends that many.
 pub(crate) const SLOW_ENTRIES_SHARED_MAX: usize = 1024;
@@ -436,11 +440,11 @@ pub const TRACKED_KEY_BYTES: usize = 200;
 /// The overhead of one reader of a tracked key, counted towards [`TRACKED_BYTES_MAX`].
 pub const TRACKED_READER_BYTES: usize = 16;
 
-/// After a front end has missed key changes, it invalidates all tracked keys. This is the most invalidations
-/// that it sends in one event-loop iteration: a few milliseconds of work.
+/// The most invalidations per event-loop iteration (a few milliseconds of work) when all tracked keys must be
+/// invalidated. That happens after a front end has missed reports of changed keys.
 pub(crate) const SUSPECT_READERS_PER_TURN: usize = 8192;
-/// Ticks after which an invalidation is repeated if it directly followed the reply to a read of its key. Also
-/// the longest that an invalidation waits for the reply to the client's own write.
+/// Ticks after which an invalidation is sent again, if it directly followed the reply to a read of its key.
+/// This is also the longest that an invalidation is held back for the reply to the client's own write.
 pub(crate) const INVALIDATION_DELAY_TICKS: usize = 3;
 
 /// The most BCAST prefixes of one tracking client, since each new one is compared with all others.
@@ -477,23 +481,23 @@ pub const FLIGHTS_MAX: usize = 32;
 /// A batch is overdue after two mean round trips plus this many microseconds.
 pub const FLIGHT_LATE_US: u64 = 100_000;
 
-/// The minimum round trip is taken over the current and the previous window of this many microseconds.
+/// The length of a measurement window in microseconds. The minimum round trip is taken over the last two.
 pub const ROUND_TRIP_WINDOW_US: u64 = 5_000_000;
 
 /// Several multi-client batches may be in flight at once only if even the quickest round trip takes at least
 /// this many microseconds. Otherwise fewer batches are better, since each costs a shard two log entries.
 pub const FAR_BURST_US: u64 = 3_000;
 
-/// The highest staleness that `local-reads` accepts, in milliseconds, also at start-up. More would not help,
-/// since reads keep renewing the ReadIndex round; it would only let a partitioned node answer for longer.
+/// The highest staleness that `local-reads` accepts, in milliseconds. More would gain nothing, since reads
+/// keep starting new ReadIndex rounds. It would only let a partitioned node answer for longer.
 pub const STALENESS_MS_MAX: u32 = 60_000;
 
 /// Ticks that a shard may work on a search past the request deadline: five minutes. The shard may have to
 /// scan keys that are not indexed yet, and stops the search itself at its own work limit.
 pub(crate) const SEARCH_GRACE_TICKS: u64 = 30_000;
 
-/// Ticks for which searches cache the grouping of slots by shard. If two groups end up in one shard
-/// meanwhile, that shard gets each query twice.
+/// Ticks for which a front end caches how the slots divide into shards, to send a search once to each shard.
+/// If slots move meanwhile, a shard may get the same search twice.
 pub(crate) const SEARCH_DIVISION_TICKS: u64 = 1000;
 
 /// The most open FT.AGGREGATE cursors at one front end. A further one is refused.
@@ -512,8 +516,8 @@ pub(crate) const LARGE_READ_BUFFERS: usize = 4;
 /// A search or a reply of at most this many bytes never waits for the memory budget of large reads.
 pub const SMALL_READ_BYTES: usize = 1 << 20;
 
-/// The memory of a process without data: the binary, its threads, its log and the buffers of its links. The
-/// rest, less the data, is its headroom: the memory that is free for requests.
+/// The memory that a process needs without any data: for the binary, threads, log and connection buffers.
+/// What remains after this and the data is free for requests, and is called headroom.
 pub const BASE_MEMORY_BYTES: u64 = 112 << 20;
 
 /// A client's output of less than this many bytes is not counted against the free memory for replies.
@@ -526,14 +530,14 @@ pub(crate) const SHORT_REPLY_BYTES: usize = 1 << 10;
 /// With more, any reply fits.
 pub(crate) const REPORTED_HEADROOM_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
-/// Free memory up to this size counts fully as available to requests, and the rest only by three quarters.
-/// The allocator leaves gaps between large blocks, which [`BASE_MEMORY_BYTES`] covers only up to this size.
+/// Free memory up to this size is all available to requests. Of any more, only three quarters are, to allow
+/// for allocator fragmentation. Up to this size, [`BASE_MEMORY_BYTES`] covers the fragmentation.
 pub(crate) const FULL_HEADROOM_BYTES_MAX: u64 = 400 << 20;
 
 /// The free memory for requests is rounded down to a multiple of this, so that it seldom changes.
 pub const HEADROOM_STEP_BYTES: u64 = 8 << 20;
 
-/// A MULTI may queue the free memory divided by this, since EXEC copies the commands twice.
+/// The commands in a MULTI may take the free memory divided by this, since EXEC makes two more copies.
 pub(crate) const QUEUE_COPIES: usize = 3;
 
 /// Ticks that a large search waits while unsent replies use up the memory budget. It is then refused.

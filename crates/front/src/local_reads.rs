@@ -142,7 +142,6 @@ impl LocalReads {
         true
     }
 
-    /// Returns true if a local read was answered since the last call.
     #[inline]
     pub(crate) fn take_answered(&mut self) -> bool {
         std::mem::take(&mut self.has_answered)

@@ -42,7 +42,6 @@ impl Monitors {
         }
     }
 
-    /// Returns true if the commands that scripts call must be recorded, because a MONITOR client wants them.
     pub(crate) fn wants_calls(&self) -> bool {
         self.has_clients() || !self.links.is_empty()
     }
@@ -59,8 +58,8 @@ impl Monitors {
         }
     }
 
-    /// Sends a line to all MONITOR clients except `of`, the connection that ran the command. If that is
-    /// another front end, monitors at the port that acts as a standalone Redis do not get the line.
+    /// Sends a line to all MONITOR clients except `of`, the connection that ran the command. Commands from
+    /// another front end are hidden from monitors on the port that acts as a standalone Redis.
     pub(crate) fn show(&self, cx: &mut Context, of: Option<ConnId>, line: &str) {
         let is_of_link = of.is_some_and(|conn| cx.clients.is_link(conn));
         for &conn in &self.clients {

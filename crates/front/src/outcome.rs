@@ -39,11 +39,11 @@ pub enum Reason {
     Moved(Slot, Box<str>),
     /// The request must be sent again, to run at the shard of this slot.
     RunAt(Slot),
-    /// The write was addressed to the wrong Raft group or term. Retry with the given ones, or with neither.
+    /// The write named the wrong Raft group or term. Retry with the ones given here, or without naming any.
     Misaddressed(Leadership),
-    /// The request may succeed later, or at another node.
+    /// The request cannot be served here now, but may succeed later or at another node.
     Unavailable,
-    /// The keys lie in several slots. That is refused for cluster clients, and for all during an upgrade.
+    /// The keys lie in several slots, and the client is a cluster client or an upgrade is in progress.
     CrossSlot,
     /// The request is too large to run atomically, but may succeed if it is split by slot.
     TooLarge,

@@ -18,7 +18,7 @@ use crate::limits::{
 
 /// The moving average of round trips gives a new sample a weight of one in this many.
 const MEAN_DIVISOR: u64 = 16;
-/// The average counts a round trip as at most this multiple of the shortest, so one stall is soon forgotten.
+/// Each sample in the average is capped at this multiple of the shortest round trip, to damp outliers.
 const OUTLIER_FACTOR: u64 = 5;
 
 /// Decides when a batch may be sent while earlier ones are in flight. That is allowed only if even the

@@ -13,7 +13,7 @@ use kvorum_base::NodeId;
 
 use crate::limits::{LARGE_REQUEST_TICKS, PAUSE_REPORT_TICKS};
 
-/// The ticks by which all request deadlines are postponed because one node is busy with a large request.
+/// How long request deadlines are postponed because a node is busy, as with a large request.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Stall {
     /// The length of the delay. It grows with each tick in which the node is busy, and shrinks otherwise.
@@ -30,7 +30,7 @@ pub(crate) struct Pause {
     own_large_request_ticks: u64,
     contact_ticks: u64,
     of_nodes: BTreeMap<NodeId, Stall>,
-    /// The monotonic clock, in ticks, up to which busy time is counted; `None` before the first tick.
+    /// The monotonic time, in ticks, up to which this node's busy time has been counted; `None` at the start.
     counted_until: Option<u64>,
 }
 
@@ -61,8 +61,8 @@ impl Pause {
             false => self.own_ticks.saturating_sub(1),
         };
         self.contact_ticks = ticks_max.min(self.contact_ticks.saturating_sub(1));
-        // The delay for a large request runs down only while this node is idle. A busy node may still be
-        // collecting the request's keys from other shards, and its followers stall only once it is logged.
+        // Count down the delay for a large request only while this node is idle. While busy, it may still be
+        // fetching that request's keys from other shards, so the stall of its followers may be yet to come.
         self.own_large_request_ticks = self
             .own_large_request_ticks
             .saturating_sub((!is_busy).into());
@@ -75,7 +75,7 @@ impl Pause {
         passed > 1 && self.own_ticks / PAUSE_REPORT_TICKS > before / PAUSE_REPORT_TICKS
     }
 
-    /// Records by how many ticks another busy process delays deadlines, plus a margin until its next report.
+    /// Postpones deadlines by the `ticks` that a busy peer reports, plus a margin until its next report.
     pub(crate) fn receive(&mut self, ticks: u32) {
         self.contact_ticks = self.contact_ticks.max(with_margin(ticks));
     }

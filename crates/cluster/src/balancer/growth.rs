@@ -24,8 +24,8 @@ use crate::state::State;
 
 pub(super) fn step(state: &State, reported: &ReportedState) -> Option<(Action, Cause)> {
     let room = Room::new(state, reported);
-    // While slots have yet to reach their assigned shards, perhaps for lack of memory, add or fill no shard.
-    // The only step then is to move a large slot away.
+    // Add or fill shards only once all slots have reached their assigned shards. Until then (memory may be
+    // short) the only possible step is to move a large slot off a nearly full node.
     let owners = state.slots().cells().iter().map(|owned| &owned.owner);
     let is_in_place = owners.eq(state.newest().slots.cells());
     is_in_place
@@ -74,9 +74,9 @@ fn more_shards(
     Some((with_even_shares(state, shards.collect())?, cause))
 }
 
-/// Moves slots to a shard that was added for a few hot slots and holds almost no data. This happens once a
-/// node is nearly full or a shard too large, since the choice of the shard count assumes similar sizes. The
-/// shard gets less than an even share if more would make its own nodes nearly full.
+/// Moves slots to a shard that holds almost no data, as one added for a few hot slots does. It acts once a
+/// node is nearly full or a shard too large, because the rules for adding shards assume shards of similar
+/// size. The small shard gets an even share of the slots, or fewer if its nodes would become nearly full.
 fn fill_small_shard(
     state: &State,
     reported: &ReportedState,
@@ -142,8 +142,8 @@ fn with_even_shares(state: &State, shards: Vec<NewShard>) -> Option<Action> {
     Some(Action::AddShards { shards })
 }
 
-/// Returns the slots that must not move singly: those kept together with co-accessed slots, and those that an
-/// operator has pinned. Pins are ignored before `BeginBalancing`, when automatic moves also pin their slots.
+/// Returns the slots that must not move on their own: those kept on one shard with related slots, and those
+/// pinned by an operator. Until `BeginBalancing` is applied, pins are ignored, since automatic moves pin too.
 pub(super) fn staying(state: &State) -> SlotRuns {
     let bundled = state.together().bundled_slots();
     match state.balancing().mode {
@@ -185,7 +185,7 @@ fn heavy_slot_move(
 }
 
 impl State {
-    /// Returns the replica count for a new shard: the highest that any current shard wants.
+    /// Returns the replica count for a new shard: the highest target count of any current shard.
     pub(super) fn replicas_wanted(&self) -> Option<u8> {
         let members = self.newest().shards.keys();
         members.map(|group| self.shards()[group].wanted).max()

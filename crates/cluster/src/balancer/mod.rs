@@ -45,7 +45,7 @@ use model::Model;
 pub use ranges::{Range, Ranges};
 pub use verdict::Verdict;
 
-/// A balancing action that would lower a node's CPU load. It runs if it stays useful for long enough.
+/// A candidate action to lower a node's CPU load. It is carried out only if it stays useful for a while.
 #[derive(Debug)]
 struct Watched {
     node: NodeId,
@@ -151,8 +151,7 @@ impl Balancer {
             self.watched = Some(watched);
             return None;
         }
-        // Choose the action afresh, since the pending one was chosen while the measured load was still
-        // rising.
+        // Choose the action again: the load may have still been rising when the pending one was chosen.
         let step = match watched.cause {
             Cause::Load { .. } => relief::step(model, node)?,
             _ => (watched.action.clone(), watched.cause),
@@ -224,8 +223,9 @@ fn is_split(action: &Action) -> bool {
     matches!(action, Action::AddShards { .. })
 }
 
-/// Returns whether the cluster is stable: no instruction of the shard manager is outstanding (except to nodes
-/// out of service), and all replicas are on nodes in service. Otherwise a new node may be just a replacement.
+/// Returns whether the cluster is stable: all replicas are on nodes in service, and the shard manager has no
+/// outstanding instruction, except to nodes out of service. In an unstable cluster, a new node may be only a
+/// replacement for another one, and not extra capacity.
 fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
     let is_in = |node: &NodeId| state.nodes().get(node).is_some_and(|node| node.is_in());
     let mut replicas = (state.shards().values()).flat_map(|shard| shard.replicas.values());
@@ -238,7 +238,7 @@ fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
         && !reported.silent.iter().any(is_in)
 }
 
-/// Turns a balancing action into a command. Before `BeginBalancing` it uses only those of release 0.4.0.
+/// Turns a balancing action into a command. Until `BeginBalancing` it uses only commands that 0.4.0 knows.
 fn command(state: &State, action: Action, cause: Cause) -> Option<Command> {
     if state.balancing().mode != BalanceMode::NotBegun {
         let number = state.balancing().steps_taken() + 1;

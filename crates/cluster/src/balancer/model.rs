@@ -301,7 +301,8 @@ impl<'a> Model<'a> {
         !self.reported.full.contains(&node) && (bytes == 0 || percent < NEARLY_FULL_PERCENT)
     }
 
-    /// Predicts the CPU change per node if each part's slots move to its nodes, at `factor` times the cost.
+    /// Predicts each node's CPU change if each set of slots in `parts` moves to the nodes paired with it. The
+    /// moved work is assumed to cost `factor` times as much there.
     fn effect_of_slots(&self, parts: &[(Site, &SlotRuns)], factor: f64) -> Option<Effect> {
         let mut by_source: BTreeMap<GroupId, BTreeMap<usize, Vec<Slot>>> = BTreeMap::new();
         for (part, (_, slots)) in parts.iter().enumerate() {
@@ -315,8 +316,8 @@ impl<'a> Model<'a> {
         for (group, moving) in by_source {
             let source = self.shards.get(&group)?;
             let bytes_of = self.room.bytes_likely_in(group);
-            // Omit the slots that move together with their co-accessed slots: they add no cross-shard
-            // requests.
+            // Leave out the slots that are kept with those that requests use alongside them. Moving such a
+            // set as a whole adds no cross-shard requests.
             let share_of = |slots: &Vec<Slot>| {
                 let loose = slots.iter().filter(|slot| !bundled.contains(**slot));
                 self.cost_of(loose.copied()).total() / source.cost.total().max(1.0)
@@ -342,8 +343,8 @@ impl<'a> Model<'a> {
         slots.fold(Cost::default(), |sum, slot| sum + self.slot_cost(slot))
     }
 
-    /// Returns an action's gain in CPU percentage points: `node`'s load now, minus the highest load
-    /// afterwards among `node` and the nodes that receive work.
+    /// Returns how many percentage points of CPU an action gains. That is `node`'s present load, minus the
+    /// highest load after the action on `node` or on any node that receives work.
     pub(super) fn gain(&self, node: NodeId, action: &Action, effect: &Effect) -> f64 {
         let gain_by = |before: &dyn Fn(NodeId) -> f64| {
             let after = |other: NodeId| before(other) + self.percent_of(other, effect.on(other));
@@ -354,16 +355,16 @@ impl<'a> Model<'a> {
         };
         let by_shards = gain_by(&|node| self.percent_of(node, self.shard_work.on(node)));
         match action {
-            // Count only the CPU time of shards. A node with only followers can look over half busy just from
-            // acknowledging many small batches, and that overhead shrinks once it has clients of its own.
+            // Count only the shards' CPU time, not the node's overhead. A node with only followers can look
+            // over half busy just from acknowledging small batches, but less so once it serves clients.
             Action::AddShards { .. } => by_shards,
             _ => gain_by(&|node| self.percent(node)).min(2.0 * by_shards),
         }
     }
 
-    /// Returns the percentage points of CPU that `node` saves by losing the CPU time `time`. If all its
-    /// shards are light, the result is scaled up (at most threefold), or no single move would count as
-    /// worthwhile.
+    /// Returns the percentage points of CPU that `node` saves by shedding the CPU time `time`. If each of its
+    /// shards uses little CPU, the result is scaled up, at most threefold. Without that, moving one shard
+    /// would never seem worthwhile.
     pub(super) fn relief(&self, node: NodeId, time: f64) -> f64 {
         let shards = self
             .nodes

@@ -71,8 +71,8 @@ impl Pool {
             }
             !fits
         });
-        // Moving moderately loaded slots may take thousands of them, so do it only if they add at least a
-        // quarter of the `wanted` CPU time.
+        // Add slots with moderate load only if they supply at least a quarter of the `wanted` CPU time. It
+        // may take thousands of them.
         let warm: f64 = self.warm.iter().map(|(_, work)| work).sum();
         if lacking.min(warm) >= wanted / 4.0 {
             while lacking > 0.0

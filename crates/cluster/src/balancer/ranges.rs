@@ -120,9 +120,9 @@ fn sums(ranges: &[Range], shards: &[GroupId], measure: Measure) -> BTreeMap<Grou
     sums
 }
 
-/// Picks a key range to move to the least loaded shard (by `measure`), and returns both. The range is the one
-/// closest to half the gap between its shard and the target, if that gap is large enough. Source shards are
-/// tried from the most loaded down.
+/// Picks a key range to move to the least loaded shard (by `measure`), and returns the range and that shard.
+/// It tries source shards from the most loaded down, if they have enough more load than the target. The best
+/// range is the one whose load is closest to half of that difference.
 fn even_out<'a>(
     ranges: &'a [Range],
     shards: &[GroupId],
@@ -135,8 +135,7 @@ fn even_out<'a>(
     let mut ranked: Vec<(u64, GroupId)> = sums.iter().map(|(shard, sum)| (*sum, *shard)).collect();
     ranked.sort_unstable();
     ranked.iter().rev().find_map(|(sum, from)| {
-        // The two shards must differ by a quarter of the larger total, since large totals vary more by
-        // chance.
+        // Require a difference of at least a quarter of the larger load, since noise grows with the load.
         let difference =
             Some(sum - lowest).filter(|difference| *difference >= least.max(sum / 4))?;
         let helps = |range: &&Range| {

@@ -93,7 +93,7 @@ fn may_pass_primary(model: &Model<'_>, group: GroupId, from: NodeId, to: NodeId)
 
 fn hand_overs(model: &Model<'_>, from: NodeId, group: GroupId) -> Vec<Action> {
     let site = &model.shards[&group].site;
-    // Skip the preferred primary's node. If that does not lead yet, transfers to it must be failing.
+    // Skip the preferred primary's node. If it is not the primary yet, transfers to it must be failing.
     let preferred = model.state.shards()[&group].preferred_node();
     let targets = site.nodes.iter().filter(|to| {
         site.primary == from
@@ -146,8 +146,8 @@ fn slot_moves(model: &Model<'_>, node: NodeId, from: GroupId) -> Vec<Action> {
     targets.into_iter().filter_map(action).collect()
 }
 
-/// `all` is the effect of moving some work off `node`. Returns the fraction of that work to move so that
-/// `node` ends up as busy as the first receiving node to reach its level.
+/// Returns what fraction of some work to move off `node`; `all` is the effect of moving all of it. At that
+/// fraction, `node` is exactly as busy as the busiest node that receives work.
 fn share_to_even_out(model: &Model<'_>, node: NodeId, all: &Effect) -> Option<f64> {
     let relief = Some(-model.percent_of(node, all.on(node))).filter(|relief| *relief > 0.0)?;
     let meets = |other: NodeId| {

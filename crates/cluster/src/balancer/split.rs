@@ -59,8 +59,8 @@ pub(super) fn new_shards(model: &Model<'_>, busy: NodeId) -> Option<Action> {
     (!shards.is_empty() && shards.iter().all(is_whole)).then_some(Action::AddShards { shards })
 }
 
-/// Chooses the slots for a new shard on each of the nodes `leaders`, so that all primaries get work in
-/// proportion to their nodes' CPU capacities. Omits the nodes that would get no slots.
+/// Chooses the slots for new shards, one led by each node in `leaders`. The aim is that each primary's work
+/// is in proportion to its node's CPU capacity. Nodes that would get no slots are left out.
 fn deal(model: &Model<'_>, busy: NodeId, leaders: &[NodeId]) -> BTreeMap<NodeId, SlotRuns> {
     let capacity = |node: &NodeId| f64::from(model.nodes[node].capacity);
     let mut loaded = Vec::from_iter(model.shards.iter().filter(|(_, shard)| {

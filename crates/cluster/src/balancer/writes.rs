@@ -9,8 +9,8 @@ use super::model::Model;
 use crate::balancing::{Action, Cause};
 use crate::limits::FOLLOWED_WRITES_MIN;
 
-/// In a one-shard cluster with `--shards auto`: returns the node that gets most client writes, as the best
-/// place for the primary. A node with much less CPU than the current primary's does not qualify.
+/// Returns the best node for the primary of a one-shard cluster with `--shards auto`: the one that gets most
+/// client writes. Returns `None` if that node has much less CPU than the current primary's node.
 pub(super) fn entry_node(model: &Model<'_>) -> Option<NodeId> {
     (model.shards.len() == 1 && model.state.balancing().adds_shards).then_some(())?;
     let (node, load) = (model.nodes.iter()).max_by_key(|(_, load)| load.entering_writes)?;

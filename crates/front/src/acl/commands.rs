@@ -19,7 +19,7 @@ const NO_BITS: &str = "ERR ACL GENPASS argument must be the number of bits for t
     positive number up to 4096";
 
 impl Acl {
-    /// Answers the ACL subcommands that change no user.
+    /// Answers the ACL subcommands that do not modify users.
     pub(crate) fn answer_acl(
         &mut self,
         cx: &Context,
@@ -87,9 +87,9 @@ impl Acl {
         Ok(denial.map(|denial| denial.text(user.name(), true)))
     }
 
-    /// Generates a password for ACL GENPASS from HMACs keyed with the process's random salt. The login
-    /// challenges for other front ends use the same key, but with shorter (8-byte) inputs, so they never
-    /// reveal a password.
+    /// Generates a password for ACL GENPASS from HMACs keyed with the process's random salt. The salt also
+    /// keys the HMACs in login challenges. Those cannot reveal a password, since their inputs are shorter (8
+    /// bytes).
     fn draw_password(&mut self, cx: &Context, bits: usize) -> String {
         let mut digits = String::new();
         while 4 * digits.len() < bits {
@@ -168,7 +168,8 @@ impl Acl {
         Ok(Some(deleted.count() as i64))
     }
 
-    /// Replaces the users with an ACL file's. If it lacks `default`, that user is kept; Redis would open it.
+    /// Replaces all users with an ACL file's. If the file lacks `default`, that user stays as it is. Redis
+    /// would instead reset it to need no password.
     fn load_users(
         &self,
         cx: &Context,

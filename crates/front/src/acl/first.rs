@@ -96,8 +96,9 @@ impl Acl {
         }
     }
 
-    /// Sends the metadata Raft group one of the two steps that store a cluster's initial users. The first is
-    /// an empty change, whose answer has the current users. The second (`is_second`) writes the users.
+    /// Sends the metadata Raft group one of the two requests that store a cluster's initial users. The first
+    /// request changes nothing, and only fetches the current users. The second (`is_second`) writes the
+    /// users.
     fn put_first_users(&mut self, cx: &mut Context, is_second: bool) {
         let Some(users) = &mut self.first_users else {
             return;
@@ -112,8 +113,8 @@ impl Acl {
         );
     }
 
-    /// Handles the answer to an attempt to store the initial users. `was_put` is `Some` if the shard manager
-    /// (the metadata Raft group) replied, with its current users, and is true if it stored the change.
+    /// Handles the metadata Raft group's answer to an attempt to store the initial users. `was_put` says
+    /// whether the group stored the change. It is `None` if the group did not reply with its current users.
     pub(crate) fn first_users_answered(
         &mut self,
         cx: &mut Context,

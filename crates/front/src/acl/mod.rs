@@ -80,7 +80,7 @@ impl Acl {
     }
 
     /// Updates a connection's permissions and login after an ACL change. Returns its user; `None` if deleted.
-    /// If these are the first users received (`is_first`), also verifies its password or certificate again.
+    /// If this process has only now received the cluster's users (`is_first`), the login is verified anew.
     pub(crate) fn renew_login(&self, client: &mut Client, is_first: bool) -> Option<Arc<User>> {
         let was_in = client.connection.is_authenticated();
         let certified = client.certified.as_deref().filter(|_| is_first);

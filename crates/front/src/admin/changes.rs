@@ -32,8 +32,8 @@ const CONTENDED: &str = "TRYAGAIN other clients change the same users, settings 
 const OLD_MANAGER: &str =
     "ERR this command or option works once all nodes run this version; nothing was done";
 
-/// The sequence number for a metadata change that no client waits for. It differs from 0 and 1, which the two
-/// requests that store a new cluster's initial ACL users have.
+/// The sequence number for a metadata change that no client waits for. The numbers 0 and 1 are taken by the
+/// two requests that store a new cluster's initial ACL users.
 const UNAWAITED_SEQ: u32 = u32::MAX;
 
 /// The changes of users, settings and indexes whose clients have no reply yet.
@@ -46,7 +46,6 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    /// Begins a change of users, settings or indexes.
     pub(crate) fn begin(&mut self, cx: &mut Context, acl: &Acl, call: &Call<'_>) -> Ran {
         cx.clients.go_alone(call)?;
         self.send(
@@ -184,7 +183,7 @@ impl Changes {
         }
     }
 
-    /// Sends the replies to metadata changes that were delayed until `tick`, so as to reach all nodes first.
+    /// Sends the replies due at `tick`. They were delayed so that their changes reach all nodes first.
     pub(crate) fn answer_spread(&mut self, clients: &mut Clients, tick: u64) {
         while let Some((_, asked, change)) = self.spreading.pop_front_if(|(due, ..)| *due <= tick) {
             clients.reply_stored(asked, &change.reply);
@@ -204,8 +203,9 @@ pub(crate) fn change_libraries(cx: &mut Context, call: &Call<'_>) -> Ran {
     Ok(())
 }
 
-/// Runs CONFIG SET inside MULTI, where it cannot wait for Raft to commit a change. It refuses changes except
-/// to `notify-keyspace-events`, which applications set there: that is sent once, and not awaited.
+/// Runs CONFIG SET inside MULTI, where it cannot wait for Raft, and so refuses changes. The exception is
+/// `notify-keyspace-events`, which applications do set inside MULTI. That change is sent without waiting or
+/// retry.
 pub(crate) fn config_set_queued(
     cx: &mut Context,
     acl: &Acl,
@@ -228,7 +228,7 @@ pub(crate) fn config_set_queued(
     replay(&change.reply, replies);
 }
 
-/// Returns true if an FT.* command only changes index metadata. FT.DROPINDEX DD must first find its keys.
+/// Returns true if an FT.* command changes only index metadata. FT.DROPINDEX DD also deletes keys.
 pub(crate) fn changes_indexes(command: SearchCommand, args: Args<'_>) -> bool {
     use SearchCommand::{
         AliasAdd, AliasDel, AliasUpdate, Alter, Create, DictAdd, DictDel, DropIndex, SynUpdate,
@@ -268,8 +268,8 @@ fn has_missed_users(cx: &Context, change: &Change) -> bool {
     change.rests_on_all && !names.all(|name| name == DEFAULT || is_known(name))
 }
 
-/// Returns true if a metadata write changes nothing that the shards keep a copy of. Any other must be passed
-/// on to the shards, even if its client has disconnected.
+/// Returns true if a metadata write changes nothing that the shards keep a copy of. All other metadata writes
+/// must be passed on to the shards, even if their client has disconnected.
 fn needs_no_shard(request: &SubRequest) -> bool {
     let mut rows = request.args.as_args().iter().skip(2).step_by(3);
     kvorum_kv::is_put(request.spec) && !rows.any(is_of_shards)

@@ -80,7 +80,7 @@ impl ClientCommands<'_> {
         }
     }
 
-    /// Answers a command such as CLIENT LIST that a node has pushed to this router, after a request number.
+    /// Answers a command such as CLIENT LIST that a node pushed to this router. `args[0]` is a request id.
     pub(crate) fn answer_node(&mut self, link: LinkId, args: Args<'_>) {
         if args.len() > 1 {
             let rows = store(|replies| self.run_for_other(args.skip(1)).write_reply(replies));

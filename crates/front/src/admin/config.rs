@@ -144,8 +144,8 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
         let before = row_in(&cx.env.catalog, &name).unwrap_or_default();
         let mut put = |after| change.put(SETTING_ROW, name.as_bytes(), before, after);
         if name == NOTIFICATIONS && cx.env.is_upgrading {
-            // Skip this setting during an upgrade, since old nodes may not store it. An error would break the
-            // applications that set it at start-up.
+            // During an upgrade, silently ignore this setting, since old nodes may not store it. Returning an
+            // error would break the applications that set it at start-up.
             continue;
         }
         if let Some(setting) = Setting::named(name.as_bytes()) {

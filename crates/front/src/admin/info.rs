@@ -136,7 +136,7 @@ impl Nodes<'_> {
         text
     }
 
-    /// Returns an INFO text with this section for each node that has answered, including this one.
+    /// Returns this section of INFO from each node that has answered, and from this one.
     fn all(&self, section: &str) -> Vec<String> {
         let findings = self.fanout.findings(self.conn);
         let mut all = findings.map_or(Vec::new(), |found| found.infos.clone());

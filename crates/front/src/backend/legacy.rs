@@ -54,8 +54,9 @@ fn is_left_out(text: &[u8]) -> bool {
     text == REPLY_TOO_LONG.as_bytes() || text == REPLY_LACKS_MEMORY.as_bytes()
 }
 
-/// Classifies the reply to a command that a shard has run. An error is an ordinary reply, unless the command
-/// is keyless: it then names slots or ranges, and an error may mean that the shard has none of them.
+/// Classifies the reply to a command that a shard has run. An error normally counts as an ordinary reply. But
+/// a keyless command names slots or ranges, and its error may be a refusal because the shard has none of
+/// them.
 pub(crate) fn outcome_of_run<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
     match spec.keys {
         Keys::None => outcome_of(spec, reply),
@@ -63,7 +64,6 @@ pub(crate) fn outcome_of_run<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
     }
 }
 
-/// Parses the slot and the address that follow `MOVED`.
 fn redirect(words: &[u8]) -> Option<Reason> {
     let (slot, endpoint) = str::from_utf8(words).ok()?.split_once(' ')?;
     let (host, port) = endpoint.rsplit_once(':')?;

@@ -49,8 +49,8 @@ pub struct LocalRead<'a> {
     pub spec: &'static Spec,
     /// The command's arguments. Its keys are in their internal form, which includes the database number.
     pub args: Args<'a>,
-    /// The most milliseconds since a past ReadIndex round for this read to rely on it. With 0, the replica
-    /// may answer only if it is the only voter of its Raft group.
+    /// The age in milliseconds up to which an earlier ReadIndex round is good enough for this read. With 0,
+    /// the replica may answer only if it is the only voter of its Raft group.
     pub age_ms_max: u32,
     /// A usable ReadIndex round must have begun after this time of [`crate::Front::now_us`].
     pub stamp_us: u64,
@@ -67,7 +67,7 @@ pub struct LocalRead<'a> {
 pub enum Admission {
     /// A group has accepted the request, and will report its outcome.
     Taken,
-    /// The request needs no group. This is its reply, valid in RESP2 and RESP3.
+    /// The request was answered without a Raft group. This is its reply, valid in RESP2 and RESP3.
     Answered(&'static [u8]),
     /// The request was refused, and did not happen.
     Refused(RequestRefusal),
@@ -164,12 +164,12 @@ pub trait Groups {
     /// Submits a request to its group. A cluster client's request comes with its connection's `order`.
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission;
 
-    /// Returns how many elements `key` has for a blocking command; `None` if another node is its primary.
+    /// Returns how many elements `key` has for a blocking command; `None` unless this node leads its shard.
     fn supply(&self, _key: &[u8], _demand: &Demand) -> Option<u64> {
         None
     }
 
-    /// Returns true if another thread is using this key's shard, until [`crate::Front::keys_are_back`].
+    /// Returns true if another thread is using this key's shard. [`crate::Front::keys_are_back`] ends that.
     fn hides(&self, _key: &[u8]) -> bool {
         false
     }

@@ -58,8 +58,8 @@ struct Entry {
     /// The kind of element that the waiter wants from each key, in the order of the keys.
     demands: Vec<Demand>,
     state: State,
-    /// True if the client was queued by a probe (a read-only check of its keys), not by running its command.
-    /// Once the client is woken, its command arrives as a separate waiter.
+    /// True if the client was queued by a read-only check of its keys, not by running its blocking command.
+    /// After the wake-up, that command is sent as a new request and gets an entry of its own.
     has_probed: bool,
     /// The index of the key that the waiter was woken for, and the number of elements that it claims there.
     claim: Option<(usize, u64)>,
@@ -76,7 +76,7 @@ impl Entry {
         self.blocked().keys().zip(&self.demands)
     }
 
-    /// Returns how many elements are reserved for this client when it is woken, capped so that sums fit.
+    /// Returns how many elements to reserve for this client when it is woken. The cap prevents overflow.
     fn claim_size(&self) -> u64 {
         self.blocked().count().min(u32::MAX.into())
     }
@@ -85,11 +85,11 @@ impl Entry {
 /// The waiters that want the same kind of element from one key.
 #[derive(Debug, Default)]
 struct Queue {
-    /// The waiters in order of arrival, each with the index of this key in its command.
+    /// The blocked clients in order of arrival, each with this key's position among its command's keys.
     waiters: BTreeMap<u64, (Waiter, usize)>,
     /// The number of this key's elements that woken waiters have claimed.
     claimed: u64,
-    /// The number of extra waiters to wake beyond the available elements, since earlier ones did not retry.
+    /// How many extra clients to wake, beyond one per element, since clients woken earlier did not retry.
     spare: u64,
 }
 
@@ -313,7 +313,7 @@ impl WaitQueues {
         }
     }
 
-    /// Removes a waiter that is answered or gone from all its queues.
+    /// Removes a blocked client from all its wait queues, once it is answered or has disconnected.
     pub(crate) fn leave(&mut self, waiter: Waiter) {
         self.set_state(waiter, State::Waiting);
         let Some(entry) = self.entries.remove(&waiter) else {
@@ -438,7 +438,7 @@ impl WaitQueues {
         woken.into_values().collect()
     }
 
-    /// Returns the first waiters of a queue, as many as the unclaimed elements of its key can serve.
+    /// Picks the blocked clients to wake, in queue order, until the key's unreserved elements are used up.
     fn to_serve(&self, queue: &Queue, supply: u64) -> Vec<Wake> {
         let first = queue.waiters.values().next().filter(|_| queue.spare > 0);
         let spare = first.map_or(0, |(waiter, _)| {
@@ -464,8 +464,9 @@ impl WaitQueues {
     /// Returns the blocked clients that must retry elsewhere, since this node is no longer the key's primary.
     fn to_send_away(&self, queue: &Queue, key: &[u8], env: &Env) -> Vec<Wake> {
         let must_go = |entry: &Entry| {
-            // A client that was queued by running its command has separate entries for its other keys, so
-            // only a move of its first key counts. One queued by a read-only check (a probe) must always go.
+            // A client that was queued by a read-only check of its keys must always retry. Any other client
+            // must retry only if its first key has moved, since it has separate queue entries for its other
+            // keys.
             let first = || entry.blocked().keys().next().unwrap_or_default();
             let must_go = entry.has_probed || env.ranges.stay_together(key, first());
             must_go && !(self.planted.has(bugs::LOOK_OUTLIVES_LEAD) && entry.has_probed)

@@ -87,9 +87,10 @@ pub(crate) struct Blocking {
     shared: SharedTries,
 }
 
-/// Returns the idle time from the CLAIM option of an XREADGROUP. Stream entries become claimable without
-/// waking anyone, so such a command is retried periodically: every tenth of that time (0.1 to 1 s), since a
-/// retry may be a write. A key or group named "claim" is mistaken for the option, which only adds retries.
+/// Returns the idle time from the CLAIM option of an XREADGROUP. Entries become claimable without waking
+/// anyone, so such a command is retried periodically. Since a retry may be a write, the period is as long as
+/// a tenth of the idle time (0.1 to 1 s). A key or group named "claim" is mistaken for the option, which only
+/// adds retries.
 fn claimed_idle_ms(spec: &Spec, args: Args<'_>) -> Option<u64> {
     if !spec.reads_as_group() {
         return None;
@@ -194,7 +195,7 @@ impl Blocking {
         number: u64,
         outcome: &Outcome<'_>,
     ) {
-        // `home` is set if the command ran away from its first key's shard, and so joined no wait queue.
+        // `home` is set if the command did not run at its first key's shard. It then joined no wait queue.
         let conn = sub_request.request_id.conn;
         let at = sub_request.via().filter(|_| sub_request.home.is_none());
         let Some(wait) = self.clients.get_mut(&conn) else {
@@ -315,8 +316,8 @@ impl Blocking {
         true
     }
 
-    /// Closes a client once its pending replies are sent. A blocking command gets no reply, unless a shard is
-    /// running it or has yet to check its keys for the first time.
+    /// Closes a client once its pending replies are sent. Its blocking command, if any, gets no reply. The
+    /// exception is a command that is running at a shard, or whose keys have not been checked yet.
     pub(crate) fn kill(&mut self, cx: &mut Context, conn: ConnId) {
         let Some(client) = cx.clients.touch(conn) else {
             return;
@@ -376,7 +377,7 @@ impl Blocking {
         }
     }
 
-    /// Returns true if a sub-request retries the command or checks the keys of a client that no longer waits.
+    /// Returns true if a sub-request is obsolete: it is for a blocked client that has stopped waiting.
     #[inline]
     pub(crate) fn is_needless(&self, conn: ConnId, owner: Owner) -> bool {
         match owner {
@@ -386,8 +387,8 @@ impl Blocking {
         }
     }
 
-    /// Returns true if a client's wait is ending. Its pop must then not be retried, or an element could be
-    /// lost.
+    /// Returns true if a client's wait is ending. Its pop must not be retried then: nobody might get the
+    /// element.
     fn is_over(&self, conn: ConnId) -> bool {
         let wait = self.clients.get(&conn);
         wait.is_none_or(|wait| wait.end.is_some() && wait.nothing_tick.is_some())
@@ -402,7 +403,6 @@ impl Blocking {
         self.clients.len()
     }
 
-    /// Returns the number of blocked clients that have a timeout.
     pub(crate) fn with_timeout(&self) -> usize {
         self.clients
             .values()
@@ -410,7 +410,6 @@ impl Blocking {
             .count()
     }
 
-    /// Returns the number of distinct keys on which clients are blocked.
     pub(crate) fn keys(&self) -> usize {
         let keys = self.clients.values().flat_map(Wait::keys);
         keys.collect::<BTreeSet<_>>().len()

@@ -176,7 +176,7 @@ impl Blocking {
     ) {
         let (conn, at) = (sub_request.request_id.conn, sub_request.via());
         if at != Some(Via::Groups) {
-            // The client may still be in a local wait queue, if its keys were first checked at this node.
+            // The reply came from another node. Drop any wait queue entry from an earlier check at this node.
             cx.router.wait_queues.leave((conn, number));
         }
         let wait = self.clients.get_mut(&conn);
@@ -201,8 +201,7 @@ impl Blocking {
 
     fn take_probe(&mut self, cx: &Context, conn: ConnId, number: u64, mut probe: Probe) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
-        // If the client is about to time out, it also competes for elements reserved for other blocked
-        // clients.
+        // A client that is about to time out may also try for elements reserved for other blocked clients.
         let is_hurried =
             wait.nothing_tick.is_none() && wait.end_at(cx.env.now_tick + OFFER_TICKS).is_some();
         let Part { indexes, stage, .. } = wait.parts.get_mut(&number).expect("a part that looks");
@@ -243,7 +242,7 @@ impl Part {
         self.stage == Stage::Due
     }
 
-    /// Handles a wake-up. `offer` is the index of a key with an element; without it, all are rechecked.
+    /// Handles a wake-up. `offer` is the index of a key with an element; if `None`, all keys are rechecked.
     pub(super) fn wake(&mut self, via: Via, offer: Option<usize>) {
         if self.stage == Stage::Queued && self.at == Some(via) {
             let index = offer.and_then(|index| self.indexes.get(index));

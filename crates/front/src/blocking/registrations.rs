@@ -102,8 +102,8 @@ impl Blocking {
         let before =
             std::mem::replace(&mut registration.at, at).filter(|before| Some(*before) != at);
         cx.router.leave_queue(&cx.env, before, conn, number);
-        // Retry unless the node gave a final answer. Only nodes of kvorum's first release answer this request
-        // with a final error. They keep all keys in one shard, so the client need not queue for each key.
+        // Retry unless the node gave a final answer. A final error is harmless: it comes only from kvorum's
+        // first release, which needs no queue entry per key, since all the keys are then in one shard.
         if !outcome.is_definite() {
             self.registration_woken(cx, conn, number);
         }

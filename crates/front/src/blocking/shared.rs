@@ -56,7 +56,7 @@ pub(super) struct SharedTries {
     sent: BTreeMap<u64, Burst>,
     /// The most blocked commands in the next batch. It shrinks after a refusal, which may be due to size.
     window: usize,
-    /// True if a waiting attempt may have become ready to send.
+    /// True if one of the retries in `waiting` may have become ready to send.
     is_due: bool,
 }
 
@@ -94,8 +94,8 @@ impl SharedTries {
         self.is_due = !self.waiting.is_empty();
     }
 
-    /// Removes and returns the next batch of blocked commands to retry: the oldest one whose slots no batch
-    /// in flight uses, and the later ones that can share its batch.
+    /// Removes and returns the next batch of blocked commands to retry. It starts with the oldest command
+    /// that shares no slot with a batch in flight, and includes the later commands that can run with it.
     fn next_burst(&mut self, now_tick: u64) -> Option<Vec<Try>> {
         let ahead = self
             .sent
@@ -212,7 +212,7 @@ impl Blocking {
             shared.window = burst.waits.len().div_ceil(BURST_GROWTH);
         }
         shared.is_due = true;
-        // If a batch of one client is refused, shrinking it cannot help, so allow only one more attempt.
+        // A refused batch of one client cannot shrink, so charge it half the limit: it gets one more try.
         let refusals = if burst.waits.len() == 1 {
             SHARED_TRIES_REFUSED_MAX / 2
         } else {
@@ -254,8 +254,9 @@ impl Blocking {
 type Rows<'a> = BTreeMap<usize, [&'a [u8]; 2]>;
 
 impl Wait {
-    /// Merges the shards' replies to an XREAD or XREADGROUP. One shard's error (its stream was just deleted)
-    /// is dropped so as not to lose the other shards' entries; the client's next request will get that error.
+    /// Merges the shards' replies to an XREAD or XREADGROUP. If one shard replies with an error (its stream
+    /// was just deleted), the error is dropped to keep the other shards' entries. The client's next request
+    /// gets it.
     fn rows_in<'a>(&self, replies: &[&'a [u8]]) -> Rows<'a> {
         let mut rows = Rows::new();
         if !self.blocked().reads_all_keys() {

@@ -46,8 +46,8 @@ impl Clients {
     }
 
     /// Returns true if a large reply to a read must become an error, because unsent replies take twice their
-    /// memory budget. The margin is for replies from other nodes, which cannot wait. `@fast` reads are
-    /// exempt: they mostly copy nothing.
+    /// memory budget. Twice, since replies from other nodes cannot be held back once the budget is reached.
+    /// `@fast` reads are exempt, since most of them copy no data.
     #[inline]
     pub(super) fn refuses_large_reply(&self, request_id: RequestId) -> bool {
         !self.allowance.readers.is_empty()
@@ -59,8 +59,9 @@ impl Clients {
                 .is_some_and(|bytes| self.unread_bytes() / 2 > bytes)
     }
 
-    /// Returns the unsent output of the clients with large replies. A reply that is queued behind an
-    /// unfinished one does not count, or it could keep the unfinished one from ever getting memory.
+    /// Returns the unsent bytes of the clients with large replies. It omits replies queued behind an
+    /// unfinished one. They cannot be sent yet, so counting them could deny the unfinished reply its memory
+    /// for ever.
     fn unread_bytes(&self) -> usize {
         let readers = self
             .allowance

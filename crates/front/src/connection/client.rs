@@ -51,8 +51,8 @@ pub(crate) struct Client {
 
     /// The ACL LOAD or SAVE that waits for the I/O loop to read or write the ACL file.
     pub(crate) at_file: Option<RequestId>,
-    /// True if the connection has requested a challenge to prove the cluster's secret. Routers of the first
-    /// release never do.
+    /// True if the peer has asked for a challenge, to prove that it knows the cluster's secret. Routers of
+    /// kvorum's first release never ask.
     pub(crate) is_challenged: bool,
     /// If the peer is another front end (0.3.0 or later): its process id, [`crate::Config::incarnation`].
     pub(crate) incarnation: Option<u64>,
@@ -60,7 +60,7 @@ pub(crate) struct Client {
     pub(crate) link_key: Option<[u8; 32]>,
     /// If the connection comes from a router: the port of that router's HTTP interface.
     pub(crate) router_http: Option<u16>,
-    /// True for the dashboard's connection, which must not fill the slow log and the hot keys that it shows.
+    /// True for the dashboard's own connection, whose requests stay out of the slow log and the hot keys.
     pub(crate) is_internal: bool,
     /// True after READONLY: replicas may answer the client's reads.
     pub(crate) is_readonly: bool,
@@ -68,10 +68,10 @@ pub(crate) struct Client {
     pub(crate) is_routed: bool,
     /// True if the client's pipeline need only be ordered per key (KVORUM.ORDER). Overrides `pipeline-order`.
     pub(crate) orders_by_key: Option<bool>,
-    /// If the peer is a front end: each command's name and arrival time in its batches, for the statistics.
+    /// If the peer is a front end: the name and arrival time of its batched commands, for command statistics.
     pub(crate) bursts: BTreeMap<u32, Vec<Stamp>>,
-    /// If the peer is a front end: the ids under which replicas will store the replies to its unanswered
-    /// pops. A pop is first tried as a read, and needs its id again if it must then write.
+    /// If the peer is a front end: the request id of each unanswered pop, under which replicas store its
+    /// reply. The id is kept since a pop first runs as a read, and is only logged if it finds an element.
     pub(crate) tries: BTreeMap<u32, ReceiptId>,
     /// For another front end: the script texts that it has sent here, which its later requests may omit.
     pub(crate) texts: Option<Box<KeptTexts>>,
@@ -182,13 +182,13 @@ impl Client {
         self.profile.line(self.connection.output_bytes(), now_tick)
     }
 
-    /// Returns true if `client-output-buffer-limit` applies. It must not cut off nodes, routers and tools.
+    /// Returns true if `client-output-buffer-limit` applies. Nodes, routers and admin tools are exempt.
     pub(super) fn has_output_limit(&self) -> bool {
         !self.is_link() && !self.is_internal && self.link_key.is_none()
     }
 
-    /// Returns true if the client's unsent output leaves room for another pub/sub message or invalidation. A
-    /// non-subscriber gets the subscribers' output limit too, but never less than that limit's default.
+    /// Returns true if the client's unsent output leaves room for another pub/sub message or invalidation.
+    /// The limit is that for pub/sub clients. For any other client it is at least [`LISTENER_BYTES_MAX`].
     pub(super) fn has_room_for_push(&self, limits: &OutputLimits) -> bool {
         let bytes =
             self.connection.output_bytes() + self.late.as_ref().map_or(0, |late| late.len());
@@ -222,7 +222,6 @@ impl Client {
             || self.connection.output_bytes() >= OUTPUT_BYTES_PAUSE
     }
 
-    /// Returns the bytes of the client's buffered input that has not run yet.
     pub(crate) fn input_bytes(&self) -> usize {
         self.connection.input_bytes() + self.backlog.bytes()
     }

@@ -40,7 +40,7 @@ pub(crate) fn select(selected: &mut u8, args: Args<'_>, replies: &mut Replies<'_
     }
 }
 
-/// Returns true if a text can stand in CLIENT LIST, whose fields are separated by spaces and lines.
+/// Returns true if a text may appear in CLIENT LIST, which uses spaces and line breaks as separators.
 fn is_printable(text: &[u8]) -> bool {
     text.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }

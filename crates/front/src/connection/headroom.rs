@@ -36,7 +36,7 @@ pub(crate) struct ReplyMemory {
     held: Cell<Option<usize>>,
     /// The bytes of the long replies that are being received from other nodes, or passed on to their clients.
     pub(crate) passing_bytes: usize,
-    /// The long reply that is being passed on right now. Its client can take it without a copy.
+    /// A long reply from another node, while it is handed to a client, whose output can share this buffer.
     pub(crate) passing: Bytes,
 }
 
@@ -53,7 +53,7 @@ impl Clients {
         free.max(memory.granted)
     }
 
-    /// Returns half the free memory, without subtracting unsent replies. It limits data that must be copied.
+    /// Returns half the free memory, ignoring unsent replies. This is the limit for data that will be copied.
     pub(crate) fn half_of_headroom(&self) -> usize {
         (self.memory.headroom).map_or(usize::MAX, |bytes| bytes / 2)
     }
@@ -66,8 +66,9 @@ impl Clients {
         bytes
     }
 
-    /// Returns the size limit of one request's reply. Even without free memory, a read may have a small
-    /// reply. A write may have a larger one, since the elements that it has popped would otherwise be lost.
+    /// Returns the size limit of one request's reply. Even if no memory is free, the limit has a minimum.
+    /// That is higher for a write than for a read, since dropping a pop's reply would lose the popped
+    /// elements.
     #[inline]
     pub(crate) fn room_for(&self, request_id: RequestId) -> usize {
         let (room, least) = (self.reply_room(), HEADROOM_BYTES_MIN as usize);
@@ -89,7 +90,7 @@ impl Clients {
         bytes <= SMALL_READ_BYTES || bytes <= GATHERED_BYTES_MAX.min(self.reply_room() / 2)
     }
 
-    /// Notes that the memory of a client's output has grown by `added` to `held` bytes.
+    /// Records that a client's output buffer has grown by `added` bytes, and now takes `held` bytes.
     #[inline]
     pub(super) fn note_output(&mut self, conn: ConnId, held: usize, added: usize) {
         if held > HOLDER_BYTES_MIN {

@@ -84,7 +84,7 @@ impl Pause {
             _ => spec.is_write(),
         };
         now_tick < self.until_tick
-            // These commands are exempt, since they connect another front end or end the pause.
+            // Exempt the commands that another front end needs for connecting, and CLIENT UNPAUSE.
             && !spec.flags.has(Flags::NO_AUTH)
             && !matches!(spec.run, Run::Node(ClientSetname | ClientUnpause | Link))
             && (self.holds_reads || writes)
@@ -127,7 +127,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Makes a PUBLISH wait for its connection's earlier requests, unless the front end that sent it did so.
+    /// Makes a PUBLISH wait for its connection's earlier requests. A forwarded one has waited at its sender.
     pub(crate) fn keep_message_behind(&self, request_id: RequestId) -> Ran {
         match self.is_link(request_id.conn) {
             true => Ok(()),
@@ -160,7 +160,7 @@ impl Clients {
         }
     }
 
-    /// Refuses the held requests of all clients, since the node is shutting down.
+    /// Refuses all clients' requests that are waiting to run, since the node is shutting down.
     pub(crate) fn give_up_held(&mut self) {
         for conn in std::mem::take(&mut self.holding) {
             while let Some(client) = self.get_mut(conn)

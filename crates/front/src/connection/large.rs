@@ -38,7 +38,7 @@ fn share_of_memory(env: &Env, divisor: u64) -> usize {
     (bytes >> 20 << 20).clamp(VALUE_BYTES_MAX as u64, STRING_BYTES_MAX as u64) as usize
 }
 
-/// Returns `proto-max-bulk-len`: the value of CONFIG SET, or else the most that cluster and memory allow.
+/// Returns `proto-max-bulk-len`. If it is not set, it depends on the memory and on the nodes' versions.
 pub(crate) fn bulk_setting(env: &Env) -> usize {
     match env.tuning.get(Setting::ProtoMaxBulkLen) {
         Some(bytes) => bytes as usize,

@@ -112,9 +112,8 @@ impl Clients {
         Some(client)
     }
 
-    /// Records a request for the slow log and the hot-key statistics, unless another front end forwarded it
-    /// and so has done that. `named` is `args` with the keys in their internal form, which includes the
-    /// database.
+    /// Records a request for the slow log and the hot-key statistics. Requests from other front ends are
+    /// skipped, since the sender records them. `named` is `args` with the database number added to each key.
     #[inline]
     pub(crate) fn observe(
         &mut self,
@@ -183,8 +182,8 @@ impl Clients {
         self.table.iter().filter_map(Option::as_deref)
     }
 
-    /// Returns the connections for CLIENT LIST. The port that acts as a standalone Redis hides other front
-    /// ends.
+    /// Returns the connections for CLIENT LIST. At the port that acts as a standalone Redis, the list omits
+    /// the connections from routers and other nodes.
     pub(crate) fn seen_at(&self, mode: PortMode) -> impl Iterator<Item = &Profile> {
         let is_seen = move |client: &&Client| mode != PortMode::Redis || !client.is_front_end();
         self.iter().filter(is_seen).map(|client| &client.profile)
@@ -196,8 +195,8 @@ impl Clients {
         self.notice_unstamped(conn, write);
     }
 
-    /// Like [`Self::notice`], but later local reads need no new ReadIndex round. It is for MONITOR lines,
-    /// which do not imply that their command has taken effect.
+    /// Like [`Self::notice`], but it does not force a new ReadIndex round on later reads from local replicas.
+    /// That is safe for a MONITOR line, since seeing one does not imply that its command has taken effect.
     pub(crate) fn notice_unstamped(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
         let (limits, is_full) = (self.output_limits, self.reply_room() == 0);
         let Some(client) = self.touch(conn).filter(|client| !client.is_deaf) else {
@@ -370,7 +369,7 @@ impl Clients {
     }
 }
 
-/// Panics if the client is closed. A client whose request is running is open: only an event closes it.
+/// Panics if the client is closed. While its request runs it is open, since closing is a separate event.
 impl Index<ConnId> for Clients {
     type Output = Client;
 

@@ -63,8 +63,9 @@ impl Client {
         }
     }
 
-    /// Returns the error for data commands during a restore or after the cluster was closed to clients, so
-    /// that none sees half of the data. Forwarded requests were checked by the front end that sent them.
+    /// Returns the error for a data command while a backup is restored or the cluster is closed, so that no
+    /// client sees partial data. Requests from other front ends are exempt, since their sender has checked
+    /// them.
     #[cold]
     pub(crate) fn refusal_while_loading(&self, env: &Env, spec: &Spec) -> Option<&'static [u8]> {
         let catalog = &env.catalog;

@@ -8,7 +8,7 @@ use crate::event::PortMode;
 /// Every configuration uses ticks of 10 ms.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// The output that CLIENT LIST omits from `omem`, like Redis' fixed buffer. A fast client thus shows 0.
+/// Output bytes that `omem` in CLIENT LIST omits, as Redis omits its fixed buffer. So a fast client shows 0.
 const UNCOUNTED_OUTPUT_BYTES: usize = 16 << 10;
 
 /// The attributes of a connection, as CLIENT LIST shows them.

@@ -61,8 +61,8 @@ impl Clients {
         });
     }
 
-    /// Writes a reply into its connection. Returns the reply's kind and, for another front end's batch, the
-    /// name and arrival time of each command in it.
+    /// Writes a reply into its connection, and returns the reply's kind. If it answers another front end's
+    /// batch, also returns the name and arrival time of each command in that batch.
     #[inline]
     fn write_reply(
         &mut self,
@@ -179,7 +179,8 @@ impl Clients {
         self.statistics.refused(request_id.stamp, args, &text);
     }
 
-    /// Pushes a type name and one value to another front end. The RESP3 push is recognizable even in RESP2.
+    /// Sends another front end a push of type `arg`. It is RESP3 even on a RESP2 link, to differ from
+    /// replies.
     pub(crate) fn push_on_link(
         &mut self,
         conn: ConnId,
@@ -195,8 +196,9 @@ impl Clients {
         }
     }
 
-    /// Returns true if `to` is another front end with too much unsent output for further replies. With more,
-    /// its connection would be closed, which would affect all clients that share it.
+    /// Returns true if `to` is another front end that has so much unsent output that further replies must
+    /// wait. Otherwise its connection would reach the limit and be closed, which affects all clients that
+    /// share it.
     #[inline]
     pub(crate) fn is_choked(&self, to: ReplyTo) -> bool {
         matches!(to.origin, Origin::OrderedLink | Origin::NumberedLink)

@@ -18,8 +18,8 @@ pub(super) struct TrackedKeys {
     bytes: usize,
     /// The table index at which the last key was evicted, as in the CLOCK algorithm.
     hand: usize,
-    /// The number of keys at the start of the table that may have changed unnoticed, and must still be
-    /// invalidated. A removal only moves other keys towards the start, so none of these is missed.
+    /// The first this many keys of the table may have changed unnoticed, and must still be invalidated. None
+    /// can slip out of that prefix, since a removal only moves other keys towards the start.
     suspect_count: usize,
 }
 

@@ -58,14 +58,14 @@ pub(crate) struct Tracked {
 enum Timing {
     Now,
     BehindRead,
-    /// Along with the reply to the client's own write (never with NOLOOP). The key stays tracked until then.
+    /// With the reply to the client's own write, unless it uses NOLOOP. The key stays tracked until then.
     WithOwnWrite,
 }
 
 /// Why an invalidation is sent later.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Delay {
-    /// The invalidation directly followed a read's reply, where some libraries lose it, so it is repeated.
+    /// The invalidation is sent again: some client libraries lose one that directly follows a read's reply.
     Repeat,
     /// The invalidation waits, for a limited time, for the reply to the client's own write that has this
     /// sequence number.
@@ -100,7 +100,7 @@ struct Unanswered {
     writes: bool,
     flushes: bool,
     invalidates_all: bool,
-    /// True for a blocking command. Its reply may never come, so invalidations must not only wait behind it.
+    /// True for a blocking command. Its reply may never come, so invalidations are also sent without waiting.
     blocks: bool,
 }
 
@@ -148,8 +148,8 @@ impl Tracker {
         author == conn && !self.has_stray_write && (self.options.has_no_loop || has_named)
     }
 
-    /// Returns the sequence number of the client's unanswered write to `key`, if the change's author is
-    /// unknown and so may be that write. Returns `None` if the client also has an unanswered read of `key`.
+    /// If a change of `key` has an unknown author, the client's own unanswered write may have made it.
+    /// Returns that write's sequence number, unless the client also has an unanswered read of `key`.
     fn possible_cause(&self, key: &[u8], writer: Writer) -> Option<u32> {
         let seq = *self.writing.get(key)?;
         (matches!(writer, Writer::Unknown) && !self.reading.contains_key(key)).then_some(seq)
@@ -276,11 +276,11 @@ impl Clients {
         }
     }
 
-    /// Sends the invalidations that wait behind slow replies right away. They are repeated after those
-    /// replies.
+    /// Sends at once the invalidations that are queued after a slow reply. They are sent again after that
+    /// reply.
     pub(crate) fn send_overdue_invalidations(&mut self) {
         for conn in self.tracked.clients.clone() {
-            // First catch up on replies that a refusal or a SUBSCRIBE let out without their invalidations.
+            // A refusal or a SUBSCRIBE can let replies out without their invalidations. Send those first.
             self.release_replies(conn);
             let tracker = self.tracker(conn).expect("a tracking client");
             if !std::mem::take(&mut tracker.may_be_overdue) {
@@ -471,7 +471,7 @@ impl Clients {
             {
                 read.invalidates_all = true;
                 tracker.writing.clear();
-                // Also invalidate the keys of the client's pending writes, since it may still cache older
+                // Also invalidate the keys of the client's pending writes: its cache may hold their old
                 // values.
                 for request in tracker.unanswered.values_mut() {
                     request.changed.append(&mut request.written);
@@ -483,8 +483,8 @@ impl Clients {
         }
     }
 
-    /// Invalidates `keys` at a client, or all keys if `None`. If its REDIRECT target may not read one of
-    /// them, all keys are invalidated instead (in BCAST mode, that key is omitted).
+    /// Sends a client an invalidation of `keys`, or of all keys if `None`. It never names a key that the
+    /// REDIRECT target may not read. In BCAST mode such a key is omitted; otherwise all keys are invalidated.
     fn send_invalidation(&mut self, conn: ConnId, mut keys: Option<Vec<&[u8]>>) {
         let Some(Tracker { options, .. }) = self.tracker(conn) else {
             return;

@@ -113,7 +113,6 @@ impl TrackingOptions {
         Ok(())
     }
 
-    /// Returns true if a key begins with one of the prefixes.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         let behind = self.prefixes.partition_point(|prefix| &prefix[..] <= key);
         self.prefixes[..behind]

@@ -220,7 +220,8 @@ impl Fanout {
         self.findings[&conn].awaited == 0
     }
 
-    /// Sends a command such as CLIENT LIST to all nodes. One (this process, if a node) relays it to routers.
+    /// Sends a command such as CLIENT LIST to all nodes. One node relays it to the routers: this process if
+    /// it is a node, or else the first in `nodes`.
     fn request_rows(
         &mut self,
         cx: &mut Context,

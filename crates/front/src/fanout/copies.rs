@@ -74,7 +74,7 @@ fn parse(reply: &[u8]) -> Option<(SlotSet, [i64; 2], u64)> {
     Some((slots, place, disks.saturating_sub(1)))
 }
 
-/// Asks a slot's primary how many replicas have a log index on disk, after a backoff if `waits` is above 0.
+/// Asks a slot's primary how many replicas have a given entry on disk. If `waits` > 0, it backs off first.
 fn query(cx: &mut Context, call: &Call<'_>, slot: Slot, place: [i64; 2], waits: u32) {
     let [group, index] = place;
     let args: ArgsBuf = format!("KVORUM.LINK COPIES {slot} {group} {index}")
@@ -123,7 +123,7 @@ impl Fanout {
             || client.has_ended
             || client.connection.is_closing();
         if count < copies.wanted && !is_over {
-            // Repeat the first poll without backoff, since a healthy replica lags by less than a round trip.
+            // Send the second poll without backoff, since a healthy replica lags by less than a round trip.
             let is_first = call.args.get(3) == b"0" && outcome.is_definite();
             let waits = request.waits.max((!is_first).into());
             query(cx, &call, request.slot, place, waits);

@@ -30,8 +30,8 @@ pub(crate) struct InOrder {
 }
 
 impl InOrder {
-    /// Adds a shard's reply. Returns the query for the remaining keys, if any, or `None` for a malformed
-    /// reply.
+    /// Adds a shard's reply. Returns the query for the remaining keys, `Some(None)` if no keys remain, or
+    /// `None` if the reply is malformed.
     fn add<'a>(&mut self, query: Query<'a>, reply: &'a [u8]) -> Option<Option<Query<'a>>> {
         let mut part = Elements::new(reply);
         part.array().filter(|len| *len == 2)?;

@@ -63,8 +63,9 @@ enum Kind {
         keys: Vec<(i64, Vec<u8>)>,
         next: Option<i64>,
     },
-    /// Copies changed metadata (`catalog`) to all shards, and then sends the client `reply`. For a FLUSHALL
-    /// or FLUSHDB, whose metadata change drops the search indexes, the flush itself follows instead.
+    /// Copies changed metadata (`catalog`) to all shards, and then sends the client `reply`. FLUSHALL and
+    /// FLUSHDB use this to drop the search indexes first; they then go on to flush the keys instead of
+    /// replying.
     Install {
         catalog: Vec<u8>,
         reply: Vec<u8>,
@@ -81,8 +82,8 @@ pub(crate) struct Sweep {
     /// The number of keys counted or matched so far. `found` has the matching keys, RESP-encoded.
     count: u64,
     found: Vec<u8>,
-    /// The sum of the shards' checksums of their key range bounds. It is 0 unless a range moved during the
-    /// request, so that keys were missed or seen twice. `tries` counts the attempts.
+    /// The sum of the shards' checksums of their key range bounds. A sum other than 0 means that a range
+    /// moved during the request, and keys were missed or seen twice. `tries` counts the attempts.
     seam: i64,
     tries: u32,
 }
@@ -206,7 +207,7 @@ impl Sweep {
                 if is_between_shards {
                     *cursor = cursor_of(Slot(last + 1));
                 }
-                // Stop here, unless this shard is finished and the page has room for keys from the next one.
+                // End this SCAN page, unless the shard is fully scanned and the page has room for more keys.
                 if !(is_between_shards && has_time && self.count < wanted(self.args.as_args())) {
                     self.left = SlotSet::none();
                 }
@@ -215,7 +216,6 @@ impl Sweep {
         Some(())
     }
 
-    /// Discards the results so far, and starts again with all slots.
     fn begin_anew(&mut self) {
         (self.left, self.count, self.found) = (SlotSet::all(), 0, Vec::new());
         (self.seam, self.tries) = (0, self.tries + 1);
@@ -354,9 +354,8 @@ impl Fanout {
                 sweep.left.remove(slot);
             }
         }
-        // Each shard returns a checksum of its key range bounds. If these do not cancel out, a range moved,
-        // and keys were missed or seen twice. A cluster client's request skips this test: it reaches only
-        // some shards.
+        // The shards' checksums of their key range bounds sum to 0, unless a range moved and keys were missed
+        // or seen twice. Skip this test for a cluster client, whose request reaches only some of the shards.
         let has_gap = sweep.left.is_empty() && sweep.seam != 0 && call.mode == PortMode::Redis;
         if has_gap && !cx.env.config.planted.has(bugs::SEAMS_IGNORED) {
             sweep.begin_anew();

@@ -13,12 +13,13 @@
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{ConnId, GroupId, Malformed, Reader};
 
-/// The sole record in a batch of changed keys if a database was flushed.
+/// Stands in for the list of changed keys in a shard's report if a database was flushed.
 pub(super) const FLUSHED: [u8; 1] = [0];
-/// The sole record in a batch of changed keys if there were too many to list.
+/// Stands in for the list of changed keys in a shard's report if there were too many to list.
 pub(super) const UNLISTED: [u8; 2] = [0, 1];
 
-/// Identifies a batch in a shard's feed of changed keys. `epoch` changes with its replica, term or slots.
+/// Identifies one report in a shard's feed of changed keys. `epoch` changes whenever the feed restarts: at
+/// another replica, in a new term, or with other slots.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) struct FeedPosition {
     pub(super) group: GroupId,
@@ -26,8 +27,8 @@ pub(super) struct FeedPosition {
     pub(super) number: u64,
 }
 
-/// Who changed a key, for client tracking: a write with a unique id (`Receipt`), or a cluster client. The
-/// first field of both identifies the front end that sent the write.
+/// Who changed a key, for client tracking: a write with a unique id (`Receipt`), or a cluster client
+/// (`Client`). In both variants, the first field is the id of the front end that sent the write.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) enum Author {
     #[default]

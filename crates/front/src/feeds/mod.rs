@@ -83,8 +83,8 @@ impl Feeds {
             .writers
             .retain(|_, (_, until_tick)| now_tick < *until_tick);
         let before = self.followed.len();
-        // Drop the subscriptions to changed keys that were not renewed in time. A busy shard gets no extra
-        // time here: clients could read new values elsewhere while their caches keep the old ones.
+        // Drop the subscriptions to changed keys that were not renewed in time. Unlike request deadlines,
+        // this limit is not extended for a busy shard, or clients' caches could stay stale for longer.
         self.followed
             .retain(|_, feed| now_tick < feed.renewed_tick + FEED_SILENCE_TICKS);
         if self.followed.len() < before
@@ -140,8 +140,8 @@ impl Feeds {
         cx.clients.retries_held = true;
     }
 
-    /// Sends tracking clients invalidations for a shard's report of changed keys. That is correct even if
-    /// this front end has since unsubscribed from the shard's reports.
+    /// Handles a shard's report of changed keys, by sending invalidations to the tracking clients. A late
+    /// report that arrives after this front end has unsubscribed is handled too, which is harmless.
     pub(crate) fn receive(&mut self, cx: &mut Context, bytes: &[u8]) {
         let Ok(Batch { position, content }) = Batch::decode(bytes) else {
             return;

@@ -37,8 +37,8 @@ pub(crate) struct Sources {
 struct Source {
     position: FeedPosition,
     /// The shard's Raft term and slots when this feed of changed keys began. If either changes, the feed
-    /// restarts. The slots are compared by pointer, so that a slot which left and returned counts as a
-    /// change.
+    /// restarts. The slot sets are compared by pointer, so that a slot which moved away and back also
+    /// restarts it.
     basis: Option<(Term, Arc<SlotSet>)>,
     /// The subscribed front ends (`None` for this one), each with the tick at which its subscription expires.
     subscribers: BTreeMap<Option<ConnId>, u64>,
@@ -51,8 +51,8 @@ impl Sources {
         self.all.contains_key(&group)
     }
 
-    /// Subscribes a front end to a shard's changed keys, or renews its subscription. Returns an empty report
-    /// of changes, which tells the subscriber the sequence number of the next report.
+    /// Subscribes a front end to reports of a shard's changed keys, or renews its subscription. Returns a
+    /// report without keys, which tells the subscriber the sequence number of the next report.
     pub(crate) fn subscribe(
         &mut self,
         env: &Env,

@@ -41,7 +41,8 @@ impl Front {
         let has_other_settings = differs(SETTING_ROW) || role(&before) != role(catalog);
         if has_other_users {
             self.acl.follow_catalog(&mut self.cx);
-            // The catalog's version is a timestamp. Use it to tell if the users are older than this process.
+            // The catalog's version is a timestamp. If the first users received predate this process, it may
+            // have admitted clients wrongly, so their logins must be verified again.
             let up_ms = self.cx.env.now_tick * self.cx.env.config.tick_ms;
             self.follow_users(
                 before.version() == 0 && catalog.version() + up_ms < self.cx.env.wall.get(),

@@ -126,7 +126,7 @@ impl Front {
         self.expect_stall();
     }
 
-    /// Warns the other nodes that a large value is about to stall this one, so that they start no election.
+    /// Tells the other nodes that a large value is about to stall this node, so that they start no election.
     pub fn expect_stall(&mut self) {
         let env = &mut self.cx.env;
         if !env.is_router() && !env.is_upgrading && env.pause.expect_large() {

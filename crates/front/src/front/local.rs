@@ -21,8 +21,8 @@ use crate::request::{Call, RequestId};
 use crate::router::table::Owner;
 
 impl Front {
-    /// Runs a command that needs no shard. Those that change the connection's protocol state or have long
-    /// replies are handled here, where they can write straight into the connection.
+    /// Runs a command that needs no shard. This function itself handles the commands that change the protocol
+    /// state or have long replies, since it can write straight into the connection.
     pub(super) fn run_local(&mut self, call: &Call<'_>, command: Is, groups: &mut dyn Groups) {
         let (request_id, mode, args) = (call.request_id, call.mode, call.args);
         let RequestId { conn, seq, .. } = request_id;

@@ -168,7 +168,6 @@ impl Front {
         }
     }
 
-    /// Returns the values that CONFIG SET has given.
     #[must_use]
     pub fn tuning(&self) -> &Tuning {
         &self.cx.env.tuning

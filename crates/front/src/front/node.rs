@@ -54,7 +54,6 @@ impl Front {
         !self.cx.env.is_upgrading
     }
 
-    /// Returns true if the client that waited for this reply has disconnected.
     #[must_use]
     pub fn is_gone(&self, to: ReplyTo) -> bool {
         self.cx.clients.get(to.conn).is_none()
@@ -77,12 +76,12 @@ impl Front {
         self.cx.router.wake_all();
     }
 
-    /// Sets the memory that the process has free for a request; `None` for no limit.
+    /// Sets how much memory the process has free for requests; `None` for no limit.
     pub fn set_headroom(&mut self, bytes: Option<u64>) {
         self.cx.clients.memory.headroom = bytes.and_then(|bytes| usize::try_from(bytes).ok());
     }
 
-    /// Returns the free memory less that of buffered replies, but at least enough for the largest value.
+    /// Returns the free memory minus the buffered replies. The result is always enough for the largest value.
     #[must_use]
     #[inline]
     pub fn reply_room(&self) -> u64 {
@@ -112,7 +111,7 @@ impl Front {
             .saturating_sub(clients.allowance.search_bytes) as u64
     }
 
-    /// Returns true if the request came from a front end that has too much unsent output for more replies.
+    /// Returns true if the request came from another front end whose output buffer here is too full for more.
     #[must_use]
     #[inline]
     pub fn is_choked(&self, to: ReplyTo) -> bool {
@@ -180,7 +179,6 @@ impl Front {
         (self.pubsub).receive_peer(&mut self.cx, from, message, scripts, sentinel);
     }
 
-    /// Returns true if a client of any node subscribes to keyspace notifications.
     #[must_use]
     pub fn wants_key_events(&self) -> bool {
         self.pubsub.wants_key_events(&self.cx)
@@ -196,7 +194,6 @@ impl Front {
         self.monitors.wants_calls()
     }
 
-    /// Shows the commands that a request's scripts have called to the clients of MONITOR.
     pub fn show_calls(&mut self, to: ReplyTo, calls: Vec<ScriptCall>) {
         self.monitors.show_calls(&mut self.cx, to, calls);
     }
@@ -306,7 +303,7 @@ impl Front {
         self.sentinel = Some(Sentinel::new(config));
     }
 
-    /// Returns true if the node must call [`Self::observe`].
+    /// Returns true if this node has a Sentinel port, and so must call [`Self::observe`].
     #[must_use]
     pub fn has_sentinel(&self) -> bool {
         self.sentinel.is_some()
@@ -317,7 +314,8 @@ impl Front {
         let Some(sentinel) = &mut self.sentinel else {
             return;
         };
-        // At start-up a node names itself as master until it hears the others. Do not log that first switch.
+        // At start-up a node reports itself as the Sentinel master until it hears from the other nodes. Do
+        // not log the master switch that follows.
         let has_settled = self.cx.env.ms_since(0) > 2 * seen.down_after_ms;
         let (was_cut_off, was_given_up) = (sentinel.is_cut_off(), sentinel.is_given_up());
         for (channel, text) in sentinel.observe(seen, self.cx.env.wall.get()) {
@@ -338,7 +336,7 @@ impl Front {
             self.blocking.close_redis_clients(&mut self.cx);
         }
         if is_given_up && !was_given_up {
-            // Clients try the next Sentinel after a closed connection, but some give up at a nil or an error.
+            // Close Sentinel clients so that they try another Sentinel. Some give up on a nil or an error.
             let is_meant = |client: &Client| client.profile.mode == PortMode::Sentinel;
             self.blocking.kill_all(&mut self.cx, is_meant);
         }

@@ -180,8 +180,8 @@ impl Front {
             return self.settle();
         }
         if to.origin != Origin::Client && !spec.is_write() {
-            // Another front end has forwarded this read. Requeued, it could run after its client's later
-            // reads, so refuse it: the sender retries them in order.
+            // This read came from another front end. If requeued, it could run after its client's later
+            // reads. Refuse it instead, so that the sender retries them all in order.
             return self.refuse(to, UNREAD);
         }
         self.cx.clients.hold(Held {

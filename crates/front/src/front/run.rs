@@ -52,8 +52,8 @@ impl Front {
         }
         if self.pubsub.withholds_for(&self.cx, request_id.conn) {
             // While the client's SUBSCRIBE is unconfirmed, only its subscription commands may run. Otherwise
-            // another client could see the effect of this client's next command, conclude that it has
-            // subscribed, and publish a message that it misses.
+            // another client could see the effect of a later command, conclude that the subscription is
+            // active, and publish a message that this client would miss.
             Kind::of(spec.name.as_bytes()).ok_or(Cause::Earlier)?;
         } else if !(spec.is_of_shards() || spec.is_message() || may_overtake(spec))
             && (call.mode == PortMode::Redis || clients[request_id.conn].is_routed)
@@ -68,9 +68,9 @@ impl Front {
         let (request_id, spec, args) = (call.request_id, call.spec, call.args);
         self.check_turn(call)?;
         match spec.run {
-            // Refuse options that a shard which is not yet upgraded would call a syntax error. Skip this
-            // check at feature level 1, where a new cluster may be just because it has not yet raised its
-            // level.
+            // Refuse options that are too new for the cluster's feature level, since an older shard would
+            // report a syntax error. Level 1 is exempt: a new cluster briefly has that level even if all its
+            // nodes are up to date.
             Run::Read(_)
                 if self.cx.env.level > 1 && !spec.knows_options(self.cx.env.level, args) =>
             {
@@ -172,8 +172,8 @@ impl Front {
         }
     }
 
-    /// Tries to run a cluster client's script as a read, outside the Raft log, unless it is pipelined.
-    /// Pipelined scripts share a log entry, which is faster.
+    /// Tries to run a cluster client's script outside the Raft log. It does not if the client is pipelining,
+    /// since it is faster to put several scripts into one log entry.
     #[inline]
     fn speculates_for_cluster_client(&mut self, call: &Call<'_>, groups: &dyn Groups) -> bool {
         (call.spec.script.is_some() || call.spec.keys == Keys::Transaction)
@@ -196,8 +196,8 @@ impl Front {
             }
         }
         let waiting = self.pipelines.all_bytes(&self.cx);
-        // Routing copies each request, so refuse a large one if those in flight take half the free memory.
-        // With none in flight, the size limits that it has already passed are enough.
+        // Routing copies each request, so refuse a large one if the requests in flight already take half the
+        // free memory. With none in flight, the size limits that it has already passed are protection enough.
         let room = self.cx.clients.half_of_headroom();
         let bytes = args.payload_bytes();
         if waiting + bytes > REQUEST_BYTES_MAX || waiting > room && bytes >= SHARED_BYTES_MIN {
@@ -252,7 +252,7 @@ impl Front {
     pub(super) fn submit(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let origin = self.cx.clients[call.request_id.conn].origin;
         let to = ReplyTo::new(call.request_id, origin);
-        // A pop first runs as a read. Keep its id for the write that follows if it finds an element.
+        // A pop first runs as a read. If it finds an element it is logged as a write, so keep its request id.
         if let Some(id) = call.receipt
             && Poll::at_primary(call.spec, call.args).is_some()
             && !self.cx.env.config.planted.has(bugs::POLL_LOSES_ID)
@@ -269,8 +269,9 @@ impl Front {
             Admission::Later(_, tick) if origin == Origin::Client => {
                 return Err(Cause::Group(tick));
             }
-            // Refuse a request that another front end has forwarded, instead of delaying all the clients that
-            // share its connection. That front end keeps each client's requests in order.
+            // The request came from another front end. Refuse it, since waiting would stall all the clients
+            // that share that connection. Refusing cannot reorder requests: the sender keeps each client's in
+            // order.
             Admission::Later(text, _) => self.refuse(to, RequestRefusal::unavailable(text)),
             Admission::Alone => {
                 self.cx.clients.go_alone(call)?;
@@ -338,8 +339,9 @@ impl Front {
     }
 }
 
-/// Returns the key whose shard should run a transaction or MSET, so that its largest value need not be sent
-/// between shards. `None` if that value is small, or belongs to the first key, which is the default.
+/// Returns the key with the largest value in a transaction or MSET. The request should run at that key's
+/// shard, so that the value need not be sent between shards. Returns `None` if the value is small or is the
+/// first key's.
 fn key_of_large_value<'a>(spec: &'static Spec, args: Args<'a>) -> Option<&'a [u8]> {
     if spec.keys != Keys::Transaction && merge_of(spec).is_none() {
         return None;
@@ -351,7 +353,7 @@ fn key_of_large_value<'a>(spec: &'static Spec, args: Args<'a>) -> Option<&'a [u8
 }
 
 /// Returns true if a command need not wait for its connection's earlier ones, since it shares no state with
-/// them. EXEC qualifies because it only builds a request from the queued commands, which then waits its turn.
+/// them. EXEC qualifies since it only builds a request from the queued commands. That request does wait.
 fn may_overtake(spec: &Spec) -> bool {
     use NodeCommand::{
         ClientCaching, ClientReply, Discard, Exec, Multi, Ping, Script, Select, Unwatch,

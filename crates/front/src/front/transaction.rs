@@ -26,7 +26,6 @@ const TOO_MUCH_SAID: &str = "EXECABORT Transaction discarded because of: the rep
     that are about no key are longer than 16 MiB";
 
 impl Front {
-    /// Runs MULTI, WATCH, UNWATCH, DISCARD or EXEC.
     pub(super) fn transact(
         &mut self,
         call: &Call<'_>,
@@ -200,8 +199,8 @@ impl Front {
         if rest.answers().is_some() {
             self.cx.clients.keep_message_behind(call.request_id)?;
         }
-        // Throttle for pub/sub, except a write that another front end has forwarded. That is throttled
-        // anyway, since a primary applies no log entries while it has a backlog of messages.
+        // Delay the transaction if pub/sub is overloaded. A write from another front end is exempt: it is
+        // slowed anyway, since a primary applies no log entries while it has a backlog of messages.
         if rest.answers().is_some() || !self.cx.clients.is_link(call.request_id.conn) {
             self.pubsub.admit_message(&self.cx, call)?;
         }

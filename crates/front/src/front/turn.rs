@@ -322,7 +322,7 @@ impl Front {
         self.pubsub.confirm_all(&mut self.cx);
         self.pipelines.give_up_speculations(&mut self.cx);
         self.cx.clients.give_up_held();
-        // Fail them twice over, since the failure of one part of a multi-slot read may send further parts.
+        // Do this twice, since failing one part of a multi-slot read may cause further parts to be sent.
         for _ in 0..2 {
             self.cx.router.give_up_all(&mut self.cx.env);
             self.settle();

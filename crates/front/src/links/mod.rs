@@ -92,8 +92,8 @@ pub(crate) fn set_level(cx: &mut Context, level: u32) {
     }
 }
 
-/// Updates how long this node has been [busy](crate::pause), which postpones request deadlines. Tells the
-/// routers periodically, and returns the delay if the other nodes must be told too.
+/// Updates how long this node has been [busy](crate::pause), which postpones request deadlines. It tells the
+/// routers periodically. Returns the delay if the caller must announce it to the other nodes.
 pub(crate) fn tick_pause(cx: &mut Context) -> Option<Stall> {
     let Context { env, clients, .. } = cx;
     let work_ms = (env.catalog.limits().work_ms).max(RequestLimits::default().work_ms);
@@ -146,7 +146,7 @@ fn push_led(cx: &mut Context, conn: ConnId, has_slots: bool) {
     }
 }
 
-/// Records the IP address of a peer's host while it is connected, and pushes a new one to all front ends.
+/// Records the IP address of a connected peer's host. If it has changed, sends it to all front ends.
 pub(crate) fn note_peer(cx: &mut Context, host: &str, ip: Option<String>) {
     let Some(ip) = ip else {
         cx.env.peer_ips.remove(host);

@@ -21,8 +21,8 @@ use crate::limits::{EPOCH_PAUSE_TICKS_MAX, SHARED_KEYS_MAX, SHARING_PAUSE_TICKS}
 #[derive(Default, Debug)]
 pub(super) struct Epochs {
     paused_until_tick: u64,
-    /// The length of the last pause in merging this front end's cross-shard batches with those of the others.
-    /// `has_failed_alone` is true if its unmerged batches also failed during that pause.
+    /// After refusals, a front end stops for a while sending its batches to the shard that merges them. This
+    /// is how long it last stopped. `has_failed_alone` is true if its batches failed during that pause too.
     pause_ticks: u64,
     has_failed_alone: bool,
 }
@@ -37,8 +37,8 @@ impl Epochs {
         cx.router.remote.slot_of_first_group().filter(|_| is_on)
     }
 
-    /// After repeated refusals, stops merging this front end's batches with those of other front ends for a
-    /// while. The pause doubles if its unmerged batches failed during the previous pause.
+    /// Stops for a while sending batches to the shard that merges those of all front ends, after it has
+    /// refused several. The pause doubles if batches sent directly failed during the previous pause too.
     pub(super) fn pause(&mut self, env: &Env) {
         if env.now_tick >= self.paused_until_tick {
             self.pause_ticks = match std::mem::take(&mut self.has_failed_alone) {
@@ -49,7 +49,7 @@ impl Epochs {
         }
     }
 
-    /// Records a refused batch that was not merged with other front ends' batches, so they are not the cause.
+    /// Records that a batch was refused although it was sent directly, not merged with other front ends'.
     pub(super) fn note_own_failure(&mut self, env: &Env) {
         self.has_failed_alone |= env.now_tick < self.paused_until_tick;
     }
@@ -71,8 +71,8 @@ pub(super) fn request_of<'a>(
             }
             epoch::put_fragment(&mut parts[at], fragment, member.spec, args);
         });
-        // List the slots of each multi-key command for the coordinating shard, which does not parse keys.
-        // That shard counts which slots are used together, so that they can be moved into one shard.
+        // Send each multi-key command's slots to the shard that runs the batch, since it does not parse keys.
+        // It counts which slots are used together, so that they can later be moved into one shard.
         let spots = split.spots(split.len() - 1..split.len());
         if (2..=SHARED_KEYS_MAX).contains(&spots.len()) {
             put_varint(&mut meetings, 2 * spots.len() as u64);

@@ -22,8 +22,8 @@ pub(super) struct Contention {
     /// a single batch may be too small to show that clients contend for keys.
     recent: Vec<(u32, QueueId)>,
     until_tick: u64,
-    /// A key in the one shard where all front ends run their batches while clients compete for keys. Batches
-    /// are routed by key, so this key is used to address that shard.
+    /// While clients compete for keys, all front ends run their batches at one shard. This is some key of
+    /// that shard, and serves as its address, since batches are routed by key.
     home: Option<Vec<u8>>,
 }
 
@@ -58,8 +58,8 @@ impl Contention {
     }
 }
 
-/// Returns a key whose shard should coordinate a multi-shard batch. It picks the most used slot, since the
-/// coordinator need not lock its own keys. If no slot stands out, it prefers one whose primary is this node.
+/// Returns a key whose shard should coordinate a multi-shard batch. It picks a key in the most used slot,
+/// since the coordinator need not lock its own keys. Failing that, it prefers a slot that this node leads.
 pub(super) fn own_home<'a>(
     members: impl Iterator<Item = &'a Member>,
     cx: &Context,

@@ -75,8 +75,8 @@ pub(super) struct Bursts {
     /// True if a joint batch of all front ends (an epoch) was refused in this tick. Retries wait a tick.
     was_epoch_refused: bool,
     contention: Contention,
-    /// Until this tick, each client's scripts get their own batch, since a shared batch was refused. One of
-    /// its scripts may run too long.
+    /// Until this tick, scripts of different clients are not batched together. Set when such a batch is
+    /// refused, which may be due to one script that runs too long.
     scripts_alone_until_tick: u64,
     /// The queues to retry at the next tick, because they need a shard that has no primary. Queues are
     /// postponed for that reason only until `postpones_until_tick`.
@@ -100,16 +100,17 @@ impl Bursts {
 
     pub(super) fn outlook(&self, env: &Env) -> Outlook {
         Outlook {
-            // Share only once `Rule::Epochs` is in force. Before, one full shard fails every script in a
-            // batch.
+            // Batch different clients' scripts only once the cluster has enabled `Rule::Epochs`. Without it,
+            // one shard that is out of memory makes every script in the batch fail.
             shares_scripts: env.now_tick >= self.scripts_alone_until_tick
                 && Rule::Epochs.holds_at(env.level),
             was_all_led: env.now_tick < self.postpones_until_tick,
         }
     }
 
-    /// Makes the next batch for `route` wait until the one just sent is answered. With `is_epoch` it waits
-    /// only if several are in flight, since the shard that coordinates such batches merges them itself.
+    /// Makes the next batch for `route` wait until the one just sent is answered. `is_epoch` means that
+    /// batches go to a coordinating shard, which merges them. The next one then waits only if several are in
+    /// flight.
     fn wait_behind_last(&mut self, route: Route, is_epoch: bool, env: &Env) {
         let mut in_epochs = (self.sent.iter().rev()).filter(|(_, sent)| sent.split.is_some());
         let ahead = match is_epoch {
@@ -227,7 +228,7 @@ impl Pipelines {
         self.send_burst(cx, waiting, Some((route, cost)), epoch_home, groups);
     }
 
-    /// Returns the commands that wait for a multi-client batch to their own connections' queues.
+    /// Puts the commands that were waiting for a multi-client batch back into their connections' queues.
     pub(super) fn recall_shared_bursts(&mut self) {
         let waiting = std::mem::take(&mut self.bursts.waiting).into_values();
         for id in waiting.flatten().chain(self.bursts.postponed.drain(..)) {
@@ -391,9 +392,8 @@ impl Pipelines {
         });
     }
 
-    /// Calls `answer` for each of a client's batched commands. If it returns `None`, stops and returns that
-    /// command's position. Any PUBLISH among the commands was not in the batch; it stays queued, to be sent
-    /// next.
+    /// Calls `answer` for each of a client's batched commands. If `answer` returns `None`, stops and returns
+    /// that command's position. It skips each PUBLISH, which was not sent with the batch and stays queued.
     fn answer_burst(
         &mut self,
         cx: &mut Context,

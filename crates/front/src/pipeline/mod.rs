@@ -92,7 +92,7 @@ impl Pipelines {
             deadline_tick,
             ..
         } = *call;
-        // CLIENT TRACKING NOLOOP must know who made each change, which shards cannot tell within a batch.
+        // Do not batch a NOLOOP tracking client's write: shards cannot tell who made a change within a batch.
         let needs_author = spec.is_write()
             && cx.clients[request_id.conn]
                 .tracker
@@ -217,9 +217,9 @@ impl Pipelines {
         }
     }
 
-    /// Renews a queue's deadline after an answer. If only some commands ran, `cut` is their count. A closed
-    /// client gets no extra time: it may have reconnected, and its old writes must not run long after its new
-    /// ones.
+    /// Renews a queue's deadline after its batch was answered. If only some of the commands ran, `cut` is
+    /// their count. The deadline is not renewed if the client has disconnected: it may have reconnected, and
+    /// its old writes must not run long after its new ones.
     fn note_progress(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
         let until_tick = cx.clients.get(id.0).map(|_| cx.env.deadline_tick());
         self.queues[id].progress(until_tick, cut);
@@ -350,7 +350,7 @@ impl Pipelines {
     /// Returns the number of requests in the pipeline queues or on their way to shards.
     pub(crate) fn all_requests(&self, cx: &Context) -> usize {
         let queues = self.queues.ids().map(|id| &self.queues[id]);
-        // `cx.router` counts a batch in flight as one request, so subtract one from that batch's commands.
+        // Subtract one for a batch in flight, since `cx.router.len()` already counts it as one request.
         let queued = queues.map(|queue| queue.members.len() - queue.in_flight().min(1));
         cx.router.len() + queued.sum::<usize>()
     }

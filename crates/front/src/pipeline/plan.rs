@@ -29,8 +29,8 @@ pub(super) enum Sharing {
     Epoch,
     /// A batch of the commands and transactions that fit no other variant, from one front end's clients.
     Commands,
-    /// A batch of small transactions, and of scripts with few keys, all declared. One of these may need
-    /// values from several shards.
+    /// A batch of small transactions, and of scripts that have few keys and declare them all. Each
+    /// transaction or script may need values from several shards.
     Scripts,
     /// Commands that need a slot which no shard serves just now. They are planned again at the next tick.
     Later,
@@ -74,8 +74,8 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Ou
         return alone();
     }
     let (stretch, all) = prefixes(queue, cx, groups);
-    // A multi-shard read that seemed to conflict with a write is retried a few times before it goes through
-    // the Raft log. The conflict may be spurious: the write may have come before the read.
+    // After a conflict with a write, retry a multi-shard read a few times before using the Raft log. The
+    // conflict may be spurious, since the write may in fact have come before the read.
     let may_read = |prefix: Prefix| {
         !prefix.needs_log && (prefix.stretches == 1 || queue.conflicts <= READ_TRIES_MAX)
     };
@@ -105,8 +105,9 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
     let members = || (queue.members.range(..prefix.len)).filter(|member| member.role.is_some());
     let keys = || members().flat_map(Member::keys);
     let (remote, ranges) = (&cx.router.remote, &cx.env.ranges);
-    // If a key's shard has no primary, do not batch this client with others, who would have to wait too. But
-    // first wait briefly for an election: unbatched clients of a hot key block each other for seconds.
+    // If a key's shard has no primary, do not batch this client with others, who would have to wait too. If
+    // the primary was only just lost, postpone the commands until an election is over. Sent separately, the
+    // commands of many clients on one hot key would block each other for seconds.
     let is_led = |name| remote.group_of(ranges.slot_of(name)).is_some();
     if !remote.are_all_slots_led() && !keys().all(is_led) {
         let may_wait = outlook.was_all_led && !cx.env.has_passed(queue.deadline_tick());
@@ -124,8 +125,8 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
         epoch::may_join(member.spec, member.args.as_args(), role)
             || cx.env.config.planted.has(bugs::EPOCH_TRIES_WATCH) && !splits(member)
     };
-    // A batch that is merged with those of other front ends (`Epoch`) is not counted in the load statistics
-    // of key ranges. So keys that are sharded by range must not join one.
+    // Keys that are sharded by range must not join a batch that is merged with those of other front ends
+    // (`Epoch`). Such a batch is not counted in the load statistics of key ranges.
     let is_ordered = ranges.ordered() != 0 && keys().any(|name| ranges.is_ordered(name));
     match !prefix.needs_values && !is_ordered && members().all(may_join) {
         true => Some(Sharing::Epoch),
@@ -133,8 +134,8 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
     }
 }
 
-/// Returns two candidates for the next batch: the queue's leading commands that go to one shard, and as many
-/// leading commands as fit into a batch.
+/// Returns two candidates for the next batch, both taken from the front of the queue. The first ends where
+/// the commands switch to another shard. The second has as many commands as fit into a batch.
 fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix) {
     let (mut stretch, mut all) = (Prefix::default(), Prefix::default());
     let (mut cost, mut last, mut passes_message, mut has_messages) = (0, None, false, false);
@@ -147,8 +148,8 @@ fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix
             continue;
         };
         cost += member.cost();
-        // End the batch before a command whose pub/sub messages could overtake earlier ones. Messages from
-        // PUBLISH, transactions and scripts are sent at different stages of a batch.
+        // End the batch before a command whose pub/sub messages could overtake earlier ones. That can happen
+        // since PUBLISH, transactions and scripts each publish at a different point while a batch runs.
         let reorders = match role {
             Role::Finding => {
                 passes_message || has_messages || member.has_messages && all.finds_keys

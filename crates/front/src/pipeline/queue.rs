@@ -89,7 +89,7 @@ pub(super) struct Queue {
     pub(super) reads_alone: bool,
     /// True if this queue has ever held a command that may be tried as a read, without a Raft log entry.
     pub(super) has_candidates: bool,
-    /// How many commands in a row have joined this connection-wide queue although a per-key queue would do.
+    /// How many commands in a row joined the connection's main queue although they needed only per-key order.
     guests: usize,
     /// No queued command times out before this tick. It advances whenever earlier commands are answered.
     until_tick: u64,
@@ -116,8 +116,9 @@ impl Queue {
         }
     }
 
-    /// Returns true if this queue, the connection's main one, accepts the next command. It also accepts a few
-    /// that could use per-key queues (`goes_by_key`), which they could join only once this one is empty.
+    /// Returns true if this queue, the connection's main one, accepts the next command. A command that could
+    /// use a per-key queue (`goes_by_key`) would have to wait until this one is empty, so a few of those are
+    /// accepted too.
     pub(super) fn takes(&mut self, goes_by_key: bool, fits_burst: bool) -> bool {
         self.guests = if goes_by_key { self.guests + 1 } else { 0 };
         !goes_by_key || fits_burst && self.guests <= MAIN_QUEUE_GUESTS_MAX
@@ -127,7 +128,6 @@ impl Queue {
         self.members[0].deadline_tick.max(self.until_tick)
     }
 
-    /// Postpones the timeout of the queue's commands to at least `until_tick`.
     pub(super) fn extend_deadline(&mut self, until_tick: u64) {
         self.until_tick = self.until_tick.max(until_tick);
     }
@@ -163,8 +163,8 @@ impl Queue {
         (self.stalls, self.stall) = (self.stalls + 1, Some((shard, reason)));
     }
 
-    /// Takes the error from this queue's last timeout, and the shard that caused it. Only that shard's queued
-    /// commands should fail, or all of them (`None`) after several timeouts in a row.
+    /// Takes the shard and the error of this queue's last timeout. The caller fails the commands queued for
+    /// that shard. After several timeouts in a row the shard is `None`, and the caller fails all of them.
     pub(super) fn take_stall(&mut self) -> Option<(Option<Shard>, Reason)> {
         let (shard, reason) = self.stall.take()?;
         Some(((self.stalls == 1).then_some(shard), reason))

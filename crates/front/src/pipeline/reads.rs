@@ -44,7 +44,7 @@ struct Part {
     request: Option<Builder>,
     /// The clients that wait for this shard's answer, as indexes into the batch's list of clients.
     readers: Vec<usize>,
-    /// The keys' versions before the read, to detect concurrent writes. Only used while old nodes remain.
+    /// The keys' versions before the read, to detect concurrent writes. Only used during an upgrade.
     versions: Option<Vec<u8>>,
     /// This shard's replies to the reads that it ran; `None` if it refused the request.
     replies: Option<ArgsBuf>,
@@ -179,7 +179,7 @@ impl Pipelines {
         }
     }
 
-    /// Implements a test-only bug: gives a client the replies of an earlier one with the same reads.
+    /// A bug planted for tests: gives a client the replies to another client's identical reads in flight.
     fn join_late(&mut self, id: QueueId) -> bool {
         let args = |id: QueueId| self.queues[id].burst().map(|member| member.args.as_args());
         for reading in self.readings.all.values_mut() {

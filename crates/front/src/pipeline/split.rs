@@ -98,7 +98,7 @@ impl Split {
         let spots = &self.spots[start..];
         let step = match member.spec.keys {
             Keys::Range { step, .. } if !is_whole(spots) && merge_of(member.spec).is_some() => step,
-            // Do not split this command. Its first key's shard gets it, and checks that it has all the keys.
+            // Send the whole command to its first key's shard, which checks that it owns all the keys.
             _ => {
                 let first = spots[0];
                 self.parts

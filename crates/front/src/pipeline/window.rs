@@ -16,7 +16,7 @@ pub(super) struct Window {
     cost_in_flight: usize,
     /// The size in bytes of the recently answered batches. It decays with each tick.
     cost_answered: usize,
-    /// When a batch was last answered, plus the request timeout. No queued client times out before this tick.
+    /// One request timeout after the last answered batch. No queued client times out before this tick.
     deadline_tick: u64,
     /// True if no batch was answered for a whole request timeout. The shards are then assumed to be down, not
     /// busy. Throttling stops, so that the queued commands get their errors instead of waiting.
@@ -47,8 +47,8 @@ impl Window {
         self.cost_in_flight += cost;
     }
 
-    /// Records that a batch is no longer in flight. If it ran, `next_deadline` is now plus the request
-    /// timeout.
+    /// Records that a batch is no longer in flight. Pass a new request deadline if the batch ran, else
+    /// `None`.
     pub(super) fn ended(&mut self, cost: usize, next_deadline: Option<u64>) {
         self.cost_in_flight -= cost;
         if let Some(tick) = next_deadline {

@@ -28,7 +28,7 @@ pub(super) fn notify(
         subscribers.len(),
         message.channel.len() + message.text.len(),
     );
-    // Encode a mid-sized message once, for all subscribers to share. `Replies` shares longer ones by itself.
+    // Encode a mid-sized message once, for all subscribers to share. `Replies` shares long ones anyway.
     let is_shared = count > 1 && (COPIED_MESSAGE_BYTES_MAX..SHARED_BYTES_MIN).contains(&bytes);
     let long_bytes = [&message.channel, &message.text].map(Bytes::len);
     let long_bytes = (long_bytes.iter()).filter(|bytes| **bytes >= SHARED_BYTES_MIN);

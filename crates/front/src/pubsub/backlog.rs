@@ -17,8 +17,8 @@ pub(super) struct Backlog {
     own: VecDeque<Message>,
     from_peers: VecDeque<Message>,
     bytes: usize,
-    /// True if the next message comes from `from_peers`. The two queues alternate, since writes here wait for
-    /// `own` to drain, and must not be stalled by a flood from other nodes.
+    /// True if the next message is taken from `from_peers`. The two queues take turns, so that a flood from
+    /// other nodes cannot starve `own`. That matters since this node's writes wait for `own` to be empty.
     is_turn_of_peers: bool,
     /// True if a message was dropped since `from_peers` was last empty.
     has_dropped: bool,

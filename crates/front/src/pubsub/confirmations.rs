@@ -77,8 +77,9 @@ impl Confirmations {
         });
     }
 
-    /// Confirms each SUBSCRIBE that all other nodes now know of, which is those numbered up to `epoch`. Also
-    /// confirms those that have waited so long that no node still trusts this node's older subscriber counts.
+    /// Confirms the SUBSCRIBEs numbered up to `epoch`, which all other nodes now know of. Also confirms those
+    /// that have waited so long that no node still filters messages by this node's earlier list of
+    /// subscriptions.
     pub(super) fn release(&mut self, cx: &mut Context, epoch: u64) {
         while let Some(first) = self.waiting.front()
             && (first.epoch <= epoch || cx.env.ms_since(first.since_tick) >= CONFIRMATION_MS_MAX)

@@ -24,8 +24,8 @@ pub struct Peer {
 pub struct Delivery {
     pub to: Vec<NodeId>,
     pub messages: Vec<Message>,
-    /// True if the messages may be dropped on a congested connection. If false, they are only a few bytes,
-    /// and may be appended to the network frame that carries the droppable messages for the same node.
+    /// True if the messages may be dropped on a congested connection. Messages that may not be dropped are
+    /// only a few bytes long, so they can share a network frame with droppable ones for the same node.
     pub may_be_dropped: bool,
 }
 

@@ -78,7 +78,6 @@ impl EarlyMessages {
         self.clients.reached_by_request(args).next().is_some()
     }
 
-    /// Stops buffering messages for a client, and returns the buffered ones.
     pub(super) fn end(&mut self, conn: ConnId) -> Option<Pending> {
         let pending = self.pending.remove(&conn)?;
         for name in &pending.names {

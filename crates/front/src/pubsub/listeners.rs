@@ -103,9 +103,9 @@ fn with_kinds<'a>(names: [impl Iterator<Item = &'a Vec<u8>>; 3]) -> Vec<(Kind, V
 /// How many clients a subscribed connection counts as, in the replies to PUBLISH and PUBSUB.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Weight {
-    /// No client, since the connection subscribes at a Sentinel port.
+    /// A connection to a Sentinel port, which is not counted.
     Nobody,
-    /// One client: an ordinary connection.
+    /// An ordinary connection, which counts as one client.
     One,
     /// Any number of clients: the connection is a router's, which subscribes once for each of its clients.
     Counted,
@@ -144,7 +144,6 @@ impl Listeners {
         self.names.steps()
     }
 
-    /// Returns a client's numbers of subscribed channels, patterns and shard channels.
     pub(crate) fn counts(&self, conn: ConnId) -> [usize; 3] {
         let listener = self.clients.get(&conn);
         listener.map_or([0; 3], |listener| {
@@ -162,13 +161,11 @@ impl Listeners {
         listeners.map(BTreeMap::keys).unwrap_or_default().copied()
     }
 
-    /// Returns true if a client subscribes to exactly this channel or pattern.
     pub(super) fn has(&self, conn: ConnId, kind: Kind, name: &[u8]) -> bool {
         let listeners = self.names[kind].get(name);
         listeners.is_some_and(|listeners| listeners.contains_key(&conn))
     }
 
-    /// Returns the number of subscribers of exactly this channel or pattern.
     pub(super) fn count(&self, kind: Kind, name: &[u8]) -> u64 {
         self.names[kind]
             .get(name)

@@ -151,9 +151,9 @@ impl PubSub {
         }
     }
 
-    /// At a node: returns the subscriber count with which to answer a PUBLISH. A cluster client gets only
-    /// this node's count, as in Redis Cluster. So does a router older than 0.3.0, which adds its own
-    /// subscribers.
+    /// Returns the subscriber count with which a node answers a PUBLISH. A cluster client gets only this
+    /// node's count, as in Redis Cluster. A router older than 0.3.0 also gets only this node's count, and
+    /// adds its own subscribers to it.
     pub(crate) fn reached(&self, cx: &Context, call: &Call<'_>, args: Args<'_>) -> u64 {
         if call.mode == PortMode::Redis
             || cx
@@ -436,8 +436,8 @@ impl PubSub {
         }
     }
 
-    /// Propagates a SCRIPT LOAD or FLUSH to all nodes, unless its local reply `stored` is an error. A router
-    /// forwards it to a node and returns true; `owner` then gets that node's answer.
+    /// Sends a SCRIPT LOAD or FLUSH on to all nodes, unless `stored`, its reply in this process, is an error.
+    /// Returns true at a router, which forwards it to one node; that node's answer goes to `owner`.
     pub(crate) fn spread_scripts(
         &mut self,
         cx: &mut Context,
@@ -466,7 +466,6 @@ impl PubSub {
         true
     }
 
-    /// Returns true if a client of any node subscribes to keyspace notifications.
     pub(crate) fn wants_key_events(&self, cx: &Context) -> bool {
         cx.env.now_tick < self.wanted_until_tick
             || self.listeners.wants_key_events()
@@ -485,7 +484,8 @@ impl PubSub {
         }
     }
 
-    /// Tells the other nodes how long this one is busy, so that they pause deadlines. See [`crate::pause`].
+    /// Tells the other nodes how long this one is busy, so that they extend request deadlines
+    /// ([`crate::pause`]).
     pub(crate) fn announce_pause(&mut self, stall: Stall) {
         let counts = [
             (BUSY, stall.ticks),
@@ -524,7 +524,7 @@ impl PubSub {
         }
     }
 
-    /// Keeps the messages of a transaction until it has ended.
+    /// Holds back a transaction's pub/sub messages until the transaction has ended.
     pub(crate) fn defer(&mut self, request_id: RequestId, messages: Vec<Message>) {
         self.unsent.insert(request_id.key(), messages);
     }

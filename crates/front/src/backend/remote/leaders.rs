@@ -55,7 +55,6 @@ impl Remote {
         of_group.map(|(one, node)| (one.term, node)).max()
     }
 
-    /// Returns the highest known term of each group.
     pub(crate) fn terms(&self) -> BTreeMap<GroupId, Term> {
         let mut terms = BTreeMap::new();
         for (Leadership { group, term, .. }, _) in self.leaderships() {

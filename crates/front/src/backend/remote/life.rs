@@ -52,7 +52,7 @@ impl Remote {
         link.put_text(&args, Awaited::Challenge, env.now_tick);
     }
 
-    /// Sends HELLO and CLIENT SETNAME to a node, with the password if asked: kvorum's first release needs it.
+    /// Sends HELLO and CLIENT SETNAME. `gives_password` adds AUTH, which nodes of the first release need.
     fn introduce(&mut self, env: &Env, index: u32, gives_password: bool) {
         let name = if env.is_router() {
             "kvorum-router"
@@ -137,7 +137,6 @@ impl Remote {
         Some(self[id.index].broke(reason, env.now_tick))
     }
 
-    /// Returns the bytes of the unfinished replies on all links.
     pub(crate) fn arriving_bytes(&self) -> usize {
         self.links
             .iter()
@@ -300,8 +299,7 @@ impl Remote {
         })
     }
 
-    /// At a router: enables each cluster feature that any node has reported, even if others do not know it
-    /// yet.
+    /// At a router: enables each cluster feature as soon as one node reports that the cluster has it.
     fn follow_rules(&self, env: &mut Env) {
         if env.is_router() {
             env.is_upgrading = !self.links.iter().any(|link| link.takes_bursts);

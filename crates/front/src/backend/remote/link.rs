@@ -92,7 +92,7 @@ pub(crate) struct Link {
     /// The cluster's feature level (which features all nodes support), as this link's node has reported it.
     pub(super) level: u32,
     pub(super) distance: Distance,
-    /// The groups that this link's node leads; `None` for a node before 0.3.0.
+    /// The Raft groups that this link's node leads; `None` if its version is older than 0.3.0.
     pub(crate) led: Option<Vec<Led>>,
     /// The error with which the node refused the password. Proving the cluster's secret may still succeed.
     pub(super) login_error: Option<String>,

@@ -34,8 +34,8 @@ impl OriginalArgs {
     }
 }
 
-/// Encodes `args` without the script texts that the receiver has; `None` to send them unchanged. `request` is
-/// the command itself, which forms the end of `args`.
+/// Encodes `args` without the script texts that the receiver already has. Returns `None` if they should be
+/// sent unchanged. `args` is `request` (the command itself), perhaps with a prefix.
 ///
 /// The receiver expands everything that it reads immediately. So with many `unanswered` requests the texts
 /// stay in, and the socket applies backpressure.

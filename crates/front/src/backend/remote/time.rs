@@ -17,8 +17,8 @@ pub(crate) struct TimeBounds {
     last: Option<Exchange>,
     /// How far the wall clock was ahead of the monotonic clock at the last tick, in milliseconds.
     wall_offset_ms: u64,
-    /// After a clock jump, the tick until which the nodes may not have noticed it, so their time is
-    /// unreliable.
+    /// After this process's clock has jumped: the tick until which the time that nodes report is not trusted.
+    /// Their clocks may have jumped too, and they need a while to notice.
     unsettled_until_tick: u64,
 }
 

@@ -46,8 +46,9 @@ use crate::limits::REPLY_BYTES_MAX;
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::receipt::{Leadership, Led};
 
-/// Push types, in order: a blocked client should retry; a script has called a command (for MONITOR); the next
-/// answer has this kind of outcome (done, refused or unknown).
+/// The types of three pushes from a node. `READY`: a blocked client should retry. `CALLED`: a script has
+/// called a command (for MONITOR). `OUTCOME`: whether the next reply's request was done, refused or is in
+/// doubt.
 pub(crate) const READY: &[u8] = b"kvorum.ready";
 pub(crate) const CALLED: &[u8] = b"kvorum.called";
 pub(crate) const OUTCOME: &[u8] = b"kvorum.outcome";
@@ -57,9 +58,10 @@ pub(crate) const OFFER: &[u8] = b"kvorum.offer";
 pub(crate) const CHANGED: &[u8] = b"kvorum.changed";
 /// A push with the groups that the node leads: see [`put_led`].
 pub(crate) const LEADS: &[u8] = b"kvorum.leads";
-/// The types of the pushes to routers, in this order: all nodes' addresses; a command such as CLIENT LIST to
-/// run; users, settings and indexes; the key ranges; a postponement of request deadlines; whether the cluster
-/// supports batches, and large values; the cluster's feature level.
+/// The types of pushes to routers. `MEMBERS`: all nodes' addresses. `CLIENTS`: a command such as CLIENT LIST
+/// to run. `CATALOG`: users, settings and indexes. `RANGES`: the key ranges. `BUSY`: postpone request
+/// deadlines. `BURSTS`, `LARGE_VALUES`: whether the cluster supports batches and large values. `LEVEL`: its
+/// feature level.
 pub(crate) const MEMBERS: &[u8] = b"kvorum.members";
 pub(crate) const CLIENTS: &[u8] = b"kvorum.clients";
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
@@ -73,8 +75,8 @@ pub(crate) const LEVEL: &[u8] = b"kvorum.level";
 /// before 0.6.0 ignore it.
 pub(crate) const HOSTS: &[u8] = b"kvorum.hosts";
 
-/// Whether a request was done, refused or left unknown. Encoded as a byte for the kind, then a slot (2 bytes)
-/// and a text if the kind has them.
+/// Whether a request was done, was refused, or has an unknown outcome. It is encoded as one byte for the
+/// variant, followed by a slot (2 bytes) and a text for the refusals that have them.
 #[derive(Clone, Default, Debug)]
 pub(crate) enum Tag {
     #[default]
@@ -221,14 +223,14 @@ impl ReplyReader {
         if self.partial.is_empty() && !self.is_dropping {
             return Ok(None);
         }
-        // Drop a reply that exceeds the free memory (`room`), but never a RESP push: pushes are small enough
-        // for any `room`, and no request could get the error in a push's place.
+        // Drop a reply that exceeds the free memory (`room`); an error will replace it. Never drop a RESP
+        // push: pushes are always small enough, and there is no request to receive the error.
         self.is_dropping |=
             self.partial.len() + data.len() > room && !self.partial.starts_with(b">");
         if self.is_dropping {
             self.scanner.discard(&mut self.partial);
         }
-        // Let the buffer grow past `room`: that limit may rise later, and reallocating would copy the reply.
+        // Reserve capacity even beyond `room`: that limit may rise, and reallocating would copy the reply.
         reserve_within(&mut self.partial, data.len(), REPLY_BYTES_MAX);
         self.partial.extend_from_slice(data);
         let Some(len) = self.scanner.advance(&self.partial).or(Err(INVALID))? else {

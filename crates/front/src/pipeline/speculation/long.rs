@@ -50,8 +50,7 @@ pub struct LongSpeculation {
     requests: Requests,
     fetched: Fetched,
     views: Views,
-    /// The script's result, and whether the keys that it read were equal before and after the ReadIndex
-    /// round.
+    /// The script's result, and true if none of the keys that it read changed during the ReadIndex round.
     result: Option<(Run, bool)>,
 }
 

@@ -256,8 +256,8 @@ impl Speculations {
                         continue;
                     }
                     one.request_round(cx, number, index, reads.slot);
-                    // Let other scripts share this ReadIndex request, unless this script's client has
-                    // disconnected: the request is then dropped unanswered.
+                    // Let other scripts share this ReadIndex request. Do not if this script's client has
+                    // disconnected, since the request will then be dropped unanswered.
                     if cx.clients.get(one.request_id.conn).is_some() {
                         self.shared.open(reads.group, waiter);
                     }
@@ -318,8 +318,8 @@ impl Speculations {
             );
         }
         if std::ptr::eq(spec, &raw const CONFIRM) {
-            // A successful ReadIndex round is handled elsewhere, so this one failed. Rerun the script,
-            // avoiding a replica that lags or has lost its primary.
+            // A successful ReadIndex round is handled elsewhere, so this one failed: the replica lags or has
+            // lost its primary. Treat that as a conflict, so that the script runs again without that replica.
             one.round.has_conflict = true;
         } else {
             let fetches = std::mem::take(&mut one.round.fetches[index as usize]);
@@ -396,8 +396,8 @@ impl Speculation {
         groups.count_read(spec, args.as_args(), is_routed, run.units);
     }
 
-    /// Returns true if a speculative run needs no further ReadIndex round: it read only one shard, whose
-    /// replica has had such a round since the requests arrived.
+    /// Returns true if scripts that ran outside the Raft log need no further ReadIndex round. That is so if
+    /// they read only one shard, whose replica has had such a round since their requests arrived.
     fn is_ordinary_read(&self, cx: &Context, run: &Run, groups: &dyn Groups) -> bool {
         let (reads, planted) = (&run.reads, cx.env.config.planted);
         let is_alone = reads.sources() == 1 || planted.has(bugs::CURRENT_SHARDS_UNCONFIRMED);
@@ -417,8 +417,9 @@ impl Speculation {
             })
     }
 
-    /// Asks other nodes for the keys that a script, run outside the Raft log, tried to read but lacks here.
-    /// Earlier reads are sent again, so that all values from one shard are from the same moment.
+    /// Fetches from other nodes the keys that a script needs to run outside the Raft log, and that no local
+    /// replica has. Keys fetched earlier are fetched again, so that all values from one shard are from the
+    /// same moment.
     fn fetch(&mut self, cx: &mut Context, number: u64, run: &Run, groups: &dyn Groups) {
         if run.reads.remote.is_empty() {
             return;

@@ -34,8 +34,8 @@ use crate::pipeline::{Pipelines, shard_of};
 use crate::request::Call;
 use crate::statistics::Stamp;
 
-/// A script that does nothing. It is put before a real script in a batch, and declares the keys that the real
-/// one uses without declaring them, so that the batch locks and fetches them in advance.
+/// A script that does nothing. If a real script uses undeclared keys, this one goes before it in the batch
+/// and declares them, so that the batch locks and fetches them in advance.
 const BORROWS: &str = "-- borrows the keys of the next script";
 
 #[derive(Debug)]
@@ -49,11 +49,11 @@ pub(super) enum Requester {
 /// Whether a pipelined command can run speculatively, outside the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Prospect {
-    /// The command cannot run speculatively, or has already fallen back to the log.
+    /// The command must go through the Raft log, perhaps because an attempt without the log has failed.
     None,
-    /// A plain read, which may join the speculative run of other commands.
+    /// A plain read. It may be grouped with other commands that run outside the Raft log.
     Read,
-    /// A read that combines its keys, such as SINTER. If they span shards, it is tried without the Raft log.
+    /// A read such as SINTER that combines keys. If they span shards, it first runs without the Raft log.
     Combining,
     /// A write such as RPOP that changes nothing if its keys are missing. It is tried as a read, unless a
     /// local replica has one of those keys.
@@ -339,8 +339,8 @@ impl Pipelines {
     fn answer_flight(&mut self, cx: &mut Context, id: QueueId, replies: &[Vec<u8>]) {
         let count = self.queues[id].in_flight();
         let cut = Some(replies.len()).filter(|ran| *ran < count);
-        // The batch was tried as reads, and stopped at a pop that found an element and so must write. Record
-        // that, so that pops which keep finding elements go straight to the Raft log.
+        // The batch ran without the Raft log, and stopped at a pop that found an element and so must write.
+        // Record this failure, so that pops which keep finding elements go straight to the log.
         let busy = cut.and_then(|ran| self.queues[id].members[ran].give_up_poll());
         if let Some(poll) = busy {
             self.speculations.writers.note_strike(poll);
@@ -358,8 +358,8 @@ impl Pipelines {
         self.queues.end_flight(id);
     }
 
-    /// Handles a failed attempt to run a queue's commands as reads. They are requeued, and the one that
-    /// caused the attempt will go through the Raft log.
+    /// Handles a failed attempt to run a queue's commands without the Raft log. They are requeued. The
+    /// command that prompted the attempt, such as a script, will now go through the log.
     fn leave_to_log(&mut self, id: QueueId, given_up: GivenUp) {
         let count = self.queues[id].in_flight();
         let mut flight = self.queues[id].members.range_mut(..count);
@@ -382,8 +382,8 @@ impl Pipelines {
 }
 
 impl Member {
-    /// Decides whether to try this command as a read, without the Raft log. A pop on one shard is not tried
-    /// if it is alone (`is_lone`), since the primary can see directly whether there is an element.
+    /// Decides whether to try this command without the Raft log. A single-shard pop that is sent on its own
+    /// (`is_lone`) goes to the primary instead, which can see directly whether there is an element.
     fn settle_prospect(&mut self, is_lone: bool, cx: &Context, groups: &dyn Groups) {
         let spans = |names: &mut dyn Iterator<Item = &[u8]>| {
             let mut shards = names.map(|name| shard_of(cx, name, groups));
@@ -407,15 +407,15 @@ impl Member {
         };
     }
 
-    /// If this is a pop, stops trying it as a read and returns its fingerprint. Otherwise returns `None`.
+    /// If this is a pop, makes it go through the Raft log, and returns its hash. Otherwise returns `None`.
     fn give_up_poll(&mut self) -> Option<Fingerprint> {
         Poll::of(self.spec, self.args.as_args())?;
         self.prospect = Prospect::None;
         Some(fingerprint(&self.call()))
     }
 
-    /// Returns true if this script, when tried as a read, used undeclared keys in other shards. If not, drops
-    /// the recorded list of those keys.
+    /// Returns true if this script's trial run used undeclared keys in other shards than that of its first
+    /// key. Otherwise it also forgets the undeclared keys.
     pub(crate) fn must_borrow(&mut self, cx: &Context, groups: &dyn Groups) -> bool {
         let Some(learnt) = self.learnt.take() else {
             return false;
@@ -427,8 +427,8 @@ impl Member {
         must_borrow
     }
 
-    /// Returns a no-op script that declares the keys which this script was seen to use without declaring
-    /// them. It is put before this script in the batch, so that all those keys are locked in advance.
+    /// If a trial run of this script used undeclared keys, returns a no-op script that declares them. The
+    /// no-op goes before this script in the batch, so that those keys are locked in advance.
     pub(crate) fn borrowing(&self) -> Option<(&'static Spec, ArgsBuf)> {
         let names = self.learnt.as_ref()?.as_args();
         let args = names.behind(&["EVAL_RO", BORROWS, &names.len().to_string()]);

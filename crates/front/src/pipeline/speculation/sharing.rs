@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use kvorum_base::GroupId;
 
-/// Identifies a wait for a ReadIndex round: the id of a script that ran outside the Raft log, and an index
-/// into the list of replicas that it read.
+/// Identifies one wait of a script for a ReadIndex round. It holds the script's id, and the position of the
+/// awaited replica in the list of replicas that the script read.
 pub(super) type Waiter = (u64, u32);
 
 #[derive(Default, Debug)]

@@ -16,8 +16,9 @@ use crate::request::Call;
 /// After this many failed tries to run a script as a read (strikes), it goes straight to the Raft log.
 const STRIKES_TO_SKIP: u8 = 3;
 
-/// A checksum that identifies similar requests, to remember which ones tend to write. It hashes a script's
-/// text or name, a pop's connection and command name, or else the first key. A collision only costs time.
+/// A hash that identifies similar requests, to remember which ones tend to write. For a script it covers the
+/// text or name. For a pop it covers the connection and the command name, and for other requests the first
+/// key. A collision only costs time.
 pub(super) type Fingerprint = u32;
 
 #[derive(Clone, Copy, Default, Debug)]
