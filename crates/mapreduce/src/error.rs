@@ -52,9 +52,8 @@ impl Error {
         Self::BadRecord(message.into())
     }
 
-    /// Adds the position of a record or a key to the error, after which `--skip-bad` no longer skips it. A
-    /// shell command's failure gets no position: the command reads ahead, so the current record may be
-    /// innocent.
+    /// Adds the position of a record or a key to the error. `--skip-bad` no longer skips such an error. A
+    /// shell command's failure gets no position: the command reads ahead, so another record may be the cause.
     pub(crate) fn at(self, location: impl fmt::Display) -> Self {
         match self {
             Self::BadRecord(message) => Self::Lasting(format!("{message}, at {location}")),

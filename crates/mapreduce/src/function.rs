@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
 pub struct Record<'a> {
     /// The name of the input file, as the user gave it.
     pub source: &'a str,
-    /// Where the record starts in the file, in bytes of its unpacked content.
+    /// The byte offset at which the record starts, counted in the decompressed file.
     pub offset: u64,
     /// By format: the part before the first tab (`kv`), the key field (`json`), or empty for the others.
     pub key: &'a [u8],
@@ -73,7 +73,7 @@ pub(crate) trait Sink {
         self.pair(key, decimal(amount, &mut [0; 20]))
     }
 
-    /// Emits a line. It is split into a pair at its first tab, except in the job's output.
+    /// Emits a line. A map's line is split into key and value at its first tab. Final output stays whole.
     fn line(&mut self, line: &[u8]) -> Result<()> {
         let (key, value) = split_pair(line);
         self.pair(key, value)

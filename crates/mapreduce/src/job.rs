@@ -66,9 +66,9 @@ impl Origin {
     }
 }
 
-/// The immutable description of a job, which is the first record of its journal. Its MAC is checked against a
-/// fresh serialization, so a field that older versions lack must be omitted when empty, or their MACs would
-/// fail.
+/// The immutable description of a job, which is the first record of its journal. Its MAC is verified by
+/// serializing it again. So a new field must be omitted when empty, or jobs of older versions would fail that
+/// check.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Job {
     pub(crate) program: Program,
@@ -134,8 +134,8 @@ pub(crate) fn part_name(reduce: u32) -> String {
     format!("part-{reduce:05}")
 }
 
-/// The paths of a job's files. All are in the output directory, so that renames stay on one file system. If
-/// the results go to an object store, a temporary directory takes its place.
+/// The paths of a job's files. All are in the output directory, so that renames stay on one file system. A
+/// job whose results go to an object store keeps these files in a temporary directory instead.
 ///
 /// | path | what |
 /// |---|---|

@@ -46,7 +46,6 @@ pub(crate) struct Logs {
 }
 
 impl Logs {
-    /// Shows a warning, unless it was shown before or too many were.
     pub(crate) fn maybe_warn(&mut self, warning: &str) {
         if self.warnings.len() <= WARNINGS_MAX && self.warnings.insert(warning.to_owned()) {
             warn(if self.warnings.len() > WARNINGS_MAX {

@@ -64,7 +64,7 @@ impl Number {
     }
 
     fn any(text: &str) -> Option<Self> {
-        // Accept only the grammar of doubles: the library also takes underscores, and signs after the point.
+        // Accept only `f64` syntax: `BigDecimal` also takes `1_000`, and a sign after the point.
         text.parse::<f64>().ok()?;
         let exponent = text
             .split_once(['e', 'E'])
@@ -115,7 +115,7 @@ impl Number {
         ))
     }
 
-    /// Returns the digits and the number of decimals without trailing zeros, if the digits fit an `i64`.
+    /// Strips trailing zeros from the fraction. Returns the digits and decimal places, if they fit an `i64`.
     fn shortest(&self) -> Option<(i64, u32)> {
         let &Self::Small(digits, mut scale) = self else {
             return None;

@@ -16,7 +16,6 @@ use crate::input::split::{Plan, plan};
 
 const MEMORY_BYTES: usize = 1 << 30;
 
-/// A sink that collects key-value pairs in the order in which they are emitted.
 #[derive(Default)]
 struct Pairs(Vec<(Vec<u8>, Vec<u8>)>);
 

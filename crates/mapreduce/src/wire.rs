@@ -22,7 +22,7 @@ use crate::job::Job;
 
 /// The protocol version, which must be the same on both sides.
 pub(crate) const VERSION: u32 = 4;
-/// The revision of the rules for reading tables. Revision 1 adds dates, placeholders and `--skip-totals`.
+/// The version of the rules for parsing tables. Version 1 adds dates, null markers and `--skip-totals`.
 pub(crate) const TABLE_RULES: u32 = 1;
 /// The size limit of a frame. Even a job of a hundred thousand maps stays below it.
 const FRAME_BYTES_MAX: usize = 64 << 20;

@@ -29,8 +29,8 @@ use kvorum_kv::Change;
 pub(crate) const WINDOW_TICKS: u64 = 10;
 /// The number of `WINDOW_TICKS` periods over which request latency is averaged: one second in all.
 const MEASURE_WINDOWS: u64 = 10;
-/// The usual request latency is the median over this many seconds that had little background work. With more
-/// seconds, a past overload would look normal and hide the next one.
+/// The usual request latency is the median of this many one-second means, taken while there was little
+/// background work. With a longer history, a past overload would look normal and hide the next one.
 const MEASURES: usize = 9;
 /// Requests count as slowed if they take 1.5 times their usual latency plus this many microseconds.
 const TOLERATED_US: u64 = 250;
@@ -69,7 +69,7 @@ pub(crate) enum Chore {
 impl Chore {
     const ALL: [Self; 4] = [Self::Move, Self::CatchUp, Self::Snapshot, Self::Upkeep];
 
-    /// Returns how many bytes (nanoseconds for `Upkeep`) of this work cost as much as a byte of a slot move.
+    /// Returns how many bytes of this work (nanoseconds for `Upkeep`) one byte of the budget pays for.
     fn per_byte(self) -> u64 {
         match self {
             // Snapshot files may also exceed the budget, if that is needed to keep up with the log's growth.
@@ -151,8 +151,8 @@ impl Background {
     pub(crate) fn follow_cpu(&mut self, time: CpuTime) {
         let available_us = time.elapsed_us * time.capacity_us / SECOND_US;
         self.is_cpu_full = 100 * time.used_us > FULL_PERCENT * available_us;
-        // Under a CPU quota, slot moves are charged extra against the budget. Ticks that the quota made the
-        // node miss already granted no budget, so the surcharge counts only the time of the ticks that ran.
+        // Under a CPU quota, slot moves cost extra budget, in proportion to how little CPU is available.
+        // Count only the ticks that ran: those that the quota made the node miss have added no budget anyway.
         let ticked_us = (1000 * std::mem::take(&mut self.ticked_ms)).min(time.elapsed_us);
         self.surcharge_percent = (100 * ticked_us / available_us.max(1)).saturating_sub(100);
     }
@@ -174,8 +174,8 @@ impl Background {
         } else {
             0
         };
-        // Lift the rate limit on background work only after a second of idleness. For a moment, clients that
-        // all wait for the same stall look idle too.
+        // Lift the rate limit on background work only after a whole second without requests. A shorter gap
+        // may just mean that all clients are waiting for one stalled operation.
         if is_idle && (self.rate.is_none() || self.idle_windows >= MEASURE_WINDOWS) {
             (self.rate, self.measure) = (None, Measure::default());
             return;

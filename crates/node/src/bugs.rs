@@ -9,7 +9,7 @@ kvorum_base::bugs! {
     OF_NODE:
     /// A leader reads no entries from its disk, so a follower needs snapshot after snapshot.
     OLD_ENTRIES_NOT_READ = "old-entries-not-read",
-    /// A follower gets another snapshot whenever that looks cheaper than the entries after the last one.
+    /// A follower that is catching up is sent yet another snapshot whenever that looks cheaper than entries.
     RECEIVER_OUTRUN = "receiver-outrun",
     /// A snapshot claims to cover one entry more than it does.
     SNAPSHOT_MISSES_LAST = "snapshot-misses-last",
@@ -35,7 +35,7 @@ kvorum_base::bugs! {
     READ_OVERTAKES_POLL = "read-overtakes-poll",
     /// The texts of scripts are left out of snapshots.
     TEXTS_NOT_IN_SNAPSHOT = "texts-not-in-snapshot",
-    /// A primary omits a script's text from an entry as already logged, though that was in an earlier term.
+    /// A primary omits a script's text from an entry, relying on a copy that it logged in an earlier term.
     TEXTS_OUTLIVE_TERM = "texts-outlive-term",
     /// The keys staged for an incoming slot move are left out of snapshots.
     STAGING_NOT_IN_SNAPSHOT = "staging-not-in-snapshot",
@@ -61,34 +61,32 @@ kvorum_base::bugs! {
     SCAN_PASSES_LOCKS = "scan-passes-locks",
     /// Shards lend keys to other shards before their feature level allows that.
     LENDS_AT_FIRST_LEVEL = "lends-at-first-level",
-    /// A primary reports that a write did not happen, and then runs a delayed copy of it.
+    /// A primary tells the client that a write did not happen, and then runs a delayed copy of that write.
     DENIED_WRITE_RUNS = "denied-write-runs",
     /// A replica restored from a snapshot takes a missing cached reply as proof that a write did not happen.
     RECEIPTS_TAKEN_FOR_COMPLETE = "receipts-taken-for-complete",
     /// A replica that lost its state stops requesting a snapshot once the first chunk has arrived.
     STATE_ASKED_ONCE = "state-asked-once",
-    /// A node keeps a removed shard in its view of the cluster until some slot next changes its owner.
+    /// A node keeps a removed shard in its copy of the cluster layout until a slot next changes owner.
     RETIRED_SHARD_KEPT = "retired-shard-kept",
     /// A primary refuses a request that needs a higher feature level, without confirming that it still leads.
     LEVEL_REFUSAL_UNCONFIRMED = "level-refusal-unconfirmed",
     /// The check of incoming requests ignores a rise in feature level that is logged but not yet applied.
     LEVEL_IN_LOG_IGNORED = "level-in-log-ignored",
-    /// A shard that borrows keys from others ignores the slot moves that other replicas on its node know.
+    /// When looking for a key's owner, a shard ignores slot moves that only other shards on its node know of.
     OTHER_MOVES_IGNORED = "other-moves-ignored",
     /// A primary keeps leaving eviction to a shard with colder keys, even if that shard's eviction has
     /// stalled.
     STALLED_EVICTION_WAITS = "stalled-eviction-waits",
     /// A new primary answers OOM before it knows whether eviction can free enough memory.
     ROOM_UNKNOWN_REFUSED = "room-unknown-refused",
-    /// Reads with bounded staleness measure the last ReadIndex's age in ticks, which stop if the process
-    /// does.
+    /// Reads with bounded staleness measure the last ReadIndex's age in ticks, which miss process pauses.
     ROUND_AGES_BY_TICKS = "round-ages-by-ticks",
     /// A read with bounded staleness ignores the lock on its key.
     LOCAL_READ_PASSES_LOCK = "local-read-passes-lock",
     /// A restarted node takes its leaderships back before it has built its search indexes.
     LEADS_WITHOUT_INDEXES = "leads-without-indexes",
-    /// A restarted node lets feature levels rise before applying the shard manager's log, which may forbid
-    /// it.
+    /// A restarted node allows an upgrade before it has replayed the shard manager's log, which may block it.
     OLD_CATALOG_TRUSTED = "old-catalog-trusted",
     /// When two wall clocks disagree, a node always trusts the earlier one.
     LOWER_CLOCK_TRUSTED = "lower-clock-trusted",
@@ -100,7 +98,7 @@ kvorum_base::bugs! {
     EPOCH_ORDER_DIFFERS = "epoch-order-differs",
     /// Pipelined writes join a merged cross-shard batch after the other shards were sent their parts of it.
     EPOCH_JOINED_LATE = "epoch-joined-late",
-    /// A cross-shard batch of pipelined writes keeps the tentative results of writes that were refused.
+    /// A cross-shard batch of pipelined writes keeps the changes made by writes that it then refused.
     EPOCH_KEEPS_REFUSED = "epoch-keeps-refused",
     /// Replies to cross-shard pipelined writes are cached for failover only at the replica that sends them.
     EPOCH_RECEIPTS_LATE = "epoch-receipts-late",

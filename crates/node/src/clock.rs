@@ -48,7 +48,7 @@ pub(crate) struct Clocks {
     peers: BTreeMap<NodeId, PeerClock>,
     /// After this many ticks without a frame, a peer's clock counts as unknown.
     keep_ticks: u64,
-    /// The last time that this node could trust after comparing wall clocks. The monotonic clock advances it.
+    /// The last time confirmed by comparing the nodes' wall clocks, advanced by the monotonic clock.
     anchor: Option<Reading>,
     /// The latest timestamp of an entry in any local Raft log, as of the last tick.
     logged: UnixMillis,
@@ -131,8 +131,8 @@ impl Clocks {
         self.wall
     }
 
-    /// Records the wall clock in a peer's frame. The monotonic clock must have been read after the frame
-    /// arrived, or the reading would run ahead.
+    /// Records the wall-clock time that a peer has put in a frame. Read the local monotonic clock after the
+    /// frame's arrival and before this call, or the peer's clock will seem to be ahead.
     pub(crate) fn record_frame(&mut self, node: NodeId, wall: UnixMillis, now_tick: u64) {
         if wall == UnixMillis::ZERO {
             return;
@@ -170,15 +170,15 @@ impl Clocks {
             [lower, upper] if upper - lower <= CLOCKS_AGREE_MS => {
                 let carried = self.anchor.map(|anchor| anchor.at(self.now_us));
                 let time = carried.map_or(lower, |time| time.clamp(lower, upper));
-                // Keep the trusted time if it is still right. Storing it anew each tick would add up rounding
-                // errors.
+                // Keep the trusted time if it lies between the two clocks. Storing it again at each tick
+                // would accumulate rounding errors.
                 if carried == Some(time) {
                     return None;
                 }
                 time
             }
-            // The only two clocks disagree. Keep the trusted time: adopting the nearer one would follow its
-            // drift.
+            // The only two clocks disagree. Keep the time that was trusted so far. Switching to the clock
+            // nearer to that time would make it drift along with that clock.
             [_, _] if self.anchor.is_some() => return None,
             [lower, upper] if upper - lower <= skew_ms_max => lower,
             [lower, upper] if wrong == Some(lower) => upper,

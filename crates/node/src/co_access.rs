@@ -34,8 +34,8 @@ type Pair = (Slot, Slot);
 #[derive(Debug, Default)]
 pub(crate) struct CoAccess {
     is_on: bool,
-    /// A bit set of the databases that are sharded by key range. Their keys are not counted: they change
-    /// slots as ranges split and join, and with few ranges all would be pulled onto one shard.
+    /// A bit set of the databases that are sharded by key range. Their keys are not counted, since they
+    /// change slots as ranges split and join. Also, a database with few ranges would end up on one shard.
     ordered: u16,
     /// The number of requests per slot in this window. Empty until the first request.
     uses: Vec<u32>,
@@ -149,7 +149,6 @@ impl CoAccess {
         found
     }
 
-    /// Records a node's report of the slot pairs that its requests use together.
     pub(crate) fn receive(&mut self, from: NodeId, meetings: Vec<Meeting>, now_tick: u64) {
         self.reports.insert(from, (meetings, now_tick));
         let all = self.reports.values().flat_map(|(meetings, _)| meetings);
@@ -158,9 +157,9 @@ impl CoAccess {
         self.large_since = large.map(|(pair, _)| (*pair, since(pair))).collect();
     }
 
-    /// Adds the slot pairs reported since `since_tick` to `reported`. A pair that exchanges large values is
-    /// held back unless it was known before the slot sizes were reported (`sizes_tick`). The values may be
-    /// new, and their slot would be moved as if it were empty.
+    /// Adds the slot pairs reported since `since_tick` to `reported`. Skips a pair that exchanges large
+    /// values, unless it was already known when slot sizes were reported (`sizes_tick`). Otherwise those
+    /// sizes may not include the values, and a large slot could be moved as if it were empty.
     pub(crate) fn add_to(&self, reported: &mut ReportedState, since_tick: u64, sizes_tick: u64) {
         let fresh = self
             .reports
@@ -177,7 +176,7 @@ impl CoAccess {
         }
     }
 
-    /// At the end of a window, reports to the shard manager's primary which slots belong on one shard.
+    /// Periodically tells the shard manager which slots are used together and should share a shard.
     pub(crate) fn tick(&mut self, env: &Env, peers: &mut Peers) {
         let config = &env.config;
         let Some(cluster) = env.cluster() else {
@@ -207,8 +206,8 @@ impl CoAccess {
     }
 }
 
-/// Returns the pairs of slots used together to report to the shard manager: none unless some pair spans two
-/// shards. Pairs that already share a shard are included so that a slot move does not separate them.
+/// Selects which pairs of jointly used slots to report to the shard manager. Returns none unless some pair
+/// spans two shards. Pairs on one shard are included so that a slot move does not separate them.
 fn news_of(found: BTreeMap<Pair, Reason>, cluster: &State) -> Vec<Meeting> {
     let is_apart = |pair: &Pair| cluster.wanted(pair.0) != cluster.wanted(pair.1);
     if !found.keys().any(is_apart) {
@@ -221,7 +220,7 @@ fn news_of(found: BTreeMap<Pair, Reason>, cluster: &State) -> Vec<Meeting> {
     news
 }
 
-/// Returns the slots of the keys, skipping keys of the databases in the bit set `ordered`.
+/// Returns the keys' slots. Skips keys in range-sharded databases, which the bit set `ordered` lists.
 fn slots_of<'a>(names: impl Iterator<Item = &'a [u8]>, ordered: u16) -> impl Iterator<Item = Slot> {
     (names.filter(move |name| !is_among(ordered, database_of(name)))).map(slot_of)
 }

@@ -24,10 +24,10 @@ const CLIENT_IDS_PER_NODE: u64 = 100_000_000_000;
 pub struct Config {
     pub node: NodeId,
     pub cluster: ClusterId,
-    /// The number of times this node has started; part of its boot identity.
+    /// The number of times this node has started. It helps to tell this run of the node from earlier ones.
     pub incarnation: u64,
-    /// The key of the keyspace's hash function, the same on every replica. With a public key anybody could
-    /// craft keys that all fall into one bucket.
+    /// The secret key of the keyspace's hash function, the same on every replica. If it were known, anybody
+    /// could craft Redis keys that all fall into one bucket.
     pub hash_key: [u8; 16],
     /// All nodes, this one included.
     pub members: BTreeMap<NodeId, Member>,
@@ -61,7 +61,8 @@ pub struct Config {
     /// The work after which a command moves to another thread, normally [`crate::limits::TIMEOUT_UNITS`].
     /// With `u64::MAX` none does.
     pub timeout_units: u64,
-    /// The bytes that cost as much as a round trip between shards; see [`crate::limits::ROUND_TRIP_BYTES`].
+    /// The bytes that take as long to copy as a round trip between shards:
+    /// [`crate::limits::ROUND_TRIP_BYTES`].
     pub round_trip_bytes: u64,
     /// The estimated work from which a log entry is applied on a worker thread; see
     /// [`crate::limits::PARALLEL_UNITS_MIN`]. With `None`, only slow commands move to such a thread.

@@ -40,9 +40,9 @@ pub enum Event<'a> {
     DiskSpace(u64),
     /// True if the process has used nearly all the memory that the system allows it.
     MemoryExhausted(bool),
-    /// The process's memory is fragmented. See [`crate::Node::compactions`] for the outcome.
+    /// Defragment the process's memory. [`crate::Node::compactions`] reports the outcome.
     Compact,
-    /// The bytes that the process needs beside its data, without the peaks of single requests.
+    /// The process's memory use apart from its data, in bytes. Excludes peaks from single requests.
     MemoryOverhead(u64),
     /// The CPU time used since the last such event. Sent once a second, if the system reports it.
     Cpu(CpuTime),
@@ -97,7 +97,7 @@ pub enum Control {
     /// Transfer the leadership of this group to the replica on node `to`.
     Transfer {
         group: GroupId,
-        /// The new leader's node; `None` for the best prepared follower.
+        /// The new leader's node; `None` for the most up-to-date follower.
         to: Option<NodeId>,
     },
     /// Transfer all leaderships, accept no new client writes, and emit `Effect::Stop` when done.
@@ -125,8 +125,8 @@ pub enum Control {
     /// Stop applying the log before this command, unless its entry is already being applied. Older binaries
     /// must not open the data directory afterwards.
     Pause(LogPosition),
-    /// End the pause in applying the log before this command, and run the command.
+    /// Resume a replica that was paused just before this logged command, and run the command.
     Resume(LogPosition),
-    /// End the pause in applying the log before this command, and skip the command.
+    /// Resume a replica that was paused just before this logged command, but skip the command.
     Skip(LogPosition),
 }

@@ -21,7 +21,7 @@ pub struct Inspection<'a> {
     pub summary: Option<&'a Summary>,
     /// The applied index and the keys; `None` without a state, or while a worker thread has the keys.
     pub state: Option<(Index, &'a Keyspace)>,
-    /// True if no entry is partly applied. Only then can the state be compared with other replicas.
+    /// False while an entry is only partly applied. The state cannot be compared with other replicas then.
     pub is_whole: bool,
     /// The state of the shard's slot moves, as its log has decided.
     pub moves: Option<&'a Moves>,
@@ -59,7 +59,7 @@ impl Node {
             .is_some_and(|group| group.executor.pauses.contains(&position))
     }
 
-    /// Returns whether the local replica has begun the entry at `position`, or applied it before a restart.
+    /// Returns whether the local replica has started applying the entry at `position`, even before a restart.
     #[must_use]
     pub fn has_reached(&self, position: LogPosition) -> bool {
         (self.store.groups.by_id(position.group))
@@ -78,8 +78,8 @@ impl Node {
         self.store.groups.iter().map(|group| group.id)
     }
 
-    /// Returns the shard manager's unfinished orders whose outcome this node knows for sure, with that
-    /// outcome.
+    /// Returns the outcomes that this node knows for sure, of orders that the shard manager still lists as
+    /// open.
     #[must_use]
     pub fn evidence(&self) -> Vec<(OrderNumber, Outcome)> {
         let store = &self.store;
@@ -89,7 +89,8 @@ impl Node {
         }
     }
 
-    /// Returns the forced recoveries from quorum loss that local logs record and the shard manager lacks.
+    /// Returns the forced recoveries from quorum loss that are recorded in this node's Raft logs, but that
+    /// the shard manager does not know of yet.
     #[must_use]
     pub fn recoveries(&self) -> Vec<Command> {
         recoveries(&self.store.groups, &self.store.env)

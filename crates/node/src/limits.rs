@@ -13,16 +13,16 @@ pub use kvorum_kv::limits::{BORROWED_BYTES_MAX, LOAN_BYTES_MAX, TRAVEL_COPIES};
 /// overhead. A command with larger values is logged in parts.
 pub const ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + (64 << 10);
 
-/// The most uncommitted parts of an oversized write that is split over several entries. Other shards' entries
-/// wait behind them, on the network and the disks.
+/// An oversized write is logged in parts, one entry each. At most this many parts may be uncommitted at once,
+/// since they delay other shards' entries on the network and the disks.
 pub(crate) const PARTS_IN_FLIGHT: usize = 4;
 
 /// While the parts of an oversized write (split over several log entries) arrive, request deadlines are
 /// paused. The pause ends if no part has arrived for this many ticks.
 pub(crate) const PART_TIMEOUT_TICKS: u64 = 200;
 
-/// Ticks that a slot move waits before handling a huge element, so that peers first learn that this may stall
-/// the source node.
+/// A slot move may stall its source node while it handles a huge element. The node warns its peers first, and
+/// waits this many ticks for the warning to arrive.
 pub(crate) const STALL_NOTICE_TICKS: u64 = 5;
 
 /// The number of copies of an oversized command (logged in parts) that a replica holds while applying it. The
@@ -53,11 +53,11 @@ pub const EXPIRY_WAIT_MS_MAX: u64 = 1000;
 /// served from the disk. A follower with this many bytes to apply makes its leader wait.
 pub const LOG_CACHE_BYTES: u64 = 64 << 20;
 
-/// The bytes of recent entries that every replica keeps in memory, for its followers if it becomes leader.
+/// The bytes of recent entries that every replica keeps in memory, in case it must send them as the leader.
 pub const LOG_RECENT_BYTES: u64 = 1 << 20;
 
-/// While a node loads shards from disk, their estimated size counts as used memory, but is capped so that the
-/// memory limit divided by this stays free.
+/// While a node loads shards from disk, their estimated size counts as used memory. The estimate is capped,
+/// so that at least the memory limit divided by this still counts as free.
 pub(crate) const LOADING_ROOM_DIVISOR: u64 = 16;
 
 /// The most reads that run in time slices on a node at once; all share one budget per event-loop turn.
@@ -75,17 +75,18 @@ pub const READ_UNITS_AT_ONCE: u64 = kvorum_kv::limits::BEGIN_UNITS;
 /// a long read (one that is run in time slices).
 pub const SHORT_READ_UNITS: u64 = 2_000;
 
-/// Ticks without an applied entry after which writes stop waiting for a replica to remove expired data.
+/// Writes that need memory wait while a replica deletes expired data. They stop waiting if the replica
+/// applies no entry for this many ticks.
 pub(crate) const EXPIRY_STALL_TICKS: u64 = 100;
 
-/// Ticks for which a node's report that it is behind in deleting expired keys stays valid. So writes that
-/// need memory keep waiting this long after it has caught up, which gives it time to report the freed memory.
+/// A node's report that it is behind in deleting expired keys stays valid for this many ticks. Writes that
+/// need memory wait until the report expires, so that the node has time to announce the memory it has freed.
 pub(crate) const EXPIRY_REPORT_TICKS: u64 = 15;
 
 /// The work budget of one event-loop turn for applying entries, in estimated nanoseconds: 20 ms. Reads get an
-/// equal budget. Remaining commands wait for the next turn, even in mid-entry: a restart may find gigabytes
-/// to apply, and one entry may take minutes. A primary that applied it all in one turn would send no
-/// heartbeats meanwhile, and be deposed.
+/// equal budget. Remaining commands wait for the next turn, even in mid-entry. Without this limit, a primary
+/// could miss its heartbeats and be deposed: a restart may find gigabytes to apply, and one entry may take
+/// minutes.
 pub const TURN_UNITS: u64 = 20_000_000;
 
 /// The most times that one event-loop iteration visits all groups, to run the requests that earlier replies
@@ -103,8 +104,8 @@ pub const MOVE_CHUNK_BYTES: usize = 64 << 10;
 /// The most chunks of a slot move that are sent but not acknowledged.
 pub const MOVE_WINDOW: usize = 8;
 
-/// The default guaranteed rate of a node's slot moves in bytes per second, however slow clients' requests
-/// get: a gigabyte a minute. Each other kind of background work has a proportional floor.
+/// The default for the rate, in bytes per second, that a node's slot moves get even if that slows clients
+/// down: a gigabyte a minute. The other kinds of background work have minimums in proportion to it.
 pub const BACKGROUND_BYTES_MIN: u64 = 16 << 20;
 
 /// The state size from which replicas stagger their snapshots and write incremental ones (patches). A smaller
@@ -114,21 +115,21 @@ pub const LARGE_STATE_BYTES: u64 = 32 << 20;
 /// A snapshot is incremental if at least this percentage of the data is unchanged since the last full one.
 pub const PATCH_OLD_PERCENT_MIN: u64 = 60;
 
-/// Steps of freeing memory or indexing keys in one tick of a group: a few milliseconds.
+/// The most steps of freeing memory or indexing keys that a group does per tick: a few milliseconds of work.
 pub const UPKEEP_STEPS_PER_TICK: u32 = 8;
 
 /// A slot move resends changed data in passes. Once a pass has at most this many bytes, writes to the slots
 /// are blocked for the final pass, which is then about as small.
 pub const MOVE_SEAL_BYTES: usize = 256 << 10;
 
-/// A slot move first sends all data, then the changes made meanwhile. That second pass is rate-limited only
-/// while it is at least this many times smaller than the first.
+/// A slot move first sends all data, then the changes made meanwhile. The rate limit applies to that second
+/// pass only while the first pass was at least this many times larger.
 pub const MOVE_SHRINKING: u64 = 8;
 
 /// After this many passes over changed data, a slot move delays writes to its slots so that it can finish.
 pub const MOVE_PASSES_FREE: u32 = 6;
 
-/// Ticks since its last message during which the target of a move counts as reachable.
+/// The target shard of a slot move counts as reachable for this many ticks after its last message.
 pub const MOVE_CONTACT_TICKS: u64 = 10;
 
 /// Ticks without an acknowledgement after which the chunks of a move are sent again.
@@ -147,33 +148,33 @@ pub const MOVE_SEAL_TICKS: u64 = 200;
 /// The uncommitted bytes above which a slot move's target accepts no chunk: its own writes come first.
 pub const MOVE_UNCOMMITTED_BYTES: usize = 1 << 20;
 
-/// Ticks for which one attempt of a blocking command waits for other shards. Before the next attempt the
-/// client's node checks that it is still connected, since an element popped for a gone client is lost.
+/// Ticks for which one attempt of a blocking command waits for other shards. Between attempts, the node
+/// checks that the client is still connected: an element popped for a disconnected client would be lost.
 pub const BLOCKED_TRY_TICKS: u64 = 40;
 
 /// A cross-shard request that uses a value this large runs at that value's shard. The extra network hop costs
 /// less than copying the value.
 pub const HOME_AT_BYTES: u64 = 32 << 10;
 
-/// The bytes of a collection that take about as long to copy to another shard as one round trip that sends
-/// commands to the collection's shard instead.
+/// Copying this many bytes of a collection to another shard takes about as long as one round trip. The round
+/// trip is the alternative: it sends the commands to the collection's shard.
 pub const ROUND_TRIP_BYTES: u64 = 8 << 10;
 
 /// A cross-shard request may send its commands to a large value's shard instead of copying the value. A
-/// collection is large from [`ROUND_TRIP_BYTES`] divided by this, a string from that multiplied by this.
+/// collection counts as large from `ROUND_TRIP_BYTES / this` bytes, a string from `ROUND_TRIP_BYTES * this`.
 pub(crate) const ROUND_TRIP_VALUES_MAX: u64 = 4;
 
-/// A cross-shard request may send commands to a large key on another shard, instead of copying the key. At
-/// most this many requests of one shard do so for the same key at a time: one runs, and one is next.
+/// A cross-shard request may send commands to the shard that owns a large key, instead of copying the key.
+/// This limits how many requests of one shard do so for the same key at once: one runs while one waits.
 pub(crate) const REQUESTING_RIVALS_MAX: u64 = 2;
 
 /// A request that has made this many round trips to large values on other shards copies the values to its own
 /// shard instead, to meet its deadline.
 pub(crate) const ROUND_TRIPS_MAX: u64 = 64;
 
-/// Values of this size or more are not copied between shards if that can be avoided: pipelined commands that
-/// use one run singly, not as a batch, and the slots involved are moved onto one shard. Below feature level
-/// 4, a transaction sends its commands to such a value's shard.
+/// Values of this size or more are copied between shards only if unavoidable. Pipelined commands that use
+/// such a value run one by one, not as a batch, and their slots are moved onto one shard. Below feature level
+/// 4, a transaction sends its commands to the value's shard.
 pub const TRIAL_BYTES: u64 = 1 << 20;
 
 /// The most bytes of keys borrowed from another shard in one log entry. More would delay the borrower's
@@ -186,7 +187,7 @@ pub const LOAN_CHECK_TICKS: u64 = 2;
 /// Ticks without an answer after which a message about keys lent between shards is sent again.
 pub const LOAN_RETRY_TICKS: u64 = 20;
 
-/// Ticks after their last use for which a shard keeps borrowed keys that several requests have used.
+/// A shard keeps keys borrowed from another shard for this many idle ticks, if several requests used them.
 pub const KEPT_SHARED_TICKS: u64 = 2;
 
 /// Ticks after their last use for which a shard keeps borrowed keys of [`KEPT_LARGE_BYTES`] or more.
@@ -203,16 +204,16 @@ pub const KEPT_TICKS_MAX: u64 = 100;
 /// Ticks for which a read at a follower waits for a locked key. Then it is redirected to the primary.
 pub const LOCKED_AT_FOLLOWER_TICKS: u64 = 30;
 
-/// The most requests that wait for locked or borrowed keys in one group: each turn may scan them all. More
-/// are refused with TRYAGAIN, and wait at their front ends.
+/// The most requests of one group that may wait for locked or borrowed keys. Each event-loop turn may scan
+/// them all. Further requests get TRYAGAIN, and wait in the node or router that serves their client.
 pub const WAITING_REQUESTS_MAX: usize = 4096;
 
-/// A batch of pipelined commands waits for locked keys for at most the request timeout divided by this. Then
-/// its commands are sent one by one, with the remaining time.
+/// A batch of pipelined commands waits for locked keys for at most the request timeout divided by this. After
+/// that, its commands are sent one by one, within the rest of the timeout.
 pub const BURST_TIMEOUT_DIVISOR: u64 = 4;
 
-/// The most reruns of a batch of pipelined commands that keeps discovering keys of other shards. Each rerun
-/// repeats all commands, so beyond this they run singly.
+/// A batch of pipelined commands is rerun whenever it turns out to need keys of other shards. Each rerun
+/// repeats all its commands, so after this many reruns they run one by one instead.
 pub const BURST_FINDINGS_MAX: u32 = 8;
 
 /// Ticks between checks for pending reports to the shard manager, and for the manager's own work. So the
@@ -225,15 +226,15 @@ pub const REPORT_TICKS: u64 = 100;
 /// Ticks after which the shard manager resends its state to a node that has not reported having it.
 pub const STATE_RETRY_TICKS: u64 = 100;
 
-/// Ticks after which a node again reports the outcome of an order that the shard manager has not yet
-/// recorded.
+/// If the shard manager has not recorded the outcome of one of its orders, the node reports that outcome
+/// again after this many ticks.
 pub const EVIDENCE_TICKS: u64 = 100;
 
 /// The most slots whose sizes a node reports to the shard manager.
 pub const LARGE_SLOTS_MAX: usize = 1024;
 
-/// The most slots that a node reports to the shard manager only for being much larger than others of their
-/// shard.
+/// The most slots that a node reports to the shard manager as outliers: far larger than the other slots of
+/// their shard.
 pub const HEAVY_SLOTS_MAX: usize = 256;
 
 /// The length in ticks of a window in which a node counts which slots are used together.
@@ -247,7 +248,7 @@ pub const MEETINGS_MIN: u32 = 10;
 /// requests also uses the other slot.
 pub const MEETING_SHARE_DIVISOR: u32 = 8;
 
-/// A request with more slots is bulk work on unrelated keys, and is no reason to put them on one shard.
+/// A request on more slots than this counts as bulk work, and is no reason to put those slots on one shard.
 pub const MEETING_SLOTS_MAX: usize = 32;
 
 /// The most slots that are watched for being used together: the busiest ones of the previous window.
@@ -276,8 +277,8 @@ pub const PLAN_PAUSE_TICKS_MAX: u64 = 1000;
 /// the first while the rest is in transit.
 pub const FRAME_BYTES_TARGET: usize = 4 << 20;
 
-/// A follower that waits for its state accepts entries up to this many times [`LOG_CACHE_BYTES`]. Then it
-/// applies backpressure and catches up later, unless the quorum needs it.
+/// A follower whose state is not loaded yet buffers entries up to this many times [`LOG_CACHE_BYTES`]. Then
+/// it applies backpressure and catches up later, unless the quorum needs it.
 pub(crate) const LOADING_CACHE_FACTOR: u64 = 4;
 
 /// The most Raft messages of one kind queued at a follower: more than a leader has in flight. Further ones
@@ -331,15 +332,15 @@ pub const LOST_ELECTIONS: u64 = 10;
 /// Ticks between repeated warnings that a group's quorum may be lost.
 pub const LOST_NOTE_TICKS: u64 = 6000;
 
-/// Ticks for which a stopping node redirects its clients after its leadership transfers. A request that is in
-/// flight when its connection closes has an unknown outcome for the client.
+/// After handing over its leaderships, a stopping node keeps redirecting clients for this many ticks. If it
+/// closed their connections at once, they would not learn the outcome of their requests in flight.
 pub const FAREWELL_TICKS: u64 = 50;
 
 /// The chunk size of a snapshot in transfer, in bytes: small enough not to stall the event loop.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
-/// The chunk size of a snapshot file, and the smallest amount that gets its own fsync. The log's fsyncs have
-/// to wait for that of a chunk.
+/// The chunk size of a snapshot file, and the least data that gets its own fsync. It is small because the
+/// log's fsyncs must wait while a chunk is being synced.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 
 /// A snapshot is taken when the log has grown since the last one by this many bytes, or by that snapshot's
@@ -361,12 +362,12 @@ const _: () = assert!(
     "one largest value must be answerable"
 );
 
-/// Ticks after which a node again announces or requests the catalog (users, functions and settings). A new
-/// user is valid everywhere within a second even if two messages are lost.
+/// The ticks between a node's repeated announcements of, or requests for, the catalog (users, functions and
+/// settings). A new user reaches all nodes within a second, even if two messages are lost.
 pub const CATALOG_TICKS: u64 = 25;
 
-/// Ticks without the shard manager's primary after which a node warns that its users may be outdated. An
-/// election takes fewer.
+/// A node warns that its list of ACL users may be outdated after this many ticks without contact with the
+/// shard manager's primary. That is longer than an election takes.
 pub const CUT_OFF_TICKS: u64 = 500;
 
 /// The size above which a key range is split. A range moves as a whole, which at this size takes a second.
@@ -375,7 +376,7 @@ pub const RANGE_BYTES_MAX: u64 = 64 << 20;
 /// The requests per second from which a key range counts as busy: about a tenth of a primary's capacity.
 pub const RANGE_BUSY_PER_SECOND: u64 = 5_000;
 
-/// The seconds for which a range must be busy before it is split: a spike ends before a split would help.
+/// A range is split for load only after it has been busy for this many seconds, to ignore short spikes.
 pub const RANGE_BUSY_SECONDS: u32 = 3;
 
 /// The seconds for which a small range must be quiet before it is joined with a neighbour.
@@ -384,38 +385,40 @@ pub const RANGE_QUIET_SECONDS: u32 = 30;
 /// The number of request keys that a primary samples for each range.
 pub const RANGE_SAMPLES: usize = 32;
 
-/// The keys that one entry moves to another slot when a range is split or joined: a millisecond or two.
+/// Splitting or joining a key range moves keys to another slot. One log entry moves this many, in 1-2 ms.
 pub const WALK_KEYS: u64 = 2048;
 
 /// If writers outpace a range split or join, one entry moves up to this many times [`WALK_KEYS`] keys.
 pub(crate) const WALK_FACTOR_MAX: u64 = 16;
 
-/// The longest key that a primary picks as the boundary when splitting a range, since all nodes receive it
-/// every second. A range whose middle keys share a longer prefix is not split.
+/// The longest key that a primary picks as the boundary when it splits a range. All nodes are sent the
+/// boundaries every second. A range is not split if the keys around its middle share a longer prefix.
 pub const BOUND_BYTES_MAX: usize = 1024;
 
 /// A command that takes more estimated nanoseconds than this is rolled back, and rerun on another thread.
 pub const TIMEOUT_UNITS: u64 = 20_000_000;
 
-/// Request deadlines pause once a worker thread has spent this many ticks applying one batch. With little CPU
-/// that can take seconds, during which the idle event loop would tick on and time requests out.
+/// Request timeouts are suspended once a worker thread has spent this many ticks applying one batch. On a
+/// starved CPU a batch can take seconds, and the requests that wait for it would otherwise time out.
 pub const PARALLEL_STEP_TICKS: u64 = 20;
 
 /// The most messages about keys lent between shards that are queued while the shard is busy on a worker
 /// thread. Further ones are dropped, and their senders retry.
 pub(crate) const AWAY_MESSAGES_MAX: usize = 256;
 
-/// The apply work, in about nanoseconds, after which a snapshot is due, since a restart would repeat it.
+/// A snapshot is due once the entries since the last one took this long to apply, in estimated nanoseconds. A
+/// restart would have to repeat that work.
 pub(crate) const SNAPSHOT_AFTER_UNITS: u64 = 5_000_000_000;
 
 /// For a large state, [`SNAPSHOT_AFTER_UNITS`] is raised to this many nanoseconds per byte of the state.
 pub(crate) const SNAPSHOT_AFTER_UNITS_PER_BYTE: u64 = 100;
 
-/// The consecutive seconds for which a wall clock must be skewed before it counts as wrong. A node that
-/// stalls briefly also looks skewed.
+/// A wall clock counts as wrong only after it has differed from the other nodes' for this many seconds in a
+/// row, because a node that stalls briefly also seems to have a skewed clock.
 pub(crate) const SKEWED_SECONDS_MIN: u64 = 3;
 
-/// A request with more keys than this is not checked against key locks while it has to wait anyway.
+/// A waiting cross-shard request with more keys than this is not rechecked against the key locks as long as
+/// something else blocks it anyway. The check would be slow.
 pub(crate) const FEW_KEYS: usize = 64;
 
 /// A request with more keys than this reserves the whole shard, not single keys, while it waits for locks.
@@ -436,11 +439,11 @@ pub const RECEIPT_DEADLINES: u64 = 12;
 /// Once a shard has been added to the cluster, ranges are split until there are this many per shard.
 pub const RANGES_PER_SHARD: u64 = 4;
 
-/// A range with at most this many bytes is not split to reach [`RANGES_PER_SHARD`].
+/// A key range of at most this many bytes is never split merely to reach [`RANGES_PER_SHARD`].
 pub const RANGE_BYTES_MIN: u64 = 256 << 10;
 
-/// Each kind of buffer may take the process's memory divided by this: recent entries, writes that wait for
-/// replicas, writes that wait to be applied, and client requests. Beyond it clients wait.
+/// Each of four buffers may use the process's memory divided by this. They hold recent entries, writes that
+/// await replication, writes that await applying, and client requests. When one is full, clients wait.
 pub const BUFFER_DIVISOR: u64 = 32;
 
 /// Ticks between two reports of the memory that a node has free for requests, if that does not change.
@@ -451,13 +454,14 @@ pub const SHORT_OF_DISK_TICKS: u64 = 10;
 
 /// Eviction begins when free memory is below a node's limit divided by this, so that writes seldom wait.
 pub const EVICTION_MARGIN_DIVISOR: u64 = 32;
-/// The cap on the memory that eviction keeps free. More than the writes in flight could fill is of no use.
+/// The cap on the memory that eviction keeps free. It only has to be enough for the writes in flight.
 pub const EVICTION_MARGIN_BYTES_MAX: u64 = 64 << 20;
 
-/// The most bytes of keys and values that a plain write adds to the keyspace per byte of the command.
+/// An upper bound on the keyspace bytes that an ordinary write adds, per byte of its command.
 pub const WRITE_GROWTH_MAX: u64 = 32;
 
-/// Eviction picks keys among the coldest this many per thousand. A smaller share would take longer to find.
+/// Eviction picks its victims among the coldest keys. This is their share of all keys, per thousand. A
+/// smaller share would take longer to find.
 pub const COLD_PER_MILLE: u64 = 80;
 /// The number of random keys that eviction samples to find the threshold of [`COLD_PER_MILLE`].
 pub const EVICTION_SAMPLES: u64 = 512;
@@ -483,14 +487,14 @@ pub const HOLDINGS_REPEATS: u64 = 4;
 /// Ticks between two samples of the sizes of a replica's evictable keys.
 pub const WEIGHING_TICKS: u64 = 100;
 
-/// If a node stays over its memory limit for this many ticks without shrinking, each primary evicts its own
-/// coldest keys, however cold those of other shards are.
+/// If a node's memory use stays over its limit for this many ticks without falling, each primary evicts its
+/// own least used keys, even if other shards have keys that are used still less.
 pub const EVICTION_STALL_TICKS: u64 = 100;
 
 /// Ticks between two lowerings of the memory limit, to evict more while the process is nearly out of memory.
 pub const LOWERING_TICKS: u64 = 100;
-/// Ticks for which a memory limit stays lowered after the process nearly ran out of memory: ten minutes,
-/// since the next snapshot will need the same memory again.
+/// After the process has nearly run out of memory, the memory limit stays lowered for this many ticks (ten
+/// minutes). It lasts so long because the next snapshot will need as much memory again.
 pub const LOWERED_LIMIT_TICKS: u64 = 60_000;
 
 /// The most keys whose access statistics a replica sends to another node in one tick.
@@ -502,7 +506,8 @@ pub const BRIEFING_TIMEOUT_TICKS: u64 = 100;
 /// microseconds. With faster commits, the extra fsyncs and messages cost more time than they save.
 pub(crate) const FAR_COMMIT_US: u64 = 700;
 
-/// ReadIndex rounds may overlap if the quickest takes at least this many microseconds. They need no fsync.
+/// ReadIndex rounds may overlap if even the quickest takes this many microseconds. This is lower than the
+/// threshold for writes, since a round needs no fsync.
 pub(crate) const FAR_READ_US: u64 = 300;
 
 /// Ticks for which a proxied read waits for a follower to catch up. Then it goes to the primary.
@@ -526,7 +531,7 @@ pub(crate) const SHOWN_KEYS_TICKS: u64 = 50;
 /// The most confirmed ReadIndex rounds that a replica remembers until their indexes are applied.
 pub(crate) const RECENT_ROUNDS_MAX: usize = 32;
 
-/// Reads with bounded staleness renew their ReadIndex once its age is their staleness bound divided by this.
+/// Bounded-staleness reads start a new ReadIndex once the last one's age is the bound divided by this.
 pub(crate) const RENEWAL_DIVISOR: u64 = 3;
 
 /// Reads that skip ReadIndex (bounded staleness) get a turn's work budget divided by this. Once that is
@@ -539,8 +544,8 @@ pub(crate) const INDEX_UNITS_PER_TURN: u64 = 25_000;
 /// The work on search indexes per event-loop turn on an idle node. It bounds the next request's delay.
 pub(crate) const INDEX_UNITS_PER_IDLE_TURN: u64 = 500_000;
 
-/// Search indexes may exceed the memory limit by at most that limit divided by this. They need the slack
-/// since a store used as a cache is always at its limit, and evicts only after the indexes have grown.
+/// Search indexes may take a node over its memory limit by at most that limit divided by this. A store used
+/// as a cache needs this slack: it is always at its limit, and evicts only after the indexes have grown.
 pub(crate) const INDEX_OVERDRAFT_DIVISOR: u64 = 32;
 
 /// When free memory is below the memory limit divided by this, search indexes purge their tombstones and stop
@@ -554,16 +559,16 @@ pub(crate) const INDEX_WAIT_MS_MAX: u64 = 3_600_000;
 /// Two wall clocks count as agreeing if they are at most this far apart, which allows for network delay.
 pub(crate) const CLOCKS_AGREE_MS: u64 = 100;
 
-/// A peer's clock that seems at most this far behind this node's counts as equal: frames carry whole
-/// milliseconds, and take up to another one in a local network.
+/// A peer's clock that seems at most this far behind this node's counts as equal. Frames carry the time in
+/// whole milliseconds, and spend up to another millisecond on a local network.
 pub(crate) const CLOCK_ROUNDING_MS: u64 = 2;
 
 /// A node estimates a peer's wall clock from the least delayed frame of the last one or two windows of this
 /// many ticks. Even an idle peer sends several frames in each window.
 pub(crate) const CLOCK_WINDOW_TICKS: u64 = 100;
 
-/// The seconds for which a live node's client port must be unreachable before that node is told. This
-/// outlasts the one second within which a restarted node is dialled again.
+/// A live node is told that its client port is unreachable only after this many seconds. That avoids false
+/// alarms after its restart, since reconnecting to it takes up to a second.
 pub(crate) const UNREACHED_SECONDS_MIN: u64 = 3;
 
 /// The seconds for which a report of an unfit node or unreachable port is valid. It is repeated every second.
@@ -575,7 +580,7 @@ pub(crate) const SLOW_SYNC_MS: u64 = 400;
 /// The number of consecutive slow fsyncs that show a slow disk, and not one stall of the machine.
 pub(crate) const SLOW_SYNCS_MIN: u64 = 3;
 
-/// For how long slow syncs are reported if no other sync follows.
+/// How long a node keeps reporting its slow fsyncs, if no further fsync happens.
 pub(crate) const SLOW_SYNC_KEEP_MS: u64 = 60_000;
 
 /// The most doublings of the backoff between failed leadership transfers. Each attempt stops a shard's writes
@@ -587,5 +592,5 @@ pub(crate) const HAND_OVER_DOUBLINGS_MAX: u32 = 5;
 /// Further writes wait for the next batch.
 pub(crate) const EPOCH_COST_MAX: usize = kvorum_front::limits::BURST_COST_MAX;
 
-/// The cost, beyond its bytes, of a pipelined command in a cross-shard batch: locking and finding its key.
+/// In a cross-shard batch, each command counts as this many extra bytes, for locking and finding its key.
 pub(crate) const EPOCH_FRAGMENT_COST: usize = 128;

@@ -206,9 +206,9 @@ impl Node {
         has_work
     }
 
-    /// Emits log writes and peer messages before applying entries, so that disk and peers work meanwhile.
-    /// Applying takes as long as an fsync, so doing them in sequence would halve a busy shard's throughput.
-    /// Returns true if this event-loop turn ends here, leaving entries to apply in the next.
+    /// Emits log writes and peer messages before applying entries, so that the disk and the peers work
+    /// meanwhile. Applying takes as long as an fsync, so without this overlap a busy shard's throughput would
+    /// halve. Returns true if this event-loop turn ends here, leaving entries to apply in the next.
     fn hands_out_first(&mut self, effects: &mut Vec<Effect>) -> bool {
         if std::mem::take(&mut self.owes_apply) || !self.store.serving() {
             return false;
@@ -334,8 +334,8 @@ impl Node {
         effects.push(Effect::Stop(Box::new(StopReason::Shutdown)));
     }
 
-    /// Returns whether a stopping node should stay up to redirect its remaining clients. That includes
-    /// waiting with their requests until the new leader is known.
+    /// Returns whether a stopping node should stay up to redirect its remaining clients. It also stays up
+    /// while it holds requests that wait for a new leader to be known.
     fn says_farewell(&mut self) -> bool {
         let alone = |group: &Replica| group.raft.membership().voters.len() == 1;
         if self.clients.front.connections() == 0 || self.store.groups.iter().any(alone) {
@@ -385,7 +385,7 @@ impl Node {
         self.store.shared.compactor.done()
     }
 
-    /// Returns whether any replica has applied only a part of an entry. Its state has no hash then.
+    /// Returns whether any replica has applied only a part of an entry. Its state cannot be hashed then.
     #[must_use]
     pub fn is_within_entry(&self) -> bool {
         let mut executors = self.store.groups.iter().map(|group| &group.executor);

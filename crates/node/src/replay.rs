@@ -33,9 +33,9 @@ pub fn kept_bytes(config: &Config) -> u64 {
     (config.log_cache_bytes.min(config.buffer_bytes) / 8).min(LOG_RECENT_BYTES)
 }
 
-/// Picks the replicas whose states are loaded only after the node has started, and returns the input for
-/// their [`Replay`]. Paused ones are marked but left out. `file_bytes` gives a group's largest snapshot file
-/// size.
+/// Picks the replicas whose states are loaded in the background after startup, and returns the input for
+/// their [`Replay`]. Replicas that an operator has paused are deferred too, but are not in the result.
+/// `file_bytes` gives the size of a group's largest snapshot file.
 #[must_use]
 pub fn leave_for_later(
     config: &Config,
@@ -89,14 +89,14 @@ pub struct Replay {
 struct Replaying {
     /// The state being rebuilt; `None` without a readable snapshot.
     shard: Option<Box<Shard>>,
-    /// The positions, among the group's recovered entries, of those that are still to be read.
+    /// The part of the group's recovered entries that still has to be read from the disk.
     needed: Range<usize>,
     /// The total size of the snapshot's files and, if it is incremental, the number of its base file.
     file: (u64, Option<u64>),
 }
 
 impl Replay {
-    /// Prepares to apply the old committed entries, given the recovered log and the snapshots that it names.
+    /// Prepares to replay the committed entries of the recovered log on top of each group's snapshot.
     #[must_use]
     pub fn new(config: &Config, recovered: Recovered, mut snapshots: Snapshots) -> Self {
         let mut groups = BTreeMap::new();
@@ -173,8 +173,8 @@ impl Replay {
         }
     }
 
-    /// Returns the input for [`crate::Node::start`]; `None` if this pass missed entries that recovery had
-    /// found.
+    /// Returns the input for [`crate::Node::start`]. Returns `None` if the replay did not find all the
+    /// entries that log recovery had found earlier.
     #[must_use]
     pub fn finish(mut self) -> Option<(Recovered, Snapshots)> {
         if !self.is_done() {
@@ -196,8 +196,8 @@ impl Replay {
     }
 
     /// Returns the result for [`crate::Event::StateLoaded`] of each group that was loaded in the background.
-    /// Groups fail individually, since the node may meanwhile have freed the log of one that it no longer
-    /// needs.
+    /// One group's failure does not fail the others, since the node may simply have freed the log of a group
+    /// that it no longer needs.
     #[must_use]
     pub fn finish_late(mut self) -> Snapshots {
         self.groups.retain(|id, group| {

@@ -41,7 +41,7 @@ enum Doing {
     Nothing,
     /// The worker runs this attempt.
     Attempt(AttemptId),
-    /// The worker's last task attempt has ended or was taken away, and it has not asked for another.
+    /// The worker's last task attempt has ended or was revoked, and the worker has not asked for another yet.
     Unknown,
 }
 
@@ -64,7 +64,7 @@ pub struct Coordinator {
     workers: BTreeMap<WorkerId, Doing>,
     /// The addresses at which workers serve their map outputs, for those that do.
     places: BTreeMap<WorkerId, String>,
-    /// Workers with nothing to do, in the order in which they asked.
+    /// The idle workers, in the order in which they asked for a task.
     waiting: VecDeque<WorkerId>,
     now: u64,
     epoch: u32,
@@ -79,7 +79,7 @@ pub struct Coordinator {
     epoch_seq: RecordSeq,
     /// How long successful attempts took. Their median decides when a slow task gets a second attempt.
     durations: Vec<u64>,
-    /// The counters of lost attempts. Empty unless a test has switched on the bug that keeps them.
+    /// The counters of attempts whose output was lost. Filled only by a bug that tests inject.
     leaked: Counters,
     sealing: bool,
     outcome: Option<Outcome>,
@@ -289,7 +289,6 @@ impl Coordinator {
         self.epoch
     }
 
-    /// Returns the attempt that this worker is known to run.
     #[must_use]
     pub fn at_work(&self, worker: WorkerId) -> Option<AttemptId> {
         match self.workers.get(&worker) {
@@ -468,8 +467,8 @@ impl Coordinator {
         }
         self.reopened(id.task);
         effects.push(Effect::Discard(id));
-        // An unreachable worker loses all its map outputs. Finding that out one by one would cost the reduce
-        // task one of its limited attempts for each.
+        // If the worker is unreachable, treat all its map outputs as lost. Otherwise the reduce task would
+        // use up one of its limited attempts on each of them.
         let place = self.place_of(input).filter(|_| unreachable);
         let there = |map: &&Task| Some(map.place.as_str()) == place;
         let lost: Vec<AttemptId> = match place {

@@ -105,7 +105,6 @@ impl Coordinator {
         }
     }
 
-    /// Returns the first task that is neither finished nor running.
     fn open_task(&mut self) -> Option<TaskId> {
         let phase = if self.maps_are_done() {
             Phase::Reduce

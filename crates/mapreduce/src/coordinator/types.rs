@@ -162,7 +162,7 @@ pub enum Effect {
     Assign {
         worker: WorkerId,
         attempt: AttemptId,
-        /// For a reduce: the outputs of the maps, by split.
+        /// For a reduce: the accepted attempt of each map task, in order. The reduce reads their outputs.
         inputs: Vec<AttemptId>,
     },
     /// Tell a worker to abandon this attempt.
@@ -203,7 +203,6 @@ pub enum Record {
     },
 }
 
-/// How a job ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
     /// Every reduce task's output file has its final name.

@@ -65,7 +65,7 @@ pub(crate) fn listen(door: &Door, table_rules_min: u32, to: Sender<Received>) ->
         let mut next = 0;
         for stream in listener.incoming() {
             let Ok(stream) = stream else {
-                // Out of descriptors, or reset before it was accepted: keep accepting.
+                // Keep accepting after a reset connection or a lack of file descriptors.
                 std::thread::sleep(Duration::from_millis(10));
                 continue;
             };

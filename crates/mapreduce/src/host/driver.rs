@@ -39,7 +39,7 @@ impl Connection {
     }
 }
 
-/// The I/O side of a running job: it feeds events to the coordinator state machine, and runs its effects.
+/// Drives a running job: feeds events to the coordinator state machine, and does the I/O that it requests.
 struct Driver {
     results: Results,
     /// The job's description, without its splits.
@@ -532,7 +532,7 @@ impl Driver {
         }
     }
 
-    /// Releases the workers. Removes a finished job's working files; a failed one keeps them for a resume.
+    /// Dismisses the workers and deletes the job's working files. A failed job keeps them, for `--resume`.
     fn close(mut self) -> Result<Option<Report>> {
         self.progress.show(&self.coordinator.status());
         self.progress.end();

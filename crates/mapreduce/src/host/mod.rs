@@ -59,7 +59,7 @@ pub(crate) struct Request {
     pub(crate) attempts_max: u32,
     pub(crate) backups: bool,
     pub(crate) query: Query,
-    /// `--key-fields` and `--partition-fields`.
+    /// The values of `--key-fields` and `--partition-fields`.
     pub(crate) fields: Option<(u32, u32)>,
     pub(crate) is_silent: bool,
 }
@@ -117,8 +117,8 @@ pub(crate) struct Begun {
     pub(crate) records: Vec<Record>,
 }
 
-/// Begins a job in a new output directory. The directory appears with the journal in it, by one rename: a
-/// crash before leaves no output directory, one after leaves a job that can be resumed.
+/// Begins a job in a new output directory. One rename creates the directory with the journal already in it.
+/// So a crash leaves either no output directory, or a job that can be resumed.
 pub(crate) fn begin(request: &Request, apps: &[App]) -> Result<Begun> {
     refuse_existing(&request.output)?;
     let folder = folder_of(&request.output);
@@ -248,7 +248,6 @@ fn refuse_existing(output: &Path) -> Result<()> {
     }))
 }
 
-/// Fsyncs a directory.
 pub(crate) fn sync_directory(path: &Path) -> Result<()> {
     let directory = fs::File::open(path).map_err(Error::io(format!("open {}", path.display())))?;
     directory

@@ -109,7 +109,7 @@ fn plan_records(request: &Request, app: Option<&App>, job: &mut Job) -> Result<(
     if let Some(app) = app {
         check_params(app, job)?;
     }
-    // For key input this makes the cluster hold snapshots, so all checks that may fail come before it.
+    // If the input is keys, planning the splits pins snapshots in the cluster. So validate the job first.
     job.splits = match &request.inputs[..] {
         [input] if reads_keys(request) => {
             view::take(&input.to_string_lossy(), request.workers * TASKS_PER_WORKER)?
@@ -158,7 +158,8 @@ fn format_of(request: &Request, app: Option<&App>) -> Format {
 
 fn splits_of_files(request: &Request, job: &Job) -> Result<Vec<Split>> {
     let format = job.format;
-    // A shell command sees one stream. Give it one file per task if it wants whole files or their names.
+    // A shell command cannot see where one input file ends on its standard input. So give each task only one
+    // file if the command needs whole files or their names.
     let needs_one_file = match &job.program {
         Program::Streaming { map, .. } => format == Format::Whole || scripts::needs_file(map),
         Program::App(_) => false,
@@ -385,7 +386,6 @@ fn place(chunk: &Chunk, offset: u64) -> Chunk {
     }
 }
 
-/// Returns the parent directory of a path, or `.` for a bare name.
 pub(crate) fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,

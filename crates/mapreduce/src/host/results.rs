@@ -46,7 +46,6 @@ impl Results {
         &self.layout
     }
 
-    /// Returns the output as the user named it.
     pub(crate) fn name(&self) -> PathBuf {
         match &self.objects {
             Some(objects) => PathBuf::from(&objects.url),

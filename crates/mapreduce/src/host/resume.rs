@@ -109,7 +109,7 @@ impl Given {
     }
 }
 
-/// Returns the part of a `kv://` URL that selects keys, without the nodes: others may serve the same keys.
+/// Returns the database and query of a `kv://` URL. The hosts are dropped: any node serves the same keys.
 fn keys_of(url: &Path) -> String {
     let url = url.to_string_lossy();
     let (place, query) = url.split_once('?').unzip();
@@ -125,8 +125,8 @@ fn text(value: impl Serialize) -> String {
 pub(crate) fn check(given: &Given, job: &Job) -> Result<()> {
     let recorded = Given::of(job);
     let (flags, mut differences) = (recorded.flags(), Vec::new());
-    // An old job's record may lack `--input`. It then lacks the key pattern and `--reducers` too, so skip
-    // them.
+    // A job recorded by an older version may lack its `--input`. Its key pattern and `--reducers` are then
+    // unknown too, so do not compare them.
     let is_known =
         |flag: &str| !recorded.inputs.is_empty() || !matches!(flag, "the keys" | "--reducers");
     for (flag, now) in given.flags() {
@@ -185,8 +185,8 @@ pub(crate) fn check_finished(given: &Given, report: &Report) -> Result<()> {
     flags.retain(|flag, now| report.checksums.get(*flag) != Some(&crc32c(now.as_bytes())));
     let mut differences: Vec<String> = flags.into_keys().map(str::to_owned).collect();
     for (script, now) in scripts::checksums(given.program.iter().flat_map(Program::commands)) {
-        // Ignore files that had no checksum when the job began: they may be its commands' output, not
-        // scripts.
+        // Compare only files that had a checksum when the job began. Others may be output of the job's
+        // commands.
         let name = content_of(&script);
         if report
             .checksums

@@ -131,8 +131,8 @@ pub(crate) fn follow(id: &JobId, site: &Site) -> Result<Report> {
     }
 }
 
-/// Takes over a job without a coordinator, and runs it to its end. Returns `None` if the job is over, or has
-/// or gets another coordinator.
+/// Takes over a job that has no coordinator, and runs it to its end. Returns `None` if the job has already
+/// ended, or if another coordinator holds it or takes it over.
 pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
     let mut store = site.store.open(TIMEOUT);
     if look(&mut store, id)?.is_over() {

@@ -20,7 +20,7 @@ pub(crate) struct Span {
     pub(crate) kind: CellKind,
 }
 
-/// A cell. An empty text stands for NULL.
+/// A table cell. Empty text stands for NULL.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cell<'a> {
     pub(crate) text: &'a [u8],

@@ -15,7 +15,7 @@ use crate::input::cells::{CellKind, Cells, Span};
 /// The number of bytes that the CSV parser scans at once: one for each bit of a 64-bit mask.
 const BLOCK_BYTES: usize = 64;
 
-/// Why some bytes do not begin with a row.
+/// Why no CSV row could be parsed from the start of a buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NoRow {
     /// The row continues beyond the bytes. At the end of a file, that means an unclosed quote.
@@ -27,7 +27,7 @@ pub(crate) struct Parser {
     separator: u8,
     quoted: Reader,
     spans: Vec<Span>,
-    /// The unquoted text of the cells, unless they can be read directly from the input bytes.
+    /// A buffer for the cells' text with the quoting removed. Unused if cells can point into the input bytes.
     copy: Vec<u8>,
     is_in_place: bool,
 }
@@ -55,7 +55,7 @@ impl Parser {
         self.separator
     }
 
-    /// Returns the cells of the last row. `bytes` must begin with that row.
+    /// Returns the cells of the most recently parsed row. `bytes` must begin with that row.
     #[inline]
     pub(crate) fn cells<'a>(&'a self, bytes: &'a [u8]) -> Cells<'a> {
         let bytes = if self.is_in_place { bytes } else { &self.copy };
@@ -194,8 +194,8 @@ impl Parser {
     }
 }
 
-/// Returns a bit for each separator, quote and line feed. The compiler turns the comparisons into vector
-/// instructions, and a multiplication gathers the lowest bits of eight bytes in the top byte.
+/// Returns a mask with a bit set for each separator, quote and line feed in `block`. The comparisons compile
+/// to SIMD instructions. A multiplication then packs each eight results into one byte.
 #[inline]
 fn syntax_mask(block: &[u8; BLOCK_BYTES], separator: u8) -> u64 {
     let mut flags = [0; BLOCK_BYTES];

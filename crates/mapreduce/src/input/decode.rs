@@ -14,7 +14,7 @@ use crate::input::kind::{HEAD_BYTES, Kind, ends_lines_with_return, refusal};
 /// The maximum number of compression layers, since a crafted file can unpack to itself.
 const LAYERS_MAX: usize = 4;
 const BUFFER_BYTES: usize = 64 << 10;
-/// The largest window that `zstd --long` writes.
+/// The base-2 logarithm of the largest compression window that `zstd --long` uses.
 const ZSTD_WINDOW_LOG_MAX: u32 = 31;
 
 type Stream = BufReader<Box<dyn Read>>;
@@ -82,7 +82,7 @@ fn text(
     })
 }
 
-/// A decoder that reads one frame, and no byte after it.
+/// A decompressor that reads one compressed frame, and no byte after it.
 trait Frame: Read {
     fn begin(stream: Stream) -> Self;
     fn end(self) -> Stream;

@@ -56,7 +56,7 @@ impl fmt::Display for Format {
     }
 }
 
-/// The pseudo encoding of an input that is passed on as raw bytes.
+/// The value of `--encoding` that passes the input on as raw bytes.
 const BYTES: &str = "bytes";
 
 /// How the files of a job were saved, where their first bytes do not show that.
@@ -144,7 +144,7 @@ impl Cutter {
         }
     }
 
-    /// Returns true if a line is no record: a blank line between documents, an empty row of a table.
+    /// Returns true if a line should be skipped: a blank line between JSON documents, or an empty table row.
     pub(crate) fn is_blank(&self, line: &[u8]) -> bool {
         let fills = |byte: &u8| {
             byte.is_ascii_whitespace()
@@ -226,7 +226,8 @@ impl Cutter {
     }
 }
 
-/// A line end in a cell becomes a space, because a record is one line for commands and in the output.
+/// Appends a cell with its line ends replaced by spaces, since shell commands and the output expect one line
+/// per record.
 fn put_in_one_line(cell: &[u8], out: &mut Vec<u8>) {
     for line in cell.split_inclusive(|byte| *byte == b'\n') {
         match line {

@@ -14,7 +14,6 @@ use crate::number::Number;
 /// A field that is nested more deeply is a bad record, since each level takes stack space.
 const DEPTH_MAX: usize = 128;
 
-/// The fields of an object, not parsed yet.
 pub(crate) type Object<'a> = BTreeMap<String, &'a RawValue>;
 
 pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T> {
@@ -28,7 +27,6 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T> {
     })
 }
 
-/// Returns the fields of an object in their order, with the values not parsed yet.
 pub(crate) fn entries(text: &[u8]) -> Result<Vec<(Cow<'_, str>, &RawValue)>> {
     parse::<Entries<'_>>(text).map(|entries| entries.0)
 }

@@ -101,7 +101,7 @@ fn is_beside_results(path: &Path) -> bool {
 #[derive(Default)]
 struct Walk {
     files: Vec<PathBuf>,
-    /// The files and folders seen so far. Folders count too, since links may form a cycle.
+    /// The files and folders seen so far. Folders are included since symbolic links may form a cycle.
     seen: BTreeSet<Identity>,
     output: Option<Identity>,
     /// True if the current input has matched anything, even a file that was seen before.
@@ -169,7 +169,6 @@ fn refuse_unfinished(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Lists the wanted entries of a folder, sorted by name.
 fn entries(folder: &Path, wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>> {
     let failed = |error| Error::io(format!("list {}", shown(folder)))(error);
     let mut paths = Vec::new();

@@ -25,13 +25,13 @@ pub(crate) fn is_hidden(name: &str) -> bool {
     name.starts_with(['_', '.'])
 }
 
-/// Returns true if a name fits one part of a pattern. A hidden name fits only a part that begins like one.
+/// Matches a name against one glob component. A hidden name needs a pattern that starts with `_` or `.`.
 pub(crate) fn fits(pattern: &glob::Pattern, name: &str) -> bool {
     pattern.matches(name) && (!is_hidden(name) || is_hidden(pattern.as_str()))
 }
 
-/// Encodes a path as a string for the job's journal. A non-UTF-8 path becomes a NUL, which no name has,
-/// followed by one character per byte.
+/// Encodes a path as a string for the job's journal. A path that is not UTF-8 is encoded as a NUL marker
+/// followed by one character per byte. No real path contains a NUL.
 pub(crate) fn encode(path: &Path) -> String {
     let bytes = [0].iter().chain(path.as_os_str().as_bytes());
     path.to_str()

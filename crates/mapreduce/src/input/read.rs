@@ -33,7 +33,7 @@ pub(crate) struct RecordOrigin<'a> {
 }
 
 impl<'a> RecordOrigin<'a> {
-    /// Creates the origin of a file or a key that is a single record.
+    /// Creates the origin of a record that is a whole file or a whole Redis value.
     pub(crate) fn whole(source: &'a str, text: &'a [u8]) -> Self {
         Self {
             source,
@@ -102,9 +102,9 @@ pub(crate) fn open(chunk: &Chunk, dialect: &Dialect) -> Result<Box<dyn Read>> {
     decode::content(bytes, &name, dialect).map_err(|error| failure(&name, 0, error))
 }
 
-/// Returns the offset of the first line after a file's header, and the header's last non-blank line. The
-/// header is read from the file's start, whichever chunk this is. An all-blank one extends to the first
-/// non-blank line.
+/// Returns the offset of the first line after a file's header, and the header's last non-blank line. Reads
+/// from the file's start, even if `chunk` begins later. If all header lines are blank, the first non-blank
+/// line is taken as part of the header.
 pub(crate) fn header(chunk: &Chunk, cutter: &Cutter) -> Result<(u64, Vec<u8>)> {
     let dialect = &cutter.dialect;
     let Some(lines @ 1..) = dialect.header else {
@@ -246,7 +246,7 @@ pub(crate) fn lines(
     let mut line = (chunk.start == 0).then_some(1);
     let is_plain = chunk.packing == Packing::Plain;
     let end = if is_plain { chunk.end } else { u64::MAX };
-    // The bytes before the first line end belong to the previous chunk, as does the rest of an overlong line.
+    // A chunk that starts mid-file skips its first line, however long: the previous chunk reads it.
     let mut inside_foreign_line = chunk.start > 0;
     // The offset at which this chunk's own lines begin.
     let mut from = if chunk.start > 0 { u64::MAX } else { 0 };

@@ -130,7 +130,6 @@ impl Rows {
         Ok(true)
     }
 
-    /// Goes to the first row that begins at `offset` or later, and returns its offset.
     fn skip_to(&mut self, offset: u64) -> io::Result<u64> {
         while self.advance(offset)? {}
         Ok(self.window.offset())
@@ -154,7 +153,6 @@ impl Rows {
         }
     }
 
-    /// Returns the offset after the current row.
     pub(crate) fn end(&self) -> u64 {
         self.window.offset() + self.len as u64
     }
@@ -181,7 +179,7 @@ impl Rows {
     }
 }
 
-/// The part of a file that holds rows.
+/// Describes the data rows of a CSV file: how to parse them, and where they begin.
 pub(crate) struct Body<'a> {
     pub(crate) dialect: &'a Dialect,
     pub(crate) separator: u8,
@@ -234,7 +232,7 @@ impl Body<'_> {
         }
     }
 
-    /// Returns the offset of the first row that begins at the start of this chunk or later.
+    /// Returns the offset of the first row that begins at or after `chunk.start`.
     fn first_row(&self, chunk: &Chunk) -> io::Result<u64> {
         let border = chunk.start;
         let open = |from, until| source::open(chunk, from, until).map_err(io::Error::other);

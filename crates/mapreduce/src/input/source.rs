@@ -19,15 +19,13 @@ pub(crate) trait Source: Read + Seek {}
 
 impl<T: Read + Seek> Source for T {}
 
-/// The metadata and the first bytes of an input.
 pub(crate) struct Head {
     pub(crate) stamp: Stamp,
     /// The first bytes of the input file or object, up to [`HEAD_BYTES`].
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Passes each input's metadata and first bytes to `each`, in order. Returning them all could fill the
-/// memory.
+/// Passes each input's metadata and first bytes to `each`, in order. Collecting them could exhaust memory.
 pub(crate) fn heads(
     paths: &[PathBuf],
     mut each: impl FnMut(&Path, Head) -> Result<()>,

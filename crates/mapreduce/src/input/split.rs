@@ -34,7 +34,7 @@ pub(crate) enum Packing {
     Gzip,
     /// A zstd file, or several concatenated ones.
     Zstd,
-    /// Any other packing, encoding or line end that has to be decoded from the start of the file.
+    /// A file that cannot be cut, since another compression, its encoding or its line ends need decoding.
     Other,
 }
 
@@ -73,7 +73,7 @@ impl Chunk {
         }
     }
 
-    /// Shortens a whole-file chunk to its first `bytes`, unless the file must be decoded from its start.
+    /// Returns a chunk for only the first `bytes` of the file. A file that needs decoding is not shortened.
     pub(crate) fn front(&self, bytes: u64) -> Self {
         let mut front = self.clone();
         if self.packing == Packing::Plain {
@@ -82,7 +82,7 @@ impl Chunk {
         front
     }
 
-    /// Returns the file, or ARCHIVE/MEMBER.
+    /// Returns the file's path. For a member of an archive, that is `ARCHIVE/MEMBER`.
     pub(crate) fn full_path(&self) -> PathBuf {
         match &self.member {
             Some(member) => self.path.join(member.name.trim_start_matches('/')),

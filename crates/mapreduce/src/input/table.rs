@@ -34,7 +34,7 @@ pub(crate) fn suspected_separator(lines: &[Vec<u8>], is_csv: bool) -> Option<cha
         .map(char::from)
 }
 
-/// Returns how many of the first `values` look like header lines: words only, above lines with numbers.
+/// Returns how many leading lines look like a header: they have only words, and later lines have numbers.
 pub(crate) fn suspected_titles(values: &[Vec<u8>]) -> usize {
     let has_number = |value: &Vec<u8>| value.split(|byte| *byte == b'\t').any(is_number);
     let above = values.iter().take_while(|value| !has_number(value)).count();

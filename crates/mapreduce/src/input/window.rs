@@ -60,7 +60,6 @@ impl Window {
         Ok(())
     }
 
-    /// Skips past the next line end, however far that is.
     pub(super) fn skip_line(&mut self) -> std::io::Result<()> {
         while let Some(line) = self.line()? {
             let (Ok((_, len)) | Err(len)) = line;
@@ -103,8 +102,8 @@ impl Window {
         self.offset += bytes as u64;
     }
 
-    /// Returns the length of the next line, without its end and with it; `None` at the end of the file. For a
-    /// line that does not fit into the window, returns `Err` with the length that does.
+    /// Returns the next line's length without and with its line ending; `None` at the end of the file. If the
+    /// line is longer than the window, returns `Err` with the number of bytes that are buffered.
     #[inline]
     pub(super) fn line(&mut self) -> std::io::Result<Option<Result<(usize, usize), usize>>> {
         let mut searched = 0;

@@ -96,7 +96,7 @@ fn look(store: &mut Store, seeds: &[String], timeout: Duration) -> Result<SlotMa
     }
 }
 
-/// Returns the client addresses of the nodes behind a router or a node's proxy port.
+/// Asks the proxy at `address` (a router, or a node's proxy port) for the cluster nodes' client addresses.
 fn nodes_behind(store: &mut Store, address: &str) -> Vec<String> {
     let Try::Reply(Reply::Bulk(Some(info))) = store.try_at(address, &[b"INFO", b"router"]) else {
         return Vec::new();
@@ -112,7 +112,6 @@ fn nodes_behind(store: &mut Store, address: &str) -> Vec<String> {
 }
 
 impl SlotMap {
-    /// Parses a reply to CLUSTER SLOTS from the node `asked`.
     fn of(ranges: &[Reply], seeds: &[String], asked: &str) -> Self {
         let mut map = Self {
             nodes: seeds.to_vec(),
@@ -125,8 +124,8 @@ impl SlotMap {
         map
     }
 
-    /// Adds one element of CLUSTER SLOTS: the ends of a run of slots, its primary, its replicas. A node that
-    /// does not know its host leaves it out; then it is `own`, the host that was queried.
+    /// Adds one element of a CLUSTER SLOTS reply: a slot range, its primary and its replicas. If a node's
+    /// host is missing, uses `own`, the host that was queried.
     fn add(&mut self, range: &Reply, own: &str) {
         let Reply::Array(fields) = range else {
             return;
@@ -175,9 +174,10 @@ impl From<Uncovered> for Error {
     }
 }
 
-/// Sends a command with a list of slots to the slots' owners, until a reply has covered each slot. `args`
-/// builds the request, without the slots, from a request number. No number is reused, so a request with an
-/// unknown outcome can be told from the next. `done` gets each request's number, node and covered slots.
+/// Sends a command that takes a list of slots to the slots' owners, until each slot has been handled. `args`
+/// builds the request, without the slots, from a request number. Numbers are never reused, so a retry can be
+/// told apart from a request whose outcome is unknown. `done` is called with each request's number, node and
+/// handled slots.
 ///
 /// Slots may move meanwhile. A covered slot is never named again, and a moving one is waited for, so each is
 /// covered once. Returns the sum of the replies' checksums: unless that is zero, keys of a database with

@@ -159,7 +159,6 @@ fn text_of(value: &Reply) -> std::borrow::Cow<'_, [u8]> {
     }
 }
 
-/// Returns the fields of a hash as a JSON object.
 fn object_of(hash: &Reply) -> Vec<u8> {
     let Reply::Array(items) = hash else {
         return Vec::new();

@@ -25,12 +25,12 @@ use crate::store::client::{Reply, Store, Try};
 const LIFE: Duration = Duration::from_secs(600);
 /// The interval between two renewals of the shards' snapshots.
 const RENEWAL: Duration = Duration::from_secs(60);
-/// The maximum number of attempts to snapshot all shards while keys keep moving between their slots.
+/// The most attempts to snapshot all shards. An attempt fails if keys move between slots meanwhile.
 const TRIES_MAX: u32 = 16;
-/// The nominal size of a map task's range of keys, whose real size is unknown. It limits the bytes sampled.
+/// The made-up size of a map task's range of keys, as the real size is unknown. Sampling reads at most this.
 const SAMPLE_BYTES: u64 = 16 << 10;
 
-/// The names of shard snapshots that together have every key once, each with its slots.
+/// The name and the slots of each shard snapshot. Together the snapshots hold every key exactly once.
 pub(super) type Views = Vec<(String, SlotSet)>;
 
 /// Takes a snapshot of every shard, and cuts the keys into about `tasks` map tasks.
@@ -125,7 +125,7 @@ fn stretches(slots: &SlotSet, each: u16) -> Vec<(u16, u16)> {
 
 /// A thread that keeps renewing the shard snapshots which a running job reads, so that they do not expire.
 pub(crate) struct Keeper {
-    /// A message here releases the snapshots; dropping the sender only stops the renewals.
+    /// Sending on this channel releases the snapshots. Dropping it only stops their renewal.
     end: Sender<()>,
     thread: JoinHandle<()>,
 }
@@ -169,7 +169,6 @@ impl Keeper {
         Self { end, thread }
     }
 
-    /// Releases the shard snapshots when the job is over.
     pub(crate) fn let_go(self) {
         let _ = self.end.send(());
         let _ = self.thread.join();
@@ -196,7 +195,7 @@ pub(super) fn notify_holder(store: &mut Store, nodes: &[String], view: &str, arg
     }
 }
 
-/// Sends a request about a snapshot to each node in turn. Returns true on success, or if no node has it.
+/// Tries a request about a snapshot on each node. Returns true if one accepts, or none has the snapshot.
 fn is_settled(store: &mut Store, nodes: &[String], request: &[&[u8]]) -> bool {
     let mut all_answer = true;
     for node in nodes {

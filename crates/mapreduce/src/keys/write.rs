@@ -307,8 +307,8 @@ impl Writer {
 
     /// Sends a pipeline to the job's database. Returns the replies, and whether the connection broke.
     fn pipeline(&mut self, node: &str, requests: &[Request]) -> Result<(Vec<Reply>, bool)> {
-        // The connection may be new. If SELECT were in the pipeline and failed, the writes would go to
-        // database 0.
+        // Send SELECT first, since the connection may be new. Wait for its reply: if a pipelined SELECT
+        // failed, the writes behind it would go to database 0.
         if let Some(database) = &self.database {
             match self.store.try_at(node, &[b"SELECT", database.as_bytes()]) {
                 Try::Reply(Reply::Error(text)) => {
@@ -389,8 +389,9 @@ fn set_string(key: &[u8], value: &[u8], fence: [&[u8]; 3]) -> Request {
         .collect()
 }
 
-/// Builds a fenced write of a hash. Only SET can be fenced, and not from a script. So one transaction sets
-/// the key to a marker by a fenced SET, and a script replaces the marker, if it is there, by the hash.
+/// Builds a write of a Redis hash that is guarded by a fencing token. Only a SET outside a script can check a
+/// token. So a transaction first SETs the key to a marker. If that succeeded, a script then replaces the
+/// marker by the hash.
 fn set_hash(key: &[u8], fields: &[Vec<u8>], fence: [&[u8]; 3]) -> Request {
     let script = [b"EVAL", MAKE_HASH, b"1", key, fence[0]].map(<[u8]>::to_vec);
     // The arguments `0` and `2` say that the transaction watches no keys and has two commands.
@@ -402,7 +403,7 @@ fn set_hash(key: &[u8], fields: &[Vec<u8>], fence: [&[u8]; 3]) -> Request {
     request
 }
 
-/// Returns the error of a command, or of the first command of a transaction that has one.
+/// Returns the text of an error reply. For a transaction's reply, returns the first error in it.
 fn first_error(reply: Reply) -> Option<String> {
     match reply {
         Reply::Error(text) => Some(text),
@@ -411,7 +412,7 @@ fn first_error(reply: Reply) -> Option<String> {
     }
 }
 
-/// Parses the fencing token that the cluster expects from a `FENCED` error.
+/// Given a `FENCED` error, returns the fencing token that the cluster expects.
 fn fenced(text: &str) -> Option<u64> {
     text.strip_prefix("FENCED ")?
         .split(' ')

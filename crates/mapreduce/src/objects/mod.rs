@@ -39,8 +39,8 @@ pub(crate) fn join(folder: &Path, file: &str) -> PathBuf {
     parts_of(folder).0.join(file)
 }
 
-/// Returns the objects that a URL stands for, by the rules for files: itself, those that fit the pattern, or
-/// all in the folder of this name. In the order of their names, and without the job's own `output`.
+/// Returns the objects that a URL stands for: one object, those that match its glob, or all in a folder. They
+/// are sorted by name, and exclude the job's own `output`.
 pub(crate) fn find(url: &str, output: Option<&Path>) -> Result<Vec<PathBuf>> {
     if url.contains("**") {
         let text =
@@ -83,8 +83,8 @@ pub(crate) fn find(url: &str, output: Option<&Path>) -> Result<Vec<PathBuf>> {
     Ok(found.iter().map(url_of).collect())
 }
 
-/// Finds the objects below a folder that match `patterns`, one for each level. Without a pattern left, a
-/// folder matches all its content, except names that begin with `_` or `.`.
+/// Finds the objects below `folder` whose paths match `patterns`, which has one glob per path component. Once
+/// the patterns are used up, everything in the folder matches, except names that begin with `_` or `.`.
 fn walk(
     bucket: &Bucket,
     folder: &str,

@@ -35,7 +35,7 @@ pub(crate) struct Objects {
     pub(crate) job: String,
 }
 
-/// The part of a report that lists the result's objects.
+/// The part of a job's `_SUCCESS` report that lists the output objects.
 #[derive(Deserialize)]
 struct Manifest {
     files: Vec<String>,

@@ -139,8 +139,8 @@ impl<'a> MapBuffer<'a> {
         let arena = &self.arena;
         self.entries.sort_unstable_by(|a, b| {
             let places = (a.partition, a.prefix).cmp(&(b.partition, b.prefix));
-            // Keep pairs with equal keys in the order of their emission, which a reduce may rely on. Their
-            // offsets show that order, except that an empty pair shares its offset with the next pair.
+            // Keep pairs with equal keys in emission order, which a reduce may rely on. So sort by offset. An
+            // empty pair has the same offset as the next pair, so break that tie by length.
             places
                 .then_with(|| key_of(arena, a).cmp(key_of(arena, b)))
                 .then((a.at, a.value_len).cmp(&(b.at, b.value_len)))
@@ -314,7 +314,7 @@ fn value_of<'a>(arena: &'a [u8], entry: &Entry) -> &'a [u8] {
     &arena[at..at + entry.value_len as usize]
 }
 
-/// Sorted pairs of one partition in memory, as keys with values.
+/// A cursor over the sorted pairs of one partition in memory, which yields each key with its values.
 struct InMemory<'a> {
     arena: &'a [u8],
     entries: &'a [Entry],

@@ -56,7 +56,6 @@ impl Source {
     }
 }
 
-/// The state of a merge's current pair.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum At {
     /// The pair at the top of the heap has not been examined.

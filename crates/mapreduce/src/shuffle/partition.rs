@@ -15,9 +15,9 @@ pub(crate) enum Partitioner {
     Ranges(Vec<Vec<u8>>),
     /// For shell commands: a line's first `key` fields are its key; the first `hashed` choose the partition.
     Fields { count: u32, key: u32, hashed: u32 },
-    /// By the big-endian u32 that a key begins with, where the app `group` puts a hash bucket.
+    /// For the app `group`: each key starts with a big-endian u32 hash bucket, which picks the partition.
     Buckets(u32),
-    /// A job without a reduce command: partition *i* is the lines of map *i*, in their order.
+    /// For a job without a reduce command: partition *i* holds the output lines of map *i*, in their order.
     PerMap(u32),
 }
 
@@ -79,8 +79,8 @@ fn hash(key: &[u8]) -> u32 {
     hash & 0x7fff_ffff
 }
 
-/// At most `count - 1` bounds that cut these keys into parts of like size. Equal bounds are merged: a key
-/// that is very frequent gets one partition.
+/// Returns at most `count - 1` boundary keys that cut `keys` into partitions of similar size. Duplicate
+/// boundaries are dropped, so a very frequent key gets one partition.
 pub(crate) fn bounds_of(mut keys: Vec<Vec<u8>>, count: u32) -> Vec<Vec<u8>> {
     keys.sort_unstable();
     let mut bounds: Vec<Vec<u8>> = (1..count as usize)

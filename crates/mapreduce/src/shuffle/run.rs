@@ -229,7 +229,6 @@ impl RunFile {
         self.file.read_exact_at(bytes, offset)
     }
 
-    /// Readers of all segments of a partition, in their order.
     pub(crate) fn segments(&self, partition: u32) -> impl Iterator<Item = SegmentReader> {
         self.places(partition)
             .iter()

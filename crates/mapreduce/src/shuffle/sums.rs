@@ -13,7 +13,7 @@
 /// The initial number of slots in the hash table of sums; always a power of two.
 const SLOTS_MIN: usize = 1 << 10;
 const SLOT_BYTES: usize = std::mem::size_of::<Slot>();
-/// The number of short keys that are looked up together: few enough to stay in the nearest cache.
+/// The number of short keys that are looked up in one batch: few enough to stay in the L1 cache.
 const BATCH: usize = 256;
 
 #[derive(Clone, Copy, Default)]

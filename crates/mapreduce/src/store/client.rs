@@ -120,8 +120,8 @@ impl Store {
         self.query(key, &args).map(drop)
     }
 
-    /// Sets a key unless it exists. Returns `None` if it has `value` now, else its other value. `value` must
-    /// be unique to this writer, so that a retry recognises its own earlier write.
+    /// Sets a key unless it exists. If the key holds a value other than `value`, returns that value. `value`
+    /// must be unique to this writer, so that a retry recognises its own earlier write.
     pub(crate) fn set_once(&mut self, key: &str, value: &[u8]) -> Result<Option<Vec<u8>>> {
         let args = [b"SET", key.as_bytes(), value, b"NX", b"GET"];
         match self.query(key, &args)? {

@@ -64,7 +64,6 @@ impl Standing {
     }
 }
 
-/// How a job ended.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub(crate) enum Finish {
@@ -77,7 +76,6 @@ pub(crate) enum Finish {
     },
 }
 
-/// A job's state, as read from the store.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(crate) struct Seen {
     pub(crate) job: String,

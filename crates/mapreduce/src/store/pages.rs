@@ -22,7 +22,7 @@ const AGE: Duration = Duration::from_secs(1);
 /// How long the store may be unreachable before a page reports that.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The JSON for a web page about jobs, `None` if there is no such job, or why the store did not answer.
+/// The JSON for a web page about jobs. `Ok(None)` means no such job, and `Err` that the store did not answer.
 type Answer = Result<Option<String>, String>;
 
 pub struct Jobs(Mutex<Reader>);
@@ -37,8 +37,7 @@ struct Reader {
     store: Store,
     /// The cached states of finished jobs, for the list of jobs.
     over: BTreeMap<JobId, Seen>,
-    /// The cached JSON for each job, or under `None` for the list of jobs, with the time at which it was
-    /// read.
+    /// The cached JSON for each job's page, and when it was read. The key `None` is for the list of jobs.
     answers: BTreeMap<Option<String>, (Instant, Answer)>,
 }
 
@@ -53,8 +52,8 @@ impl Jobs {
         }))
     }
 
-    /// Returns the last jobs, oldest first, or the named job with the sizes of its partitions. May block on
-    /// the store.
+    /// Returns JSON for a web page: the most recent jobs, oldest first, or, if `job` is given, that job with
+    /// the sizes of its partitions. May block while it queries the store.
     ///
     /// # Errors
     /// If the store does not answer.

@@ -32,7 +32,6 @@ struct StoredBatch {
     records: Vec<Record>,
 }
 
-/// A job's description and journal records, as read from the cluster.
 pub(crate) struct Found {
     pub(crate) job: Job,
     pub(crate) records: Vec<Record>,
@@ -141,8 +140,8 @@ impl Tenure {
         Ok(self.store.get(&key)?.is_some())
     }
 
-    /// Writes the lease of this coordinator, whose term is `epoch`. Call it before the epoch is recorded in
-    /// the journal, or another process could find no lease, and take over from one that has only just begun.
+    /// Writes this coordinator's lease for `epoch`. Call it before recording the epoch in the journal.
+    /// Otherwise another process could see the epoch without a lease, and take over the job at once.
     pub(crate) fn claim(&mut self, epoch: u32) -> Result<()> {
         self.renewed = Instant::now();
         let key = lease_key(&self.id, epoch);

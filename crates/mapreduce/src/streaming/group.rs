@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 const GUARD: &str = "trap '' HUP INT TERM; read line; kill -s KILL 0";
 
-/// A process group, led by a helper process that is reaped last, so the group's id is not reused early.
+/// A Unix process group. Its leader is a helper process that is reaped last, so the id is not reused early.
 pub(super) struct Group(Child);
 
 impl Group {

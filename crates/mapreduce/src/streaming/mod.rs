@@ -100,7 +100,7 @@ pub(crate) struct Launch {
     keyed: bool,
     /// True if the command's input is one whole file, byte for byte: no key or line end is added.
     pub(crate) exact: bool,
-    /// True if all workers are on this machine, so that a missing program would be missing for a retry too.
+    /// True if all workers are on this machine, so a retry elsewhere would not find a missing program.
     local: bool,
     /// Whether the standard error goes into the log.
     logged: bool,
@@ -130,7 +130,7 @@ impl Launch {
         }
     }
 
-    /// Appends a record as a map gets it.
+    /// Appends a record to the standard input of a map command.
     pub(crate) fn put(&self, record: &Record<'_>, input: &mut Vec<u8>) {
         if self.exact {
             input.extend_from_slice(record.value);
@@ -188,7 +188,6 @@ pub(crate) fn put_line(key: Option<&[u8]>, value: &[u8], input: &mut Vec<u8>) {
     input.push(b'\n');
 }
 
-/// A running command: a map or a reduce.
 pub(crate) struct Child {
     launch: Launch,
     process: std::process::Child,

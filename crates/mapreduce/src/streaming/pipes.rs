@@ -37,7 +37,7 @@ fn read_more(from: &mut impl Read, block: &mut Vec<u8>, pulse: &Pulse) -> io::Re
     Ok(read > 0)
 }
 
-/// Sends blocks of whole lines; the last one may lack its end.
+/// Forwards a command's output in blocks of whole lines. The very last line may lack its line ending.
 pub(super) fn forward_lines(
     mut from: impl Read,
     to: &SyncSender<Vec<u8>>,
@@ -63,8 +63,8 @@ pub(super) fn forward_lines(
 pub(super) fn listen(mut from: impl Read, pulse: &Pulse, logged: bool) -> io::Result<Errors> {
     let (mut errors, mut block) = (Errors::default(), Vec::new());
     while read_more(&mut from, &mut block, pulse)? {
-        // Process whole lines. Without a line end, hold back the tail, where a failure report may be
-        // starting.
+        // Process only whole lines. If there is no line end yet, keep the last bytes for the next round: they
+        // may be the start of a pipeline stage's failure report.
         let whole = memchr::memrchr(b'\n', &block)
             .map_or(block.len().saturating_sub(TAIL_BYTES), |end| end + 1);
         for line in block[..whole].split_inclusive(|byte| *byte == b'\n') {

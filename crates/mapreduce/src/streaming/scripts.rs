@@ -32,7 +32,8 @@ pub(crate) fn checksum(path: &Path) -> Option<u32> {
     content(path).map(|content| crc32c(&content))
 }
 
-/// Returns true if a command, or its scripts two levels deep, mention a variable like `map_input_file`.
+/// Returns true if a command mentions a variable like `map_input_file`. Also searches the scripts that it
+/// names, and the scripts that those name.
 pub(crate) fn needs_file(command: &str) -> bool {
     mentions_variable(command, 2)
 }
@@ -40,7 +41,7 @@ pub(crate) fn needs_file(command: &str) -> bool {
 fn mentions_variable(text: &str, depth: u32) -> bool {
     let mentions =
         |script: Vec<u8>| mentions_variable(&String::from_utf8_lossy(&script), depth - 1);
-    // Look for further script names only in a small text: data files and binaries have too many words.
+    // A script may run other scripts, so follow the file names in it. Skip large texts: they are data.
     let may_name = depth > 0 && text.len() < 64 << 10;
     VARIABLES.iter().any(|name| text.contains(name))
         || (may_name

@@ -13,13 +13,13 @@ use crate::streaming::{Child, Launch};
 
 /// The size of a batch of records in memory.
 const BATCH_BYTES: usize = 2 << 20;
-/// If a command fails on each of the first this many records, and on empty input, it counts as always
-/// failing.
+/// A command counts as failing on any input if it fails on empty input and on this many records from the
+/// start.
 const HOPELESS_RECORDS: usize = 8;
 /// The time limit for finding the record that makes a command fail, if it is only wanted for the error text.
 const NAMING_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A record as the command gets it.
+/// An input record, encoded for the shell command, that may be the cause of the command's failure.
 pub(crate) struct Suspect {
     /// The record's number in the task.
     pub(crate) number: u64,
@@ -81,7 +81,7 @@ impl Search {
             Ok(()) | Err(Error::Abandoned) => launch.pulse.beat()?,
             Err(error) => return Err(error),
         }
-        // Blame no record if the command fails on empty input too, unless its input is a whole file.
+        // If the command fails on empty input too, blame no record, unless each input is a whole file.
         if search.first_good.is_none() && !launch.exact && !matches!(search.failure(&[]), Ok(None))
         {
             search.culprits.clear();

@@ -13,7 +13,7 @@ const CLOSERS: [&str; 4] = [")", "}", "fi", "done"];
 const OPERATORS: [&str; 8] = ["||", "&&", "|", "&", ";", "\n", "(", ")"];
 const REDIRECTIONS: [&str; 7] = ["<<", ">>", ">&", "<&", ">|", ">", "<"];
 
-/// A word with its quotes, or an operator.
+/// A token of a shell command line: a word, including its quotes, or an operator.
 #[derive(Clone, Copy)]
 struct Token<'a> {
     at: usize,
@@ -31,7 +31,7 @@ pub(super) fn pipelines(line: &str) -> Vec<Pipeline<'_>> {
     pipelines
 }
 
-/// Returns a command line's words, unquoted, except the files that it writes by `>`, `-o` or `tee`.
+/// Returns a command line's words, unquoted. Omits output files, those after `>`, `-o` or `tee`.
 pub(super) fn words(line: &str) -> Vec<String> {
     let (mut words, mut written) = (Vec::new(), Vec::new());
     let (mut before, mut in_tee) = ("", false);
@@ -101,7 +101,6 @@ fn word_len(text: &[u8]) -> usize {
     at.min(text.len())
 }
 
-/// Commands with `|` between them.
 pub(super) struct Pipeline<'a> {
     pub(super) start: usize,
     pub(super) writers: Vec<Stage<'a>>,
@@ -109,7 +108,7 @@ pub(super) struct Pipeline<'a> {
     /// True if the pipeline is the condition of an `if`, a `while` or the like.
     pub(super) is_condition: bool,
     pub(super) is_negated: bool,
-    /// The two tokens after the pipeline, apart from `;` and line ends.
+    /// The next two tokens after the pipeline, skipping `;` and line ends.
     pub(super) next: [&'a str; 2],
 }
 
@@ -125,7 +124,7 @@ impl Pipeline<'_> {
 pub(super) struct Stage<'a> {
     pub(super) start: usize,
     pub(super) end: usize,
-    /// The command's words without quotes and redirections; none for a group.
+    /// The command's words without quotes and redirections. Empty for a compound command like `( ... )`.
     pub(super) words: Vec<String>,
     pub(super) redirects_errors: bool,
     /// The pipelines inside this stage, if it is a compound command such as `{ ...; }`.
@@ -133,7 +132,8 @@ pub(super) struct Stage<'a> {
 }
 
 impl Stage<'_> {
-    /// The words that may be programs, without folders: no assignment, option, number or name of a signal.
+    /// Returns the words that may name a program, with directories stripped. Skips assignments, options,
+    /// numbers and signal names.
     fn names(&self) -> impl Iterator<Item = &str> {
         self.words
             .iter()

@@ -14,7 +14,8 @@ const GREPS: [&str; 8] = [
 ];
 /// The programs, besides `GREPS`, whose exit status 1 means "false" and is no failure.
 const TESTS: [&str; 6] = ["[", "test", "diff", "cmp", "expr", "read"];
-/// The messages of Python, xargs and others about a closed pipe, before they exit with their own status.
+/// Text on standard error that reveals a broken pipe. Python, xargs and others print it and exit with an
+/// ordinary status, instead of dying of SIGPIPE.
 const BROKEN_PIPE: [&str; 4] = ["broken pipe", "epipe", "sigpipe", "signal 13"];
 
 /// Returns the command line with its pipeline stages wrapped to report their failures.
@@ -46,10 +47,10 @@ pub(super) fn watched(line: &str) -> String {
     text + &line[from..]
 }
 
-/// How a shell command line uses the exit status of the compound command that contains a pipeline.
+/// Describes the shell group, such as `( ... )`, around a pipeline: how the group's exit status is used.
 #[derive(Clone, Copy, Default)]
 struct Around {
-    /// True if the enclosing shell group writes to a pipe, so its exit status is checked as a stage's.
+    /// True if the enclosing shell group writes to a pipe. Its exit status is then checked like any stage's.
     reported: bool,
     /// True if `&&` or `||` follows the enclosing shell group, such as `( ... )`.
     tested: bool,
@@ -87,8 +88,8 @@ impl Watcher {
         let last = &pipeline.last;
         around.tested |= matches!(pipeline.next[0], "&&" | "||");
         around.excused |= matches!(pipeline.next, ["||", "true" | ":"]);
-        // `|| true` turns off the failure checks of all stages. With a `grep` among them it does not, since
-        // it is then assumed to be meant only for "no match".
+        // `|| true` normally turns off the failure checks of all stages. But if a stage is a `grep`, assume
+        // that the user only meant to allow "no match", and keep the checks.
         if !around.excused || pipeline.writers.iter().chain([last]).any(is_grep) {
             for stage in &pipeline.writers {
                 self.writer(stage);

@@ -69,7 +69,7 @@ struct Score {
     fitting_rows: usize,
 }
 
-/// Detects the layout of a file. One that turns out to need decoding is marked so in `chunk`.
+/// Detects the layout of a file. If the file needs decoding, records that in `chunk`.
 pub(super) fn detect(chunk: &mut Chunk, dialect: &Dialect, wanted: &[Column]) -> Result<Detected> {
     let (name, mut dialect) = (chunk.name(), dialect.clone());
     let mut text = front(chunk, &dialect)?;
@@ -258,9 +258,9 @@ fn best_header(rows: &[FrontRow], wanted: &[Column], is_named: bool) -> Option<(
             width,
             fitting_rows,
         };
-        // A row below a likely header is data, unless it has several wanted column names, or it has no
-        // numbers while that likely header has some. Then the earlier row was only a title, such as `Sales,
-        // 2024`.
+        // Rows below a likely header are data. There are two exceptions, in which that "header" was only a
+        // title such as `Sales, 2024`: this row has several of the wanted column names, or it has no numbers
+        // while the earlier row has some.
         if score.wanted_names > 1
             || likely.is_none_or(|above| above.has_numbers() && !row.has_numbers())
         {

@@ -12,9 +12,9 @@ use crate::store::client::Reply;
 use crate::table::names;
 use crate::table::row::Column;
 
-/// The column with the name of a key of the store.
+/// The name of the column that holds each Redis key's name, when the input is keys of the store.
 pub(super) const KEY: &str = "_key";
-/// The column with the key's name without the pattern's fixed prefix: `42` of `user:42` under `user:*`.
+/// The column for the part of a key after the pattern's fixed prefix: `42` for `user:42` and `user:*`.
 pub(super) const ID: &str = "_id";
 /// The maximum number of distinct field names that are collected from JSON documents as possible columns.
 pub(super) const NAMES_MAX: usize = 2000;
@@ -152,7 +152,7 @@ fn find<T: Copy>(fields: &[(Cow<'_, str>, T)], name: &str) -> Option<T> {
     found.map(|(_, value)| *value)
 }
 
-/// Returns the field with this name, or else the field `b` of the object `a` for `a.b`.
+/// Returns the field named `path`. If there is none, reads a path like `a.b` as field `b` of object `a`.
 fn find_nested<'a>(fields: &[(Cow<'_, str>, &'a RawValue)], path: &str) -> Option<&'a RawValue> {
     find(fields, path).or_else(|| {
         let (outer, inner) = path.split_once('.')?;

@@ -48,7 +48,7 @@ struct Side {
     copied: Vec<(usize, usize)>,
 }
 
-/// Plans both sides of a join. The output has all left columns, and the right ones without the key.
+/// Plans both sides of a join. The output has all left columns, and all right columns but the join key.
 fn sides(job: &TableJob) -> Result<(Vec<Side>, Writer)> {
     let (mut sides, mut output) = (Vec::new(), Vec::new());
     for (columns, key) in job.tables.iter().zip(key_columns(&job.query)?) {

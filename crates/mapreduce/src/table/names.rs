@@ -41,7 +41,6 @@ pub(crate) fn push_unique(names: &mut Vec<String>, name: &str) {
     names.push(unique);
 }
 
-/// Returns the message for a name that is not among the columns.
 pub(crate) fn unknown(name: &str, columns: &[String]) -> String {
     let shown = columns
         .iter()

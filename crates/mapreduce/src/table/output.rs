@@ -24,9 +24,9 @@ pub(crate) enum OutputFormat {
 
 pub(super) struct Writer {
     format: OutputFormat,
-    /// The text before the cell of each column: a comma, and in JSON the name.
+    /// For each column, the text to write before its cell: a comma and, in JSON, the column's name.
     labels: Vec<Vec<u8>>,
-    /// The header of CSV, until it is written.
+    /// The CSV header line; `None` once it has been written.
     header: Option<Vec<u8>>,
     line: Vec<u8>,
 }
@@ -154,7 +154,7 @@ fn put_csv(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
-/// Returns true if a spreadsheet would treat this cell as a formula. A leading apostrophe prevents that.
+/// Returns true if a spreadsheet would run this cell as a formula, unless it is prefixed with an apostrophe.
 fn is_formula(text: &[u8]) -> bool {
     match text.trim_ascii_start() {
         [b'=' | b'@', ..] => true,

@@ -37,7 +37,7 @@ const DRY_RUNS: usize = 32;
 pub(crate) struct TableJob {
     pub(crate) operation: Operation,
     pub(crate) query: Query,
-    /// The columns that are read of each table.
+    /// For each table, the columns that the job reads.
     pub(crate) tables: Vec<Vec<Column>>,
     pub(super) format: OutputFormat,
 }
@@ -331,7 +331,6 @@ fn profile(samples: &[Sample], column: usize) -> Profile {
         .fold(Profile::default(), Profile::plus)
 }
 
-/// Shows in a terminal that the job is reading rows.
 fn spinner(is_silent: bool) -> ProgressBar {
     if is_silent {
         return ProgressBar::hidden();

@@ -37,7 +37,7 @@ impl Profile {
         } else if matches!(text, [b'1' | b'2', _, _, _, b'-' | b'/', _, _])
             && text[..4].iter().all(u8::is_ascii_digit)
         {
-            // `2011-12` may be a month or a sports season. Either sorts correctly as text, so treat it so.
+            // `2011-12` may be a month or a sports season. Count it as text, which sorts correctly for both.
         } else if let Some(timestamp) = Timestamp::parse(text) {
             self.dates += u64::from(timestamp.has_date);
             self.times += u64::from(!timestamp.has_date);
@@ -76,7 +76,7 @@ impl Profile {
         }
     }
 
-    /// Returns true if most cells are numbers, codes, dates or times, so that `NA` must mean a missing value.
+    /// Returns true if most cells are numbers, numeric ids, dates or times, so `NA` must mean "missing".
     pub(super) fn is_mostly_digits(self) -> bool {
         (self.numbers + self.codes + self.dates + self.times) * 2 > self.cells
     }

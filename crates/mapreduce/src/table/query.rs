@@ -13,7 +13,7 @@ use crate::table::row::{Column, Content};
 /// The argument of `--count` that counts rows.
 pub(super) const ALL_ROWS: &str = "*";
 
-/// An app on tables.
+/// The built-in apps that work on tables.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Operation {

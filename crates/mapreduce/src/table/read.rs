@@ -30,7 +30,7 @@ pub(crate) struct Layout {
     pub(super) syntax: Syntax,
     pub(super) encoding: Option<String>,
     pub(super) notation: Notation,
-    /// For each column of that table, the index of its cell, if the input has the column.
+    /// For each of the table's columns, its position in this input's rows; `None` if the input lacks it.
     pub(super) positions: Vec<Option<usize>>,
     /// The order of day and month in each column, as far as it is known and needed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -65,7 +65,7 @@ pub(crate) trait RowMap {
 pub(crate) struct Row<'a> {
     pub(super) cells: Cells<'a>,
     pub(super) columns: &'a [Column],
-    /// For each column, the index of its cell, if the input has that column.
+    /// For each column, its position in the row; `None` if this input lacks the column.
     pub(super) positions: &'a [Option<usize>],
     pub(super) notation: Notation,
     pub(super) date_orders: &'a [Option<DateOrder>],
@@ -178,7 +178,7 @@ impl<'a> Row<'a> {
         Ok(())
     }
 
-    /// Appends a cell for `--distinct`: encoded like a key, but `1.50` is `1.5` in a column of numbers.
+    /// Appends a cell for `--distinct`. Like `put_key`, but normalises numbers, so that `1.50` equals `1.5`.
     pub(super) fn put_value(&self, column: usize, key: &mut Vec<u8>) -> Result<()> {
         if self.columns[column].content == Content::Numbers
             && !has_leading_zero(self.cell(column).text)
@@ -247,7 +247,7 @@ pub(super) fn integer_part(text: &[u8]) -> Option<&[u8]> {
     is_integer.then_some(whole)
 }
 
-/// Returns true if digits are a code, such as `007`, that differs from the number 7.
+/// Returns true if `text` has a leading zero, like `007`. Such text is an identifier, not a number.
 pub(super) fn has_leading_zero(text: &[u8]) -> bool {
     matches!(text, [b'0', b'0'..=b'9', ..])
 }

@@ -8,7 +8,7 @@ use crate::input::rows::Rows;
 use crate::table::notation::readings;
 use crate::table::nulls::is_common_placeholder;
 
-/// The labels that nearly always mark a row of totals, if it is a table's last row and has an empty cell.
+/// A table's last row is almost surely a row of totals if it has one of these labels and an empty cell.
 const CLEAR_LABELS: [&str; 8] = [
     "total",
     "totals",
@@ -89,9 +89,9 @@ const SENTENCE_WORDS: usize = 5;
 /// Why a row does not look like data.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extra {
-    /// Surely a total: the last row except footnotes, with a label like `Total`, numbers and an empty cell.
+    /// Surely a total: the row has a label like `Total`, numbers and an empty cell. Only footnotes follow.
     ClearTotal,
-    /// Probably a total, but it may be the row of a company named Total.
+    /// Probably a row of totals, but it could also be a data row for a company named Total.
     LikelyTotal,
     /// The label has other words too, as in `Oslo Total` or `Dim Sum`, so it may be a name. The row is kept.
     NameOrTotal,
@@ -101,7 +101,8 @@ pub(super) enum Extra {
 /// A fast pre-check for a total's label: false for nearly every other text, and cheap enough for every row.
 #[inline(always)]
 pub(super) fn may_be_label(text: &[u8]) -> bool {
-    /// A filter, indexed by the hash of three bytes: whether any of `LABEL_WORDS` begins, or ends, with them.
+    /// For each hash of three bytes: whether one of `LABEL_WORDS` begins with them, and whether one ends with
+    /// them.
     static ENDS: [[bool; 2]; 1 << 12] = {
         let (mut ends, mut at) = ([[false; 2]; 1 << 12], 0);
         while at < LABEL_WORDS.len() {
@@ -157,7 +158,8 @@ fn lower_case(text: &[u8]) -> String {
     String::from_utf8_lossy(text).trim().to_lowercase()
 }
 
-/// Returns true if a row has a total's label in its first non-empty or second cell, and then only amounts.
+/// Returns true if a row has a label like `Total`, followed only by amounts and fillers such as `NA`. The
+/// label must be in the first non-empty cell or in the second cell.
 fn is_total(cells: Cells<'_>, accepts_label: fn(&[u8]) -> bool) -> bool {
     let first = cells.texts().take_while(|text| text.is_empty()).count();
     [first, 1].into_iter().any(|at| {
@@ -185,7 +187,7 @@ fn is_label(text: &[u8]) -> bool {
     }
 }
 
-/// Returns true for a label without a name in it, such as `Grand Total` or `Total (all years)`.
+/// Returns true for a label like `Grand Total` or `Total (all years)`, but not for `Oslo Total`.
 fn is_bare_label(text: &[u8]) -> bool {
     if !is_label(text) {
         return false;
@@ -214,7 +216,7 @@ fn has_clear_label(cells: Cells<'_>) -> bool {
         && texts.all(|text| readings(text) != [None, None])
 }
 
-/// Returns true if a row is a footnote. A row with just a name and empty cells is data with missing values.
+/// Returns true if a row is a footnote. A row that holds only a name, padded with empty cells, is not one.
 fn is_note(cells: Cells<'_>, width: usize) -> bool {
     let text = lower_case(cells.get(0).text);
     let (word, rest) = text.split_at(text.find([':', ' ']).unwrap_or(text.len()));

@@ -32,7 +32,7 @@ impl Log {
 
     pub(crate) fn warn(&mut self, warning: &str) {
         self.write(format!("warning: {warning}\n").as_bytes());
-        // Keep one more than `WARNINGS_MAX`, which makes the coordinator print that the logs have more.
+        // Keep one warning too many, so that the coordinator tells the user that the logs have more.
         if self.warnings.len() <= WARNINGS_MAX {
             self.warnings.push(warning.replace('\n', " "));
         }

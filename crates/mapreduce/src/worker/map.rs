@@ -243,7 +243,7 @@ impl Skipped {
         file.write_all(&line).map_err(failed)
     }
 
-    /// Syncs the file of skipped records. Unlike a map's output, it is not recreated if it is lost.
+    /// Fsyncs the file of skipped records. A lost map output is recomputed, but this file would not be.
     fn sync(&mut self) -> Result<()> {
         let synced = self
             .file

@@ -35,7 +35,7 @@ const CONTACT_PAUSE: Duration = Duration::from_millis(20);
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many times a worker renews its lease within one lease period.
 const BEATS_PER_LEASE: u32 = 5;
-/// The label that the MAC in a handshake with a coordinator on the same machine covers.
+/// The label mixed into the handshake's MAC when worker and coordinator are on the same machine.
 pub(crate) const LOCAL_PURPOSE: &str = "job on this machine";
 
 /// The coordinator's address and secret for workers on the same machine: the file `_job/coordinator`.
@@ -66,7 +66,7 @@ impl Shared {
         wire::send(&mut *stream, message)
     }
 
-    /// Sends the attempt's log if it has changed. Its lock is held meanwhile, so versions are sent in order.
+    /// Sends the attempt's log if it has changed. Keeps the log locked, so that updates go out in order.
     fn maybe_send_log(&self, attempt: AttemptId, pulse: &Pulse) {
         let mut log = pulse.log();
         if let Some(news) = log.news(attempt) {
@@ -221,8 +221,8 @@ pub(crate) fn session(
         std::thread::spawn(move || renew(&shared, lease / BEATS_PER_LEASE));
     }
     let result = work(&job, apps, station, &shared, &orders);
-    // Closing the connection ends the other threads. The one that renews the lease ends soon, and the one
-    // that reads the coordinator's messages immediately, so it passes on no more tasks.
+    // Closing the connection ends the other threads. The lease thread ends soon. The thread that reads the
+    // coordinator's messages ends at once, so it passes on no more tasks.
     shared.over.store(true, Ordering::SeqCst);
     if let Ok(stream) = shared.stream.lock() {
         let _ = stream.socket().shutdown(std::net::Shutdown::Both);
@@ -265,8 +265,8 @@ fn receive(
     }
 }
 
-/// Cancels an attempt, and exits the process if it still runs after `timeout`. Only the first call starts a
-/// timer, since a second timer's reference to `pulse` would be mistaken for the task still running.
+/// Cancels an attempt, and exits the process if the attempt still runs after `timeout`. Only the first call
+/// starts a timer. The timer checks the reference count of `pulse`, which a second timer would inflate.
 fn insist(pulse: Arc<Pulse>, timeout: Duration) {
     if !pulse.abandon() {
         return;

@@ -74,7 +74,7 @@ impl Station {
         }
     }
 
-    /// The bad records of a map: where the coordinator finds them, unless they are sent to an object store.
+    /// Returns the file for a map's skipped records. It is a scratch file if they go to an object store.
     pub(crate) fn skipped(&self, attempt: AttemptId) -> PathBuf {
         if self.sends_results {
             self.scratch(attempt, "skipped")

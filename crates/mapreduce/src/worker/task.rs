@@ -27,7 +27,8 @@ const SEGMENT_BYTES: usize = 3 * BLOCK_BYTES;
 /// The maximum number of segments in one merge. More would only cost file descriptors and comparisons.
 const FAN_IN_MAX: usize = 512;
 const OUTPUT_BYTES: usize = 256 << 10;
-/// When bisecting for the key that a reduce command fails on, a key's values stay together up to this size.
+/// If a reduce command fails, its input is bisected to find the key at fault. The values of one key are
+/// tested together, in pieces of about this size.
 const SUSPECT_BYTES: usize = 1 << 20;
 
 pub(crate) struct Task<'a> {

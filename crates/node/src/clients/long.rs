@@ -47,8 +47,8 @@ struct Begun {
     work: Box<dyn Work>,
     /// The most memory that the read may hold.
     bytes: u64,
-    /// This read's position in the order in which reads grew large. While their memory is over the limit,
-    /// only the first one continues.
+    /// Numbers the reads in the order in which their memory use became large. While all reads together are
+    /// over their memory limit, only the one with the lowest number continues.
     growth_rank: Option<u64>,
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct LongReads {
     bytes: u64,
     /// A counter that numbers long reads in the order in which they grow large; see [`Begun::growth_rank`].
     growth_ranks: u64,
-    /// The pipeline that runs first in the next turn.
+    /// The client pipeline whose reads run first in the next event-loop turn.
     next: Pipeline,
     /// The work spent on beginning reads in this turn, in estimated nanoseconds.
     spent: u64,
@@ -141,8 +141,8 @@ impl LongReads {
         units <= SHORT_READ_UNITS || has_time && (is_soon_done || self.has_room(work))
     }
 
-    /// Gives the reads of each client pipeline an equal share of this event-loop turn, so that a short read
-    /// does not wait for the whole of a long one.
+    /// Continues the unfinished reads. Each client connection gets an equal share of this event-loop turn, so
+    /// that a short read need not wait until a long one has finished.
     pub(crate) fn go_on(&mut self, front: &mut Front) {
         self.room_bytes = Some(front.room_for_long_reads(self.bytes));
         let spent = std::mem::take(&mut self.spent).min(BEGIN_UNITS_PER_TURN + READ_UNITS_AT_ONCE);
@@ -260,8 +260,8 @@ impl Clients {
                 return None;
             }
         } else if to.origin == Origin::Client {
-            // A direct client's read that waits behind its own earlier reads never times out, as in Redis. A
-            // forwarded read does, since the forwarding node may have given up on it.
+            // As in Redis, a read does not time out while it waits behind its own client's earlier reads. But
+            // a read that another node has forwarded does, since that node may have given up on it.
             return Some(env.now_tick);
         }
         if !read.has_time(env) {
@@ -272,8 +272,8 @@ impl Clients {
 }
 
 impl ReadyRead<'_> {
-    /// Returns false if the read would time out in the next tick. The timeout error would wrongly blame a
-    /// lost quorum.
+    /// Returns false if the read would time out in the next tick. Callers avoid that timeout, since its error
+    /// message would wrongly blame a lost quorum.
     fn has_time(self, env: &Env) -> bool {
         env.now_tick + 1 < self.since_tick + env.deadline_ticks()
     }

@@ -146,7 +146,7 @@ pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> 
 /// The reply that a cluster client gets while no primary is known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OrElse {
-    /// A redirect back to this node, which then delays the request. Clients handle errors poorly.
+    /// A redirect to this same node, which delays the retry. Clients handle that better than an error.
     ComeBack,
     /// An error: the request has waited long enough, or the node cannot hold it.
     Fail,

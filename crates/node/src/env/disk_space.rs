@@ -51,7 +51,7 @@ impl DiskSpace {
         self.room != DiskRoom::Plenty
     }
 
-    /// Returns whether the disk shortage is old enough that all writes accepted before it have been proposed.
+    /// Returns whether disk space has been low for so long that all earlier writes have been proposed.
     pub(crate) fn is_long_short(&self) -> bool {
         self.short_ticks > SHORT_OF_DISK_TICKS
     }
@@ -78,7 +78,7 @@ impl Env {
             u64::from(config.log.segment_bytes),
             space.free_bytes.unwrap_or(u64::MAX),
         );
-        // Reserve space for the next log segment gradually, as the current one fills, if the disk has it.
+        // If another log segment fits on the disk, reserve as much of it as the current one has filled.
         let saved = if free >= segment && log.is_started() {
             log.written_bytes() as u64
         } else {
@@ -145,9 +145,9 @@ impl Env {
         !self.disk_space.others.is_empty() && !self.has_majority_with_space(raft, peers)
     }
 
-    /// Returns whether new entries must be marked as not allowed to add data, for lack of disk space. That
-    /// starts with a delay, to spare writes accepted before the shortage: they would fail with a misleading
-    /// `OOM`.
+    /// Returns whether disk space is so low that new entries must be flagged as not allowed to add data. This
+    /// becomes true only after a delay. Otherwise writes that were accepted before the shortage would fail
+    /// with a misleading `OOM`.
     pub(crate) fn must_not_grow(&self, raft: &Raft, peers: &Peers) -> bool {
         let space = &self.disk_space;
         space.is_long_short()

@@ -132,7 +132,8 @@ impl Env {
         }
     }
 
-    /// Notifies peers whose client ports stay unreachable. Call it each second with the `failed` ones.
+    /// Tells a live peer if its client port stays unreachable from here. Call this once a second. `failed`
+    /// lists the nodes that cannot be connected to.
     pub(crate) fn watch_links(&mut self, failed: &[NodeId], peers: &mut Peers, out: &mut Outbox) {
         let others = (self.config.members.keys().copied()).filter(|node| *node != self.config.node);
         let (down, up): (Vec<_>, Vec<_>) = others
@@ -145,8 +146,8 @@ impl Env {
         {
             let seconds = earlier.get(node).map_or(1, |seconds| seconds + 1);
             self.fitness.unreached.insert(*node, seconds);
-            // Tell the node only if the cluster's feature level includes this message. It makes the node give
-            // up its leaderships, which an older shard manager would keep giving back.
+            // This message makes the node give up its leaderships. Send it only if the cluster's feature
+            // level includes it, since an older shard manager would keep handing the leaderships back.
             if seconds >= UNREACHED_SECONDS_MIN
                 && peers.level_in_use >= level_of(&PeerMessage::PortUnreachable)
             {
@@ -178,13 +179,13 @@ impl Env {
         }
     }
 
-    /// If only one other node's wall clock is known, returns how far this node's lags behind it, provided
-    /// that the lag exceeds the allowed skew and that neither node doubts its own clock.
+    /// Returns how far this node's wall clock lags behind the only other known clock. Returns `None` unless
+    /// the lag exceeds the allowed skew and both nodes trust their own clocks.
     fn lag_behind_fit_node(&self, peers: &Peers) -> Option<u64> {
         let (config, now_tick) = (&self.config, self.now_tick);
         let nodes = config.members.keys().copied();
         let (other, lag_ms) = self.clocks.only_other(nodes.clone(), now_tick)?;
-        // Believe the other node's silence about faults only if its version is able to report them.
+        // The other node has reported no fault. That proves something only if its version can report faults.
         let claims_fitness = || {
             self.is_fit(other) && peers.shares_level(other, level_of(&PeerMessage::Fitness(false)))
         };

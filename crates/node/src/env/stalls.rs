@@ -19,7 +19,7 @@ use super::Env;
 use crate::limits::GRACE_ELECTIONS;
 use crate::peers::Peers;
 
-/// For each node whose event loop a huge request blocks or soon will, the length of the pause in ticks.
+/// The expected pause, in ticks, of each node whose event loop is or will soon be blocked by a huge request.
 #[derive(Default, Debug)]
 pub(crate) struct Stalls {
     own_ticks: u64,
@@ -62,7 +62,8 @@ impl Env {
         self.grace_for(ticks.max(self.stalls.own_ticks))
     }
 
-    /// Returns extra ticks for election and quorum timeouts, while a huge request stalls a node involved.
+    /// Returns the ticks to add to Raft's election and quorum timeouts while a huge request stalls this node,
+    /// its leader or, if it leads, a follower.
     pub(crate) fn election_grace_ticks(&self, raft: &Raft) -> u64 {
         let members = raft.membership().nodes.iter();
         let awaited =

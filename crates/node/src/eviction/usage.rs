@@ -34,8 +34,8 @@ impl Use {
         count: 0,
     };
 
-    /// Returns the idle time, scaled down for a repeatedly used key, so one-off reads of many keys do not
-    /// evict it.
+    /// Returns the idle time, scaled down if the key was used often. So a scan that reads many keys once does
+    /// not get such a key evicted.
     #[inline]
     pub(crate) fn staleness(self) -> u64 {
         (u64::from(self.idle_ticks) + 1) * u64::from(u8::MAX / self.count.clamp(1, TIMEOUT_MAX))

@@ -58,8 +58,8 @@ pub struct Report {
     pub led: Vec<Led>,
     /// The members of the groups in `led` that do not answer, by node id, with their silence in milliseconds.
     pub silent: Vec<(NodeId, u64)>,
-    /// The sizes of some slots of the groups in `led`: those so large that a few reach the size limit of a
-    /// slot move, if they have to move or are much larger than the other slots.
+    /// The sizes of the large slots of the groups in `led`. Large means that a few such slots would reach the
+    /// size limit of a slot move. Only those that must move, or are far larger than the others, are listed.
     pub slots: Vec<(Slot, u64)>,
     /// The nodes that have reported to the sender that they lost acknowledged data, sorted by id.
     pub lost: Vec<NodeId>,

@@ -111,7 +111,7 @@ pub struct PeerHeader {
 /// Whether a node keeps feature levels from rising, so that a downgrade stays possible (`store/hold.rs`).
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Hold {
-    /// Feature levels may rise.
+    /// The node does not block upgrades, so groups may move to a higher feature level.
     #[default]
     Off,
     /// No group may rise above this feature level, which is already in use.
@@ -120,7 +120,6 @@ pub enum Hold {
     Unsure,
 }
 
-/// One message of a frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerMessage {
     /// A Raft message between two replicas of a group.
@@ -183,7 +182,7 @@ pub enum PeerMessage {
     PortUnreachable,
     /// The sender knows that its own wall clock is wrong. Sent from feature level 5 on.
     ClockWrong,
-    /// A hint about key use or memory, for eviction. Sent from feature level 3 on.
+    /// A hint about key accesses or memory use, to guide eviction. Sent from feature level 3 on.
     Hint(Hint),
     /// Sampled keys that a follower has read, to find busy key ranges. Sent from feature level 3 on.
     RangeRead(GroupId, Bytes),
@@ -203,7 +202,7 @@ pub struct ReplicaRequestId {
     pub replica: ReplicaId,
     /// The start count of the replica's node.
     pub incarnation: u64,
-    /// The sequence number of the request within that incarnation.
+    /// The request's sequence number. It starts over whenever the replica's node restarts.
     pub number: u64,
     /// The replica's term, sent from feature level 3 on. Only the primary of that term answers.
     pub term: Option<Term>,
@@ -216,7 +215,7 @@ pub enum Wish {
     ReadIndex,
     /// A leadership transfer to this replica.
     Leadership,
-    /// A leadership transfer to this replica, which is the preferred primary, whenever that is convenient.
+    /// A leadership transfer to this replica because it is the preferred primary. It is not urgent.
     Home,
 }
 

@@ -88,14 +88,14 @@ impl SnapshotRef {
     }
 }
 
-/// A group's durable Raft state, without its entries. Entries after the snapshot, up to `last`, are *live*.
+/// A group's durable Raft state, without its log entries. Those that follow the snapshot are called *live*.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checkpoint {
     pub replica: ReplicaId,
     pub hard_state: HardState,
     /// The newest durable snapshot.
     pub snapshot: SnapshotRef,
-    /// The index of the last entry; the snapshot's index if no entry is live.
+    /// The index of the last entry, or the snapshot's index if no entry follows the snapshot.
     pub last: Index,
     /// A lower bound on the commit index.
     pub commit: Index,
@@ -125,7 +125,7 @@ pub enum Record {
         /// The membership as of the snapshot's index.
         membership: Arc<Membership>,
     },
-    /// This snapshot covers a part of the log.
+    /// A snapshot was taken, so the log entries that it covers are no longer needed.
     Snapshot {
         /// The snapshot, whose file is already durable.
         snapshot: SnapshotRef,
@@ -136,16 +136,16 @@ pub enum Record {
     Carry {
         /// The group's state, without the entries.
         checkpoint: Checkpoint,
-        /// The live entries, from the one after the snapshot to the last.
+        /// All of the group's log entries after its snapshot.
         entries: Vec<Entry>,
     },
     /// A lower bound on the group's commit index.
     Commit(Index),
-    /// The group's first record.
+    /// The first record of a group, written when this node gets a replica of it.
     Created {
-        /// This node's replica.
+        /// The id of the group's replica on this node.
         replica: ReplicaId,
-        /// The members at the base of the log; empty if not known yet.
+        /// The group's members before the first log entry; empty if not known yet.
         membership: Arc<Membership>,
     },
     /// The group is not on this node any more.

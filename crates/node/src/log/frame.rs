@@ -206,7 +206,7 @@ fn sector_at(bytes: &[u8], at: usize, sector: usize, segment: SegmentId) -> Sect
             _ => Sector::Wrong,
         };
     }
-    // An all-zero check as one `memcmp`, fast even unoptimised: each start reads mostly empty segments.
+    // Checks for all zeros with one `memcmp`, fast even in debug builds. Startup reads many empty sectors.
     if bytes[0] == 0 && bytes[1..] == bytes[..bytes.len() - 1] {
         return Sector::Lacking;
     }
@@ -293,7 +293,7 @@ pub(crate) struct Stop {
 pub(crate) struct Proofs {
     /// The last batch that is proven to have been durable.
     pub(crate) synced: BatchSeq,
-    /// For each segment, the offset of its last batch that a later batch proves to have been durable.
+    /// For each segment, the offset of the last batch in it that is proven durable by a later batch's header.
     followed: BTreeMap<SegmentId, u32>,
 }
 
@@ -479,8 +479,7 @@ impl<'a> Content<'a> {
         self.frame.len() / self.sector * (self.sector - STAMP_BYTES)
     }
 
-    /// Returns the batch's bytes in `range`, whose offsets do not count sector headers, as a slice per
-    /// sector.
+    /// Returns the batch's bytes in `range`, as one slice per sector. The offsets exclude sector headers.
     fn parts(self, mut range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         let room = self.sector - STAMP_BYTES;
         let mut start = range.start / room * self.sector + STAMP_BYTES + range.start % room;

@@ -25,8 +25,8 @@ use crate::format::wal::SnapshotRef;
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub(super) segment: SegmentId,
-    /// The segment's byte range with the batches that hold these entries. Its end is 0 while one is
-    /// unfinished.
+    /// The segment's byte range with the batches that hold these entries. The end is 0 while the last batch
+    /// is still being built.
     pub(super) offsets: Range<u32>,
     first: Index,
     pub(super) last: Index,
@@ -34,21 +34,20 @@ pub(super) struct Run {
     positions: Range<u64>,
 }
 
-/// The locations and terms of a group's entries after `base` up to `last`.
+/// Where a group's entries `base + 1..=last` are stored on the disk, and their Raft terms.
 ///
 /// Invariants: the runs cover exactly these entries, in order; `terms` begins at or before `base`, and rises.
 #[derive(Clone, Debug)]
 pub(crate) struct EntryIndex {
     base: Index,
     last: Index,
-    /// Each term with its first known entry.
+    /// Each Raft term, with the index of the first known entry of that term.
     terms: VecDeque<(Index, Term)>,
     runs: VecDeque<Run>,
     end_position: u64,
 }
 
 impl EntryIndex {
-    /// Returns an empty entry index, for a log that has no entries after `snapshot`.
     pub(super) fn after(snapshot: SnapshotRef) -> Self {
         Self {
             base: snapshot.index,
@@ -80,8 +79,8 @@ impl EntryIndex {
         match first.index.prev() {
             previous if self.term_at(previous).is_some() => self.truncate(previous),
             previous if previous == snapshot.index => self.restart(previous, snapshot.term),
-            // An AppendEntries for this entry would need the unknown previous term, so index only the later
-            // ones.
+            // The term before `first` is unknown, so `first` cannot be sent in an AppendEntries. Index only
+            // the entries after it.
             _ => self.restart(first.index, first.term),
         }
         let base = self.base;
@@ -123,7 +122,6 @@ impl EntryIndex {
         self.last = last;
     }
 
-    /// Forgets the entries in this segment and in older ones.
     pub(super) fn free(&mut self, segment: SegmentId) {
         while let Some(run) = self.runs.pop_front_if(|run| run.segment <= segment) {
             self.base = run.last;
@@ -144,8 +142,8 @@ impl EntryIndex {
         })
     }
 
-    /// Returns the last index up to `index` whose term is at most `term_max`; `None` unless this entry index
-    /// covers the entry after it.
+    /// Returns the highest index, at most `index`, whose term is at most `term_max`. Returns `None` if the
+    /// location of the entry after that one is not known.
     pub(crate) fn last_not_newer(&self, index: Index, term_max: Option<Term>) -> Option<Index> {
         let newer = term_max.and_then(|most| self.terms.iter().find(|(_, term)| *term > most));
         let found = match newer {
@@ -185,8 +183,8 @@ impl EntryIndex {
         })
     }
 
-    /// Estimates the oldest index whose later entries total at most `bytes_max` and lie in segments from
-    /// `oldest` on.
+    /// Estimates how far back the log can be kept. Returns the lowest index such that the entries after it
+    /// total at most `bytes_max`, and none of them is in a segment before `oldest`.
     pub(crate) fn oldest_within(&self, bytes_max: u64, oldest: SegmentId) -> Index {
         let is_beyond =
             |run: &Run| run.segment < oldest || self.end_position - run.positions.end > bytes_max;

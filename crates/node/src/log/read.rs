@@ -56,7 +56,7 @@ impl LogRead {
         self.result.as_ref().err().map(String::as_str)
     }
 
-    /// Returns the wanted entries up to the first unreadable batch, which may simply not be written yet.
+    /// Decodes the entries for the follower. Stops at an unreadable batch, which may not be written yet.
     fn wanted_entries(&self, bytes: &[u8]) -> Vec<Entry> {
         let reader = SegmentReader::at(self.salt, self.segment, self.offsets.start, bytes);
         let mut wanted = Vec::new();
@@ -76,8 +76,8 @@ impl Log {
         self.mirror.groups.get(&group).map(|mirror| &mirror.index)
     }
 
-    /// Plans a read of some entries after `after`, of which all up to `committed` are committed and durable.
-    /// [`Self::end_read`] must follow.
+    /// Plans a disk read of some entries after `after`, for the follower `to`. Entries up to `committed` must
+    /// be committed and durable, and no later ones are read. Call [`Self::end_read`] afterwards.
     pub(crate) fn begin_read(
         &mut self,
         group: GroupId,

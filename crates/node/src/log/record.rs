@@ -35,14 +35,13 @@ impl Log {
         self.push(group, record, None);
     }
 
-    /// Queues the record that permanently removes this node's replica of a group.
     pub fn remove_group(&mut self, group: GroupId) {
         if self.recorded.contains_key(&group) {
             self.push(group, Record::Removed, None);
         }
     }
 
-    /// Queues a record that the shard manager's orders up to `upto` are finished, after all earlier records.
+    /// Queues a record which says that this node has finished the shard manager's orders up to `upto`.
     pub fn orders_over(&mut self, upto: OrderNumber) {
         self.orders = self.orders.max(upto);
         self.push(GroupId(0), Record::Orders(upto), None);
@@ -124,8 +123,8 @@ impl Log {
         }
     }
 
-    /// Returns a group's last written commit index, or else its snapshot's index. The replica had applied
-    /// that far.
+    /// Returns a group's last written commit index, or else its snapshot's index. The replica is known to
+    /// have applied the log up to there.
     pub(crate) fn hinted_commit(&self, group: GroupId) -> Index {
         (self.mirror.groups.get(&group)).map_or(Index::ZERO, |mirror| mirror.commit())
     }

@@ -89,7 +89,7 @@ pub struct RecoveredGroup {
     pub entries: Vec<Entry>,
     /// A lower bound on the commit index; never above the last entry.
     pub commit: Index,
-    /// The size of the group's largest snapshot file, if its state is loaded only after the node has started.
+    /// The size of the largest snapshot file. Set only if the state is loaded in the background.
     pub late_bytes: Option<u64>,
 }
 
@@ -236,8 +236,8 @@ impl Image {
                     return Err(format!("group {group}: entry {next} is missing"));
                 }
                 if entry.term < term {
-                    // A lower term here is a leftover of an overwritten log, and must not count in an
-                    // election.
+                    // Terms never fall within a log. This entry is left over from an overwritten log, and
+                    // must not be used in an election.
                     let fallen = entry.term;
                     return Err(format!(
                         "group {group}: entry {next} of term {fallen} after {term}"
@@ -279,7 +279,7 @@ pub struct Recovery {
     held: VecDeque<(SegmentId, Batch)>,
     /// The number that the next batch must have; `None` before the first batch is read.
     next: Option<BatchSeq>,
-    /// The location of the last batch known to be synced. At first, that of the batch before the oldest one.
+    /// The location of the last batch known to be synced. Initially, the one before the oldest batch on disk.
     proven: Spot,
     proofs: Proofs,
     /// For each segment since the last valid batch: the batch number expected, and where and why reading
@@ -290,7 +290,7 @@ pub struct Recovery {
     /// The first segment after a gap in the segment numbers. Cleared once a valid segment header is read.
     gap: Option<SegmentId>,
     segments: Vec<SegmentId>,
-    /// The length of `segments` up to the last segment that was written.
+    /// How many entries of `segments` to keep: those after this count were created but never written.
     written: usize,
     damage: Option<Damage>,
 }
@@ -445,8 +445,8 @@ impl Recovery {
         text
     }
 
-    /// Initializes the state from the checkpoints in the log's first batch. That batch must have been
-    /// durable, or the earlier segments would not have been freed.
+    /// Initializes the groups' states from the checkpoints in the oldest batch on disk. That batch must have
+    /// been durable, or the segments before it would not have been freed.
     fn begin(&mut self, batch: &mut Batch) {
         self.proven = batch.header.previous;
         batch.records.retain(|placed| {
@@ -576,7 +576,7 @@ fn is_head(placed: &Placed) -> bool {
     matches!(placed.record, Record::Head { .. } | Record::Checkpoint(_))
 }
 
-/// Checks that a segment's first batch opens with a `Head` record and checkpoints, and no other has any.
+/// Checks that `Head` and checkpoint records open a segment's first batch, and occur nowhere else.
 fn check_shape(batch: &Batch) -> Result<(), String> {
     let heads = match batch.records.first().map(|placed| &placed.record) {
         Some(Record::Head { groups, .. }) if batch.offset == 0 => 1 + *groups as usize,

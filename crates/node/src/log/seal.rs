@@ -154,8 +154,7 @@ impl Log {
             );
         }
         if self.recovered_left > 0 {
-            // A record rewritten after recovery gets no durability notice: `Durable::Started` covers them
-            // all.
+            // A record rewritten after recovery gets no notice of its own: `Durable::Started` covers it.
             self.recovered_left -= 1;
         } else {
             self.note_outcome(group, &record, seq);

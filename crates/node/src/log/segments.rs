@@ -64,13 +64,13 @@ pub enum Durable {
     Orders(OrderNumber),
 }
 
-/// A group that keeps the oldest segment from being freed, with entries that no snapshot covers.
+/// A group that prevents freeing the oldest log segment: it has entries there that no snapshot covers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Blocker {
     pub group: GroupId,
     /// The first entry that would have to be copied to the newest segment to free the oldest.
     pub first: Index,
-    /// The group's last recorded entry, whether it is written or still queued.
+    /// The index of the group's last entry, whether that entry is on the disk or still queued.
     pub last: Index,
 }
 
@@ -95,9 +95,9 @@ pub(super) struct Pending {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Room {
     Ready,
-    /// The next segment is being created and the current one is nearly full, so new client writes should
-    /// wait. Entries from other nodes' leaders are still accepted, since each limits its unacknowledged
-    /// entries.
+    /// The current segment is nearly full and the next is still being created, so new client writes should
+    /// wait. Entries from leaders on other nodes are still accepted, since a leader sends only a limited
+    /// amount before it waits for an acknowledgement.
     Soon,
     /// The next segment could not be created, or the log is closed. New writes must be refused.
     None,
@@ -283,8 +283,8 @@ impl Log {
         }
     }
 
-    /// Records that the disk is too full for the segment. Freeing a segment or [`Self::request_again`]
-    /// retries.
+    /// Records that the disk is too full to create the segment. Creation is retried once a segment is freed,
+    /// or after [`Self::request_again`].
     pub fn segment_refused(&mut self, segment: SegmentId) {
         if segment == self.next_segment && self.ahead == Ahead::Requested {
             self.ahead = Ahead::Refused;
@@ -297,9 +297,9 @@ impl Log {
         self.waits_for_room |= self.outstanding == Some(batch);
     }
 
-    /// Asks again, at the next [`Self::seal`], for a segment that a full disk refused. The node does this
-    /// about once a second, since space may be freed. Until the answer the disk still counts as full, or each
-    /// retry would admit writes that use up the space reserved for elections.
+    /// Makes the next [`Self::seal`] retry creating a segment that failed on a full disk. The node calls this
+    /// about once a second. The disk counts as full until the retry succeeds. Otherwise each retry would let
+    /// in writes that use up the space reserved for elections.
     pub fn request_again(&mut self) {
         if self.ahead == Ahead::Refused {
             self.ahead = Ahead::Wanted;
@@ -341,7 +341,6 @@ impl Log {
         self.takes(0)
     }
 
-    /// Sets whether old segments should be freed as early as possible, because disk space is low.
     pub(crate) fn set_tight(&mut self, is_tight: bool) {
         self.is_tight = is_tight;
     }
@@ -352,7 +351,8 @@ impl Log {
         self.is_started() && !self.writable()
     }
 
-    /// Returns the bytes at a segment's end that only votes and compaction may use until the next one exists.
+    /// Returns the size of the reserve at a segment's end. Until the next segment exists, only votes and log
+    /// compaction may write there.
     fn reserve(&self) -> usize {
         self.options.segment_bytes as usize / 8
     }
@@ -360,7 +360,7 @@ impl Log {
     /// Returns the groups whose entries pin the oldest segment, if the log is above its target size or the
     /// disk is full. Each should copy its entries forward ([`Self::carry`]) or take a snapshot. Groups that
     /// have already queued either are left out. The list is empty while a new segment is being created, since
-    /// whether a copy fits depends on the success of that.
+    /// it is not known yet whether a copy will fit.
     #[must_use]
     pub fn blockers(&self) -> Vec<Blocker> {
         let above = (self.is_tight || self.bytes() > self.options.target_bytes)
@@ -403,9 +403,9 @@ impl Log {
         })
     }
 
-    /// Returns whether a record of `len` bytes certainly fits the next batch. While the next segment is not
-    /// ready, only half of the remaining space counts, since a large record that did not fit would block all
-    /// records behind it, including votes.
+    /// Returns whether a record of `len` bytes is sure to fit into the next batch. Until the next segment is
+    /// ready, only half of the current segment's free space counts. This is cautious because a record that
+    /// does not fit blocks all records behind it, including votes.
     pub(super) fn has_room_for(&self, len: usize) -> bool {
         let mut most = self.options.batch_bytes_max as usize;
         if self.ahead != Ahead::Ready {
@@ -427,7 +427,6 @@ impl Log {
         self.pending_bytes
     }
 
-    /// Returns the batch that is being written and synced, if there is one.
     #[must_use]
     pub fn outstanding(&self) -> Option<BatchSeq> {
         self.outstanding

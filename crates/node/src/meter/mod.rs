@@ -43,7 +43,8 @@ const ENTRY_UNITS: u64 = 15_000;
 const HEARTBEAT_UNITS: u64 = 6_000;
 const TICK_UNITS: u64 = 20_000;
 
-/// The target number of samples per second. A slot with a tenth of the work is then known to within 6 %.
+/// The target number of requests sampled per second. If a slot causes a tenth of the work, that gives its
+/// load to within 6 %.
 const SAMPLES: usize = 512;
 /// The most keys of a request that a sample considers, and the most bytes that it keeps of a key's name.
 const KEYS_MAX: usize = 64;
@@ -113,7 +114,6 @@ pub(crate) struct Meter {
     /// The node's activity counters and its total work when the current measurement interval began.
     before: (Activity, u64),
     samples: Vec<Sample>,
-    /// The most recent measured intervals, the newest last.
     spans: VecDeque<Span>,
     prng: Prng,
 }
@@ -200,7 +200,7 @@ impl Meter {
         }
     }
 
-    /// Counts pipelined commands that this shard runs tentatively for another shard, and samples one key.
+    /// Counts the work of this shard's part of a cross-shard batch of pipelined writes. Samples one key.
     pub(crate) fn count_trial(&mut self, origin: WorkOrigin<'_>, trial: &[u8]) {
         let writes = burst::epoch::len_of_trial(trial);
         let units = writes * WRITE_UNITS + trial.len() as u64 * ENTRY_UNITS_PER_BYTE;
@@ -251,7 +251,7 @@ impl Meter {
     ) {
         let (group, keyspace) = origin;
         let weight = self.countdown.unsigned_abs().div_ceil(self.quantum) * self.quantum;
-        // Without jitter, the samples could always hit the same one of several alternating clients.
+        // Add jitter, or with clients that take turns, every sample could hit the same client.
         let jitter = self.prng.below(self.quantum + 1) as i64 - self.quantum as i64 / 2;
         self.countdown += weight as i64 + jitter;
         let mut names: Vec<&[u8]> = keys.take(KEYS_MAX).collect();

@@ -8,10 +8,10 @@ use kvorum_cluster::{HotSlot, NodeLoad, ShardLoad, Work};
 
 use super::{Sample, Span, Units};
 
-/// A slot is hot if it has at least the node's sampled work divided by this, so at most this many are.
+/// A slot is hot if its share of the node's sampled work is at least one over this number.
 const HOT_SLOT_DIVISOR: u64 = 200;
-/// A slot's hottest key is reported if the slot has at least the node's sampled work divided by this, and the
-/// key has two thirds of the slot's work.
+/// A slot's hottest key is reported if the key causes at least two thirds of the slot's work, and the slot's
+/// share of the node's sampled work is at least one over this number.
 const HOT_KEY_DIVISOR: u64 = 20;
 
 /// The conversion from work units to CPU time: `units` correspond to `used_us` per second.

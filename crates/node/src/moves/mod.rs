@@ -12,7 +12,7 @@ use kvorum_shard::moves::Moves;
 pub(crate) struct Moving {
     pub(crate) orders: order::MoveOrders,
     pub(crate) bandwidth: bandwidth::Bandwidth,
-    /// A copy, as of the last tick, of each local replica's applied state of slot moves.
+    /// Each local replica's record of slot moves, copied from its applied state at the last tick.
     pub(crate) decided: Vec<std::sync::Arc<Moves>>,
     /// Messages about slot moves between two groups that are both on this node.
     pub(crate) loopback: Vec<crate::format::moves::MoveMessage>,

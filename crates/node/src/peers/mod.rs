@@ -25,8 +25,8 @@ use crate::limits::FRAME_BYTES_TARGET;
 use crate::status::PeerStatus;
 use witness::Witness;
 
-/// The feature level from which nodes filter messages, accept deltas of the shard manager's state, and send
-/// followers old entries from the disk.
+/// The feature level from which nodes filter pub/sub messages for their peers, accept deltas of the shard
+/// manager's state, and send followers old entries from the disk.
 pub(crate) const LEVEL_SCALED: u32 = LEVEL_FIRST + 3;
 
 /// The feature level from which nodes report their load, and the shard manager persists its load balancing.
@@ -60,8 +60,9 @@ struct Peer {
 }
 
 impl Peer {
-    /// Returns whether the peer can decode reports of synced log positions. Once any group is at the feature
-    /// level that has them, no older binary can rejoin, so even a new connection's first frame may carry one.
+    /// Returns whether the peer can decode a `SyncReport`. Once any group has reached the feature level that
+    /// introduced these reports, no older binary can rejoin. From then on, even a peer that has not yet
+    /// announced its level is sent them.
     fn reads_reports(&self, own_level: u16, level_in_use: u32) -> bool {
         let knows = |level: u16| u32::from(level) >= LEVEL_WITNESSING;
         let is_certain = level_in_use >= LEVEL_WITNESSING;
@@ -132,7 +133,6 @@ impl Peers {
         self.push(node, link, message);
     }
 
-    /// Notifies a replica that its state differs from the majority's.
     pub(crate) fn report_divergence(
         &mut self,
         node: NodeId,
@@ -265,8 +265,8 @@ impl Peers {
         }
     }
 
-    /// Drops all messages of a node that is suspended for having outdated data. It sends only keep-alives
-    /// that list the groups in which it voted with that data, and only to peers that can decode them.
+    /// Drops all queued messages, since this node is suspended for having outdated data. Peers that can
+    /// decode them still get keep-alives, which list the groups in which this node voted with that data.
     fn keep_silence(&mut self) {
         self.published.clear();
         for (node, peer) in &mut self.peers {
@@ -415,7 +415,6 @@ impl Peers {
         here.or_else(|| self.announced_primary(group).map(|(_, node)| node))
     }
 
-    /// Returns the term and node of the newest leadership announcement for the group.
     pub(crate) fn announced_primary(&self, group: GroupId) -> Option<(Term, NodeId)> {
         self.primaries.get(&group).copied()
     }

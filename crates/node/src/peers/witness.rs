@@ -50,15 +50,15 @@ const PARDON_STEP: u64 = 1 << 48;
 pub(crate) struct Witness {
     own: NodeId,
     life: u64,
-    /// The last log batch that this process found on disk at its start. `synced` is the last that it has
-    /// synced.
+    /// The number of the last log batch on disk when this process started. `synced` is the last one that the
+    /// process has synced since.
     found: BatchSeq,
     synced: BatchSeq,
     evidence: Evidence,
     /// True if the synced log positions or the suspension have changed since they were last saved.
     has_changed: bool,
-    /// For each peer, the groups in which this process has voted since that peer last reported the synced log
-    /// positions. A vote is in doubt until such a report shows no sign that this node has lost data.
+    /// For each peer, the Raft groups in which this process has voted since the peer's last `SyncReport`. The
+    /// votes are in doubt until the next report, which may reveal that this node has lost data.
     unchecked_votes: BTreeMap<NodeId, BTreeSet<GroupId>>,
     /// True if this process has learned that it was started on an outdated copy of its data directory.
     is_convicted: bool,
@@ -180,8 +180,8 @@ impl Witness {
         self.evidence.suspension.is_some()
     }
 
-    /// If this node turned out to have outdated data, returns the groups in which it voted before `member`
-    /// had checked its log position.
+    /// If this node turned out to have outdated data, returns the groups in which it had voted before the
+    /// peer `member` could detect that.
     pub(super) fn voted_in_error(&self, member: NodeId) -> impl Iterator<Item = GroupId> {
         let is_told = self.is_convicted && !self.planted.has(bugs::WRONG_VOTE_UNTOLD);
         let groups = self.unchecked_votes.get(&member).filter(|_| is_told);

@@ -264,7 +264,7 @@ impl Replica {
 
     /// Drops this replica's state after the primary has reported that its hash differs from the majority's.
     pub(crate) fn diverged(&mut self, index: Index, hash: u64, shared: &mut Shared) {
-        // If the state was replaced since the checkpoint, no hash is recorded for that index.
+        // Ignore the report if the state was replaced since it was hashed: that hash is then forgotten.
         let noted = self.checkpoints.hash_of(index, self.replica);
         if self.leading() || !self.executor.has_state() || noted != Some(hash) {
             return;

@@ -42,8 +42,9 @@ impl Replica {
         env: &Env,
         shared: &mut Shared,
     ) -> Option<Effect> {
-        // Prefer entries to a snapshot up to the log cache's size, even for a smaller shard. A new leader has
-        // few entries in memory, and a snapshot would erase the replies that the follower keeps for retries.
+        // Send entries rather than a snapshot if they fit the log cache, even if the snapshot would be
+        // smaller. A new leader has few entries in memory, and a snapshot erases the follower's cached
+        // replies for retries.
         let state_bytes = self.executor.logical_bytes().max(env.log_cache_bytes());
         let planted = env.config.planted;
         if planted.has(bugs::RECEIVER_OUTRUN) {
@@ -89,9 +90,9 @@ impl Replica {
             None if self.executor.is_loading() || self.snapshots.is_receiving() => {
                 (env.config.log_cache_bytes * LOADING_CACHE_FACTOR).min(env.buffer_bytes)
             }
-            // A replica that has lost its state accepts any number of unapplied entries. A new leader sends
-            // no snapshot before it has committed an entry, and may need this replica's acknowledgement for
-            // that.
+            // A replica that has lost its state must accept any number of unapplied entries. A new leader
+            // sends a snapshot only after it has committed an entry, which may need this replica's
+            // acknowledgement.
             None => u64::MAX,
         };
         Pressure {

@@ -309,9 +309,9 @@ impl Applying<'_> {
         }
     }
 
-    /// Handles the replies of an "epoch": a cross-shard batch of pipelined writes from many nodes. They are
-    /// cached for retries after a failover, and queued for the `Reply` commands that follow in the same
-    /// entry.
+    /// Handles the replies to an "epoch", which is a cross-shard batch of pipelined writes from many nodes.
+    /// Caches the replies for retries after a failover, and queues them for the `Reply` commands later in the
+    /// same log entry.
     fn end_epoch(&mut self, keyspace: &Keyspace, logged: &[u8], replies: Option<EpochReplies>) {
         self.epoch_replies.clear();
         let LoanStep::Epoch(epoch) = step_of(logged) else {
@@ -341,7 +341,7 @@ impl Applying<'_> {
         self.meter.count_trial((self.group, keyspace), epoch.own);
     }
 
-    /// Sends the names of a command's changed keys to the front ends that follow them for client tracking.
+    /// For client-side caching: sends the keys that a command has changed to the proxies that track them.
     #[inline]
     fn feed(&mut self, changes: Option<Changes>, logged: &Logged<'_>, to: Option<ReplyTo>) {
         if let Some(changes) = changes {

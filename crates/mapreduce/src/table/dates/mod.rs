@@ -39,7 +39,7 @@ impl DateOrder {
 pub(super) struct Timestamp {
     /// For each [`DateOrder`] in which the text is valid: nanoseconds since the year 1, or since midnight.
     readings: [Option<i128>; 3],
-    /// How many leading entries of [`DateOrder::ALL`] are plausible for this date; 1 if it is unambiguous.
+    /// The length of the prefix of [`DateOrder::ALL`] that is plausible for this date; 1 if unambiguous.
     customary_orders: usize,
     pub(super) has_date: bool,
     has_short_year: bool,
@@ -124,7 +124,7 @@ impl OrderEvidence {
         unanimous(self.possible())
     }
 
-    /// Returns true if the dates depend on the order of day, month and year, and several orders fit them all.
+    /// Returns true if the order of day, month and year matters, but the dates fit more than one order.
     pub(super) fn is_open(self) -> bool {
         self.needs_order && self.possible().count() > 1
     }

@@ -172,7 +172,6 @@ impl Parts {
     }
 }
 
-/// The text that is not read yet.
 #[derive(Clone, Copy)]
 struct Scanner<'a>(&'a str);
 
@@ -302,7 +301,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// Returns the number of the only month that a word in lower case can mean.
+/// Returns the number of the month whose name begins with the lower-case `word`; `None` if ambiguous.
 fn month_of(word: &str) -> Option<u32> {
     let fits = |names: &[&str]| word.len() >= 3 && names.iter().any(|name| name.starts_with(word));
     super::unanimous(

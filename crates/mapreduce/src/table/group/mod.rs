@@ -149,14 +149,14 @@ impl Grouping {
                     .any(|condition| condition.compares_timestamps(content)))
     }
 
-    /// Returns true if a column is read as numbers, dates or times, as far as its content is known.
+    /// Returns true if the job parses the cells of `column` as numbers, dates or times, judging by `content`.
     pub(super) fn parses(&self, column: usize, content: Content) -> bool {
         self.aggregates_by(column, [Function::Sum, Function::Average])
             || content != Content::Text && self.numeric().contains(&column)
             || self.compares_dates(column, content)
     }
 
-    /// Returns true if `column` is at most grouped by: no aggregate and no `--where` condition reads it.
+    /// Returns true if no aggregate and no `--where` condition reads `column`, though `--by` may name it.
     pub(super) fn is_only_key(&self, column: usize) -> bool {
         let reads = |one: &Aggregate| one.column == column && one.function != Function::Rows;
         !self.aggregates.iter().any(reads) && self.conditions_on(column).next().is_none()

@@ -24,13 +24,13 @@ const NUMBER_64: u8 = 2;
 const NUMBER_TEXT: u8 = 3;
 /// The type byte of an encoded text value: its length and its bytes follow.
 const TEXT: u8 = 4;
-/// The type byte of an encoded date or time: a length, [`SORT_KEY_BYTES`] to sort by, and its text follow.
+/// The type byte of an encoded date or time. It is followed by a length, a sort key and the original text.
 const TIMESTAMP: u8 = 5;
 const SORT_KEY_BYTES: usize = size_of::<i128>();
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Function {
-    /// Counts rows, and has no column.
+    /// Counts rows, like `COUNT(*)`. It reads no column.
     Rows,
     Count,
     Sum,
@@ -57,7 +57,7 @@ pub(super) struct Aggregate {
 }
 
 impl Aggregate {
-    /// Appends the partial result of a single row.
+    /// Appends the encoded aggregate of just this row, to be merged with those of other rows later.
     #[inline(always)]
     pub(super) fn put_row(self, row: &Row<'_>, out: &mut Vec<u8>) -> Result<()> {
         let Self { function, column } = self;

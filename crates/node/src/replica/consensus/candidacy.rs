@@ -103,9 +103,9 @@ impl Consensus {
             && raft.membership().voters.len() > 1
     }
 
-    /// Returns whether this replica is healthy enough to lead. After `timeout_ticks` without a leader a
-    /// skewed clock is tolerated, since the group is unavailable otherwise, and key expiry relies on no
-    /// single clock.
+    /// Returns whether this replica is healthy enough to lead. A skewed clock is tolerated once the group has
+    /// had no leader for `timeout_ticks`. Staying unavailable would be worse, and key expiry does not depend
+    /// on the leader's clock alone.
     fn fit_to_lead(&self, timeout_ticks: u64, executor: &Executor, env: &Env) -> bool {
         let leaderless = self
             .candidacy
@@ -167,7 +167,7 @@ impl Consensus {
         if env.now_tick < self.candidacy.next_hand_over_tick {
             return;
         }
-        // If all voters are healthy this is `None`, and Raft chooses the successor.
+        // Pick a successor only if some voter is unfit to lead. With `None`, Raft picks one.
         let successor =
             (fit.into_iter()).find(|voter| !unfit.is_empty() && self.can_take_over(*voter, env));
         let candidacy = &mut self.candidacy;
@@ -186,9 +186,9 @@ impl Consensus {
         }
     }
 
-    /// Returns whether this replica, as the preferred primary, should ask for the leadership now. It decides
-    /// that itself, as only it knows if it is healthy and has applied its backlog, which clients would
-    /// otherwise wait for.
+    /// Returns whether this replica, as the preferred primary, should ask for the leadership now. The replica
+    /// decides this, since only it knows whether it is healthy and has applied its backlog. If it led too
+    /// early, clients would have to wait for that backlog.
     pub(crate) fn wants_to_lead(&mut self, executor: &Executor, env: &Env) -> bool {
         let (own, now_tick) = (env.config.node, env.now_tick);
         if self.candidacy.preferred != Some(own)

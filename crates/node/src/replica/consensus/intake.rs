@@ -29,9 +29,9 @@ struct Waiting {
     since_tick: u64,
 }
 
-/// The leader's messages that a follower holds back under backpressure. Snapshot chunks have their own queue:
-/// AppendEntries could block them for ever, since a replica without a state applies nothing before the last
-/// chunk.
+/// The leader's messages that a follower holds back under backpressure. Snapshot chunks have their own queue.
+/// Behind AppendEntries they could wait for ever, since a replica without a state applies no entry until it
+/// has the last chunk.
 #[derive(Default, Debug)]
 pub(crate) struct Intake {
     appends: VecDeque<Waiting>,
@@ -41,8 +41,8 @@ pub(crate) struct Intake {
 }
 
 impl Intake {
-    /// Returns the current leader's message back if Raft may process it now. Otherwise queues or drops it.
-    /// Dropping is safe, since the leader resends unacknowledged messages.
+    /// Returns a message from the current leader if Raft may process it now. Otherwise queues or drops the
+    /// message. Dropping is safe, since the leader resends unacknowledged messages.
     pub(crate) fn admit(
         &mut self,
         from: ReplicaId,
@@ -63,8 +63,8 @@ impl Intake {
         if queue.is_empty() && !(is_pressed && has_data) {
             return Some(message);
         }
-        // While others are queued, drop an empty AppendEntries. The leader sends it to detect lost entries,
-        // and if it overtook the queued ones, they would look lost.
+        // While other messages are queued, drop an empty AppendEntries. The leader uses it to detect lost
+        // entries, so if it overtook the queued ones, they would look lost.
         if has_data && queue.len() < INTAKE_MESSAGES_MAX {
             queue.push_back(Waiting {
                 from,

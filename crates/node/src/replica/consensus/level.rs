@@ -52,8 +52,8 @@ impl Consensus {
         if !self.leading(executor) || self.has_proposed_level(executor) || !log.writable() {
             return;
         }
-        // Once any group has reached a feature level, no downgrade is possible, and a new shard gets no slots
-        // until it has that level too. So adopt that level unless a member's binary is known to lack it.
+        // Once any group has reached a feature level, no downgrade is possible. And a new shard gets no slots
+        // until it has that level too. So adopt it, unless a member's binary is known to be too old.
         let (members, in_use) = (&self.raft.membership().nodes, peers.level_in_use);
         let follows = members.values().all(|node| peers.can_apply(*node, in_use));
         let common = env
@@ -75,9 +75,9 @@ impl Consensus {
         })
     }
 
-    /// If this primary's log has unapplied entries that may raise the feature level, returns the log's level.
-    /// New proposals will be applied at that level, whatever the level of the applied state or of other
-    /// nodes.
+    /// On a primary whose unapplied entries may raise the feature level, returns the highest level in its
+    /// log. A new proposal will be applied at that level, even if the applied state or other nodes are still
+    /// at a lower one.
     pub(crate) fn level_ahead(&self, executor: &Executor) -> Option<u32> {
         (self.leading(executor) && (!self.may_drive(executor) || self.has_proposed_level(executor)))
             .then_some(self.level)
@@ -90,8 +90,8 @@ impl Consensus {
         (level > before).then_some(Effect::RaiseLevel(level))
     }
 
-    /// Returns whether a node's binary can decode a message. A node that was downgraded just before the
-    /// feature level rose would drop the whole frame, including the messages of other groups.
+    /// Returns whether a node's binary can decode a message. It may not, if it was downgraded just before the
+    /// feature level rose. It would then drop the whole frame, including other groups' messages.
     pub(crate) fn is_understood(
         &self,
         node: NodeId,

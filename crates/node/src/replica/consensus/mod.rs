@@ -53,7 +53,7 @@ pub(crate) struct Consensus {
     next_lost_note_tick: u64,
     /// The last entry read from the local disk at start-up. Only later ones count as received from a leader.
     last_recovered: Index,
-    /// The last index and term seen, for the counters of log truncations and elections.
+    /// The last log index and the last term seen. They serve to count log truncations and elections.
     last_recorded: Index,
     last_term: Term,
 }
@@ -149,7 +149,7 @@ impl Consensus {
 
     /// Records which node a message's sender is on. Returns false if the membership names another node.
     pub(crate) fn record_sender(&mut self, replica: ReplicaId, node: NodeId) -> bool {
-        /// The most non-members whose nodes are remembered, so that they get replies. Others must retry.
+        /// How many senders outside the membership are remembered, so that replies can be routed to them.
         const STRANGERS_MAX: usize = 16;
         if let Some(lives) = self.raft.membership().nodes.get(&replica) {
             return *lives == node;
@@ -199,10 +199,10 @@ impl Consensus {
         }
     }
 
-    /// Returns whether this follower may delay AppendEntries to save memory. If memory is exhausted, it
-    /// always may. Otherwise two cases forbid it: an older leader would respond by sending a whole snapshot,
-    /// and a follower that the quorum needs would block writes for the minutes in which it waits for its
-    /// state.
+    /// Returns whether this follower may delay AppendEntries to save memory. It always may if memory is
+    /// exhausted. Otherwise it must not if the leader runs an older binary, which would respond by sending a
+    /// whole snapshot. Nor may it while it has no state and the quorum needs it, since that could block
+    /// writes for minutes.
     pub(crate) fn may_hold_leader_up(&self, executor: &Executor, env: &Env, peers: &Peers) -> bool {
         let members = self.raft.membership();
         let others = (members.voters.iter()).filter(|voter| **voter != self.raft.id());
@@ -222,7 +222,7 @@ impl Consensus {
         executor: &Executor,
         env: &Env,
     ) -> Result<Index, ProposeRefused> {
-        // Never go back behind a time that a read has used, or a transaction could see a key's TTL increase.
+        // The timestamp must not precede a time that a read has used, or a TTL could seem to increase.
         let now = self.entry_clock(env);
         let clock = executor.summary().map_or(now, |state| state.steadied(now));
         let data = encode(self.raft.term(), self.raft.next_index(), clock);
@@ -244,8 +244,8 @@ impl Consensus {
         self.propose_entry(entry, executor, env).ok()
     }
 
-    /// Returns the timestamp for the next entry: the median of the voters' wall clocks. While too few are
-    /// known it is zero, which leaves the shard's clock unchanged. Apply keeps that clock monotonic.
+    /// Returns the timestamp for the next entry: the median of the voters' wall clocks. Returns zero while
+    /// too few clocks are known. That is safe, since applying an entry never sets the shard's clock back.
     pub(crate) fn entry_clock(&self, env: &Env) -> UnixMillis {
         env.clocks
             .median(voter_nodes(&self.raft), env.now_tick)
@@ -282,8 +282,8 @@ impl Consensus {
             None => drop(peers.local_primaries.remove(&self.group)),
         }
         if executor.is_loading() {
-            // Update now whether to campaign, or two loading replicas could hand the leadership back and
-            // forth.
+            // Decide at once whether this replica may campaign. Otherwise two replicas that are both loading
+            // their state could hand the leadership back and forth.
             self.raft
                 .set_can_campaign(self.campaigns_to_pass_on(executor));
         }

@@ -27,9 +27,10 @@ pub(crate) struct Allowance {
 /// The log indexes after which a group's lagging members still need entries.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Needs {
-    /// The index after which members that are down need entries, if entries are cheaper than a snapshot.
+    /// Members that are down need the entries after this index. Only counts members that can catch up more
+    /// cheaply from the log than from a snapshot.
     pub(crate) absent: Option<Index>,
-    /// The index after which the members that are catching up now need entries.
+    /// The members that are currently catching up need the entries after this index.
     pub(crate) receiving: Option<Index>,
 }
 
@@ -47,8 +48,8 @@ impl Needs {
     }
 }
 
-/// Decides which log entries to keep for members whose match index is unknown, because this replica is not
-/// the leader or has not heard from them since its election.
+/// Decides which log entries to keep for members whose match index is unknown. It is unknown if this replica
+/// is not the leader, or has not heard from the member since its election.
 #[derive(Default, Debug)]
 pub(crate) struct Retention {
     /// The index up to which no member needed entries, according to the last leader. Zero after a restart.
@@ -60,8 +61,8 @@ impl Retention {
         self.floor = floor;
     }
 
-    /// Returns the index after which to keep entries for a member whose match index is unknown. All entries
-    /// that it may lack are kept, up to `state_bytes`, the size of a snapshot.
+    /// Returns the index after which to keep entries for a member whose match index is unknown. Keeps all
+    /// entries that it may lack, but no more than `state_bytes`, since a snapshot would then be cheaper.
     pub(crate) fn for_unknown(
         &self,
         index: &EntryIndex,

@@ -48,7 +48,7 @@ enum State {
     Away(Box<Summary>, Step),
 }
 
-/// A replica's state that is on the node's disk and not yet in memory.
+/// Describes a replica whose key-value data is still on the disk, and has yet to be loaded into memory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Loading {
     pub(crate) file: Option<SnapshotRef>,
@@ -87,8 +87,8 @@ pub(crate) struct Executor {
     has_expiry_backlog: bool,
     /// The commands, by log position, before which applying must pause. Their entries are not begun yet.
     pub(crate) pauses: BTreeSet<LogPosition>,
-    /// If an operator has paused this replica and its state was unloaded, the applied index at that time.
-    /// `None` if the shard then held keys borrowed from other shards.
+    /// The applied index at which an operator paused this replica and its state was unloaded. Set only if the
+    /// shard held no keys borrowed from other shards at that point.
     pub(crate) unborrowed_at: Option<Index>,
 }
 
@@ -144,8 +144,7 @@ impl Executor {
         self.loading().is_some()
     }
 
-    /// Returns whether the replica's state is loading, and the load need not wait for an operator to end a
-    /// pause.
+    /// Returns whether the replica's state is being loaded, and no pause holds it up until an operator acts.
     pub(crate) fn loads_soon(&self) -> bool {
         self.is_loading() && self.pauses.is_empty()
     }
@@ -329,8 +328,9 @@ impl Executor {
         self.step().is_some_and(|own| own.ticket == step.ticket)
     }
 
-    /// Takes the shard back from the worker thread. Returns the stand-in that the event loop used meanwhile,
-    /// if that may be slow to free: its copy-on-write snapshots hold all the data that the worker overwrote.
+    /// Takes the shard back from the worker thread. Meanwhile the event loop has used a summary of the shard.
+    /// Returns that summary if it may be slow to free, as its snapshots hold all data that the worker
+    /// overwrote.
     pub(crate) fn end_step(
         &mut self,
         mut step: ShardStep,
@@ -358,8 +358,8 @@ impl Executor {
         })
     }
 
-    /// Returns whether ReadIndex requests may carry a term. Below some feature level, primaries cannot read
-    /// it.
+    /// Returns whether the shard's feature level lets ReadIndex requests carry a Raft term. Older binaries
+    /// cannot decode such requests.
     pub(crate) fn sends_term(&self) -> bool {
         self.summary()
             .is_some_and(|state| state.follows(Rule::AsksInTerm))

@@ -11,8 +11,8 @@ use kvorum_shard::{Applied, Ran};
 use crate::config::Config;
 use crate::long_step::{ReadJob, Results};
 
-/// The jobs that wait to run on a shard in a worker thread, at most one of each kind, and their results. They
-/// are dropped if the shard is.
+/// The jobs that wait to run on this shard in a worker thread, at most one of each kind, and their results.
+/// Dropping the shard drops them too.
 #[derive(Default, Debug)]
 pub(crate) struct Queue {
     pub(super) jobs: Jobs,
@@ -105,9 +105,9 @@ impl Costs {
         }
     }
 
-    /// Returns whether `bytes` of commands cost enough to be applied on a worker thread. If the event loop is
-    /// to read the keys meanwhile (`shows_keys`), writes are copy-on-write, so each command must also cost
-    /// enough to justify a copy.
+    /// Returns whether `bytes` of commands are enough work to be worth a worker thread. With `shows_keys`,
+    /// the event loop keeps reading the keys, so the worker must copy what it overwrites. Each command must
+    /// then also be expensive enough to justify that copy.
     pub(crate) fn are_high(&self, bytes: usize, shows_keys: bool, config: &Config) -> bool {
         config.parallel_units_min.is_some_and(|least| {
             self.units.saturating_mul(bytes as u64) > least * self.bytes

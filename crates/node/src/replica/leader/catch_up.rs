@@ -70,7 +70,7 @@ struct Lag {
     is_behind: bool,
     /// Seconds left until the follower no longer counts as catching up, unless it makes progress.
     timeout_seconds: u64,
-    /// The index after which the leader began to send entries from the disk.
+    /// When the leader began to feed this follower from the disk, it sent the entries after this index.
     fed_after: Option<Index>,
     /// As of a second ago: the log's byte position after the follower's last entry, and the snapshot bytes
     /// sent.
@@ -87,7 +87,7 @@ struct Lag {
 #[derive(Default, Debug)]
 pub(crate) struct CatchUps {
     lags: BTreeMap<ReplicaId, Lag>,
-    /// The commit index and the end of the log a second ago.
+    /// The commit index, and the byte position of the log's end, as they were a second ago.
     before: Option<(Index, u64)>,
     write_rate: Rate,
 }
@@ -202,7 +202,7 @@ impl CatchUps {
             let received = lag.advance(follower, log);
             let needs_disk = follower.matched < log.cached_after;
             lag.is_behind = lag.is_in_transfer || follower.matched < commit_before;
-            // Count even followers under a second behind, or the throttling of writes would end too early.
+            // Count followers that lag by under a second too, or write throttling would end too early.
             if lag.is_receiving() && needs_disk && !lag.is_in_transfer && received > 0 {
                 let slowest = rates.slowest_bytes.get_or_insert(received);
                 *slowest = received.min(*slowest);
@@ -222,7 +222,7 @@ impl CatchUps {
         log: &LeaderLog<'_>,
         affordable_after: Index,
     ) -> Needs {
-        // Retain the uncommitted entries too, in case this leader goes down and needs them on its return.
+        // Keep the uncommitted entries too. If this leader goes down, it may need them from the next one.
         let mut needs = Needs {
             absent: Some(log.commit),
             receiving: None,

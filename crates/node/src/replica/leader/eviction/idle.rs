@@ -20,7 +20,8 @@ const CELLS: usize = 1 << 15;
 const RESOLUTION_TICKS: u32 = 50;
 /// The interval at which a replica tells the others which keys were read. Batching saves messages.
 const REPORT_TICKS: u64 = 20;
-/// The number of reads per interval that are reported immediately: their client may query the idle time next.
+/// In each reporting interval, this many reads are reported to the other replicas without delay, since the
+/// client may send `OBJECT IDLETIME` next.
 const PROMPT_READS_MAX: usize = 8;
 
 /// A lossy table of when each key was last used, similar to a count-min sketch. Its 32-bit tick values wrap
@@ -29,8 +30,7 @@ const PROMPT_READS_MAX: usize = 8;
 pub(crate) struct IdleTimes {
     /// A hash table of the tick at which a key was last used. Colliding keys share a cell. Allocated lazily.
     cells: Vec<u32>,
-    /// The replica's slots, and the tick since which it has had them. A change is detected by pointer
-    /// identity.
+    /// The replica's hash slots, which it has had since `since_tick`. A different pointer means a change.
     slots: Option<Arc<SlotSet>>,
     since_tick: u32,
     unreported: Vec<UsageCell>,

@@ -37,7 +37,7 @@ use crate::replica::requests::batch::BatchNumber;
 const LFU_SELECTED: &str = "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that \
     when switching between policies at runtime LRU and LFU data will take some time to adjust.";
 
-/// Added to the LFU counter in `OBJECT FREQ`, since Redis gives a new key a frequency of 5.
+/// `OBJECT FREQ` adds this to a key's access count, so that a new key reports 5, as in Redis.
 const FREQUENCY_OFFSET: u8 = 4;
 
 #[derive(Default, Debug)]
@@ -132,7 +132,7 @@ impl Evictor {
         }
     }
 
-    /// Updates LRU/LFU statistics with the keys used since the last call; with reads only if `counts_reads`.
+    /// Adds the keys used since the last call to the LRU/LFU statistics. Reads count only if `counts_reads`.
     #[inline]
     pub(crate) fn count_uses(
         &mut self,

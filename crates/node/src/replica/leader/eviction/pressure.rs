@@ -67,8 +67,8 @@ impl Room {
                 < self.load.limit.saturating_add(2 * self.load.margin())
     }
 
-    /// Returns by how many bytes the group's data may grow beyond the size of the writes already accepted.
-    /// Only commands that create far more data than their arguments contain reach this limit.
+    /// Returns the most bytes by which commands may grow the group's data, on top of their own size. Only
+    /// commands that create far more data than their arguments contain reach this limit.
     pub(crate) fn growth_max(self) -> u64 {
         let kept = self.load.used.saturating_sub(self.load.evictable / 2);
         self.load.limit.saturating_sub(kept) / self.load.replicas
