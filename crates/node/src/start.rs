@@ -83,8 +83,8 @@ impl Node {
     }
 }
 
-/// Creates the cluster's initial groups that the log lacks. Only a directory's very first start does so:
-/// later, a group may be missing because it was deleted.
+/// Creates those of the cluster's initial groups that are not in the log. This happens only on the first
+/// start with this data directory, since later a missing group may have been deleted on purpose.
 fn first_groups<'a>(
     found: &BTreeMap<GroupId, RecoveredGroup>,
     over: OrderNumber,

@@ -88,7 +88,7 @@ pub struct PeerStatus {
     pub silent_ms: u64,
     /// The highest feature level (format version) that the peer supports; `None` if it has sent nothing.
     pub level_max: Option<u32>,
-    /// The highest start count that the peer has reported.
+    /// The number of times that the peer has started, according to the highest count it has reported.
     #[serde(default)]
     pub incarnation: u64,
 }
@@ -158,9 +158,9 @@ pub struct Counters {
     pub refused_at_apply: u64,
     /// The number of times that primaries here lent keys to another shard for a cross-shard request.
     pub loans: u64,
-    /// The bytes that primaries here sent to lend keys to other shards, or to return borrowed ones.
+    /// The bytes that this node's primaries sent to lend keys to other shards, or to return borrowed keys.
     pub loan_bytes: u64,
-    /// Commands rolled back at primaries here, because they met a lock or lacked another shard's key.
+    /// Commands that this node's primaries rolled back because a key was locked or was in another shard.
     pub taken_back: u64,
     /// The number of cross-shard batches of many clients' pipelined writes that this node has proposed.
     pub epochs: u64,
@@ -218,7 +218,7 @@ impl MoveStatus {
         self.sent_bytes * 1000 / self.since_ms.max(1)
     }
 
-    /// Seconds until all data is sent once at the mean rate; `None` while that rate is 0.
+    /// The seconds that the unsent bytes will take at the mean rate so far; `None` while that rate is 0.
     #[must_use]
     pub fn left_s(&self) -> Option<u64> {
         let left = self.bytes.saturating_sub(self.sent_bytes);
@@ -263,7 +263,7 @@ pub struct GroupStatus {
     pub expiring_keys: u64,
     /// Bytes of keys and values.
     pub logical_bytes: u64,
-    /// The bytes that count against the memory limit. Nodes before 0.4.0 count `logical_bytes`.
+    /// The bytes that count against the memory limit. Releases before 0.4.0 limit `logical_bytes` instead.
     pub memory_bytes: Option<u64>,
     /// The number of client sessions, which make retries idempotent, that have a record in this shard.
     pub sessions: u64,
@@ -271,7 +271,7 @@ pub struct GroupStatus {
     pub waiting_reads: u64,
     /// Requests that wait for keys of other shards, or for local keys that are lent to another shard.
     pub waiting_requests: u64,
-    /// For each borrowing shard, the number of open loans of this shard's keys.
+    /// For each shard that has borrowed keys from this one, the number of key sets not yet returned.
     pub lent: Vec<(u64, u64)>,
     /// The borrowing shards in `lent` that have no reachable primary, so the lent keys stay locked.
     pub stuck_at: Vec<u64>,
@@ -313,7 +313,7 @@ pub struct FollowerStatus {
     pub matched: u64,
     /// Milliseconds since the primary last received a message from this follower.
     pub silent_ms: u64,
-    /// Set while the follower lacks its state, or entries that were committed over a second ago.
+    /// Set while the follower has no copy of the shard, or still lacks entries committed over a second ago.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<CatchUpStatus>,
 }

@@ -2,11 +2,11 @@
 
 use kvorum_kv::Catalog;
 
-/// The first feature level whose binaries can postpone enabling new features, to allow a downgrade.
+/// The first feature level (format version) whose binaries can keep new features off, to allow a downgrade.
 pub const LEVEL_HOLDS: u32 = 5;
 
-/// The key, among the cluster-wide settings, of the last `kvorum ctl upgrade` command. Releases from 0.2.0 on
-/// store this setting even if they do not understand it, and backups omit it.
+/// The key of the cluster-wide setting that records the last `kvorum ctl upgrade` command. Releases from
+/// 0.2.0 on store this setting even if they do not understand it. Backups omit it.
 pub const ROW: &[u8] = b"bupgrade";
 
 /// The operator's last decision through `kvorum ctl upgrade`.

@@ -54,8 +54,8 @@ pub(super) fn builder(options: &Options) -> Result<AmazonS3Builder> {
     {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
-    // Avoid `AmazonS3Builder::from_env`: setting the CA bundle later would overwrite the options that it
-    // read.
+    // Read the variables by hand. Options read by `AmazonS3Builder::from_env` would be overwritten when the
+    // CA bundle is set later.
     for (name, value) in std::env::vars_os() {
         let name = name.to_str().filter(|name| name.starts_with("AWS_"));
         let key = name.and_then(|name| name.to_lowercase().parse().ok());

@@ -167,7 +167,7 @@ impl Bucket {
         })
     }
 
-    /// Fetches `len` bytes of an object from offset `from`, fewer at its end, and its version.
+    /// Fetches up to `len` bytes of an object from offset `from`, together with the object's version.
     pub fn bytes(&self, key: &str, from: u64, len: u64) -> Coming<(Vec<u8>, Version)> {
         self.start_request(key, async move |store, path| {
             bytes_of(&store, &path, from, len).await

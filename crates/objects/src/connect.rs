@@ -18,9 +18,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest pause between two tries.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Creates the client for the store at `root`. Keys, regions and the like come from the options, or else from
-/// the environment, by the names that the tools of each store use. `timeout` is the request timeout, unless
-/// the environment sets another.
+/// Creates the client for the store at `root`. Credentials, region and the like come from the options, or
+/// else from the environment variables that the store's own tools use. `timeout` is the request timeout,
+/// unless the environment sets another.
 pub(super) fn connect(
     root: &str,
     options: &Options,
@@ -42,7 +42,7 @@ fn build(
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = RetryConfig {
         retry_timeout: TIMEOUT,
-        // Only the timeout should end the retries: the default of ten takes just a few seconds.
+        // Only the timeout should end the retries. The default of ten retries would last just seconds.
         max_retries: 1000,
         backoff: BackoffConfig {
             max_backoff: PAUSE_MAX,

@@ -25,7 +25,7 @@ pub(crate) struct Backlog {
     /// The index and term of the entry before the first of `entries`.
     base: Option<(Index, Term)>,
     entries: VecDeque<Entry>,
-    /// The index after which entries were requested from the caller, while that request is pending.
+    /// While a request to read entries from disk is pending: the index after which they begin.
     requested_after: Option<Index>,
     /// The term of the follower's entry at its last log conflict. The next disk read skips newer terms.
     follower_term: Option<Term>,

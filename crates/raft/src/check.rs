@@ -6,7 +6,6 @@ use crate::progress::Flow;
 use crate::raft::{Raft, Role};
 use crate::types::Payload;
 
-/// A replica's Raft role in its current term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RoleName {
     Follower,

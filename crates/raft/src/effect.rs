@@ -51,8 +51,8 @@ pub enum Effect {
     /// `Raft::entries_refused`. At most one such request is pending for each follower.
     EntriesWanted {
         to: ReplicaId,
-        /// Read the entries after this index. If its term exceeds `term_max`, first go back to the last entry
-        /// whose term does not.
+        /// Read the entries after this index. If the leader's entry at this index has a term above
+        /// `term_max`, start instead after the last entry whose term is at most `term_max`.
         after: Index,
         /// The term of the follower's own entry at `after`, if the follower has reported it.
         term_max: Option<Term>,

@@ -17,7 +17,6 @@ use crate::raft::{Candidacy, Leader, Raft, Role};
 use crate::read_index::Reads;
 use crate::types::Payload;
 
-/// Election timers and role changes.
 impl Raft {
     /// Starts an election with a pre-vote now, instead of at the timeout. Meant for a new group, and for a
     /// replica that is the only voter. Does nothing if this replica leads or may not campaign.
@@ -285,7 +284,6 @@ impl Raft {
     }
 }
 
-/// The handlers of election messages, and of messages from other terms.
 impl Raft {
     /// Replies to a message of an older term, so that its sender learns the current term. A deposed leader
     /// may have no other way to learn it.
@@ -303,7 +301,7 @@ impl Raft {
             Body::Vote { .. } => Body::VoteReply { granted: false },
             Body::Append { prev_index, .. } => Body::AppendReply {
                 prev_index: *prev_index,
-                // A rejection is harmless even if the sender now leads: its `nextIndex` drops by one at most.
+                // Harmless even if the sender now leads this term: its `nextIndex` drops by one at most.
                 outcome: AppendOutcome::Conflict {
                     index: *prev_index,
                     term: self.hard_state.term,
@@ -374,8 +372,8 @@ impl Raft {
         let term = if granted { term } else { self.hard_state.term };
         let body = Body::PreVoteReply { granted };
         self.out.send(from, Message { term, body });
-        // The sender may have refused our pre-vote while it still had a leader. It has no leader now, and its
-        // log is too old to win an election, so request its pre-vote again.
+        // The sender may have refused our pre-vote while it still had a leader. Now it has none, and its log
+        // is too far behind ours to get our vote, so ask for its pre-vote again.
         if !self.log.is_up_to_date(last_index, last_term)
             && let Role::PreCandidate(candidacy) = &mut self.role
             && candidacy.votes.get(&from) == Some(&false)

@@ -237,7 +237,7 @@ impl History {
         self.changes.truncate(keep.max(1));
     }
 
-    /// Drops the memberships that were already replaced at index `upto`.
+    /// Drops the memberships that are older than the one in force at index `upto`.
     pub(crate) fn compact(&mut self, upto: Index) {
         let after = self.changes.partition_point(|(from, _)| *from <= upto);
         self.changes.drain(..after.max(1) - 1);

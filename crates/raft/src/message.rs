@@ -14,9 +14,9 @@ use crate::types::{Entry, Membership, Payload};
 const LIMIT: u64 = 1 << 62;
 
 /// The `next` of a [`Body::ChunkReply`] that tells the leader to stop sending a snapshot. It implies that the
-/// follower's log is durable up to the snapshot's index, and that a lost state machine is now restored or
-/// needs a later snapshot. [`AppendOutcome::Matched`] cannot signal this, since a follower with an intact log
-/// may acknowledge that index at any time. No message carries a larger number.
+/// follower's log is durable up to the snapshot's index. If the follower had lost its state machine, that is
+/// now restored, or needs a later snapshot. [`AppendOutcome::Matched`] cannot signal this, since a follower
+/// with an intact log may acknowledge that index at any time. No message carries a larger number.
 pub const NO_CHUNK: u64 = LIMIT;
 
 /// A Raft message. Sender and receiver travel in the envelope that the caller adds.
@@ -72,7 +72,6 @@ fn is_sound(entry: &Entry) -> bool {
     }
 }
 
-/// The type and contents of a Raft message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body {
     /// Asks whether the receiver would grant its vote. Changes nothing there (Raft thesis, section 9.6).
@@ -139,8 +138,8 @@ pub enum Body {
 pub enum AppendOutcome {
     /// The follower's log matches the leader's up to this index, and is synced that far.
     Matched(Index),
-    /// The entry at `prev_index` is missing or of another term. The leader may go back to the
-    /// last entry that it has of `term` or older, at or below `index` (Raft paper, end of section 5.3).
+    /// The entry at `prev_index` is missing or of another term. The leader may go back to its last entry
+    /// whose index is at most `index` and whose term is at most `term` (Raft paper, end of section 5.3).
     Conflict {
         /// An index at or before which the logs may agree.
         index: Index,
@@ -161,7 +160,6 @@ pub struct SnapshotId {
     pub number: u64,
 }
 
-/// One chunk of a snapshot in transfer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chunk {
     pub snapshot: SnapshotId,

@@ -28,7 +28,6 @@ use crate::effect::Effect;
 use crate::message::SnapshotId;
 use crate::snapshot::Sending;
 
-/// The mode in which the leader currently replicates to a follower.
 #[derive(Debug)]
 pub(crate) enum Flow {
     /// The leader sends one AppendEntries at a time, until the follower accepts one.

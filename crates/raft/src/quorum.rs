@@ -45,7 +45,6 @@ fn acknowledged_in(voters: &BTreeSet<ReplicaId>, by: &impl Fn(ReplicaId) -> u64)
         .unwrap_or(0)
 }
 
-/// Returns whether the replicas for which `is_in` is true form a quorum.
 pub(crate) fn is_quorum(membership: &Membership, is_in: impl Fn(ReplicaId) -> bool) -> bool {
     let is_majority = |voters: &BTreeSet<ReplicaId>| {
         voters.iter().filter(|id| is_in(**id)).count() > voters.len() / 2

@@ -32,7 +32,6 @@ pub(crate) enum Role {
     Leader(Box<Leader>),
 }
 
-/// The state of a candidate or pre-candidate.
 #[derive(Debug, Default)]
 pub(crate) struct Candidacy {
     /// The votes received so far, including the candidate's own.
@@ -41,7 +40,6 @@ pub(crate) struct Candidacy {
     pub(crate) transfer: bool,
 }
 
-/// The state that only a leader has.
 #[derive(Debug)]
 pub(crate) struct Leader {
     pub(crate) peers: BTreeMap<ReplicaId, Progress>,
@@ -87,7 +85,6 @@ pub struct Raft {
     reported: (Term, Option<ReplicaId>, bool),
 }
 
-/// The error for a request that only the leader can serve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NotLeader;
 
@@ -363,7 +360,6 @@ impl Raft {
     }
 }
 
-/// Read-only accessors.
 impl Raft {
     #[must_use]
     pub fn id(&self) -> ReplicaId {

@@ -34,9 +34,9 @@ impl Raft {
         self.maybe_hand_over();
     }
 
-    /// Sends a heartbeat to followers that lack the newest commit index, so that a follower that serves reads
-    /// does not lag by a whole heartbeat interval. Runs only once a tick, so a busy leader usually sends the
-    /// index with its next append instead.
+    /// Sends a heartbeat to followers that lack the newest commit index, so that their reads do not lag by a
+    /// whole heartbeat interval. It runs only once a tick, by which time a busy leader has usually sent the
+    /// index with an append.
     fn send_commit(&mut self) {
         let commit = self.log.commit();
         let Role::Leader(leader) = &self.role else {
@@ -288,8 +288,8 @@ impl Raft {
     }
 
     /// Checks for lost appends when a follower answers heartbeats but leaves an append unanswered for too
-    /// long. The probe is an empty append, so a follower with a slow disk does not get all entries twice: it
-    /// has them, and replies once they are synced.
+    /// long. It sends an empty append rather than resending the entries: a follower whose disk is merely slow
+    /// already has them, and will reply once they are synced.
     fn repair(&mut self, to: ReplicaId) {
         let now = self.now;
         let probe_timeout = u64::from(self.config.heartbeat_ticks);

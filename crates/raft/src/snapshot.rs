@@ -87,7 +87,6 @@ impl Running {
     }
 }
 
-/// A snapshot that this replica is receiving.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     id: SnapshotId,
@@ -97,7 +96,6 @@ pub(crate) struct Incoming {
     complete: bool,
 }
 
-/// Sending snapshots, as the leader.
 impl Raft {
     /// Reports that the snapshot for a follower is ready to send. `membership` is [`Raft::membership_at`] of
     /// the snapshot's index. If the snapshot is no longer needed, emits [`Effect::SnapshotDone`].
@@ -145,8 +143,8 @@ impl Raft {
         }
     }
 
-    /// Reports that the caller cannot make the snapshot, or cannot read more of it. If the follower's appends
-    /// wait for one, the leader requests it again after an election timeout.
+    /// Reports that the caller cannot create or keep reading the snapshot for follower `to`. If that follower
+    /// can get no entries without a snapshot, the leader requests a new one after an election timeout.
     pub fn snapshot_refused(&mut self, to: ReplicaId) {
         let now = self.now;
         let Role::Leader(leader) = &mut self.role else {
@@ -218,9 +216,9 @@ impl Raft {
         }
     }
 
-    /// Returns the highest index that can be compacted without harm to a snapshot transfer. If the caller
-    /// compacts further and cannot read old entries from disk, the follower lacks the entries after each
-    /// snapshot and needs another one, forever.
+    /// Returns the highest index that can be compacted without harm to a snapshot transfer. Compacting
+    /// further drops entries that the follower needs after the snapshot. Unless the caller can read those
+    /// from disk, the follower then needs another snapshot, and this may repeat forever.
     #[must_use]
     pub fn snapshot_floor(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else {
@@ -339,7 +337,6 @@ impl Raft {
     }
 }
 
-/// Receiving snapshots, as a follower.
 impl Raft {
     pub(crate) fn on_chunk(&mut self, from: ReplicaId, chunk: Chunk) {
         let id = chunk.snapshot;
@@ -461,8 +458,8 @@ impl Raft {
         self.incoming.take_if(is_this).is_some()
     }
 
-    /// Handles a snapshot whose entries the log already has, and keeps the log. Returns whether the snapshot
-    /// replaces the state machine, because that is lost or cannot apply an entry.
+    /// Handles a snapshot whose entries are all in the log, which is kept. Returns true if the snapshot
+    /// replaces the state machine. That happens if the state machine is lost, or is stuck at an entry.
     fn take_state_under_log(&mut self, index: Index) -> bool {
         if self.wants_state_at(index) && index >= self.log.base_index() {
             self.log.state_replaced(index);
@@ -473,7 +470,7 @@ impl Raft {
         false
     }
 
-    /// Discards the log for a snapshot. The log ends before the snapshot, or conflicts with it.
+    /// Discards the whole log because it ends before the installed snapshot, or conflicts with it.
     fn replace_log(&mut self, index: Index, term: kvorum_base::Term, membership: Arc<Membership>) {
         let seq = if self.config.planted.has(bugs::RESET_MISSING) {
             None

@@ -26,7 +26,7 @@ pub enum Payload {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
     pub index: Index,
-    /// The term of the leader that appended it.
+    /// The term of the leader that appended this entry.
     pub term: Term,
     pub payload: Payload,
     /// The encoded entry, which Raft does not interpret.
@@ -77,7 +77,6 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Returns the first membership of a group: these voters and no learners.
     #[must_use]
     pub fn initial(voters: impl IntoIterator<Item = (ReplicaId, NodeId)>) -> Self {
         let nodes: BTreeMap<ReplicaId, NodeId> = voters.into_iter().collect();

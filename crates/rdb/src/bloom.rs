@@ -57,7 +57,7 @@ pub struct Layer {
     pub bits_per_item: f64,
     pub hashes: u32,
     pub capacity: u64,
-    /// The number of bits of an item's hash value that select a bit in this layer; 0 for all of them.
+    /// If nonzero, only this many bits of an item's hash are used to select a bit in this layer.
     pub hash_bits: u8,
 }
 
@@ -117,7 +117,6 @@ impl Header {
         })
     }
 
-    /// Encodes the header as a BF.SCANDUMP chunk.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = self.items.to_le_bytes().to_vec();

@@ -18,7 +18,7 @@ pub enum Error {
     Version(u16),
     /// The file ends too early, after this many bytes.
     Truncated(u64),
-    /// The file is corrupt before this offset, for this reason.
+    /// The file is corrupt. Holds the offset that reading had reached, and the reason.
     Damaged(u64, &'static str),
     /// The file has this unknown type byte before this offset.
     UnknownType(u64, u8),

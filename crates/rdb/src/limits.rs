@@ -1,8 +1,8 @@
 //! Every limit of the readers. A value beyond one is skipped, and the caller gets
 //! [`Part::TooLarge`](crate::Part::TooLarge).
 
-/// The most bytes that are preallocated for a length which the input only claims, and the longest JSON
-/// document that is converted from CBOR.
+/// The most bytes that are preallocated for a length read from the input, which may be bogus. It also limits
+/// the size of a JSON document that is converted from CBOR.
 pub const CHUNK_BYTES_MAX: u64 = 64 << 20;
 
 /// The longest string, element, packed collection or command that is read into memory, as in Redis.
@@ -18,7 +18,7 @@ pub const PENDING_MAX: u64 = 1 << 22;
 /// bound follows from the other limits in this file.
 pub const MEMORY_BYTES_MAX: usize = 512 << 20;
 
-/// The size limit of a Bloom filter's bits. A file mixes them with the metadata, so they are buffered whole.
+/// The size limit of a Bloom filter's bits. They are buffered whole, as RDB interleaves them with metadata.
 pub const FILTER_BYTES_MAX: u64 = STRING_BYTES_MAX;
 
 /// The most layers of a scalable Bloom filter. Each layer halves the error rate, which underflows a double

@@ -187,7 +187,7 @@ impl<'a> Packed<'a> {
 /// differ in this within one RDB version, and each reads only its own form. This crate reads both.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// The trailing length field of such an element starts with an extra zero byte.
+    /// The trailing length field starts with an extra zero byte.
     #[default]
     Padded,
     /// Without a leading zero byte: since Redis 8.8 and Valkey 9.1.
@@ -201,7 +201,6 @@ impl Dialect {
     }
 }
 
-/// A listpack that is being built.
 pub(crate) struct Listpack {
     dialect: Dialect,
     pub(crate) bytes: Vec<u8>,
@@ -234,7 +233,7 @@ impl Listpack {
         }
     }
 
-    /// Appends an element, followed by its back-length in groups of seven bits.
+    /// Appends an element, followed by its length in 7-bit groups, which lets readers walk backwards.
     fn close(&mut self, head: &[u8], data: &[u8]) {
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(data);

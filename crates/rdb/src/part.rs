@@ -95,8 +95,9 @@ pub enum Part<'a> {
     /// The XADD IDMP settings: the seconds for which a stream remembers a request, and the most requests per
     /// producer. Absent if both have the default of Redis.
     Retention(u64, u64),
-    /// A remembered XADD IDMP: the producer, the idempotent id, and the id of the entry, which may be
-    /// deleted. The requests of one producer are consecutive, the oldest first.
+    /// A remembered XADD IDMP request: the producer, the idempotent id, and the id of the entry that it
+    /// added. That entry may since have been deleted. One producer's requests are consecutive, the oldest
+    /// first.
     Request(&'a [u8], &'a [u8], Id),
     /// How many XADD IDMP requests a stream has ever remembered, and how many were duplicates. Absent if 0.
     RequestCounters(u64, u64),

@@ -16,7 +16,6 @@ const HEADER_BYTES: usize = 9;
 const VERSION_CHECKED: u16 = 5;
 pub(crate) const WRONG_CHECKSUM: &str = "the checksum does not match";
 
-/// A top-level item of an RDB file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Item {
     /// A key. [`Reader::value`] reads its value.
@@ -27,7 +26,6 @@ pub enum Item {
     ModuleData(String),
 }
 
-/// A key, and the metadata that precedes its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Key {
     pub database: u64,
@@ -50,7 +48,6 @@ pub struct Reader<R> {
     unread: Option<Encoding>,
 }
 
-/// Returns whether a file with this beginning claims to be an RDB file.
 #[must_use]
 pub fn is_rdb(beginning: &[u8]) -> bool {
     digits_of(beginning).is_some()
@@ -148,8 +145,8 @@ impl<R: BufRead> Reader<R> {
                 }
                 code => {
                     let unknown = Error::UnknownType(input.offset, code);
-                    // Accept Redis 8.8's stream type in any version: kvorum's temporary files mix it with
-                    // Valkey's.
+                    // Accept Redis 8.8's stream type in any RDB version, since kvorum's temporary files mix
+                    // it with Valkey's types.
                     let version = match code {
                         code::STREAM_RELEASED => code::VERSION_REDIS_MAX,
                         _ => self.version,

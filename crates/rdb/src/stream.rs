@@ -181,7 +181,7 @@ fn owned<E: From<Error>>(
     Ok(())
 }
 
-/// Reads a stream's state for XADD IDMP. A request whose names are too long for any command is skipped.
+/// Reads a stream's XADD IDMP state. Skips a record whose producer or idempotent id exceeds the size limit.
 fn producers<E: From<Error>>(
     input: &mut Input<impl BufRead>,
     visit: Visit<'_, E>,

@@ -24,7 +24,7 @@ enum Layout {
     PackedExpiries {
         has_earliest: bool,
     },
-    /// A stream with this type byte. Each later type extends the one before.
+    /// A stream with this type byte. Each newer stream type adds fields to the previous one.
     Stream(u8),
     Module(Module),
     Array,

@@ -16,19 +16,18 @@ use crate::{Counters, Dialect, Id, Kind, Part, bloom, code};
 const NODE_ENTRIES: i64 = 100;
 const NODE_BYTES: usize = 4096;
 
-/// A writer for one value, which takes its parts in the order that its [`Kind`] lists.
+/// A writer for one value. The value's parts must be put in the order documented for its [`Kind`].
 pub struct ValueWriter<'a, W> {
     out: &'a mut Output<W>,
     /// The offset of the placeholder for the count of elements, stream nodes or consumer groups, if any.
     room: Option<u64>,
     count: u64,
-    /// The version, which decides how the expiry times of hash fields are encoded.
+    /// The RDB version to write, which decides how the expiry times of hash fields are encoded.
     version: Version,
     /// The XADD IDMP state that follows the groups, for a stream in the format of Redis 8.8.
     producers: Option<Producers>,
     is_simplified: bool,
-    /// The id of a stream's first entry. The next three fields are the stream's length, and the listpack node
-    /// and the consumer group that are still being built.
+    /// The id of a stream's first entry.
     first: Option<Id>,
     entries: u64,
     node: Option<Node>,

@@ -77,7 +77,7 @@ impl<W: Read + Write + Seek> Writer<W> {
         ValueWriter::new(&mut self.out, Kind::Hash, self.version, Some(name))
     }
 
-    /// Like [`Self::key`], for a stream in the format of Redis 8.8. No earlier server loads the file then.
+    /// Like [`Self::key`], for a stream in the format of Redis 8.8. Older servers then cannot load the file.
     pub fn extended_stream(
         &mut self,
         database: u64,

@@ -91,7 +91,6 @@ fn length(line: &[u8]) -> Result<Option<usize>, NoReply> {
     }
 }
 
-/// One element of a complete RESP2 or RESP3 reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Element<'a> {
     /// A simple or bulk string.

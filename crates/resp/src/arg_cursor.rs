@@ -25,9 +25,7 @@ pub struct ArgCursor<'a, L = Args<'a>>(L, PhantomData<&'a [u8]>);
 
 /// A list that [`ArgCursor`] can read: [`Args`], or a slice of byte strings.
 pub trait ArgList<'a>: Copy {
-    /// Splits off the first argument.
     fn split_first(self) -> Option<(&'a [u8], Self)>;
-    /// Splits off the first `count` arguments.
     fn split(self, count: usize) -> Option<(Self, Self)>;
 }
 
@@ -121,7 +119,6 @@ pub struct Keyword<'a> {
 }
 
 impl<'a> Keyword<'a> {
-    /// Converts an argument to lower case, for a `match`.
     #[must_use]
     #[inline]
     pub fn of(text: &'a [u8]) -> Self {

@@ -168,7 +168,6 @@ impl ArgsBuf {
         self.ranges.clear();
     }
 
-    /// Returns the memory used in bytes, for limits on queued requests.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.bytes.capacity() + self.ranges.capacity() * size_of::<Range<u32>>()

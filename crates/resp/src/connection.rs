@@ -53,7 +53,8 @@ enum Slot {
 pub struct Connection {
     input: Input,
     authenticated: bool,
-    /// True if replies go out of order, each with its request's number. `next_reply` then only counts them.
+    /// True if replies may go out of order, each tagged with its request's number. `next_reply` is then just
+    /// the number of replies sent.
     is_numbered: bool,
     /// The number of the next request.
     next_request: u32,
@@ -130,7 +131,7 @@ impl Connection {
         }
     }
 
-    /// Answers a request that was too large. A transaction must not run without it.
+    /// Answers a request that was too large with an error, and makes an open transaction fail at EXEC.
     #[cold]
     fn refuse_oversize(&mut self, limits: &InputLimits) {
         if let Some(transaction) = self.transaction() {
@@ -152,7 +153,7 @@ impl Connection {
         self.next_request.wrapping_sub(self.next_reply)
     }
 
-    /// Returns whether request `seq` and all before it are answered. Not valid if replies go out of order.
+    /// Returns whether request `seq` and all before it are answered. Invalid once replies are numbered.
     #[must_use]
     #[inline]
     pub fn is_answered(&self, seq: u32) -> bool {
@@ -184,8 +185,8 @@ impl Connection {
         self.reply_in(self.modes.of(seq), seq, write)
     }
 
-    /// Like [`Connection::reply`], but leaves later replies that are ready in the reorder queue, so that
-    /// pushes can go between them. The caller then calls [`Connection::release_next`] until that returns
+    /// Like [`Connection::reply`], but does not yet send the later replies that this one unblocks, so that
+    /// pushes can go between them. The caller must then call [`Connection::release_next`] until it returns
     /// false.
     ///
     /// # Panics
@@ -390,7 +391,7 @@ impl Connection {
         self.end.is_some()
     }
 
-    /// Returns whether a closing connection's last reply is in the output, so the socket may close after it.
+    /// Returns whether the connection is closing and its final reply is already in the output buffer.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.end == Some(self.next_reply)

@@ -46,7 +46,6 @@ impl Scratch {
     }
 }
 
-/// An unfinished request.
 #[derive(Clone, Debug)]
 struct Partial {
     bytes: Vec<u8>,
@@ -116,7 +115,7 @@ impl Input {
         args.transpose()
     }
 
-    /// Like [`Self::next`], but a request that is too large is skipped and is no error.
+    /// Like [`Self::next`], but skips an oversized request instead of returning an error.
     #[inline]
     pub(crate) fn next_place<'d>(
         &mut self,

@@ -39,7 +39,7 @@ pub struct InputLimits {
     pub bulk_bytes_max: u32,
     /// The size limit of the whole request, headers included, in bytes.
     pub request_bytes_max: u32,
-    /// A suffix for the "request is too large" error, which says why the limits are below those configured.
+    /// Text appended to the "request is too large" error, to explain limits below the configured ones.
     pub advice: &'static str,
 }
 

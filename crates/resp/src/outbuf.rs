@@ -26,7 +26,7 @@ const FIRST_BYTES: usize = 128;
 /// in the allocator, outside all memory limits, and many subscribers' buffers double at the same moment.
 const PART_BYTES: usize = 128 << 10;
 
-/// A chain of bytes to be written out.
+/// A buffer of bytes to be written to a socket, stored as a chain of chunks.
 #[derive(Clone, Default, Debug)]
 pub struct OutBuf {
     /// The finished chunks of output, none of them empty. The first one shrinks as it is sent.
@@ -84,7 +84,7 @@ impl OutBuf {
         self.grow(bytes.len()).extend_from_slice(bytes);
     }
 
-    /// Appends these bytes, without copying them if they are [`SHARED_BYTES_MIN`] or more.
+    /// Appends these bytes. If there are at least [`SHARED_BYTES_MIN`], shares them instead of copying them.
     pub fn put_shared(&mut self, bytes: &Bytes) {
         if bytes.len() < SHARED_BYTES_MIN {
             self.put(bytes);

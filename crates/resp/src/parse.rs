@@ -142,8 +142,8 @@ impl Progress {
         }
     }
 
-    /// Returns how many of the new bytes `data` certainly belong to this request, of which `held` has arrived
-    /// so far. That is at least one if `data` has any, and never includes bytes of the next request.
+    /// Returns how many leading bytes of the new input `data` certainly belong to this request. `held` is the
+    /// part of the request received earlier. The result is at least 1 unless `data` is empty.
     pub(crate) fn wants(&mut self, held: &[u8], data: &[u8]) -> usize {
         let wanted = match self.stage {
             Stage::Bulk(len) => self.at + len + 2 - held.len(),

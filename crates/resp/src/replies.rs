@@ -37,7 +37,6 @@ impl Version {
     }
 }
 
-/// The kind of reply that was written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
     Nothing,
@@ -49,7 +48,6 @@ pub enum Outcome {
     Error(Reason),
 }
 
-/// The encoding in which a reply is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     Resp2,
@@ -169,7 +167,7 @@ impl<'a> Replies<'a> {
         self.failure.as_deref()
     }
 
-    /// Returns the error code (the first word), unless [`Reason`] lists it or it is unsafe to print in INFO.
+    /// Returns the error's first word if it is a custom code (not in [`Reason`]) and safe to show in INFO.
     #[must_use]
     pub fn own_code(&self) -> Option<&str> {
         const CODE_BYTES_MAX: usize = 32;
@@ -190,7 +188,6 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Records that the whole reply is an error with this text.
     fn fail(&mut self, text: &[u8]) {
         const KEPT_BYTES_MAX: usize = 512;
         self.outcome = Outcome::Error(Reason::of(text));
@@ -209,9 +206,9 @@ impl<'a> Replies<'a> {
         self.missing
     }
 
-    /// Returns the reply's approximate size, wherever it is written. This size decides where a batch of
-    /// pipelined commands stops, and all replicas must agree, so changing the formula needs a new feature
-    /// level.
+    /// Returns the reply's approximate size, which does not depend on where it is written. A batch of
+    /// pipelined commands stops when its replies get too large, and all replicas must stop at the same
+    /// command. So changing the formula needs a new feature level (version of the apply rules).
     #[must_use]
     pub fn size(&self) -> usize {
         self.size
@@ -244,8 +241,8 @@ impl<'a> Replies<'a> {
         !self.is_versioned && self.outcome == Outcome::Value
     }
 
-    /// Like [`Self::encoded`], but shares the bytes of `reply` instead of copying them. `held` is this
-    /// client's share of their memory.
+    /// Like [`Self::encoded`], but shares the bytes of `reply` instead of copying them. `held` is how many
+    /// bytes to charge to this client's output memory.
     pub fn adopt(&mut self, reply: &Bytes, held: usize) {
         let Sink::Client(out, _) = &mut self.sink else {
             return self.encoded(reply);
@@ -408,8 +405,8 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Counts `held` bytes towards this client's output memory for the large bulk string just written, such
-    /// as a pub/sub message, whose bytes it shares with other clients' outputs.
+    /// Counts `held` bytes towards this client's output memory. Call it after writing a large bulk string
+    /// that is shared with other clients' outputs, such as a pub/sub message.
     pub fn hold_shared(&mut self, held: usize) {
         if let Sink::Client(out, _) = &mut self.sink {
             out.hold(held);
@@ -661,7 +658,7 @@ impl<'a> Replies<'a> {
     }
 }
 
-/// Prepares a long reply's buffer for `additional` bytes: see [`DOUBLED_BYTES_MAX`].
+/// Reserves all of `bytes_max` at once if `additional` bytes would grow a buffer past [`DOUBLED_BYTES_MAX`].
 #[inline]
 pub fn reserve_within(buffer: &mut Vec<u8>, additional: usize, bytes_max: usize) {
     let needed = buffer.len() + additional;

@@ -39,7 +39,7 @@ pub fn replay(stored: &[u8], replies: &mut Replies<'_>) {
     }
 }
 
-/// Checks that the bytes are one whole stored reply.
+/// Checks that the bytes are one whole reply in the stored (protocol-neutral) encoding.
 ///
 /// # Errors
 /// If they are not.
@@ -71,7 +71,7 @@ pub fn is_one_reply(stored: &[u8]) -> bool {
     })
 }
 
-/// Copies a stored reply to `replies`. Nested arrays need no stack: [`Replies`] counts the missing elements.
+/// Copies a stored reply to `replies`. It needs no recursion, as [`Replies`] counts the elements still due.
 fn walk(stored: &[u8], is_shape: bool, replies: &mut Replies<'_>) -> Result<(), Malformed> {
     let mut at = 0;
     while at < stored.len() {

@@ -35,8 +35,7 @@ impl Batch {
             .min(BATCH_ROWS_MAX)
     }
 
-    /// Returns the arguments with which a cursor fetches these rows from the shards, in pages of `count`
-    /// rows.
+    /// Returns the search arguments that fetch this batch from the shards. `count` is the cursor's page size.
     pub(crate) fn args(&self, count: usize) -> Vec<Vec<u8>> {
         let number = |number: usize| number.to_string().into_bytes();
         vec![

@@ -53,8 +53,8 @@ impl Coordinator {
     /// Parses and plans the arguments after the name of the index.
     pub fn new(command: Command, args: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
         let mut coordinator = Self::direct(command, args, definition)?;
-        // Fetch a page at a large offset in two searches: one for its keys, one for their content. Never with
-        // BM25STD.NORM, whose second search would divide the scores by a different best score.
+        // Fetch a page at a large offset in two searches: one finds its keys, and one loads their content.
+        // BM25STD.NORM is exempt, since the second search would divide the scores by a different best score.
         if coordinator.plan.is_deep {
             let args = args.iter().map(|word| word.to_vec()).collect();
             coordinator.search_page(DeepPage {
@@ -171,14 +171,15 @@ impl Coordinator {
             Some(located) if located.keys().count() == answer.keys().count() => {
                 return Ok(Next::Done(answer.with_total(located.total())));
             }
-            // A document of this page no longer matches. Retry: a client takes a short page for the last.
+            // A document of this page no longer matches. Retry, because a client would mistake a short page
+            // for the end of the results.
             Some(_) => page.tries += 1,
         }
         self.search_page(page).map(|()| Next::Again)
     }
 
-    /// Begins the next search for a page with a large offset: one finds its keys, and another loads them.
-    /// After too many retries, runs the client's search unchanged.
+    /// Begins the next of the two searches for a page at a large offset: the first finds the page's keys, and
+    /// the second loads their content. After too many retries, runs the client's search unchanged.
     fn search_page(&mut self, page: DeepPage) -> Result<()> {
         let mut words = Vec::from_iter(page.args.iter().map(Vec::as_slice));
         let count = page

@@ -94,7 +94,7 @@ impl Definition {
             args.end()?;
         }
         args.expect("ADD")?;
-        // Refuse an option right after ADD: appended to the schema, it would change the last old field.
+        // An option right after ADD would modify the existing schema's last field, so refuse it.
         let mut last = self.fields.last().expect("a schema has a field").clone();
         if !args.has(1) || last.parse_option(&mut args)? {
             return Err(bad_arguments("ADD"));
@@ -139,7 +139,6 @@ impl Definition {
         &self.prefixes
     }
 
-    /// Whether a key has one of the prefixes that the index covers.
     pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }

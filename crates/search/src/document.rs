@@ -37,13 +37,13 @@ const BYTE_UNITS: u64 = 40;
 /// The cost of reading and storing one element of a vector, in work units of about a nanosecond.
 const ELEMENT_UNITS: u64 = 20;
 
-/// The tag of an encoded word that is its own stem. Tags are in the low two bits of the length's varint.
+/// The tag of an encoded word that is its own stem. A tag is the low two bits of the word's length prefix.
 const PLAIN: u64 = 0;
-/// The tag of an encoded word whose stem is a prefix of it. A byte with the length to cut off follows.
+/// The tag of an encoded word that begins with its stem. The next byte is the length of the remainder.
 const CUT: u64 = 1;
-/// The tag of an encoded word that is followed by its stem, with a length prefix.
+/// The tag of an encoded word that is followed by its length-prefixed stem.
 const STEMMED: u64 = 2;
-/// The tag of an item in a field's encoded words that holds no word, but the next word's position.
+/// The tag of an item among a field's encoded words that is not a word. It gives the next word's position.
 const POSITION: u64 = 3;
 
 #[derive(Clone, Debug)]
@@ -59,7 +59,7 @@ pub(crate) struct Document {
     has_failed: bool,
 }
 
-/// An optional expiry time in 8 bytes, stored as its complement. The greatest time means no expiry.
+/// An optional expiry time in 8 bytes. Its bits are inverted, so the greatest time becomes `None`.
 #[derive(Clone, Copy, Debug)]
 struct Expiry(Option<NonZeroU64>);
 
@@ -201,7 +201,8 @@ impl Extractor<'_> {
                 .collect();
         }
         for item in &items {
-            // Count the whole JSON text against the size limit: the loop below skips nulls, which cost work.
+            // Count the whole JSON text against the size limit. Nulls cost work too, and the loop below would
+            // not count them.
             if let Item::Json(value) = item {
                 self.count_selected(value.text_len() as usize)?;
             }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use kvorum_base::Malformed;
 
-/// How much of a client's argument an error repeats.
+/// The most bytes of a client's argument that an error message quotes.
 const EXCERPT_BYTES: usize = 64;
 
 /// The failure reason that the index stores for a key that FILTER excludes. No client sees it.

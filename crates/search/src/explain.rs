@@ -194,7 +194,6 @@ impl<'a> Printer<'a> {
         self.text.push('\n');
     }
 
-    /// Appends `text` to the last line of the FT.EXPLAIN output.
     fn append(&mut self, text: &str) {
         self.text.pop();
         self.text += &text.replace(['\r', '\n'], " ");

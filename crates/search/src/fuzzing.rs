@@ -30,7 +30,8 @@ const GROUPING: &str =
     "* GROUPBY 1 @g REDUCE STDDEV 1 @n REDUCE TOLIST 1 @t REDUCE FIRST_VALUE 1 @t";
 const CLOCK: UnixMillis = UnixMillis(0);
 
-/// Fuzz target: tries the input as a message, and its lines as each command's arguments. Nothing may panic.
+/// Fuzz target: parses the input as a message between nodes, and its lines as the arguments of each search
+/// command. Nothing may panic.
 pub fn fuzz(data: &[u8]) {
     let words: Vec<&[u8]> = data.split(|byte| *byte == b'\n').collect();
     let definition = Arc::new(Definition::parse(&split(SCHEMA)).expect("a valid schema"));

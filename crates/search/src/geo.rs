@@ -13,7 +13,7 @@ use crate::syntax::{bad_arguments, magnitude, named, number};
 
 /// The Earth's radius, as Redis's GEODIST assumes it.
 const EARTH_RADIUS_METERS: f64 = 6_372_797.560_856;
-/// The resolution of the grid. A cell is about a kilometre high, and its row and column fit 16 bits each.
+/// The resolution of the geo grid. A cell spans about a kilometre; its row and column each fit 16 bits.
 const CELLS_PER_DEGREE: f64 = 100.0;
 /// The most rows of the geo grid that a radius query looks up one by one. A larger circle uses one range.
 const SEPARATE_ROWS: u32 = 128;

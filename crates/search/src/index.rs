@@ -155,7 +155,6 @@ impl Index {
         self.set_record(id, None)
     }
 
-    /// Returns the hash slots in which the index has at least one key.
     pub fn slots(&self) -> &SlotSet {
         &self.slots
     }

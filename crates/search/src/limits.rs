@@ -69,29 +69,29 @@ pub const NAMES_BYTES_MAX: usize = RESULT_BYTES_MAX;
 /// its reply, so the reply must stay small.
 pub const PAGE_NAMES_BYTES: usize = 4 << 20;
 
-/// The most bytes of vectors, arrays and sort values in one document, over all fields; many fields may select
-/// one large value. Beyond it the document counts as an indexing failure.
+/// The most bytes of vectors, arrays and sort values in all fields of one document together. Many fields may
+/// select the same large value. A document beyond this limit counts as an indexing failure.
 pub const DOCUMENT_SELECTED_BYTES_MAX: usize = 64 << 20;
 
-/// The most keys that [`Command::Keys`](crate::Command::Keys) returns, so FT.DROPINDEX DD deletes in batches.
+/// The most keys that [`Command::Keys`](crate::Command::Keys) returns: one batch of FT.DROPINDEX DD.
 pub const KEYS_MAX: usize = 10_000;
 
 /// The most work (estimated in ns) of one request to a shard. It bounds how long a search holds a snapshot.
 pub const SEARCH_UNITS_MAX: u64 = 120_000_000_000;
 
-/// The most work (estimated in ns) that cannot pause: a query or a JSON path on one document, or the
-/// expressions on the merged rows.
+/// The most work (estimated in ns) for an operation that cannot pause: evaluating a query or JSON path on one
+/// document, or evaluating expressions on the rows merged from all shards.
 pub const UNSLICED_UNITS_MAX: u64 = 500_000_000;
 
 /// How long an unread cursor keeps its rows, as in Redis. A greater MAXIDLE is lowered to it.
 pub const CURSOR_IDLE_MS_MAX: u64 = 300_000;
 
-/// The most work (estimated in ns) for the filters of an HNSW search, which cannot pause. If they need
-/// more, the search computes the distance of every match instead, with pauses.
+/// The most work (estimated in ns) that filters may add to an HNSW search, which cannot pause. Beyond it, the
+/// search instead computes the distance of every document that passes the filters, which can pause.
 pub(crate) const GRAPH_UNITS_MAX: u64 = 3_000_000;
 
-/// The most work (in ns) for running a filter ahead of an HNSW search. A costlier one runs per visited
-/// vector.
+/// The most work (in ns) for evaluating a filter on all documents before an HNSW search. A costlier filter is
+/// instead evaluated for each vector that the search visits.
 pub(crate) const GRAPH_FILTER_UNITS_MAX: u64 = 300_000;
 
 /// The most keys that a search visits in key order, without a pause, to find its first matches early.
@@ -100,8 +100,8 @@ pub(crate) const KEY_WALK_MAX: usize = 2 * KEYS_MAX;
 /// The most posting lists that a query's patterns expand to. With more, scoring reads each matching document.
 pub(crate) const WORD_LISTS_MAX: usize = 64 * 1024;
 
-/// The most terms in a phrase or SLOP query that is checked against the word positions in posting lists,
-/// which cannot pause within a document. For a longer one, each candidate document is read.
+/// The most terms for which a phrase or SLOP query is checked with the word positions in posting lists. That
+/// check cannot pause within a document. A query with more terms reads each candidate document instead.
 pub(crate) const NEAR_TERMS_MAX: usize = 48;
 
 /// The most posting lists in which a phrase check seeks a document. With more, it reads the document.
@@ -113,15 +113,15 @@ pub const SORT_KEYS_MAX: usize = 16;
 /// The most vectors in one field of a document, since they are stored without a pause.
 pub const DOCUMENT_VECTORS_MAX: usize = 4096;
 
-/// The work (estimated in ns) that a shard may do per millisecond of a TIMEOUT; generous, as it is estimated.
-/// Work is limited instead of time, since clients set 10 ms, which one cross-zone round trip may take.
+/// The work (estimated in ns) that a shard may do per millisecond of a TIMEOUT, with a generous margin. The
+/// limit is on work, not elapsed time: clients set timeouts of 10 ms, which the network alone may use up.
 pub(crate) const UNITS_PER_TIMEOUT_MS: u64 = 2_000_000;
 
 /// The most rows that a shard sorts before it sends them; more would stall it. Sorting makes the reply
 /// identical whether the shard used its index or scanned its keys.
 pub(crate) const COMPARABLE_ROWS_MAX: usize = 10_000;
 
-/// The most rows that a cursor fetches at once, unless a page has more. They are merged without a pause.
+/// The most rows that a cursor fetches at once, unless a page has more: merging them cannot be paused.
 pub(crate) const BATCH_ROWS_MAX: usize = 10_000;
 
 /// The target size of the rows that a cursor fetches from the shards at once.
@@ -134,6 +134,6 @@ pub(crate) const SKIPPED_ROWS_MAX: usize = 500;
 /// How often a search with a large offset tries to load only its page, before it loads the skipped rows too.
 pub(crate) const PAGE_TRIES_MAX: u8 = 3;
 
-/// The most work (estimated in ns) that FT.INFO spends on validating documents that are not indexed yet. It
-/// only counts the rest, since clients poll it with a timeout of a few seconds.
+/// The most work (estimated in ns) that FT.INFO spends on validating documents that are not indexed yet. The
+/// remaining ones are merely counted, since clients poll FT.INFO with a timeout of a few seconds.
 pub(crate) const INFO_CHECK_UNITS_MAX: u64 = 20_000_000;

@@ -47,7 +47,6 @@ struct Hit {
     expansion: Vec<u8>,
 }
 
-/// The state of highlighting and summarizing one document.
 struct Marker<'a> {
     query: &'a Query,
     definition: &'a Definition,
@@ -58,7 +57,7 @@ struct Marker<'a> {
 }
 
 impl Markup {
-    /// Plans HIGHLIGHT and SUMMARIZE. With RETURN, a name in FIELDS that is not returned is ignored.
+    /// Plans HIGHLIGHT and SUMMARIZE. If the search has RETURN, FIELDS names that it omits are ignored.
     pub(crate) fn new(
         query: Query,
         mut styles: Styles,
@@ -129,8 +128,8 @@ impl Markup {
                     let mut entries = value.elements().to_vec();
                     for entry in entries.chunks_mut(2) {
                         if let [Value::Text(name), value] = entry {
-                            // The SORTBY field appears under its alias in the schema, so look up its hash
-                            // field or JSON path.
+                            // The SORTBY field is listed here under its schema alias, so look up the hash
+                            // field or JSON path behind that alias.
                             let field = order.filter(|field| *field.name() == **name);
                             let stored = field.map_or(&**name, |field| &field.identifier().text);
                             rewrite(name, stored, value)?;

@@ -278,7 +278,7 @@ impl Stage {
         }
     }
 
-    /// Returns how many rows this pipeline stage keeps, if it has no filter and orders them by document key.
+    /// Returns how many rows this stage keeps, but only if it has no filter and sorts by document key.
     pub(crate) fn wanted_by_key(&self) -> Option<usize> {
         match &self.sink {
             Sink::Top(top) if !has_filter(&self.steps) => top.wanted_by_key(),
@@ -309,7 +309,7 @@ impl Stage {
         }
     }
 
-    /// If this search continues a cursor, returns the key after which the rows begin, and their number.
+    /// If this search continues a cursor, returns the last key already fetched and how many rows to fetch.
     pub(crate) fn later_batch(&self) -> Option<(&[u8], usize)> {
         match &self.sink {
             Sink::Top(top) => top.last_key().zip(top.wanted_by_key()),
@@ -368,7 +368,7 @@ impl Stage {
         }
     }
 
-    /// Merges a shard's output: the count, and then rows of `width` columns or groups.
+    /// Merges a shard's output: a count, followed by either rows or groups. Rows have `width` columns.
     pub(crate) fn merge(&mut self, output: &[u8], width: usize) -> Result<()> {
         let reader = &mut Reader::new(output);
         add_count(&mut self.count, reader)?;

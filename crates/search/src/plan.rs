@@ -191,7 +191,7 @@ impl Plan {
         self.branches[0].scorer == Some(Scorer::Bm25Normalized)
     }
 
-    /// Returns a plan that finds the highest BM25STD score of this plan's matches, as its last column.
+    /// Returns a plan whose one row has, in its last column, the best BM25STD score of this plan's matches.
     pub(crate) fn for_best_score(mut self, definition: &Definition) -> Result<Self> {
         let (query, mut builder) = (self.branches.swap_remove(0).query, Builder::new(definition));
         add_distances(&query, &mut builder, false)?;

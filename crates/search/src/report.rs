@@ -15,7 +15,6 @@ pub(crate) enum Report {
     Corrections(Vec<Correction>),
 }
 
-/// A misspelled word in the reply of FT.SPELLCHECK.
 #[derive(Debug)]
 pub(crate) struct Correction {
     pub(crate) word: Vec<u8>,

@@ -20,9 +20,9 @@ use crate::limits::REQUEST_BYTES_MAX;
 use crate::plan::{Command, Plan};
 use crate::query::Statistics;
 
-/// The version of the search messages between nodes. It must rise when their format changes. A rise fails
-/// every search during an upgrade, so do not raise it for merely correcting what an argument means. A query
-/// with such an argument may then fail, or mean something different at each shard.
+/// The version of the search messages between nodes. Raise it when their format changes. That makes every
+/// search fail during a rolling upgrade, so do not raise it just to correct the meaning of an argument. The
+/// price is that, during the upgrade, a query with that argument may fail or differ between shards.
 pub(crate) const VERSION: u8 = 1;
 
 pub(crate) fn encode(command: Command, words: &[&[u8]]) -> Vec<u8> {

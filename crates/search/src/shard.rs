@@ -46,7 +46,7 @@ pub struct ShardSearch {
     task: Task,
     is_building: bool,
     needs_words: bool,
-    /// Whether any [`KEYS_MAX`] matches will do, so that the search may stop there, as for FT.DROPINDEX DD.
+    /// True if the search may stop at the first [`KEYS_MAX`] matches it finds, as for FT.DROPINDEX DD.
     takes_any_keys: bool,
     spent_units: u64,
     /// The work units (estimated in ns) that the query's TIMEOUT allows.
@@ -142,7 +142,7 @@ impl ShardSearch {
         }
     }
 
-    /// Whether to keep calling [`Self::scan`]: not after an error, or once FT.DROPINDEX DD has enough keys.
+    /// Whether to keep calling [`Self::scan`]. False after an error or when FT.DROPINDEX DD has enough keys.
     pub fn wants_keys(&self) -> bool {
         let is_full = match &self.task {
             Task::Select(_, all) if self.takes_any_keys => all[0].count() >= KEYS_MAX as u64,

@@ -31,7 +31,7 @@ use crate::shared::Shared;
 pub(crate) const WRONG_INDEX: &str = "its index differs from the index in the log";
 
 impl Replica {
-    /// Replaces the shard and resets the replies cached for failovers. Returns the old ones, to free later.
+    /// Replaces the shard's data and clears the reply cache. Returns both old values, to be freed later.
     pub(crate) fn replace_state(&mut self, shard: Option<Box<Shard>>) -> Discarded {
         let position = (shard.as_ref()).map(|shard| (shard.header().term, shard.applied()));
         let receipts = Receipts::after(position.unwrap_or_default());
@@ -39,7 +39,8 @@ impl Replica {
         Discarded::new((self.executor.replace(shard), receipts))
     }
 
-    /// Drops the shard, but keeps log and votes. The replica neither applies nor leads until a new snapshot.
+    /// Drops the shard's data, but keeps the Raft log and vote. The replica neither applies entries nor leads
+    /// until it has received a snapshot.
     ///
     /// The snapshot files are deleted too. A restart then finds that the log names an unreadable snapshot,
     /// and treats the state as lost. A file still being written is deleted when the write ends.
@@ -149,7 +150,8 @@ impl Replica {
         let reason = match result {
             Ok(loaded) if is_of(&loaded, index, term) => {
                 let (bytes, base) = (loaded.bytes, loaded.base);
-                // The snapshot's feature level (format version) was persisted before the log named this file.
+                // The snapshot's feature level (format version) need not be persisted here. It was persisted
+                // before the log referred to this file.
                 self.raft.raise_level(loaded.keyspace.level());
                 let shard = Shard::new(loaded.header, loaded.keyspace, env.config.planted);
                 self.replace_state(Some(shard));

@@ -57,7 +57,8 @@ use requests::reads::By;
 use snapshots::Snapshots;
 use snapshots::checkpoints::Checkpoints;
 
-/// One replica of a group. Between event-loop iterations, its shard and its Raft have the same applied index.
+/// One replica of a Raft group. Between event-loop iterations, its shard and its Raft instance have applied
+/// the log up to the same index.
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(crate) id: GroupId,
@@ -281,7 +282,7 @@ impl Replica {
         self.run_reads(clients, env, shared);
         self.count_uses(true, env, shared);
         self.recall_awaited(&clients.front, env, shared);
-        // A delayed entry that returns lent keys may wake a blocked client (`BLPOP`), so propose it now.
+        // A deferred return of lent keys may wake a blocked client (`BLPOP`), so propose it now.
         let hurries = clients.front.has_waiters() && self.requests.batches.hurry();
         if self.mover(env, shared).drive_moves() | self.loans.end_reads() | hurries {
             self.drive_raft(effects, env, shared);
@@ -434,7 +435,7 @@ impl Replica {
         }
         match wish {
             Wish::ReadIndex => match ask.term {
-                // Ignore another term's request: the follower may have a different entry at the read index.
+                // Ignore a request from another term: the follower may have another entry at the read index.
                 Some(term) if term != self.raft.term() => {}
                 Some(term) if let Some(index) = self.raft.read_index_for(ask.replica, term) => {
                     shared.peers.send_read_index(from, ask, index);
@@ -449,7 +450,7 @@ impl Replica {
         }
     }
 
-    /// Handles the preferred replica's request for the leadership.
+    /// Handles a request for the leadership from the replica that is configured as the preferred leader.
     fn serve_homecoming(&mut self, replica: ReplicaId, env: &Env) {
         // Wait for slot moves and snapshot transfers, which a change of leader would restart.
         let is_free =

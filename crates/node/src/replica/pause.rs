@@ -28,8 +28,8 @@ impl Replica {
     pub(super) fn tick_pause(&mut self, env: &Env, shared: &mut Shared) {
         let paused_at = self.executor.paused_at();
         if paused_at.is_some() && self.executor.has_state() {
-            // Fail the waiting writes. If the operator skips a command, later replies would go to the wrong
-            // clients.
+            // Fail the waiting writes. Otherwise, if the operator skipped a command, the later replies would
+            // go to the wrong clients.
             self.give_up_writes(OrElse::ComeBack, env, shared);
             self.executor.unborrowed_at = self.unborrowed_at();
             if self.unload(shared) {

@@ -134,7 +134,7 @@ impl Replica {
         Ok(index)
     }
 
-    /// Proposes the next pieces of a batch too large for one entry. Returns the last one's index, when done.
+    /// Proposes more parts of a batch too large for one entry. Returns the final part's index once proposed.
     fn propose_parts(
         &mut self,
         batch: &mut OpenBatch,
@@ -162,8 +162,8 @@ impl Replica {
         Ok(None)
     }
 
-    /// Returns the limit on the shard's bytes of keys and values that the next entry carries, chosen so that
-    /// every node with a replica can hold the data. `None` means no limit.
+    /// Returns the limit on the shard's data size to put into the next log entry; `None` for no limit. It is
+    /// chosen so that every node with a replica can hold the data.
     ///
     /// A node's replicas share its free memory, and clients could claim all of it in each replica before any
     /// usage is reported. So each replica gets a share, and the next entry a share of the remainder.
@@ -172,7 +172,8 @@ impl Replica {
     fn ceiling(&self, entry_bytes: u64, env: &Env, shared: &Shared) -> Option<u64> {
         let held = self.executor.summary()?.logical_bytes();
         if env.must_not_grow(&self.raft, &shared.peers) {
-            // Disk space is short, so allow no growth. Only running a script shows whether it adds data.
+            // Disk space is short, so allow no growth. A script fails only if running it turns out to add
+            // data.
             return Some(held);
         }
         // An upper bound on the data that accepted but unapplied plain writes add, including this entry.
@@ -196,9 +197,9 @@ impl Replica {
         (unapplied + self.loans.requests.bytes() + self.raft.unapplied_bytes()) as u64
     }
 
-    /// Proposes an empty entry when keys are due to expire: keys expire only by the timestamps of log
-    /// entries, and an idle shard has no others. Such an entry also frees the pieces of an unfinished
-    /// multi-entry batch.
+    /// Proposes an empty entry when keys are due to expire. Keys expire only by the timestamps of log
+    /// entries, and an idle shard logs none. The entry also frees the parts of a split batch that was never
+    /// completed.
     pub(crate) fn propose_clock(&mut self, env: &Env, shared: &Shared) {
         let is_quiet =
             self.requests.batches.is_idle() && self.raft.commit() == self.raft.last_index();
@@ -229,7 +230,7 @@ impl Replica {
         }
     }
 
-    /// Returns the context for lending keys between shards, if this replica leads and has its shard.
+    /// Returns the context for lending keys between shards, if this replica leads and its data is accessible.
     fn loan_primary<'a>(&'a mut self, env: &'a Env, shared: &'a mut Shared) -> Option<Primary<'a>> {
         let may_act = self.may_drive() && self.loans.term() == self.raft.term();
         let (shard, queue) = self.executor.here().filter(|_| may_act)?;
@@ -254,7 +255,7 @@ impl Replica {
         })
     }
 
-    /// Advances cross-shard key loans: adds their next steps (lend, borrow, return) to the open batch.
+    /// Adds to the open write batch the next commands that lend, borrow or return keys between shards.
     #[inline]
     pub(crate) fn drive_loans(&mut self, env: &Env, shared: &mut Shared) {
         if !self.loans.is_idle()
@@ -272,7 +273,7 @@ impl Replica {
         }
     }
 
-    /// Asks other shards to return lent keys that clients are blocked on (`BLPOP`), which then wakes them.
+    /// Asks other shards to return lent keys on which clients are blocked (`BLPOP`), so that those can wake.
     pub(crate) fn recall_awaited(&mut self, front: &Front, env: &Env, shared: &mut Shared) {
         if front.has_waiters()
             && env.now_tick.is_multiple_of(LOAN_CHECK_TICKS)

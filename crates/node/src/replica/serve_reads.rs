@@ -92,7 +92,8 @@ impl Replica {
         }
     }
 
-    /// Returns this replica for scripts to run on speculatively, if ReadIndex can soon confirm their reads.
+    /// Exposes this replica to scripts that run without a log entry. Returns `None` unless ReadIndex can soon
+    /// confirm that they read current data.
     #[inline]
     pub(crate) fn as_readable(&self, env: &Env) -> Option<speculation::Replica<'_>> {
         let (state, is_primary) = (self.summary()?, self.leading());
@@ -203,12 +204,11 @@ impl Replica {
         let left = &mut shared.budget.read_units;
         *left = left.saturating_sub(clients.spent(keyspace) - spent_before);
         self.give_back_reads_of(returning, &mut clients.front);
-        // Reads blocked by a lock or an expiry need no extra loop iteration: the next applied entry retries
-        // them.
+        // A read blocked by a lock or an expiry needs no extra iteration: applying the next entry retries it.
         shared.out.more_to_do |= is_left && has_more;
     }
 
-    /// Hands these connections' reads back to be routed again. Each comes with the tick since which it waits.
+    /// Hands these connections' reads back to be routed again. Each tick says when the reads began to wait.
     fn give_back_reads_of(&mut self, connections: Vec<(ConnId, u64)>, front: &mut Front) {
         for (conn, since_tick) in connections {
             let give_back = |to, spec, args: Args<'_>| front.give_back(to, spec, args, since_tick);
@@ -229,12 +229,13 @@ impl<'a> Reading<'a> {
     }
 
     /// Returns whether this shard owns the slots of the command's keys. Always true for a write such as
-    /// `RPOP` that runs as a read because it seems to find nothing: it checks its slots itself.
+    /// `RPOP` that is run as a read because its key seems empty, since such a write does its own slot check.
     fn serves(&self, spec: &'static Spec, args: Args<'_>) -> bool {
         self.state.slot_not_served(spec, args).is_none() || spec.is_write() && spec.waits.is_none()
     }
 
-    /// Adds a finished read's work (all since `counted`) to its slots' load. Returns the new `counted`.
+    /// Adds a finished read's work to its slots' load. `counted` is the value of the work counter before the
+    /// read. Returns its value now.
     #[inline]
     fn count(self, read: ReadyRead<'_>, counted: u64, clients: &Clients, meter: &mut Meter) -> u64 {
         let (keyspace, reader) = (
@@ -247,9 +248,9 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Answers a write such as `RPOP` or `BLPOP` without logging it, if it still finds nothing. If data has
-/// arrived, hands the write back to be resubmitted. For a cluster client it returns `since_tick` instead, and
-/// the caller hands the write back together with the later reads of its connection.
+/// Answers a write such as `RPOP` or `BLPOP` without logging it, if there is still nothing to pop. Otherwise
+/// it hands the write back to be resubmitted. For a cluster client it returns `since_tick` instead, so that
+/// the caller can hand back the write together with the connection's later reads.
 fn answer_write(keyspace: &Keyspace, read: ReadyRead<'_>, clients: &mut Clients) -> Option<u64> {
     let (to, spec, args, since_tick) = (read.to, read.spec, read.args, read.since_tick);
     let (front, blocked) = (&mut clients.front, Blocked { spec, args });
@@ -268,16 +269,17 @@ fn answer_write(keyspace: &Keyspace, read: ReadyRead<'_>, clients: &mut Clients)
     None
 }
 
-/// Returns whether a key is due to expire by wall time, but the last entry's timestamp is well behind that.
+/// Returns whether a key has expired by wall time while the shard's clock is well behind. That clock is the
+/// timestamp of the last applied entry.
 #[inline]
 fn is_clock_late(keyspace: &Keyspace, now: UnixMillis) -> bool {
     now - keyspace.clock() > EXPIRY_LATE_MS_MAX
         && (keyspace.next_expiry()).is_some_and(|expiry| expiry < now)
 }
 
-/// Returns whether a read would show a key or field that had already expired when the read arrived. That can
-/// happen because keys expire only by log entries' timestamps, and committing the next entry can take as long
-/// as the slowest fsync.
+/// Returns whether a read would show a key or field that had already expired when the read arrived. This can
+/// happen because a shard's clock advances only with the timestamps of log entries, and the next entry may be
+/// waiting for a slow fsync.
 #[cold]
 fn shows_expired(
     keyspace: &Keyspace,
@@ -289,7 +291,7 @@ fn shows_expired(
 ) -> bool {
     let waited_ms = env.now_tick.saturating_sub(since_tick) * env.config.tick_ms;
     let expiries = keys_of(spec, args).filter_map(|name| keyspace.next_expiry_of(name));
-    // A search may return any key, so it considers the earliest expiry time in the shard.
+    // A search may return any key, so for a search use the earliest expiry time in the shard.
     let of_any = keyspace
         .next_expiry()
         .filter(|_| kvorum_kv::search::is_shard_search(spec));
@@ -310,7 +312,7 @@ fn refusal_for_level(args: Args<'_>) -> RequestRefusal {
     }
 }
 
-/// Exposes a replica to scripts that read outside the log, after ReadIndex has just proved it up to date.
+/// Wraps a replica that ReadIndex has just proved current, for scripts that read it without a log entry.
 fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
     speculation::Replica {
         group: at.group,
@@ -322,7 +324,7 @@ fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
     }
 }
 
-/// Answers a front end's internal `KVORUM.LINK FEED` (for client tracking) or `COPIES` (for `WAIT`).
+/// Answers the internal commands `KVORUM.LINK FEED` (for client tracking) and `COPIES` (for `WAIT`).
 fn answer_front_end(at: Reading<'_>, raft: &Raft, read: ReadyRead<'_>, front: &mut Front) {
     match read.args.len() {
         3 => front.subscribe_to_feed(read.to, at.group, raft.term(), at.state.served()),
@@ -331,8 +333,8 @@ fn answer_front_end(at: Reading<'_>, raft: &Raft, read: ReadyRead<'_>, front: &m
 }
 
 /// Answers `KVORUM.LINK COPIES` (for `WAIT`) with the slots, the group, a log index, and the number of
-/// replicas that have synced it. The index is the one in the request if that names this group, else the
-/// commit index.
+/// replicas that have synced that index. If the request names this group, its index is used. Otherwise the
+/// commit index is.
 fn reply_copies(at: Reading<'_>, raft: &Raft, read: ReadyRead<'_>, front: &mut Front) {
     let (group, state) = (at.group, at.state);
     let asked = number_at(read.args, 4).filter(|_| number_at(read.args, 3) == Some(group.0));

@@ -68,7 +68,6 @@ impl<'a> Hosted<'a> {
     }
 }
 
-/// Builds a replica from its recovered log and its snapshot, if any.
 pub(crate) fn start_group(
     hosted: Hosted<'_>,
     snapshot: Option<Result<Loaded, String>>,
@@ -124,8 +123,8 @@ pub(crate) fn start_group(
         group.executor.set_loading(Loading { file, bytes, phase });
     }
     group.started(env, shared);
-    // Campaign immediately as the preferred replica: after a restart of all nodes it may be the only one with
-    // its state loaded. If there is a primary, the pre-vote fails and disturbs nobody.
+    // The preferred leader campaigns at once: after all nodes restart, it may be the only replica with its
+    // state loaded. If the group already has a primary, the pre-vote fails and disturbs nobody.
     let is_awaited =
         recovered.is_some() && preferred_node(&env.config, id) == Some(env.config.node);
     if alone || is_awaited {
@@ -158,8 +157,8 @@ fn raft_of(
     Raft::new(raft_config, restored, prng)
 }
 
-/// Builds Raft's start state. Entries that did not stay in memory at start-up count as compacted, since
-/// [`crate::replay`] applies them.
+/// Builds Raft's start state. Entries that were dropped from memory while the log was read at startup count
+/// as compacted, since [`crate::replay`] applies them instead of Raft.
 fn restored_of(group: &RecoveredGroup, loaded: Option<&Result<Loaded, String>>) -> Restored {
     let (shed, entries) = group.entries.split_at(group.shed_len());
     let (base_index, base_term, membership) = match (shed.last(), loaded) {

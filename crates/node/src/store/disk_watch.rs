@@ -40,9 +40,9 @@ impl DiskWatch {
         self.append_since_tick.map_or(0, |since| now_tick - since)
     }
 
-    /// Marks the replicas as unfit to lead if the disk has not answered for an election timeout. Their
-    /// heartbeats continue, so they would otherwise lead at the disk's pace for ever. A full disk counts too,
-    /// since other nodes may have space. Returns whether any replica is unfit.
+    /// Marks the replicas as unfit to lead if the disk has not answered for an election timeout. A slow disk
+    /// does not stop their heartbeats, so they would otherwise stay leaders for ever. They are also unfit if
+    /// the disk is full, since other nodes may have space. Returns whether any replica is unfit.
     pub(super) fn tick(&mut self, groups: &mut [Replica], env: &Env, shared: &mut Shared) -> bool {
         let now = env.now_tick;
         let waited = self.waiting_ticks(now);

@@ -22,7 +22,7 @@ use crate::shared::Shared;
 
 #[derive(Default, Debug)]
 pub(crate) struct Indexes {
-    /// HNSW cache files that were read, kept until their shards are back from a worker thread.
+    /// Loaded HNSW cache files. Each waits here while a worker thread is using its shard.
     graphs: Vec<LoadedGraphs>,
 }
 
@@ -76,8 +76,8 @@ impl Indexes {
     }
 }
 
-/// Returns the position of the replica to index first. Searches go to primaries, so a primary that still
-/// builds its indexes comes first in three of four ticks.
+/// Returns the position of the replica whose search indexes to update first. Searches go to primaries, so a
+/// primary that is still building its indexes gets priority in three out of four ticks.
 fn first_to_index(groups: &Replicas, now_tick: u64) -> usize {
     let is_building = |group: &Replica| group.raft.is_leader() && group.lacks_indexes();
     match groups.iter().position(is_building) {

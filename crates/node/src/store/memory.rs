@@ -220,8 +220,8 @@ fn report_backlogs(groups: &Replicas, env: &Env, peers: &mut Peers) {
     }
 }
 
-/// Returns whether `node`'s memory usage includes expired keys that await removal. For a group that also has
-/// a replica here, that replica is believed rather than the node's report.
+/// Returns whether `node`'s memory usage includes expired keys that await removal. If a group also has a
+/// replica on this node, the local replica's state overrides what `node` reported.
 fn counts_expired(node: NodeId, groups: &Replicas, backlogs: &Backlogs, now_tick: u64) -> bool {
     backlogs.on(node).any(|id| {
         let here = groups.by_id(id).filter(|group| group.executor.has_state());

@@ -74,7 +74,7 @@ impl Store {
                 }
             }
             PeerMessage::LogFloor(group, floor) => self.receive_log_floor(group, floor),
-            // Ignored: only the log changes members, and only the shard manager deletes replicas.
+            // Ignore these hints: only the log changes members, and only the shard manager deletes replicas.
             PeerMessage::Gone { .. } | PeerMessage::VotedInError(_) => {}
             PeerMessage::Hash {
                 group,
@@ -142,8 +142,8 @@ impl Store {
             return;
         };
         if group.raft.candidacy.is_barred() {
-            // This replica is suspended, but its node still routes requests. Learn the primary from its
-            // heartbeats, since it announces itself only to non-members.
+            // This replica is suspended, but its node still routes requests and must know the primary. Learn
+            // it from the heartbeats, since a primary sends announcements only to nodes outside its group.
             if is_heartbeat(&message) {
                 self.shared.peers.record_primary(id, (message.term, from));
             }
@@ -198,8 +198,8 @@ impl Store {
         self.shared.peers.forward_published(front, self.is_recent());
     }
 
-    /// Returns a test of whether a node last heard from at a given tick was heard recently enough to keep a
-    /// pub/sub lease with it. It always fails while this node is out of service, since it then ignores all
+    /// Returns a predicate on the tick of a peer's last message: true if that is recent enough to keep a
+    /// pub/sub lease with the peer. It is always false while this node is out of service and so ignores all
     /// messages.
     fn is_recent(&self) -> impl Fn(u64) -> bool + use<> {
         let (serves, now, tick_ms) = (self.serving(), self.env.now_tick, self.env.config.tick_ms);

@@ -180,7 +180,8 @@ impl Store {
         }
     }
 
-    /// Computes the node's load and reports it now, not at a tick: a node under a CPU quota skips most ticks.
+    /// Computes the node's load and reports it at once. It does not wait for a tick, because a node under a
+    /// CPU quota skips most ticks.
     pub(crate) fn measure(&mut self, time: CpuTime, activity: Activity) {
         let (groups, shared) = (&self.groups, &mut self.shared);
         shared.background.follow_cpu(time);
@@ -239,13 +240,13 @@ impl Store {
         }
     }
 
-    /// Shares the newest catalog (users, settings) with the front end and other nodes, and applies it.
+    /// Applies the newest users and settings, and passes them to the client-serving code and other nodes.
     pub(crate) fn follow_catalog(&mut self, front: &mut Front) {
         (self.manager.catalogs).share(front, &self.groups, &mut self.env, &mut self.shared);
         self.follow_policies(front);
     }
 
-    /// Applies changed eviction policies, and resets the eviction state of all replicas.
+    /// If the eviction policies have changed, adopts them and resets the eviction state of all replicas.
     pub(crate) fn follow_policies(&mut self, front: &Front) {
         if self.shared.eviction.follow(front, &self.env.config) {
             for group in self.groups.iter_mut() {

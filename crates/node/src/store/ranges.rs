@@ -23,7 +23,7 @@ use crate::replica::Replica;
 use crate::store::Store;
 
 impl Store {
-    /// Adds a read that a follower has sampled and reported to the load of its key range.
+    /// Counts a read towards its key range's load. A follower has sampled the read and reported it here.
     pub(crate) fn range_read_elsewhere(&mut self, id: GroupId, name: &[u8]) {
         let limits = self.env.config.ranges;
         if let Some(group) = self.groups.by_id_mut(id) {

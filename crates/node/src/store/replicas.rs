@@ -25,15 +25,15 @@ const NOWHERE: u16 = u16::MAX;
 #[derive(Debug)]
 pub(crate) struct Replicas {
     sorted: Vec<Replica>,
-    /// For each slot, the position of the serving replica, so that admission needs one look-up. A replica
-    /// without a state serves no slot.
+    /// For each slot, the position in `sorted` of the replica that serves it, for routing requests in one
+    /// look-up. A replica whose data is not loaded serves no slot.
     slot_table: Box<[u16]>,
     /// Each replica's role and slots when `slot_table` was built, to detect when it must be rebuilt.
     made_of: Vec<(Rank, Arc<SlotSet>)>,
 }
 
-/// Decides which local replica gets a slot that several claim. A leader wins, since a follower of the slot's
-/// old group may not know yet that it has moved.
+/// The priority of a local replica when several claim the same slot. A leader wins, since a follower in the
+/// slot's old group may not know yet that the slot has moved.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rank {
     Stateless,
@@ -178,7 +178,7 @@ impl Replicas {
         self.iter().filter_map(Replica::summary)
     }
 
-    /// Returns whether a replica has newer cluster settings than those that gave the eviction policies.
+    /// Returns whether a replica has newer cluster settings than those that `eviction` was built from.
     pub(crate) fn has_newer_policies(&self, eviction: &Eviction) -> bool {
         (self.summaries()).any(|state| state.catalog().version() > eviction.catalog_version())
     }
@@ -202,8 +202,9 @@ impl Replicas {
         (self.shards().map(|group| group.evictable_bytes(eviction))).sum()
     }
 
-    /// Returns the other nodes that share a group with this one. Also consults the shard manager's state: a
-    /// new replica knows no members before its snapshot, while its primary already evicts keys for it.
+    /// Returns the other nodes that share a group with this one. Also consults the shard manager's state,
+    /// because a new replica knows no members until it has its snapshot, yet its primary already evicts keys
+    /// for its sake.
     pub(super) fn neighbours(&self, env: &Env) -> BTreeSet<NodeId> {
         let mut nodes = BTreeSet::new();
         for group in self.iter() {
@@ -214,8 +215,8 @@ impl Replicas {
         nodes
     }
 
-    /// Returns the shards that have no local replica with a state, as the shard manager knows them. A new
-    /// replica that awaits its snapshot knows less about its group than the manager does.
+    /// Returns the shard manager's records of the shards whose data is not on this node. That includes a
+    /// shard whose local replica still awaits its snapshot, since the manager knows more than that replica.
     pub(super) fn shards_elsewhere<'a>(
         &self,
         env: &'a Env,
@@ -246,7 +247,7 @@ impl Replicas {
     }
 
     /// Returns the node to redirect to for a shard: its primary, or else any node with a replica. Returns
-    /// `None` if no primary is known and a local replica still lacks its state; the request then waits.
+    /// `None` if no primary is known and this node's own replica has no data yet; the request then waits.
     fn redirect_target(&self, group: GroupId, env: &Env, peers: &Peers) -> Option<NodeId> {
         let primary = peers.primary_of(group);
         let member = || env.topology.nodes_of(group).next();

@@ -92,7 +92,7 @@ impl Store {
             .filter(|node| self.env.topology.has_replicas_on(*node))
             .partition(|node| silent_ms(*node) <= down_after_ms);
         let own = (self.env.cluster()).and_then(|cluster| cluster.nodes().get(&config.node));
-        // The first release's nodes send nothing while idle, so their silence proves nothing.
+        // Skip this check if nodes may run the first release, which sends nothing while idle.
         let health = if heard.len() < down.len() && shared.peers.level_in_use > LEVEL_FIRST {
             Health::CutOff
         } else if !self.serving()

@@ -103,7 +103,8 @@ impl Store {
             return;
         };
         match read.result {
-            // Drop entries beyond the commit index: the replica may have been recreated during the disk read.
+            // Discard the result if it reaches past the commit index. That can happen if the replica was
+            // recreated during the disk read.
             Ok(entries) if read.base.0 + entries.len() as u64 > group.raft.commit() => {}
             Ok(entries) => {
                 shared.out.counters.entries_read += entries.len() as u64;
@@ -134,7 +135,7 @@ impl Store {
         effects: &mut Vec<Effect>,
     ) {
         let group = self.groups.by_id_mut(id);
-        // Do not report an abandoned snapshot's failure: the full file that it builds on may be deleted.
+        // Ignore the result of an abandoned snapshot: it may have failed because its base file was deleted.
         if (group.as_ref()).is_some_and(|group| group.snapshots.awaits_file(number)) {
             self.last_snapshot.has_failed = result.is_err();
         }

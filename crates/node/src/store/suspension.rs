@@ -36,7 +36,8 @@ impl Store {
         !report.is_suspended
     }
 
-    /// Suspends this node's part in Raft to preserve its log: the leader may lack entries committed here.
+    /// Suspends this node's part in Raft. The leader may lack entries that are committed here, and would
+    /// overwrite them.
     pub(super) fn keep_entries_of(&mut self, id: GroupId) {
         if !self.shared.peers.witness.is_suspended() {
             self.shared.peers.witness.suspend(|| {
@@ -55,8 +56,8 @@ impl Store {
         self.follow_witness();
     }
 
-    /// Suspends or resumes this node's replicas after a verdict on whether it lost data; logs and persists
-    /// that.
+    /// Suspends or resumes this node's replicas, according to whether the node is now judged to have lost
+    /// data. Also reports and persists that verdict.
     pub(crate) fn follow_witness(&mut self) {
         self.bar_replicas();
         if let Some(reason) = self.why_suspended() {

@@ -64,7 +64,7 @@ impl Block {
             let pairs = runs.clone().zip(runs.clone().skip(1));
             pairs.map(|(run, next)| (next.first - run.last() - 1, next))
         };
-        // Give each word position at least one byte, since decoding derives their count from the size.
+        // Store positions in at least one byte each, since the decoder infers their count from the length.
         let (mut bits, mut len, mut numbers) = ([0, 0, 1], 0, 0);
         links().for_each(|(gap, _)| bits[0] |= gap);
         for run in runs.clone() {
@@ -108,7 +108,8 @@ impl Block {
         }
     }
 
-    /// Replaces a document's positions, or removes it if there are none. Also returns its old position count.
+    /// Sets a document's word positions, or removes the document if there are none. Returns the new block,
+    /// and how many positions the document had before.
     pub(super) fn edit(&self, id: u32, positions: &[u32]) -> (Option<Self>, u32) {
         let (run, new) = (self.run(), Self::of(id, positions));
         let (mut start, mut end) = (run.len(), run.len());

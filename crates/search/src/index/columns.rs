@@ -22,12 +22,12 @@ use crate::text::lowercase;
 use crate::value::{Number, Value};
 
 const NO_CODE: u16 = u16::MAX;
-/// A text value is sorted by its first six bytes. This takes their place for a value that is not text.
+/// A text value is sorted by its first six bytes. A value that is not text gets this prefix instead.
 const NO_PREFIX: u64 = u64::MAX >> u16::BITS;
-/// The size of the largest value that gets a code: a 16-bit number that stands for it in GROUPBY.
+/// Values of more bytes than this get no code (a 16-bit number that stands for the value in GROUPBY).
 const CODED_BYTES_MAX: usize = 192;
-/// The number of distinct values of a field that may get a 16-bit code, plus one for each
-/// [`DOCUMENTS_PER_CODE`] documents.
+/// At most this many distinct values of a field get a 16-bit code for GROUPBY. The limit rises by one for
+/// every [`DOCUMENTS_PER_CODE`] documents.
 const CODES_MIN: usize = 64;
 const DOCUMENTS_PER_CODE: usize = 32;
 /// The memory of one entry in the map from field values to their 16-bit codes, not counting the value.
@@ -36,7 +36,8 @@ const CODE_BYTES: usize = 32;
 #[derive(Clone, Default, Debug)]
 pub(super) struct Columns(Arc<BTreeMap<FieldId, Chunks<NonZeroU64>>>);
 
-/// The 16-bit codes that stand for each field's values. Searches only compare codes, and never read this map.
+/// The 16-bit codes that stand for each field's values in GROUPBY. Searches only compare codes, so they never
+/// read this map.
 #[derive(Default)]
 pub(super) struct Codes {
     fields: BTreeMap<FieldId, FieldCodes>,
@@ -57,7 +58,7 @@ struct FieldCodes {
 pub(crate) struct Column<'a> {
     snapshot: &'a Snapshot,
     field: FieldId,
-    /// Each document's packed value. `None` for a numeric field without SORTABLE, which is read per document.
+    /// Each document's packed value. `None` for a non-SORTABLE numeric field: it is read from the document.
     cells: Option<&'a Chunks<NonZeroU64>>,
     is_numeric: bool,
 }
@@ -184,14 +185,13 @@ impl<'a> Column<'a> {
         if self.cells.is_some() { 6 } else { 60 }
     }
 
-    /// Returns an integer that only documents with equal values share; `None` if this value was assigned
-    /// none.
+    /// Returns an integer code for the document's value, unique to that value; `None` if it has no code.
     #[inline]
     pub(crate) fn identity(&self, id: u32) -> Option<u64> {
         Some(self.cell(id)).filter(|cell| self.is_numeric || *cell as u16 != NO_CODE)
     }
 
-    /// Returns an integer that sorts like the document's value, but may tie; `None` if unknown. Null is last.
+    /// Returns a sort key for the document's value; `None` if unknown. Unequal values may tie. Null is last.
     #[inline]
     pub(crate) fn rank(&self, id: u32, is_descending: bool) -> Option<u64> {
         let ascending = match self.cell(id) {

@@ -29,7 +29,7 @@ impl Compact {
         Self::Inline(len as u8, bytes)
     }
 
-    /// Returns the first 8 bytes, padded with zeros. Unequal prefixes sort like the whole strings.
+    /// Returns the first 8 bytes, zero-padded. If two prefixes differ, they sort as their whole strings do.
     #[inline]
     pub(super) fn prefix(&self) -> u64 {
         let first = match self {

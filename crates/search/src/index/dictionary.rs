@@ -33,7 +33,8 @@ pub(crate) struct Sizes {
 
 const _: () = assert!(size_of::<Entry>() == 48);
 
-/// Sorted entries, all of one variant. Only the root may have fewer than [`NODE_ENTRIES_MIN`].
+/// A B-tree node: sorted entries, either all leaves or all children. Only the root may have fewer than
+/// [`NODE_ENTRIES_MIN`].
 #[derive(Clone, Default, Debug)]
 struct Node(Vec<Entry>);
 

@@ -28,7 +28,7 @@ struct Group {
     cursors: Vec<Cursor>,
     /// The sorted word positions in the current document, merged if there are several posting lists.
     merged: Vec<u32>,
-    /// The number of the word's first positions in the document that were skipped as too early for a match.
+    /// How many of the word's positions in this document have been skipped as too early for a match.
     passed: usize,
 }
 
@@ -82,8 +82,8 @@ impl Filter {
     }
 
     /// Returns whether the phrase's words occur within the slop. Each iteration takes every word's first
-    /// position from `start` on. If these span more than `width`, no match begins before the last of them
-    /// minus `width`, so the search goes on from there.
+    /// position at or after `start`. If these positions span more than `width`, no match can begin before the
+    /// highest one minus `width`, so `start` moves there.
     fn fit(&mut self, budget: &mut Budget) -> bool {
         let groups = self.groups.len() as u64;
         let (Proximity { slop, is_in_order }, [first, second, ..]) =
@@ -159,8 +159,8 @@ impl Group {
     }
 }
 
-/// Returns whether two words, given by their positions, occur less than `width` apart. The loop has no
-/// hard-to-predict branch, and for most phrase queries no further check is needed.
+/// Returns whether two words occur less than `width` apart, given their position lists. This test is fast, as
+/// its loop has no unpredictable branch, and it alone decides most phrase queries.
 fn has_near_pair(first: &[u32], second: &[u32], width: i64, is_in_order: bool) -> bool {
     let least = if is_in_order { 1 } else { 1 - width };
     let (mut left, mut right) = (0, 0);

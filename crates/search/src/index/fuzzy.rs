@@ -9,7 +9,8 @@ use crate::limits::EDITS_MAX;
 use crate::text::characters;
 
 pub(super) struct Automaton<'a> {
-    /// The word's distinct characters, sorted. Each has a mask with bit `i + 1` set if it is at position `i`.
+    /// The query word's distinct characters, sorted. Each has a mask, in which bit `i + 1` is set if the
+    /// character occurs at position `i`.
     positions: Vec<(&'a [u8], u64)>,
     /// A faster form of `positions` for ASCII: each character's bitmask of its positions in the query word.
     ascii_positions: [u64; 128],
@@ -24,16 +25,16 @@ type State = [u64; EDITS_MAX + 1];
 pub(super) enum Verdict<'a> {
     Match,
     Miss,
-    /// No match. Skip to the terms that start with this many bytes of the tested term, followed by the slice.
+    /// No match. Skip ahead to this prefix: the given number of the tested term's bytes, then the slice.
     SkipTo(usize, &'a [u8]),
 }
 
 impl<'a> Automaton<'a> {
     /// Builds the automaton, or returns `None` if the word has more characters than a state has bits.
     pub(super) fn new(word: &'a [u8], edits: usize) -> Option<Self> {
-        // Text may be invalid UTF-8, where a stray continuation byte (0x80 to 0xbf) joins the preceding
-        // character and changes it. The entries 0x80 and 0xff keep the dictionary scan from skipping such
-        // words.
+        // In invalid UTF-8, a stray continuation byte (0x80 to 0xbf) counts as part of the preceding
+        // character. Add the dummy characters 0x80 and 0xff so that the dictionary scan does not skip words
+        // with such bytes.
         let mut positions = BTreeMap::from([(&[0x80][..], 0), (&[0xff][..], 0)]);
         let (mut ascii_positions, mut end) = ([0; 128], 1_u64);
         for character in characters(word) {
@@ -82,8 +83,8 @@ impl<'a> Automaton<'a> {
     }
 
     /// Finds the next dictionary prefix that could match, once a term's first `len` bytes have used up all
-    /// edits. `reached` has a bit for each matched prefix of the query word; the next character must extend
-    /// one.
+    /// allowed edits. `reached` has a bit for each prefix of the query word that those bytes match. The
+    /// term's next character must extend one of these prefixes.
     fn skip(&self, reached: u64, len: usize, rest: &[u8]) -> Verdict<'a> {
         for &(character, positions) in &self.positions {
             let fits = reached << 1 & positions != 0 || matches!(character, [0x80 | 0xff]);

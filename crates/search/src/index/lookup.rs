@@ -326,8 +326,8 @@ fn placed_words<'a>(
     (term_count <= NEAR_TERMS_MAX && list_count <= NEAR_LISTS_MAX).then_some(groups)
 }
 
-/// Adds to `terms` the terms of one operand of a phrase. Returns true if any single term makes the operand
-/// match, false if not, and `None` if the terms alone do not determine the operand's word positions.
+/// Adds to `terms` the terms of one operand of a phrase. Returns true if the operand matches whenever any one
+/// of these terms does. Returns `None` if the terms do not determine the operand's word positions.
 fn add_placed_terms(node: &Node, terms: &mut Vec<usize>) -> Option<bool> {
     let before = terms.len();
     match node {

@@ -68,14 +68,14 @@ pub(crate) struct Cursor {
     ids: Vec<u32>,
     /// The number of `ids` that the cursor has passed.
     passed: usize,
-    /// The offsets into `positions` at which each document of `ids` begins, and the end. Empty until needed.
+    /// Where each document's word positions begin in `positions`, plus the final end. Empty until needed.
     ends: Vec<u32>,
     /// The word positions of all documents in the current block of postings; empty until they are needed.
     positions: Vec<u32>,
 }
 
 impl Impact {
-    /// The frequency bounds for a short posting list, which stores none. No word can exceed them.
+    /// Bounds that no word can exceed. They are used for short posting lists, which store no bounds.
     const UNKNOWN: Self = Self {
         count: DOCUMENT_BYTES_MAX as u32,
         density: DOCUMENT_BYTES_MAX as f32,
@@ -215,7 +215,7 @@ impl Blocks {
                 halves.map(|half| Entry::new(half, edit.records)),
             );
         }
-        // Recomputing the block's highest word frequency is slow, so do it only if this document set it.
+        // Recomputing the block's frequency bounds is slow, so do it only if this document held a maximum.
         let held_bound = old_count > 0
             && (old_count == impact.count && old_count > 1
                 || Impact::of(old_count, edit.old_length).density == impact.density);
@@ -282,7 +282,7 @@ impl Entry {
 }
 
 impl Cursor {
-    /// Returns the cursor's memory, assuming that it has decoded a block.
+    /// Estimates the cursor's memory in bytes once it has decoded a block of postings.
     pub(crate) fn memory_bytes(&self) -> usize {
         let numbers = 2 * self.list.len().min(256) as usize + self.positions.capacity();
         size_of::<Self>() + numbers * size_of::<u32>()

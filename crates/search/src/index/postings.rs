@@ -8,7 +8,8 @@ use roaring::RoaringBitmap;
 use super::occurrences::Occurrences;
 use crate::value::ALLOCATION_BYTES;
 
-/// The most ids in a plain list, which each change copies. More use a bitmap, until only half are left.
+/// The most ids in a plain list, which every change copies. A longer list becomes a bitmap, and turns back
+/// into a list once it has shrunk to half this size.
 const LIST_IDS: usize = 128;
 /// The fixed memory overhead of one container of a Roaring bitmap, which covers 65,536 ids.
 const CONTAINER_BYTES: usize = 64;

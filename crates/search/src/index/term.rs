@@ -51,7 +51,7 @@ impl Class {
         Term::concat(&[class, (field >> 8) as u8, field as u8], value)
     }
 
-    /// Returns the range of terms from the value `first` through all values that begin with `last`.
+    /// Returns the range of terms from `first` to `last`, including those that have `last` as a prefix.
     pub(crate) fn span(self, first: &[u8], last: &[u8]) -> Range<Term> {
         let last = self.term(last);
         let at = last

@@ -25,7 +25,7 @@ pub(super) struct Union {
     /// The stack of posting lists that have yet to be added to the union.
     postings: Vec<Postings>,
     walks: Vec<Walk>,
-    /// The number of blocks of the last of `postings` that have been added.
+    /// How many blocks of the list on top of the `postings` stack have already been added to the union.
     added_blocks: usize,
     has_begun: bool,
     set: IdSet,
@@ -137,7 +137,7 @@ impl IdSet {
         ids.into()
     }
 
-    /// Adds one block of a word's posting list, or any other list whole. Returns whether more blocks follow.
+    /// Adds one block of a word's posting list, or a whole list of another kind. Returns true if more remain.
     fn add_part(
         &mut self,
         postings: &Postings,

@@ -27,7 +27,7 @@ pub(super) struct Style<'a> {
     pub(super) summary: Option<&'a Summary>,
 }
 
-/// Each field's HIGHLIGHT or SUMMARIZE options, from the last clause that names it; `None` for all fields.
+/// Each field's HIGHLIGHT or SUMMARIZE options; the last clause wins. The key `None` means all fields.
 #[derive(Default, Debug)]
 struct ByField<T>(BTreeMap<Option<Vec<u8>>, Arc<T>>);
 

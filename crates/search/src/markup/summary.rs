@@ -12,7 +12,7 @@ use super::Hit;
 
 /// The greatest gap in words between two matching words of one SUMMARIZE fragment.
 const GAP_WORDS: usize = 8;
-/// The assumed bytes of a word, which convert a length in words into one in bytes.
+/// The assumed size of a word in bytes, used to convert a length in words into a length in bytes.
 const WORD_BYTES: usize = 6;
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl Summary {
             len -= 1;
         }
         let head = Vec::from_iter(with_single_spaces(&text[..len]));
-        // Without a separator, keep all of `head`. Redis keeps one byte, which may be half a character.
+        // If `head` has no separator, keep all of it. Redis would keep one byte, maybe half a character.
         let last = head.iter().rposition(is_separator);
         let head = last.map_or(&head[..], |last| &head[..=last]);
         head.trim_ascii_end().to_vec()
@@ -109,7 +109,7 @@ fn span(hits: &[Hit]) -> Range<usize> {
     hits[0].bytes.start..hits[hits.len() - 1].bytes.end
 }
 
-/// Counts the bytes that are left after skipping the first word, which may be partial, and its separators.
+/// Skips the first, possibly partial, word and the separators after it. Returns the number of bytes left.
 fn whole_words<'a>(bytes: impl Iterator<Item = &'a u8>) -> usize {
     let rest = bytes.skip_while(|byte| !is_separator(byte));
     rest.skip_while(|byte| is_separator(byte)).count()

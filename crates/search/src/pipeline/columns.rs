@@ -56,7 +56,7 @@ impl Column {
     }
 }
 
-/// The columns of documents' rows, or of the groups of one GROUPBY.
+/// The columns of a result table, in which each row is a document or, after a GROUPBY, a group.
 #[derive(Debug)]
 pub(crate) struct Columns<'a> {
     list: Vec<Column>,
@@ -106,7 +106,6 @@ impl<'a> Columns<'a> {
         self.list.iter().rposition(|column| column.name == name)
     }
 
-    /// Adds the column for one argument of LOAD.
     pub(super) fn load(&mut self, name: &[u8], alias: &[u8]) -> Result<usize> {
         let definition = self.schema()?;
         let source = match (name, definition.field_named(name)) {
@@ -119,8 +118,8 @@ impl<'a> Columns<'a> {
 
     pub(crate) fn load_all(&mut self) -> Result<()> {
         self.schema()?;
-        // `LOAD *` shows the original text of fields that were lower-cased for sorting. Add new columns for
-        // it, since earlier pipeline steps still read the lower-cased ones.
+        // `LOAD *` must show the original text of fields that were lower-cased for sorting. Load those fields
+        // into new columns, since earlier pipeline steps still read the lower-cased columns.
         for at in 0..self.list.len() {
             if let Source::SortKey(field) = self.list[at].source
                 && self.list[at].is_shown
@@ -157,7 +156,8 @@ impl<'a> Columns<'a> {
         self.list
     }
 
-    /// Loads a field that a pipeline step names without LOAD. As in Redis, it is lower-cased if it sorts so.
+    /// Loads a field that a pipeline step uses without LOAD. As in Redis, the value is lower-cased if the
+    /// field sorts case-insensitively.
     fn load_implicitly(&mut self, name: &[u8]) -> Result<usize> {
         let (at, fields) = (self.load(name, name)?, self.schema()?.fields());
         if let Source::Field(field) = self.list[at].source

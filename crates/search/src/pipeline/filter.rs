@@ -58,7 +58,7 @@ impl Filter {
         })
     }
 
-    /// Whether a key passes the filter. A key that exceeds a limit fails. Adds the work to `units`.
+    /// Whether a key passes the filter; false if its fields are too large. Adds the work done to `units`.
     pub(crate) fn admits(&self, content: &Content<'_>, units: &mut u64) -> bool {
         let mut room = DOCUMENT_SELECTED_BYTES_MAX;
         let row = self.inputs.iter().map(|input| {

@@ -93,7 +93,7 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Adds a row to its groups, and returns the work units spent.
+    /// Adds a row to its group, or to several if a grouped value is a list. Returns the work units spent.
     pub(super) fn add(&mut self, row: &Row) -> Result<u64> {
         let lens = self
             .columns

@@ -14,8 +14,8 @@ impl Stage {
         }
     }
 
-    /// Returns the value of the first sort key in the worst row that is within the LIMIT so far, once enough
-    /// rows are known. A row that sorts after this value cannot be in the result.
+    /// Once enough rows are known to fill the LIMIT, returns the first sort key's value in the worst of those
+    /// rows. A row that sorts after this value cannot be in the result.
     pub(crate) fn cutoff_number(&self) -> Option<f64> {
         match &self.sink {
             Sink::Top(top) => top.cutoff()?.values[top.leading_key()?.0.column].to_number(),
@@ -34,8 +34,8 @@ impl Stage {
         }
     }
 
-    /// Adds `rows` rows to the group of `row`, none of whose values is a list. `vary(i, row)` turns `row`
-    /// into the `i`th of them. Returns the work units spent.
+    /// Adds `rows` rows to the GROUPBY group of `row`. No value of `row` may be a list. `vary(i, row)` must
+    /// turn `row` into the `i`th row to add. Returns the work units spent.
     pub(crate) fn add_to_one_group(
         &mut self,
         row: &mut Row,

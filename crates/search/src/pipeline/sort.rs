@@ -30,7 +30,7 @@ pub(crate) struct Sort {
 pub(crate) struct TopRows {
     sort: Sort,
     rows: Vec<Row>,
-    /// True once the best `sort.end` rows so far come first in `rows`, with the worst of them last.
+    /// True once `rows[..sort.end]` has been selected as the best rows; `rows[sort.end - 1]` is their worst.
     is_pruned: bool,
     /// The document key after which the rows begin, if this search continues a cursor.
     last_key: Option<Vec<u8>>,
@@ -76,7 +76,7 @@ impl Sort {
         }
     }
 
-    /// Applies a LIMIT to the rows that are kept so far.
+    /// Narrows the kept range of rows by a further LIMIT, whose `offset` counts from the range's start.
     pub(crate) fn limited(self, offset: usize, count: usize) -> Self {
         let start = self.start.saturating_add(offset);
         Self {

@@ -10,7 +10,8 @@ use crate::error::Result;
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Sum {
-    /// The exact sum, as nonzero floats of rising magnitude without common bits; or one non-finite float.
+    /// Nonzero floats that add up to the exact sum: smallest first, with no overlapping bits. Or else a
+    /// single infinity or NaN.
     parts: Vec<f64>,
 }
 

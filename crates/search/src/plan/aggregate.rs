@@ -28,7 +28,7 @@ pub(super) fn plan(mut args: ArgCursor<'_>, definition: &Definition) -> Result<P
         builder.columns().add(b"__score", Source::Score)?;
     }
     options.add_steps(&clauses, &mut builder)?;
-    // Without words, as for `*`, BM25 has no meaning, and redis-py expects the score of TFIDF.
+    // BM25 is meaningless for a query without words, such as `*`. redis-py expects the TFIDF score then.
     let default_scorer = if query.terms.is_empty() {
         Scorer::TfIdf
     } else {

@@ -257,7 +257,7 @@ impl Fusion {
         Table::of(fused.into_values().collect())
     }
 
-    /// Returns FT.HYBRID's text and vector results unmerged. Each row's own score fills the combined score.
+    /// Returns FT.HYBRID's text and vector results unmerged. A row's one score is also its combined score.
     pub(crate) fn keep_apart(self, mut lists: impl Iterator<Item = Table>) -> [Table; 2] {
         [TEXT_SCORE, VECTOR_SCORE].map(|column| {
             let mut rows = lists.next().expect("two lists").rows;
@@ -286,8 +286,8 @@ impl Fusion {
     }
 }
 
-/// Adds FT.HYBRID's text, vector and combined score columns. The client gets those that have an alias, and
-/// without LOAD also the key and the combined score.
+/// Adds FT.HYBRID's text, vector and combined score columns. The client gets the columns that have an alias.
+/// Without LOAD, it also gets the key and the combined score.
 fn add_scores(
     aliases: [Option<&[u8]>; 3],
     has_load: bool,

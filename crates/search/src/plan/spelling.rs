@@ -34,7 +34,7 @@ pub(crate) struct Spelling {
     included: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The encoded dictionaries of TERMS EXCLUDE, by name.
     excluded: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The number of documents with each word of the query, summed over all shards.
+    /// For each word of the query, the number of documents that contain it, summed over all shards.
     statistics: Statistics,
 }
 
@@ -109,7 +109,7 @@ impl Spelling {
         query.root = Node::Or(nodes.collect());
     }
 
-    /// Builds the reply from the rows that count the documents with each suggested word.
+    /// Builds the FT.SPELLCHECK reply. Each row of `groups` has a suggested word and its document count.
     pub(crate) fn report(&self, groups: &[Row]) -> Result<Report> {
         // For each query word and suggestion: its number of documents, and whether a queried field has it.
         let mut found = vec![BTreeMap::<&[u8], (f64, bool)>::new(); self.words.len()];

@@ -103,7 +103,7 @@ impl Ceiling {
         self.shares[term].of(frequency, norm)
     }
 
-    /// Multiplies the query's weights into each term's score bound. Returns false for an extreme weight.
+    /// Multiplies each term's score bound by its weight in the query. Returns false if a weight is extreme.
     fn weigh(&mut self, node: &Node, weight: f64, scores_tags: bool, query: &Query) -> bool {
         match node {
             Node::And(children, _) | Node::Or(children) => {

@@ -22,7 +22,7 @@ const POSITION_UNITS: usize = 40;
 #[derive(Clone, Copy)]
 pub(crate) enum Vectors<'a> {
     Scanned(&'a Extracted),
-    /// The vector index for each vector of the query, and the document's id in them.
+    /// One vector index per query vector, and the id that the document has in those indexes.
     Indexed(&'a [Snapshot], u32),
 }
 
@@ -34,13 +34,14 @@ pub(crate) struct Frequencies<'a> {
     pub(crate) highest: f64,
 }
 
-/// A word of a document that matches a fuzzy term. FT.SPELLCHECK groups documents by its encoding: two bytes
-/// each for `term` and `field`, followed by the word.
+/// A word of a document that matches a fuzzy term. FT.SPELLCHECK groups documents by this struct's encoding:
+/// two bytes each for `term` and `field`, followed by the word.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NearWord<'a> {
     /// The index of the fuzzy term in [`Query::terms`].
     pub(crate) term: usize,
-    /// The field that contains the word. Each word is also listed once with `None`, to count its documents.
+    /// The field that contains the word. Each word also has an entry with `None`, which counts the documents
+    /// that have it in any field.
     pub(crate) field: Option<FieldId>,
     pub(crate) word: &'a [u8],
 }
@@ -67,11 +68,12 @@ pub(crate) struct Matcher<'a> {
     vectors: Vectors<'a>,
     pub(super) frequencies: Option<Frequencies<'a>>,
     units: Cell<u64>,
-    /// Caches the distance from the last query vector, which is needed to match and again to build the row.
+    /// Caches the last distance computed, with the index of its query vector. The distance is needed once to
+    /// match the document and again to build its row.
     latest_distance: Cell<Option<(usize, f64)>>,
-    /// The answers of [`Self::are_near`] for nested intersections, by the address of their children. Without
-    /// this cache, each is evaluated for its match and again for its positions, which would double the work
-    /// with each level.
+    /// Caches the results of [`Self::are_near`] for nested intersections, keyed by the address of their
+    /// children. Otherwise each would be evaluated twice, for its match and for its positions, and the work
+    /// would double with each level of nesting.
     nearness: RefCell<BTreeMap<*const Node, bool>>,
 }
 

@@ -110,7 +110,8 @@ impl<'a> Parser<'a> {
         loop {
             let is_run = self.begins_run();
             match operand(self)? {
-                // A stop word splits a run of words. Flatten the runs, so that SLOP applies across them.
+                // A stop word splits consecutive words into several `And` nodes. Merge them, so that SLOP
+                // applies across the stop word.
                 Some(Node::And(words, own)) if is_run && own == proximity => children.extend(words),
                 node => children.extend(node),
             }
@@ -145,7 +146,7 @@ impl<'a> Parser<'a> {
         Ok(node)
     }
 
-    /// Parses `-` or `~` with its operand, which in dialect 1 spans all tokens that `reaches` accepts.
+    /// Parses `-` or `~` and its operand. In dialect 1 the operand goes on while `reaches` accepts tokens.
     fn signed(&mut self, sign: fn(Box<Node>) -> Node, reaches: fn(Token<'a>) -> bool) -> Parsed {
         self.scanner.skip_byte();
         let operand = match self.syntax.dialect {

@@ -239,8 +239,8 @@ impl Statistics {
         self.length.max(1) as f64 / self.counts(term).1
     }
 
-    /// Returns the number of documents with a term, and of all documents. The statistics were collected
-    /// before the search, and may not include the document that is being scored.
+    /// Returns how many documents contain the term, and how many there are in all. Both are at least 1, since
+    /// the statistics predate the search and may not include the document being scored.
     fn counts(&self, term: usize) -> (f64, f64) {
         let matching = self.frequencies[term].max(1) as f64;
         (matching, matching.max(self.documents as f64))

@@ -23,7 +23,7 @@ impl BatchWalk {
     /// if visiting all `matches` is cheaper than the scan.
     pub(super) fn new(stage: &Stage, snapshot: &Snapshot, matches: u64, keys: u64) -> Option<Self> {
         let (last_key, rows) = stage.later_batch()?;
-        // A scan reads `keys / matches` keys per row. Do not scan if visiting all matches costs no more.
+        // The scan costs about `rows * keys / matches`, and visiting all matches costs `matches`.
         if matches.saturating_mul(matches) <= keys.saturating_mul(rows as u64) {
             return None;
         }

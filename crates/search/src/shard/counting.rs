@@ -14,11 +14,11 @@ use crate::query::{Matcher, Node, Query, Vectors};
 pub(super) struct Counting {
     query: Query,
     counts: Counts,
-    /// The index look-ups still to run: one counts all documents, and one each query term's. The last runs
-    /// first.
+    /// The remaining index look-ups, run from last to first. One counts all documents, and each of the others
+    /// counts the documents with one query term.
     lookups: Vec<Lookup>,
     failed: Lookup,
-    /// The documents that must still be read one by one: those that are stale, or could not be indexed.
+    /// The documents still to be read one by one, because their index entry is stale or indexing failed.
     unread: Option<IntoIter>,
     scanned: u64,
     /// True for FT.INFO, the only command whose reply shows how many documents are not indexed yet.

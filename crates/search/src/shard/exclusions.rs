@@ -80,7 +80,7 @@ impl Exclusions {
     }
 }
 
-/// Returns few slot ranges that cover all of `hidden` and none of `indexed`. They may include other slots.
+/// Covers the `hidden` slots with few ranges. A range may span other slots, but none that is in `indexed`.
 fn merged_runs(hidden: &SlotSet, indexed: &SlotSet) -> impl Iterator<Item = (u16, u16)> {
     let mut from = Some(0);
     iter::from_fn(move || {

@@ -17,10 +17,10 @@ use crate::value::Row;
 const WINDOW_UNITS: u64 = 500_000;
 /// The cost (estimated in ns) of finding a match's group, besides reading its value.
 const BUCKET_UNITS: u64 = 6;
-/// Limits the work of adding rows to a group without yielding: their bytes times the number of reducers.
+/// The most work between yields when adding rows to a group, measured as row bytes times reducer count.
 const STEP_BYTES: usize = 512 * 1024;
-/// The most entries in the hash table that batches documents with equal GROUPBY values. After `TRIES`
-/// collisions, a document gets a batch of its own.
+/// The most entries in the hash table that puts documents with equal GROUPBY values into one bucket. After
+/// `TRIES` collisions, a document gets a bucket of its own.
 const CAPACITY_MAX: usize = 8192;
 const TRIES: usize = 4;
 
@@ -93,8 +93,8 @@ impl Grouping {
         Some(self.ids[self.buckets.last()?.start])
     }
 
-    /// Adds the next run of matches with equal GROUPBY values to their group. `row` is that of
-    /// [`Self::next`].
+    /// Adds the next run of matches with equal GROUPBY values to their group. `row` must hold the values of
+    /// the document that [`Self::next`] returned.
     pub(super) fn add_rows(
         &mut self,
         row: &mut Row,
@@ -129,7 +129,7 @@ impl Grouping {
             last = split(&ids, &mut buckets, cells);
             budget.spend(ids.len() as u64 * (BUCKET_UNITS + cells.cell_units()));
         }
-        // Counting-sort the ids by their batch number. Each range starts empty, and grows as ids are placed.
+        // Counting-sort the ids by their bucket number. Each range starts empty, and grows as ids are placed.
         let mut sizes = vec![0; last as usize + 1];
         buckets
             .iter()

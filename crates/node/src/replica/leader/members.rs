@@ -26,11 +26,11 @@ use crate::replica::snapshots::checkpoints::Checkpoints;
 /// A primary's progress on the shard manager's membership orders. Reset when the leadership changes.
 #[derive(Debug, Default)]
 pub(crate) struct MemberDriver {
-    /// The last log entry that accepts or refuses a membership change. The next change waits until it is
-    /// applied.
+    /// The index of the last entry that accepts or refuses a membership change. The next change must wait
+    /// until this entry is applied.
     said: Index,
-    /// For a learner that awaits promotion, whose state hash must first match the primary's: the number of
-    /// the shard manager's order, the log index of the first hash check, and the tick of the latest.
+    /// The state hash checks that must precede a learner's promotion. Holds the number of the shard manager's
+    /// order to promote it, the log index of the first check, and the tick of the latest check.
     requested: Option<(OrderNumber, Index, u64)>,
     /// For each learner, the last log index at which its state hash matched the primary's.
     shown: BTreeMap<ReplicaId, Index>,
@@ -98,7 +98,7 @@ impl MemberDriver {
     }
 
     /// Returns whether the shard manager knows of this group's last forced recovery from quorum loss. Until
-    /// it does, its membership changes refer to the members before the recovery, even if the ids match.
+    /// then, its orders are based on the old members, even if they name the current membership id.
     fn is_recorded(&self, cluster: &State, raft: &Consensus) -> bool {
         let shard = cluster.shards().get(&raft.group());
         shard.is_some_and(|shard| shard.floor >= raft.membership().floor)
@@ -200,9 +200,8 @@ impl MemberDriver {
         }
     }
 
-    /// Returns whether a learner has proved that it has the state, by reporting a state hash equal to the
-    /// primary's since its promotion was requested. If not, periodically proposes an entry that makes it
-    /// report one.
+    /// Returns whether a learner has reported the same state hash as the primary since its promotion was
+    /// requested. If not, periodically proposes an entry that makes the learner report its hash.
     fn has_shown_state(
         &mut self,
         number: OrderNumber,
@@ -247,7 +246,7 @@ impl MemberDriver {
         }
     }
 
-    /// Compares this replica's state hash at `index` with those that learners reported before it got there.
+    /// Compares this replica's state hash at `index` with those of learners that applied `index` earlier.
     pub(crate) fn receive_learners(
         &mut self,
         index: Index,
@@ -294,8 +293,7 @@ impl MemberDriver {
         self.transfer = Some(transfer);
     }
 
-    /// Returns the result of a command from the shard manager to this group, if this replica leads and knows
-    /// it.
+    /// Returns the result of the shard manager's order to this group, if this replica leads and knows it.
     pub(crate) fn outcome(
         &self,
         number: OrderNumber,

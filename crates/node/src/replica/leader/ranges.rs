@@ -42,9 +42,9 @@ pub(crate) struct RangeDriver {
     unreported_reads: u64,
     /// The write batch that holds the last proposed step of splitting a key range or joining two.
     proposed: BatchNumber,
-    /// The shard's key count at the previous step, while a split or join is in progress.
+    /// While key ranges are being split or joined in steps: the shard's key count at the previous step.
     keys_at_step: Option<u64>,
-    /// True if a key range has just changed, so the next split or join need not wait for the next second.
+    /// True if a key range has just changed, so the next split or join may skip the usual one-second wait.
     is_due: bool,
     /// A checksum of the shard's key ranges, as they were last reported to the other nodes.
     reported: Option<u64>,

@@ -36,7 +36,7 @@ pub(crate) struct OpenBatch {
     since_tick: u64,
     /// True if some command should be proposed now, and not just with the next write or tick.
     is_urgent: bool,
-    /// For an oversized batch that is split over several entries: the term and bytes of the parts proposed.
+    /// For a batch split over several entries: the term of the parts proposed so far, and their total bytes.
     pub(crate) parts: (Term, usize),
 }
 
@@ -69,18 +69,19 @@ pub(crate) struct Batches {
     /// Full batches, which are proposed at the end of this event-loop iteration.
     closed: VecDeque<OpenBatch>,
     pending: VecDeque<PendingBatch>,
-    /// The batches that this replica proposed in earlier terms, and that may yet commit. A later batch may
-    /// have the same or a lower log index, since another leader wrote the log in between.
+    /// The batches that this replica proposed in earlier terms, and that may yet commit. Their log indexes
+    /// may repeat or fall, since another leader may have truncated the log between those terms.
     orphans: Vec<PendingBatch>,
     full_bytes: usize,
-    /// For a consistent backup: write batches after this number are not proposed before this tick.
+    /// A pause for a consistent backup: batches with a higher number than this wait until this tick.
     held: (BatchNumber, u64),
     gathering: Gathering,
     /// Measures how long batches take to commit, to decide whether several should be in flight at once.
     pacer: Pacer<FAR_COMMIT_US>,
-    /// A pool of empty vectors for the clients of a batch, to avoid allocations.
+    /// A pool of empty vectors, reused for each batch's list of clients to avoid allocations.
     spare: Vec<Vec<ReplyTo>>,
-    /// The current term, and the script texts already logged in it, which later entries only refer to.
+    /// The current term, and the script texts logged in it. Later entries of the term refer to these texts
+    /// instead of repeating them.
     pub(crate) texts: (Term, SentTexts),
 }
 
@@ -230,13 +231,13 @@ impl Batches {
         closed + self.open.builder.bytes()
     }
 
-    /// Returns the bytes of script texts that proposed, unapplied entries have replaced with references.
+    /// Returns the bytes that proposed, unapplied entries save by referring to scripts logged before.
     pub(crate) fn saved_bytes(&self) -> usize {
         self.pending.iter().map(|batch| batch.saved_bytes).sum()
     }
 
-    /// Takes the next write batch, if it should be proposed now; one may wait for earlier batches to be
-    /// acknowledged. A committed batch counts as acknowledged, unless the replica `is_applying` a backlog.
+    /// Takes the next write batch if it should be proposed now. A small batch may have to wait until earlier
+    /// ones are committed, and also while the replica `is_applying` a backlog.
     pub(crate) fn take_due(
         &mut self,
         commit: Index,
@@ -274,7 +275,7 @@ impl Batches {
         self.closed.push_front(batch);
     }
 
-    /// Returns whether the open batch waits one event-loop iteration to grow, so the loop must not sleep.
+    /// Returns whether the open batch is delayed in loop iteration `turn`. The loop must then not sleep.
     pub(crate) fn waits_in(&self, turn: u64) -> bool {
         self.gathering.waits_in(turn)
     }
@@ -316,7 +317,7 @@ impl Batches {
         self.take_where(|batch| batch.index == index || batch.index > index && batch.term < term)
     }
 
-    /// Removes a batch whose index an installed snapshot covers, so that its outcome is unknown.
+    /// Removes a batch that a snapshot installed at `index` has skipped over. The batch's outcome is unknown.
     pub(crate) fn take_jumped(&mut self, index: Index) -> Option<PendingBatch> {
         self.take_where(|batch| batch.index <= index)
     }

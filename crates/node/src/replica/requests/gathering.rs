@@ -11,12 +11,12 @@
 //! A ReadIndex round waits in the same way, since it costs a follower a wake-up. Its reads count as a batch's
 //! commands here. They stay linearizable: the round still begins after all of its reads have arrived.
 
-/// A batch waits for more commands only if it and the previous batch together have at most this many.
+/// A batch waits to grow only if it and the previous batch together have at most this many commands.
 const COMMANDS_MAX: usize = 320;
-/// Delaying a batch pays off if it collects one more command per this many replies sent during the delay.
+/// Delaying a batch pays off if it gains one command for every this many replies sent during the delay.
 const REPLIES_PER_COMMAND: usize = 8;
-/// The cap, in replies, on the credit that useful batch delays earn and useless ones spend. Delaying pauses
-/// when the credit runs out, so one noisy measurement does not switch it off.
+/// The most credit, counted in replies. A batch delay earns credit if it is useful, and spends credit if not.
+/// Delaying pauses only at zero credit, so that one noisy measurement does not switch it off.
 const CREDIT_MAX: usize = 512;
 /// The number of batches that are proposed without delay after a delay has gained too few commands.
 const PAUSE_BATCHES: u32 = 15;
@@ -27,7 +27,7 @@ struct Wait {
     turn: u64,
     /// The number of commands of the previous batch that are answered during the delay.
     answered: usize,
-    /// The number of commands in the delayed batch when the delay began.
+    /// The number of commands that the batch had when its delay began.
     open: usize,
 }
 
@@ -59,8 +59,8 @@ impl Gathering {
         self.wait.is_some_and(|wait| wait.turn == turn)
     }
 
-    /// Records a batch's final size, and pauses the delaying of batches if too few commands arrived during
-    /// the delay. The batch may even have shrunk during it.
+    /// Records a batch's final number of commands, which may be lower than before its delay. If the delay
+    /// gained too few commands, stops delaying batches for a while.
     pub(super) fn closed(&mut self, commands: usize) {
         let Some(wait) = self.wait.take() else {
             self.paused_batches = self.paused_batches.saturating_sub(1);

@@ -40,12 +40,13 @@ pub(crate) struct Requests {
     pub(crate) reads: Reads,
     pub(super) receipts: Receipts,
     pub(crate) refusals: Refusals,
-    /// The undelivered replies of the last applied cross-shard batch of many clients' pipelined writes.
+    /// The replies still to be delivered for the last applied cross-shard batch of pipelined writes.
     pub(super) epoch_replies: VecDeque<Result<Draft, RequestRefusal>>,
     read_index: ReadIndexRequests,
-    /// The work counter before this loop iteration's first read that skips ReadIndex, to limit such reads.
+    /// Limits the work of reads that skip ReadIndex in one event-loop iteration. It holds the value of the
+    /// work counter before the first such read.
     pub(super) units_before_local_reads: Option<u64>,
-    /// True if scripts running outside the log may have read keys in this event-loop iteration.
+    /// True if, in this event-loop iteration, a script may have read keys without having a log entry.
     pub(super) has_speculations: bool,
 }
 
@@ -100,7 +101,7 @@ impl Requests {
         self.void_reads(out);
     }
 
-    /// Releases an applied entry's write batch. Redirects the clients of batches lost in a change of leader.
+    /// Recycles an applied entry's write batch. Redirects the clients of batches lost in a change of leader.
     pub(crate) fn end_batches(
         &mut self,
         entry: &Entry,

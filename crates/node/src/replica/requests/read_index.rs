@@ -40,7 +40,7 @@ pub(super) struct ReadIndexRequests {
     /// The number of the last ReadIndex request sent to the primary. Numbers only increase.
     number: u64,
     sent_tick: u64,
-    /// The last read index received, and its term. Its entry may arrive later, over another connection.
+    /// The last read index received, and its term. The entry at that index may not have arrived yet.
     received: Option<(Index, Term)>,
     /// Until this tick this node sends its clients' reads to the primary, because this follower has lagged.
     lags_until_tick: u64,

@@ -32,21 +32,21 @@ use crate::turn::Now;
 pub(crate) struct Read {
     pub(crate) reply_to: ReplyTo,
     pub(crate) spec: &'static Spec,
-    /// The positions of the read's arguments among those that its ReadIndex round stores.
+    /// The range of this read's arguments in the argument list that all reads of its ReadIndex round share.
     args: Range<u32>,
     /// When the read first reached this node. It may have been retried several times since.
     since_tick: u64,
     pub(crate) size: Size,
 }
 
-/// The cost of a read, as an aborted attempt has shown. Remembering it lets the read wait for resources
-/// without rebuilding megabytes of reply in every event-loop iteration.
+/// How costly an aborted attempt has shown a read to be. Knowing this, the read can wait for resources
+/// instead of building and discarding megabytes of reply in every event-loop iteration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Size {
     Unknown,
-    /// The read's reply is large, so it waits until there is free memory for replies.
+    /// The read has a large reply, so it waits until there is free memory for replies.
     Large,
-    /// The read is also slow, so it must run on a worker thread.
+    /// The read has a large reply and is also slow, so it must run on a worker thread.
     Long,
 }
 
@@ -55,7 +55,7 @@ pub(crate) enum Size {
 pub(crate) enum By {
     /// This replica is the primary, and a quorum confirms the index by answering its heartbeat.
     Majority,
-    /// This replica is a follower, and the primary confirms the index by answering its request.
+    /// This replica is a follower, and asks the primary to confirm the read index.
     Primary,
 }
 
@@ -69,9 +69,10 @@ pub(crate) struct Round {
     ranges: Vec<Range<u32>>,
     /// The tick at which this ReadIndex round began or, once it is confirmed, at which it was confirmed.
     since_tick: u64,
-    /// The tick at which the oldest of this ReadIndex round's reads arrived.
+    /// The arrival tick of the oldest read in this ReadIndex round.
     oldest_tick: u64,
-    /// True if the round runs even without reads, so that later bounded-staleness reads find a recent one.
+    /// True if this ReadIndex round runs even without reads, only so that later reads with a staleness bound
+    /// can rely on it.
     is_renewal: bool,
     requested_at: Now,
 }
@@ -82,7 +83,7 @@ pub(crate) struct Reads {
     open: Round,
     gathering: Gathering,
     pacer: Pacer<FAR_READ_US>,
-    /// The unconfirmed ReadIndex rounds with their numbers. Each kind of [`By`] counts separately.
+    /// The unconfirmed ReadIndex rounds with their numbers. Each variant of [`By`] has its own numbering.
     requested: VecDeque<(By, u64, Round)>,
     /// The confirmed ReadIndex rounds. The reads of each may run once its log index is applied.
     confirmed: VecDeque<(Index, Round)>,
@@ -125,8 +126,8 @@ impl Round {
     }
 
     /// Runs this ReadIndex round's reads in order until the work budget is spent, and removes the answered
-    /// ones. Returns whether budget remains. `behind` has the client pipelines with a blocked read, each with
-    /// the tick since which it is blocked.
+    /// ones. Returns whether budget remains. `behind` maps each client pipeline that has a blocked read to
+    /// the tick at which it became blocked.
     fn run(
         &mut self,
         keyspace: &Keyspace,
@@ -341,7 +342,7 @@ impl Reads {
         asked.chain(confirmed).chain([&self.open])
     }
 
-    /// Takes the unanswered reads of one connection out, in their order.
+    /// Removes the unanswered reads of one connection, and passes them to `take` in order.
     pub(crate) fn take_of(
         &mut self,
         conn: ConnId,
@@ -355,9 +356,8 @@ impl Reads {
         self.maybe_clear_open();
     }
 
-    /// Removes the reads of proxied clients from the first lagging ReadIndex round and all later ones. A
-    /// round lags if its read index is overdue, or stays above `applied` too long. Reads already running are
-    /// kept.
+    /// Removes proxied clients' reads from the first lagging ReadIndex round and all later ones, unless they
+    /// are running. A round lags if its read index is slow to arrive, or stays above `applied` too long.
     pub(crate) fn take_lagging(
         &mut self,
         applied: Index,
@@ -390,7 +390,7 @@ impl Reads {
         self.maybe_clear_open();
     }
 
-    /// Marks all confirmed reads as unconfirmed again, so that [`Self::void`] removes them too, and first.
+    /// Puts all confirmed reads ahead of the unconfirmed ones, so that [`Self::void`] removes them too.
     pub(crate) fn forget_confirmations(&mut self) {
         while let Some((_, round)) = self.confirmed.pop_back() {
             self.requested.push_front((By::Majority, 0, round));
@@ -439,7 +439,8 @@ impl Reads {
         self.open.is_empty() && self.requested.is_empty() && self.confirmed.is_empty()
     }
 
-    /// Frees the argument buffer of the unsent ReadIndex round if all its reads are gone; nothing else would.
+    /// Frees the argument buffer of the unsent ReadIndex round if it has no reads left. Such a round is never
+    /// sent, so nothing else would free it.
     fn maybe_clear_open(&mut self) {
         if self.open.is_empty() {
             self.bytes -= self.open.bytes.len();

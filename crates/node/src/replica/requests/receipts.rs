@@ -52,8 +52,9 @@ pub(crate) struct Receipts {
     bytes: usize,
 }
 
-/// The writes that a primary must no longer propose, because their sender has asked whether they ran. Holds
-/// the highest such term and request number per sender. Lower numbers are refused too, and are simply resent.
+/// The writes that a primary must no longer propose, because their sender has asked whether they ran. For
+/// each sender it holds the highest term and request number asked about. Writes with lower numbers are
+/// refused too, which is harmless because the sender resends them.
 #[derive(Default, Debug)]
 pub(crate) struct Refusals(BTreeMap<u64, (Term, u64)>);
 
@@ -82,7 +83,7 @@ impl Receipts {
         }
     }
 
-    /// Caches an applied write's reply, in case its sender asks after a failover. `None` if it was too long.
+    /// Caches an applied write's reply for queries after a failover. `reply` is `None` if it was too long.
     pub(crate) fn keep(
         &mut self,
         id: ReceiptId,
@@ -104,7 +105,8 @@ impl Receipts {
         sender
             .receipts
             .insert(earlier.map_or(0, |at| at + 1), (id.number, reply));
-        // Evict from the sender with the most cached bytes: a partitioned sender has few, and needs them.
+        // Evict from the sender with the most cached bytes. This spares a partitioned sender, which has few
+        // cached replies and will need them.
         while self.bytes > RECEIPTS_BYTES_MAX
             && let Some(largest) = self.senders.values_mut().max_by_key(|sender| sender.bytes)
             && let Some(next) = largest.receipts[0].0.checked_add(1)
@@ -124,7 +126,7 @@ impl Receipts {
         }
     }
 
-    /// Tells the node that forwarded a write whether it ran (with its reply), did not run, or is unknown.
+    /// Answers a query about a forwarded write: it ran (with its reply), did not run, or its fate is unknown.
     pub(crate) fn verdict(
         &self,
         &Question { id, behind }: &Question,

@@ -19,12 +19,12 @@ pub(crate) struct RecentRounds {
     applied: Option<Now>,
     /// The confirmed ReadIndex rounds whose index is not applied yet, with their start times, oldest first.
     confirmed: VecDeque<(Index, Now)>,
-    /// When the newest ReadIndex round began, confirmed or not.
+    /// The start time of the newest ReadIndex round, whether or not that round is confirmed yet.
     newest: Now,
 }
 
-/// Returns a ReadIndex round's age as the maximum by three clocks: ticks, monotonic time and wall time. A
-/// stopped process misses its ticks, and a suspended machine its monotonic time.
+/// Returns a ReadIndex round's age as the maximum by three clocks: ticks, monotonic time and wall time. Ticks
+/// stand still while the process is stopped, and monotonic time while the machine is suspended.
 fn age_us(began: Now, read: &LocalRead<'_>, env: &Env) -> u64 {
     // Subtract one tick, since the first tick may have come only a moment after the round began.
     let by_ticks = (env.now_tick - began.tick).saturating_sub(1) * env.config.tick_ms * 1000;
@@ -59,7 +59,8 @@ impl RecentRounds {
         })
     }
 
-    /// Returns whether to start a ReadIndex round early, before the last exceeds `read`'s staleness bound.
+    /// Returns whether to start another ReadIndex round now, because the newest one is getting too old for
+    /// `read`'s staleness bound.
     #[inline]
     pub(crate) fn need_renewal(&self, read: &LocalRead<'_>, env: &Env) -> bool {
         age_us(self.newest, read, env) * RENEWAL_DIVISOR >= u64::from(read.age_ms_max) * 1000

@@ -27,7 +27,7 @@ struct Base {
     content: Content,
 }
 
-/// A summary of a full snapshot file: each slot's write version at that time, and the data's size in bytes.
+/// What a full snapshot file holds: each slot's write version, and the size of the data in bytes.
 #[derive(Debug)]
 pub(super) struct Content {
     versions: Versions,
@@ -42,8 +42,8 @@ impl Content {
         }
     }
 
-    /// Returns whether most of the keyspace is unchanged since this full snapshot, so that an incremental one
-    /// pays. A mostly outdated base wastes disk space.
+    /// Returns whether most of the keyspace is unchanged since this full snapshot. Only then does an
+    /// incremental snapshot pay off: keeping a mostly outdated full one wastes disk space.
     fn is_most_of(&self, keyspace: &Keyspace) -> bool {
         let bytes = keyspace.logical_bytes();
         keyspace.table().percent_older_than(&self.versions) * bytes

@@ -51,7 +51,7 @@ struct Storing {
     form: Form,
     /// Set if the file is a snapshot received from the leader, rather than one of the local state.
     install: Option<Install>,
-    /// The file's size, once it is durable. It is then recorded as soon as the log reaches its index.
+    /// The file's size, once it is durable. The file then waits until the log is durable up to its index.
     bytes: Option<u64>,
 }
 
@@ -200,7 +200,7 @@ impl Snapshots {
             || self.receiver.as_ref().map(Receiver::file_number) == Some(number)
     }
 
-    /// Handles the result of writing a snapshot file. For one from the leader, returns the state to install.
+    /// Handles a finished snapshot file write. If the leader sent the snapshot, returns the state to install.
     pub(crate) fn file_stored(
         &mut self,
         number: u64,

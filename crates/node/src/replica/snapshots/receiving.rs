@@ -36,7 +36,7 @@ pub(crate) struct Install {
 }
 
 impl Snapshots {
-    /// Takes the number of the received snapshot file that is replacing the log. Call it once per snapshot.
+    /// Takes the file number of the received snapshot that is being installed. Call it once per snapshot.
     pub(crate) fn take_installing(&mut self) -> u64 {
         self.installing
             .take()
@@ -125,7 +125,7 @@ impl Snapshots {
         true
     }
 
-    /// Appends a decoded chunk to the file. After the last one, the install waits for the file's fsync.
+    /// Appends a chunk to the snapshot file. Once the last one is synced, the snapshot is installed.
     pub(crate) fn store_chunk(
         &mut self,
         chunk: Chunk,

@@ -36,8 +36,9 @@ pub(crate) struct Sending {
     /// The bytes that this transfer may send unthrottled, to keep ahead of the growing log.
     credit_bytes: u64,
     made_bytes: u64,
-    /// Which background budget the transfer is charged to, and at what multiple of its cost. A replica added
-    /// only for balance is not urgent, so its snapshot has the low priority of a slot move.
+    /// The background work budget that pays for the transfer, and a multiplier for its cost. A snapshot for a
+    /// replica that is added only to balance the cluster is not urgent, so it gets a slot move's low
+    /// priority.
     charge: (Chore, u64),
 }
 
@@ -152,7 +153,6 @@ impl Snapshots {
         std::mem::take(&mut self.postponed)
     }
 
-    /// Handles Raft's request for a snapshot chunk: the next one, or a retransmission.
     pub(crate) fn chunk_wanted(
         &mut self,
         to: ReplicaId,

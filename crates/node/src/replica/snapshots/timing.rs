@@ -27,30 +27,31 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::shared::Schedule;
 
-/// Levels of a snapshot's urgency: the log's growth as a percentage of the size that triggers a snapshot. At
-/// `DUE` one is written once no other replica writes one; at `OVERDUE` it is written regardless.
+/// Thresholds for a snapshot's urgency, which is the log's growth in percent of the size that triggers a
+/// snapshot. At `DUE` a replica waits until no other is writing a snapshot. At `OVERDUE` it does not wait.
 const DUE: u64 = 100;
 const OVERDUE: u64 = 125;
-/// Staggers a group's replicas: each one's `OVERDUE` limit is this much above that of the replica before it.
+/// Staggers the snapshots of a group's replicas. The first replica's limit is `OVERDUE`, and each further
+/// replica's limit is this much higher.
 const OVERDUE_PER_RANK: u64 = 15;
 /// While slots move to this node, and for `MOVE_TICKS` after, only this percentage of the log's growth counts
 /// towards the next snapshot.
 const BESIDE_MOVE: u64 = 66;
 const MOVE_TICKS: u64 = 500;
-/// The ticks between notices to peers that a snapshot is being written, and between replicas' start times.
+/// The interval between notices that this replica is writing a snapshot. Replicas also stagger the starts of
+/// their snapshots by this many ticks.
 const ANNOUNCE_TICKS: u64 = 20;
 /// After this many ticks without writes, a snapshot is taken early, to speed up a restart.
 const UNWRITTEN_TICKS: u64 = 3000;
 /// After `UNWRITTEN_TICKS` without writes, the log size that triggers a snapshot is divided by this.
 const PART: u64 = 8;
 
-/// The inputs to the snapshot schedule, gathered since the replica began its last file.
+/// The data that decides when the next snapshot is due, gathered since the last one began.
 #[derive(Debug, Default)]
 pub(super) struct Timing {
     /// True if a snapshot is due immediately, as on an operator's request or a full disk.
     is_wanted: bool,
-    /// How urgent a snapshot is, in percent, because this group keeps the oldest log segment from being
-    /// freed.
+    /// The urgency, in percent, of taking a snapshot so that the oldest log segment can be freed.
     crowding: u64,
     /// The tick until which another replica of the group is assumed to be writing a snapshot.
     others_until_tick: u64,
@@ -93,8 +94,8 @@ impl Snapshots {
     }
 
     /// Makes a snapshot more urgent, since this group pins the oldest segment of the node's oversized log.
-    /// The log may grow as large as all the node's snapshots together: with a fixed limit, a large node would
-    /// write snapshots back to back.
+    /// The log's size limit grows with the total size of the node's snapshots. With a fixed limit, a node
+    /// with much data would write snapshots back to back.
     pub(crate) fn keeps_oldest_segment(
         &mut self,
         all_snapshots_bytes: u64,
@@ -168,8 +169,7 @@ impl Snapshots {
             || may && due >= OVERDUE + rank * OVERDUE_PER_RANK
     }
 
-    /// Asks other groups and replicas to delay large snapshots. Called each tick while this one writes a
-    /// snapshot.
+    /// Asks other groups and replicas to delay large snapshots. Call it each tick while writing a snapshot.
     pub(crate) fn claim_turn(
         &mut self,
         raft: &Consensus,

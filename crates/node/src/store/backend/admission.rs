@@ -49,8 +49,8 @@ pub(super) fn last_write(order: Option<&Order>, group: GroupId) -> BatchNumber {
     found.map_or(0, |(_, batch)| *batch)
 }
 
-/// Returns whether a write such as `RPOP` would find nothing now, so that ReadIndex can serve it without a
-/// log entry. A retried write is not checked again: its first attempt may have found an element after all.
+/// Returns whether a write such as `RPOP` would find nothing now, so that it can be served like a read,
+/// without a log entry. False for a retried write, whose first attempt may have popped an element.
 #[inline]
 fn finds_nothing(group: &Replica, request: &Request<'_>, way: Way) -> bool {
     let Operation { spec, args, .. } = *request.operation;
@@ -130,7 +130,7 @@ impl Store {
         }
     }
 
-    /// Admits a ReadIndex request that checks whether a script, run outside the log, has read current data.
+    /// Admits a ReadIndex request for a script that ran without a log entry, to confirm it read current data.
     pub(super) fn admit_round(&mut self, request: &Request<'_>) -> Admission {
         let (slot, env) = (request.home.unwrap_or_default(), &self.env);
         let at = self.groups.position_of(slot).filter(|_| self.serving());
@@ -295,7 +295,8 @@ impl Store {
         let Route { at, slot, way, .. } = route;
         let is_write = request.operation.is_write();
         let Operation { spec, args, .. } = *request.operation;
-        // A cluster client's request on all keys was counted once, before it was split by shard.
+        // A cluster client's request on all keys is split by shard. It was counted before the split, so its
+        // parts are not counted here.
         if request.operation.is_burst() {
             self.count_members(at, request.operation);
         } else if request.is_routed

@@ -146,8 +146,8 @@ fn in_slot(groups: &Replicas, args: Args<'_>, replies: &mut Replies<'_>) {
             let slot = Slot(slot as u16);
             replies.integer(state(slot).map_or(0, |state| state.slot_len(slot)) as i64);
         }
-        // A worker thread holds a shard's keys. This command normally waits for it, but not in a slow
-        // `MULTI`.
+        // A worker thread is using the keys of a shard. This command normally waits until it is done, but
+        // cannot wait inside a slow `MULTI`.
         Some([0..SLOTS, (0..)]) if groups.iter().any(Replica::hides_keys) => {
             replies.error("TRYAGAIN a shard is busy: send this command outside MULTI");
         }
@@ -343,8 +343,8 @@ impl<'a> Facts<'a> {
             replies.array(endpoints.len());
             for one in endpoints {
                 let role = one.follows.map_or("master", |_| "replica");
-                // A node is online if any shard listed under it has a primary, or one election would fail
-                // all.
+                // Report a node as online if any one of its shards has a primary. Otherwise an election in
+                // one shard would make all of them look failed.
                 let is_known = led.iter().any(|shard| shard.primary_known) || one.follows.is_some();
                 let is_online = is_known && !self.failed.contains(&one.node);
                 replies.map(7);
@@ -388,8 +388,8 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Cached replies to `CLUSTER SLOTS` and `CLUSTER NODES`, valid until their inputs change. Many clients ask
-/// at the same time when a primary fails, and a map can have thousands of ranges.
+/// Cached replies to `CLUSTER SLOTS` and `CLUSTER NODES`, valid until their inputs change. Caching pays
+/// because a reply can list thousands of slot ranges, and many clients ask at once when a primary fails.
 #[derive(Default, Debug)]
 pub(crate) struct EncodedMaps {
     made_of: Vec<ShardFacts>,

@@ -75,7 +75,7 @@ impl Store {
             _ if spec.is_write() && request.mode == PortMode::Replica => {
                 return Admission::Refused(RequestRefusal::unavailable(READONLY));
             }
-            // Any one shard could answer. Use slot 0's, so that every node gives the same result.
+            // Any shard could answer. Ask the one that owns slot 0, so that every node gives the same result.
             (_, Spread::One, _) if request.is_routed => (Slot::default(), None),
             (_, Spread::Sum | Spread::Join | Spread::Walk, _)
                 if is_loading(&self.groups, request.mode) =>
@@ -113,9 +113,9 @@ impl Store {
         }
     }
 
-    /// Accepts one of the commands that together snapshot all shards consistently, and pauses key lending or
-    /// writes as it asks. The pause is not needed for safety: a shard that keeps changing only fails the
-    /// attempt.
+    /// Accepts a command that is part of taking a consistent snapshot of all shards. If the command asks for
+    /// it, pauses writes or the lending of keys to other shards. Safety does not depend on the pause: if a
+    /// shard keeps changing, the snapshot attempt merely fails.
     fn admit_for_mark(
         &mut self,
         request: &Request<'_>,
@@ -133,7 +133,7 @@ impl Store {
         match wish {
             Wish::NoLoans { ms } => {
                 group.loans.calm(&served, now_tick, ms.div_ceil(tick_ms));
-                // Retry once proposed locks are applied: the snapshot request waits only for applied ones.
+                // The snapshot request would miss locks that are proposed but not applied, so retry later.
                 if ms > 0 && group.loans.is_lending(&served, &group.executor) {
                     return Admission::Later("TRYAGAIN keys of this shard are being lent", 0);
                 }
@@ -151,8 +151,8 @@ impl Store {
         admission
     }
 
-    /// Admits a request to the shard manager's group. That has no slots, so a redirect names slot 0, which
-    /// the receiving node does not cache.
+    /// Admits a request to the shard manager's group. That group owns no slots, so a redirect to it names
+    /// slot 0 as a placeholder. The node that receives the redirect does not cache it.
     fn admit_to_manager(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
         let (slot, shared) = (Slot::default(), &self.shared);
         if let Some(at) = self.groups.iter().position(|group| group.id == MANAGER) {
@@ -167,7 +167,7 @@ impl Store {
     }
 }
 
-/// For a request that lists slots, returns its arguments with only the slots of the first slot's shard.
+/// Narrows a request's list of slots to those in the same shard as the first. Returns the new arguments.
 fn narrowed(groups: &Replicas, operation: &Operation<'_>, named: &SlotSet) -> Option<ArgsBuf> {
     let Operation { spec, args, .. } = *operation;
     let state = groups.by_slot(first_slot(named))?.summary()?;

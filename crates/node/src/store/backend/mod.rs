@@ -89,7 +89,8 @@ impl Groups for Store {
     }
 
     fn state_for(&mut self, read: &LocalRead<'_>) -> Option<&Keyspace> {
-        // Skip ReadIndex only if the read was routed by the current key ranges. Routing may lag by a tick.
+        // Skip ReadIndex only if the read was routed with the current key ranges. Routing may use ranges that
+        // are up to a tick out of date.
         if !self.serving() || read.ranges.changes != self.env.ranges.changes {
             return None;
         }
@@ -171,7 +172,7 @@ impl Groups for Store {
     fn redirection(&mut self, mode: PortMode, slot: Slot) -> Option<RequestRefusal> {
         let own = self.serving().then_some(self.env.config.node)?;
         let node = match self.groups.by_slot(slot) {
-            // If this node leads, redirect only from its read-only replica port, which runs no transactions.
+            // If this node leads, redirect only clients of its replica port, where transactions cannot run.
             Some(group) => {
                 (group.raft.primary()).filter(|node| *node != own || mode == PortMode::Replica)?
             }

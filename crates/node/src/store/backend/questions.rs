@@ -25,7 +25,8 @@ pub(crate) fn leaderships(groups: &[Replica], log: &Log) -> Vec<Led> {
     serving.filter_map(led).collect()
 }
 
-/// Proposes a sender's query whether its write has run. From now on the group refuses late copies of it.
+/// Proposes a query by which a sender asks whether its write has run. From now on the group refuses that
+/// write if it arrives late.
 pub(super) fn log_question(
     groups: &mut [Replica],
     to: ReplyTo,

@@ -63,8 +63,8 @@ pub(super) fn way_of(
         };
     }
     if std::ptr::eq(operation.spec, &raw const PROBE) {
-        // A blocking command's check for available elements borrows no keys from other shards. Its reply
-        // lists the keys that are elsewhere.
+        // This is a blocking command's check whether its keys have elements. It borrows no keys from other
+        // shards; its reply only lists the keys that are elsewhere.
         return Ok(Way::Plain);
     }
     let level = group.summary().map(Summary::level);
@@ -98,7 +98,7 @@ pub(super) fn way_of(
     {
         return Err(JUST_STARTING);
     }
-    // Refuse even if this shard has all the slots: success must not depend on slot placement.
+    // Refuse even if this shard owns all of the request's slots: success must not depend on placement.
     if has_many_slots && **group.served() != SlotSet::all() {
         return Err(Admission::Refused(RequestRefusal::CROSS_SLOT));
     }
@@ -145,8 +145,8 @@ fn way_of_burst(
     }
 }
 
-/// Keeps a request out of the log if an older binary could not apply it. A read is logged only if a cluster
-/// client pipelines it with writes, so it is enough to delay such a read until its connection is idle.
+/// Keeps a request out of the log if an older binary could not apply it. Such a write is refused. A read is
+/// logged only when a cluster client pipelines it with writes, so it just waits until its connection is idle.
 #[cold]
 fn keep_out_of_log(
     group: &Replica,
@@ -180,7 +180,7 @@ pub(super) fn refuse_for_level(
     refusal: &RequestRefusal,
     env: &Env,
 ) -> Admission {
-    // An empty text stands for `CROSSSLOT`, the one refusal that makes the sender split the request by slot.
+    // Encode `CROSSSLOT` as an empty text. No other refusal makes the sender split the request by slot.
     let text = (*refusal.reason() != Reason::CrossSlot).then(|| refusal.text());
     let level = group.summary().map_or(0, Summary::level).to_le_bytes();
     let args: ArgsBuf = [text.unwrap_or_default(), &level].iter().collect();
@@ -213,8 +213,8 @@ pub(super) fn refusal_by_order(request: &Request<'_>, env: &Env) -> Option<Admis
     )))
 }
 
-/// Returns the feature level to which a group is upgrading, or may upgrade once its peers' versions are
-/// known.
+/// Returns the feature level (format version) that a group is upgrading to. Just after startup, while the
+/// peers' versions are unknown, this is the highest that the group might reach.
 fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
     let level = env.common_level(&group.raft.membership().nodes, peers);
     let level = level.or(env.has_just_begun().then_some(env.config.level_max));
@@ -223,9 +223,9 @@ fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
     level.map(u32::from).max(ahead)
 }
 
-/// Returns whether the cluster has enabled the feature `rule`, or is about to. In doubt it returns true: a
-/// shard safely refuses a feature that it lacks, but a wrong false would keep the client-facing side from
-/// batching pipelined commands, which would then be reordered.
+/// Returns whether the cluster has enabled the feature `rule`, or is about to. In doubt it returns true,
+/// which is safe because a shard refuses a feature that it lacks. A wrong `false` is not safe: pipelined
+/// commands would not be sent as one batch, and so would be reordered.
 pub(crate) fn is_followed(rule: Rule, groups: &[Replica], env: &Env, peers: &Peers) -> bool {
     let serving = groups.iter().filter(|group| !group.served().is_empty());
     let level = serving.map(|group| group.raft.level()).max();
@@ -238,8 +238,8 @@ pub(crate) fn is_followed(rule: Rule, groups: &[Replica], env: &Env, peers: &Pee
     coming.is_some_and(|level| rule.holds_at(level.into()))
 }
 
-/// Returns whether an operation includes `COPY` or `MOVE`, whose target key may be in another database and
-/// then does not appear as such among the arguments.
+/// Returns whether an operation includes `COPY` or `MOVE`. Their target key may be in another database, so
+/// the key arguments alone do not identify it.
 fn hides_key(operation: &Operation<'_>) -> bool {
     let is_one = |spec: &Spec| spec.has(Traits::HIDES_TARGET);
     let queued = (operation.transaction.iter()).flat_map(|transaction| transaction.commands());
@@ -249,8 +249,8 @@ fn hides_key(operation: &Operation<'_>) -> bool {
             .any(is_one)
 }
 
-/// Returns whether a request may find a key locked, and so must wait until it is the only one in flight on
-/// its connection. `has_reads` means that the connection has unanswered reads, to be logged before it.
+/// Returns whether a request must wait until no other is in flight on its connection, because it may find a
+/// key locked. `has_reads` is true if the connection has unanswered reads, which would be logged first.
 #[inline]
 pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: bool) -> bool {
     if request.to.origin != Origin::Client || request.is_alone {

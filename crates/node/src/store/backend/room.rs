@@ -74,7 +74,7 @@ impl Store {
             && request.operation.finds_keys()
             && self.cannot_grow(group)
         {
-            // Split the batch into single commands, so that only scripts with a key in this full shard fail.
+            // Have the batch split up, so that only its scripts with a key in this full shard fail.
             Some(Admission::Later(DISSOLVED, 0))
         } else if (self.env.disk_space.is_short()
             || (self.env).lacks_space_elsewhere(&group.raft, &self.shared.peers))
@@ -97,7 +97,8 @@ impl Store {
         }
     }
 
-    /// Delays or refuses a write while a node is full and nothing is evicted. `None` if it may proceed.
+    /// Delays or refuses a write while a node's memory is full and no keys are being evicted. Returns `None`
+    /// if the write may proceed.
     fn without_memory(&self, group: &Replica, operation: &Operation<'_>) -> Option<Admission> {
         let eviction = &self.shared.eviction;
         // A new primary cannot be sure yet that it has nothing to evict: an unapplied entry may set an
@@ -115,9 +116,9 @@ impl Store {
         (operation.needs_memory()).then(|| Admission::error(OUT_OF_MEMORY))
     }
 
-    /// Records which groups are not overloaded, before delayed requests are retried. Such a group admits all
-    /// of those requests: they are in memory already, and otherwise the first connections could starve the
-    /// rest.
+    /// Records which groups are not overloaded, just before delayed requests are retried. Such a group then
+    /// admits all of those requests, which are in memory anyway. If it stopped when overloaded again, the
+    /// first connections could starve the rest.
     pub(crate) fn check_for_room(&mut self) {
         (self.memory).measure_room(&mut self.groups, &self.env, &mut self.shared);
         for group in self.groups.iter_mut() {
@@ -131,9 +132,9 @@ impl Store {
             || self.memory_is_full(group) && group.evictor.room().is_none()
     }
 
-    /// Returns whether any node of the group has reached its memory limit. It must apply every write, so
-    /// further ones would get it OOM-killed. This check only saves a trip through the log: it does not see
-    /// writes in flight, so each log entry also carries a memory limit that apply checks.
+    /// Returns whether any node of the group has reached its memory limit. That node cannot refuse to apply a
+    /// write, so more writes would get it OOM-killed. This early check does not see writes in flight, so each
+    /// log entry also carries a memory limit that is checked when it is applied.
     fn memory_is_full(&self, group: &Replica) -> bool {
         let own = self.env.config.memory_bytes_max;
         let mut members = group.raft.membership().nodes.values();

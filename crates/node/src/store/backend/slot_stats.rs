@@ -24,8 +24,8 @@ enum Asked {
     },
 }
 
-/// Answers `CLUSTER SLOT-STATS`. The replica port reports the slots of the shards that this node follows, the
-/// other port those that it leads. So all primaries together report each slot once.
+/// Answers `CLUSTER SLOT-STATS`. On the replica port it covers the shards that this node follows, and
+/// otherwise those that it leads. Asking all primaries therefore yields each slot once.
 pub(super) fn slot_stats(
     groups: &Replicas,
     mode: PortMode,

@@ -15,8 +15,7 @@ use crate::store::replicas::Replicas;
 #[derive(Debug)]
 struct Wait {
     to: ReplyTo,
-    /// The groups for which `WAIT` has yet to count replicas, each with the connection's last write batch
-    /// there.
+    /// The groups whose replicas `WAIT` has yet to count, each with the last batch this connection wrote to.
     open: Vec<(BatchNumber, GroupId)>,
     /// The number of replicas that `WAIT` asks for, and the lowest number that any group has reported so far.
     wanted: u64,
@@ -40,7 +39,8 @@ impl Waits {
             Ok(numbers) => numbers,
             Err(text) => return Admission::error(text),
         };
-        // A write such as `RPOP` that is queued as a read may still find data and write, so wait for it.
+        // A write such as `RPOP` on a seemingly empty key is queued as a read. It may yet find data and
+        // write, so wait for it.
         let is_polling = |group: &Replica| {
             (group.requests.reads).any_of(request.to.conn, |spec, _| spec.is_write())
         };

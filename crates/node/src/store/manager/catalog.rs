@@ -27,7 +27,8 @@ pub(crate) struct Catalogs {
     /// The version of the catalog (users, functions, settings) that was last announced to the other nodes.
     announced: u64,
     next_request_tick: u64,
-    /// The cluster-wide settings in force, and the node's own memory and move limits that they override.
+    /// The cluster-wide settings in force. They override the node's own limits on memory and slot moves,
+    /// which are kept in `given`.
     tuning: Tuning,
     given: Option<(Option<u64>, Option<u64>)>,
     /// The number of ticks for which the shard manager's primary has been unreachable.

@@ -36,7 +36,7 @@ pub(crate) struct Planner {
     since_tick: Option<u64>,
     /// The earliest tick at which the shard manager plans its next changes to the cluster.
     not_before_tick: u64,
-    /// The backoff in ticks before the shard manager plans again, after its last plan was refused entirely.
+    /// The current backoff between plans, in ticks. It grows when all commands of a plan are refused.
     pause_ticks: u64,
     /// Whether any command of the last plan succeeded.
     was_done: bool,
@@ -137,7 +137,7 @@ impl Planner {
             if !matches!(reply, Reply::Refused(_)));
     }
 
-    /// Removes the commands that retire a shard which has been empty for fewer than `delay_ticks`.
+    /// Drops from `commands` the retirement of any shard that has been empty for under `delay_ticks`.
     fn delay_retirements(&mut self, commands: &mut Vec<Command>, now: u64, delay_ticks: u64) {
         let earlier = std::mem::take(&mut self.emptied_ticks);
         commands.retain(|command| {
@@ -170,7 +170,7 @@ impl Planner {
             let target =
                 (cluster.shards().get(group)).and_then(|shard| shard.replicas.get(&last.to));
             target.is_some_and(|target| {
-                // Forget failed transfers to a silent or unhealthy node: it may be repaired when it returns.
+                // Drop the backoff for a silent or unhealthy target: it may come back repaired.
                 let is_ruled_out =
                     reported.silent.contains(&target.node) || reported.unfit.contains(&target.node);
                 !is_ruled_out && reported.primary(*group) != Some(target.node)
@@ -191,7 +191,7 @@ impl Planner {
     }
 }
 
-/// Returns the slots that hold a key range, and those placed individually, which may once have held one.
+/// Returns the slots that hold a key range. Includes individually placed slots, which may once have held one.
 fn slots_of_ranges(cluster: &State, env: &Env) -> SlotRuns {
     let placed = cluster.together().placed.runs().iter();
     let single = placed.filter(|(first, last)| first == last && env.ranges.ordered() != 0);
@@ -199,7 +199,7 @@ fn slots_of_ranges(cluster: &State, env: &Env) -> SlotRuns {
         .with(&SlotRuns::of_runs(single.copied()))
 }
 
-/// Returns the key ranges for the balancer, or none while a split or join is in progress.
+/// Returns the key ranges for the load balancer; empty while ranges are being split or joined.
 fn ranges(env: &Env) -> Ranges {
     let (table, limits) = (&env.ranges, env.range_limits());
     if table.ordered() == 0 || table.notes().any(|note| note.walks) {

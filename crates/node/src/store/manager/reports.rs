@@ -22,7 +22,7 @@ use crate::replica::Replica;
 use crate::shared::Shared;
 use crate::store::replicas::Replicas;
 
-/// The slot size in bytes above which a slot move hits `MOVE_BYTES_MAX` before `MOVE_SLOTS_MAX`.
+/// A move of slots larger than this many bytes each hits `MOVE_BYTES_MAX` before `MOVE_SLOTS_MAX`.
 const LARGE: u64 = MOVE_BYTES_MAX / MOVE_SLOTS_MAX as u64;
 
 /// The number of ticks for which a node's load report stays valid.
@@ -53,7 +53,7 @@ impl Reports {
     ) {
         let (now, own) = (env.now_tick, env.config.node);
         let held = env.cluster().map(State::newness);
-        // Acknowledge a new cluster state at once, unless a local replica of the shard manager supplies it.
+        // Report early to acknowledge a new cluster state, unless the shard manager has a replica here.
         let is_news =
             groups.by_id(MANAGER).is_none() && held.unwrap_or_default() != self.acknowledged;
         if !now.is_multiple_of(REPORT_TICKS) && !is_news {
@@ -174,8 +174,8 @@ impl Reports {
         reported
     }
 
-    /// Returns commands that declare nodes dead, alive or damaged. This node has led the manager since
-    /// `since`.
+    /// Returns commands that declare nodes dead, alive or damaged. `since` is the tick at which this node
+    /// became the shard manager's primary.
     pub(super) fn health_commands(
         &self,
         cluster: &State,
@@ -207,7 +207,7 @@ impl Reports {
         commands
     }
 
-    /// Returns the shard primaries that have not heard from node `silent` for long enough to confirm it dead.
+    /// Returns the shard primaries that can confirm node `silent` dead, having long heard nothing from it.
     fn witnesses(&self, silent: NodeId, env: &Env) -> Vec<Witness> {
         let dead_ms = env.config.node_dead_ticks * env.config.tick_ms;
         let mut witnesses = Vec::new();
@@ -228,9 +228,9 @@ impl Reports {
     }
 }
 
-/// Returns confirmations of node `silent`'s death on behalf of its groups whose majority is silent, and which
-/// so have no primary to confirm it. Otherwise, if all nodes of a group failed, none would be declared dead,
-/// and work that waits for that group would count as making progress.
+/// Confirms that node `silent` is dead on behalf of those of its groups in which most voters are silent. Such
+/// groups have no primary to confirm it. Without this, no node of a group that failed entirely would be
+/// declared dead, and work that waits for that group would seem to be making progress.
 fn speaks_for(
     cluster: &State,
     silent: NodeId,
@@ -309,12 +309,12 @@ fn large_slots(groups: &Replicas, cluster: &State) -> Vec<(Slot, u64)> {
         let heavy = heavy_slots(groups).into_iter();
         large.extend(heavy.take(LARGE_SLOTS_MAX - large.len()));
     }
-    // Deduplicate and sort by slot.
     BTreeMap::from_iter(large).into_iter().collect()
 }
 
 /// Returns the large slots that are over twice their shard's mean slot size, the largest first. The shard
-/// manager avoids moving such a slot just to co-locate it with another, but moves it first off a full node.
+/// manager avoids moving such a slot just to co-locate it with another. To relieve a full node, though, it
+/// moves these slots first.
 fn heavy_slots(groups: &Replicas) -> Vec<(Slot, u64)> {
     let mut heavy = Vec::new();
     for group in groups.leaders() {

@@ -124,7 +124,7 @@ pub(super) fn receive_state_changes(
     }
 }
 
-/// Sends the shard manager's state to a node with an older copy, which cannot find the manager's primary.
+/// Sends the shard manager's state to a node that has an older copy and cannot find the manager's primary.
 pub(super) fn maybe_pass_state_on(to: NodeId, held: Index, env: &Env, peers: &mut Peers) {
     let primary = peers.primary_of(MANAGER);
     if primary.is_some_and(|primary| primary != env.config.node)

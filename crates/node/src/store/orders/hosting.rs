@@ -172,9 +172,9 @@ impl Hosting {
         self.finished = upto;
     }
 
-    /// Returns the results that this node knows for certain of the shard manager's unfinished orders. They
-    /// follow from applied entries and from this node's disk, so they stay true, and may be reported late or
-    /// twice.
+    /// Returns the outcomes that this node is sure of, for orders that the shard manager still lists as open.
+    /// They follow from applied entries and from this node's disk, so they stay true, and may be reported
+    /// late or twice.
     pub(crate) fn evidence(&self, groups: &Replicas, env: &Env) -> Vec<(OrderNumber, Outcome)> {
         let Some(cluster) = env.cluster() else {
             return Vec::new();

@@ -29,14 +29,14 @@ use crate::shared::Shared;
 
 const RANKINGS: usize = Ranking::Ttl as usize + 1;
 
-/// How cold a key must be to be evicted, and this shard's share of the evictions, estimated from a sample.
+/// An eviction plan, estimated from a sample of keys: which keys are cold enough, and this shard's share.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Plan {
     made_tick: u64,
     until_tick: u64,
     /// For each ranking (LRU, LFU, TTL, random), the minimum coldness at which a key is evicted.
     thresholds: [u64; RANKINGS],
-    /// This shard's share, in thousandths, of the eviction candidates on the node whose memory is full.
+    /// The fraction, in thousandths, of the full node's eviction candidates that are in this shard.
     per_mille: u64,
 }
 
@@ -183,8 +183,9 @@ impl Evictor {
         now_tick >= self.plan.until_tick
     }
 
-    /// Returns whether the memory use of a node over its limit has not fallen for `EVICTION_STALL_TICKS`.
-    /// That happens if each primary, going by its own LRU/LFU statistics, expects another one to evict.
+    /// Returns whether a node is over its memory limit and its usage has not fallen for
+    /// `EVICTION_STALL_TICKS`. This happens if each primary's own LRU/LFU statistics say that another should
+    /// evict.
     pub(crate) fn is_stalled(&self, now_tick: u64) -> bool {
         (self.stall).is_some_and(|(_, tick)| now_tick >= tick + EVICTION_STALL_TICKS)
     }

@@ -65,8 +65,9 @@ impl Primary<'_> {
         }))
     }
 
-    /// Returns whether a batch of pipelined commands would be cheaper run one by one: its reruns keep finding
-    /// new keys, or it needs large values copied here, while each command could run at its value's shard.
+    /// Returns whether a batch of pipelined commands is cheaper to run one by one. That is so if its reruns
+    /// keep finding new keys, or if it needs large values copied here. A single command can run at its
+    /// value's shard.
     pub(super) fn is_wasteful(&self, burst: &Request) -> bool {
         burst.findings.max(burst.trips.runs() as u32) > BURST_FINDINGS_MAX
             || burst.travelling_bytes >= self.scaled(TRIAL_BYTES)

@@ -52,7 +52,7 @@ pub(crate) struct Burst {
     pub(crate) deadline_tick: u64,
 }
 
-/// The commands that one shard runs in a cross-shard batch of many clients' pipelined writes.
+/// One shard's part of a cross-shard batch, which combines many clients' pipelined writes.
 #[derive(Debug)]
 struct Share {
     group: GroupId,
@@ -65,7 +65,7 @@ struct Epoch {
     age: Age,
     bursts: Vec<Burst>,
     layouts: Vec<EpochBurst>,
-    /// This shard's own keys and commands in the cross-shard batch, which this shard coordinates.
+    /// The local part of the cross-shard batch that this shard coordinates: its own keys and commands.
     own: Arc<Wants>,
     /// For each other shard, the keys to lock there and the commands to run on them.
     requests: Vec<(GroupId, Arc<Wants>)>,
@@ -75,7 +75,7 @@ struct Epoch {
     batch: Option<BatchNumber>,
 }
 
-/// The running cross-shard batch of many clients' pipelined writes, and the writes that await the next one.
+/// Cross-shard batches that combine many clients' pipelined writes: one runs, and later writes wait.
 #[derive(Debug, Default)]
 pub(crate) struct Epochs {
     waiting: VecDeque<Burst>,
@@ -105,8 +105,7 @@ impl Epochs {
         self.waiting.push_back(burst);
     }
 
-    /// Returns the lock priority of the current cross-shard batch; `None` if there is none, or it is
-    /// proposed.
+    /// Returns the lock priority of the current cross-shard batch, unless that batch is already proposed.
     pub(super) fn age(&self) -> Option<Age> {
         let running = self.running.as_ref();
         (running.filter(|epoch| epoch.batch.is_none())).map(|epoch| epoch.age)
@@ -178,8 +177,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Injects a test bug: adds writes to a cross-shard batch after the other shards have received their
-    /// parts.
+    /// A bug for the simulator to find: adds writes to a cross-shard batch that was already sent out.
     fn join_late(&mut self, old: Epoch) {
         let waiting = &mut self.work.requests.epochs.waiting;
         (old.bursts.into_iter().rev()).for_each(|burst| waiting.push_front(burst));
@@ -327,8 +325,8 @@ impl Primary<'_> {
             }
         }
         let has_loans = self.borrow_all(&epoch.loans).or(Err(NOT_NOW))?.is_none();
-        // While other shards' keys are missing, do not check the local locks again: the first attempt has
-        // asked their holders to release them, and the keys stay reserved for this batch.
+        // While other shards' keys are missing, check the local locks only on the first attempt. That attempt
+        // has asked the lock holders to release them, and the keys stay reserved for this batch.
         if !has_loans && !is_first_pass {
             return Ok(false);
         }

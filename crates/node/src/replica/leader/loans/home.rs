@@ -21,10 +21,10 @@ use crate::limits::{
     LOAN_CHECK_TICKS, MANY_KEYS, TRAVEL_COPIES,
 };
 
-/// The retry timeout of a request to borrow keys grows by one tick per this many keys, for encoding them.
+/// A request to borrow keys gets one more tick before its retry per this many keys, to allow for encoding.
 pub(super) const REQUESTED_KEYS_PER_TICK: u64 = 1000;
 
-/// How far this shard has got in borrowing keys from another, counting steps that are only proposed.
+/// The progress of borrowing keys from another shard. It includes log entries that are not applied yet.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum Stage {
     #[default]
@@ -32,8 +32,8 @@ pub(super) enum Stage {
     /// The keys' shard has refused to lend them. This state lasts briefly, as a backoff before a retry.
     NotHere,
     TooLarge,
-    /// The owner refused to lend the keys because some values are large, and listed those. Requests must
-    /// replan.
+    /// The owning shard listed some values as large instead of lending the keys. The waiting requests must
+    /// now decide whether to copy those values or to run their commands at that shard.
     Large,
     /// The borrowed keys have arrived. They wait in memory for other shards' keys, to be logged together.
     Offered,
@@ -51,16 +51,16 @@ pub(super) struct Loan {
     pub(super) lender: GroupId,
     pub(super) stage: Stage,
     pub(super) wants: Arc<Wants>,
-    /// True if the keys' shard should send even large values. Otherwise it only lists them, in `large`.
+    /// True if the lending shard should send even large values. If false, it only lists them; see `large`.
     knows_sizes: bool,
     pub(super) large: Vec<(Name, u64)>,
-    /// The lock priority and the tick of the last message that asked the keys' own shard to lend them.
+    /// The lock priority and the tick of the last message that asked the owning shard to lend these keys.
     requested: Option<(Age, u64)>,
-    /// The age (lock priority) of the oldest request for which the keys' own shard wants them back.
+    /// Set if the owning shard wants the keys back: the lock priority of its oldest request that needs them.
     recalled: Option<Age>,
-    /// The lock priority of the oldest local request that needs these keys, as of the last queue scan.
+    /// The lock priority of the oldest local request that needs these keys, when last checked.
     needed_by: Option<Age>,
-    /// The priority of the request for which the keys were borrowed, and whether another has used them too.
+    /// The lock priority of the request that borrowed the keys. `is_shared` is set if another used them too.
     made_for: Age,
     is_shared: bool,
     /// At [`Stage::Offered`]: the log position at which the owning shard locked the keys, and the data it
@@ -82,8 +82,8 @@ pub(super) struct Home {
     /// it.
     by_key: ByName<LoanId>,
     closing: BTreeSet<LoanId>,
-    /// The loans (keys borrowed from another shard) whose owner has confirmed their return. Each has the tick
-    /// at which this shard proposed to forget it.
+    /// The borrowed sets of keys whose owner has confirmed getting them back. Each maps to the tick at which
+    /// this shard proposed to delete its record of them, if it has.
     returned: BTreeMap<LoanId, Option<u64>>,
 }
 
@@ -101,8 +101,8 @@ impl Stage {
 }
 
 impl Loan {
-    /// Returns whether this request to borrow keys is slow and has keys outside `wants`, which may be the
-    /// cause.
+    /// Returns whether this request to borrow keys is slow and also asks for keys that are not in `wants`.
+    /// Those other keys may be what delays it.
     fn holds_up(&self, wants: &Wants) -> bool {
         self.is_slow
             && self.stage == Stage::Requested
@@ -141,22 +141,21 @@ impl Home {
         (!needs_value || self.loans[&id].wants.keys[name]).then_some(id)
     }
 
-    /// Returns whether the owner of the keys borrowed under `id` sends their values even if they are large.
+    /// Returns whether the shard that lends keys under `id` sends their values even if those are large.
     pub(super) fn brings_large(&self, id: LoanId) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.knows_sizes || loan.stage.has_parcel())
     }
 
-    /// Returns whether the loan (remote lock) `id` runs commands at the keys' shard instead of copying
-    /// values.
+    /// Returns whether the lock `id` is for running commands at the keys' own shard, not for copying values.
     pub(super) fn is_trip(&self, id: LoanId) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.wants.has_remote_trial())
     }
 
-    /// Returns whether the owner refused to lend the keys of `id` as too large, and they were asked for by
-    /// the request with priority `age`. Other requests that hoped to share them retry with only their own
-    /// keys.
+    /// Returns whether the request with priority `age` asked to borrow keys under `id`, and was refused
+    /// because they are too large. False for other requests that only hoped to share those keys: they retry
+    /// with just their own.
     pub(super) fn is_too_large(&self, id: LoanId, age: Age) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.stage == Stage::TooLarge && loan.made_for == age)
@@ -246,7 +245,7 @@ impl Primary<'_> {
         id
     }
 
-    /// Finds or creates the loan (lock on its keys) under which shard `lender` runs the commands in `wants`.
+    /// Finds or creates the lock request under which shard `lender` runs the commands in `wants` on its keys.
     pub(super) fn own_loan(
         &mut self,
         request: &Request,
@@ -285,7 +284,7 @@ impl Primary<'_> {
                     .is_some_and(|(_, tick)| now_tick < tick + LOAN_CHECK_TICKS),
                 (Stage::TooLarge | Stage::Large, _) => false,
                 // If the owning shard wants the keys back, the older request wins (wound-wait). Equal ages
-                // mean the same request, which must return the keys to borrow a larger set.
+                // mean the same request: it must return these keys before it can borrow a larger set.
                 (_, Some(age)) => loan.recalled.is_none_or(|other| age < other),
                 (_, None) => loan.recalled.is_none() && loan.is_worth_keeping(now_tick),
             };
@@ -368,8 +367,8 @@ impl Primary<'_> {
         }
     }
 
-    /// Proposes the keys borrowed under these `ids` to the log, once all of them have arrived. Otherwise
-    /// returns a shard whose keys are still awaited, as `Err` if that may take long.
+    /// Once all keys borrowed under `ids` have arrived, proposes them to the log. Until then, returns a shard
+    /// whose keys are still awaited. Returns `Err` if the wait may be long.
     pub(super) fn borrow_all(&mut self, ids: &[LoanId]) -> Result<Option<Obstacle>, Obstacle> {
         let mut awaited = None;
         for loan in ids.iter().filter_map(|id| self.work.home.loan(*id)) {
@@ -386,7 +385,8 @@ impl Primary<'_> {
         Ok(awaited)
     }
 
-    /// Gives up borrowing keys if the request's own borrowed data exceeds `bytes_max`: waiting cannot help.
+    /// Gives up borrowing other shards' keys if those borrowed for this one request already exceed
+    /// `bytes_max`. Waiting for other requests to finish would not help then.
     fn refuse_if_alone_too_large(&mut self, id: LoanId, bytes_max: u64) {
         let loans = &mut self.work.home.loans;
         let request = loans[&id].made_for;
@@ -439,7 +439,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Resends borrowed keys whose owner has not confirmed their return, until it confirms or is removed.
+    /// Sends borrowed keys back again until their owning shard confirms receipt or leaves the cluster.
     pub(super) fn check_borrowed(&mut self) {
         let (borrowed, mut forgotten) = (self.keyspace.loans().borrowed(), Vec::new());
         self.work

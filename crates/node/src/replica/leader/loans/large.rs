@@ -26,7 +26,7 @@ use crate::limits::{
 pub(super) type LargeKeys = BTreeMap<Name, Option<Vec<u8>>>;
 
 impl Primary<'_> {
-    /// Returns how many bytes of values the nodes of this shard and `other` have the free memory to exchange.
+    /// Returns how many value bytes this shard and `other` can exchange, given their nodes' free memory.
     pub(super) fn travel_room(&self, other: GroupId) -> u64 {
         let nodes = [self.group, other].map(|group| self.env.topology.nodes_of(group));
         self.headrooms.least(nodes.into_iter().flatten()) / TRAVEL_COPIES
@@ -36,8 +36,8 @@ impl Primary<'_> {
         LOAN_BYTES_MAX.min(self.travel_room(other))
     }
 
-    /// Returns the total size of the values that another shard wants to borrow, and lists the large ones. The
-    /// threshold is lower for a collection than for a string, since each borrowing replica must rebuild it.
+    /// Returns the total size of the values that another shard wants to borrow, and lists the large ones. A
+    /// collection counts as large sooner than a string, since each borrowing replica must rebuild it.
     pub(super) fn sizes_of(&self, wants: &Wants) -> (u64, Vec<(Name, u64)>) {
         let (keyspace, trip_bytes) = (self.keyspace, self.scaled(self.env.config.round_trip_bytes));
         let (mut bytes, mut large) = (0, Vec::new());
@@ -96,8 +96,9 @@ impl Primary<'_> {
         None
     }
 
-    /// Returns the size of the local data that a request uses. If the request was redirected here for a large
-    /// value that it does not name, that value's whole slot counts, so that it is not redirected back.
+    /// Returns the size of the local data that a request uses. A request may have been redirected here for a
+    /// large value that it does not name. That value's whole slot then counts, so that the request is not
+    /// redirected back.
     fn bytes_at_home(&self, request: &Request) -> u64 {
         let (slot, values) = (
             request.to.slot.get(),
@@ -137,8 +138,8 @@ impl Primary<'_> {
         Some(self.new_loan(self.owner_of(name)?, wants.into(), age, true))
     }
 
-    /// Returns the loans (locks on other shards' keys) under which those shards tentatively run this
-    /// transaction's commands on large values. Those that run a script's commands are left out.
+    /// Returns the locks under which other shards tentatively run this transaction's commands on their large
+    /// values. Locks for the commands of a script are left out.
     pub(super) fn trials_of<'a>(
         &'a self,
         request: &'a Request,
@@ -151,15 +152,14 @@ impl Primary<'_> {
         wants.filter(|(_, wants)| !wants.trial.is_empty() && !wants.has_remote_trial())
     }
 
-    /// Returns whether this shard's log has applied the results of the request's commands run in other
-    /// shards.
+    /// Returns whether this shard has applied the results of what other shards ran for `request`.
     pub(super) fn has_trials_applied(&self, request: &Request) -> bool {
         let mut loans = self.trials_of(request).map(|(id, _)| self.borrowed(id));
         loans.all(|loan| loan.is_some_and(|loan| loan.phase != Phase::Arriving))
     }
 
-    /// Encodes the transaction with each command that another shard ran replaced by its reply, if none
-    /// failed.
+    /// Encodes the transaction, replacing each command that another shard has run by that command's reply.
+    /// Returns `None` if one of them failed.
     pub(super) fn with_trials(&self, request: &Request) -> Option<Vec<u8>> {
         let replies = self.trials_of(request).map(|(id, wants)| {
             Some((

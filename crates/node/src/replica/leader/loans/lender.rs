@@ -28,23 +28,22 @@ struct LoanRequest {
     knows_sizes: bool,
     wants: Arc<Wants>,
     contact_tick: u64,
-    /// The locks that blocked this request when last checked; `None` if its keys were not reserved for it
-    /// then.
+    /// The locks that blocked this request at the last check; `None` if that check did not reserve its keys.
     met: Option<BTreeSet<LoanId>>,
     /// True once this request from another shard has let this shard's own requests go first.
     has_yielded: bool,
-    /// True if the keys are for a cross-shard batch of many clients' pipelined writes, which all wait for
-    /// them.
+    /// True if the keys are for a cross-shard batch, so that many clients' pipelined writes wait for them.
     is_of_epoch: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Lender {
     requests: BTreeMap<LoanId, LoanRequest>,
-    /// The keys being lent to other shards whose locks are proposed but not applied: by lock id, and by key.
+    /// The keys about to be lent to other shards: their locks are proposed but not yet applied. This map is
+    /// indexed by lock id, and `lending_keys` by key.
     lending: BTreeMap<LoanId, Arc<Wants>>,
     lending_keys: ByName<LoanId>,
-    /// The locks whose lent keys are coming back in a proposed chunk, and whether that chunk is the last.
+    /// The locks whose lent keys are being returned, with a chunk of them proposed. True if it is the last.
     returning: BTreeMap<LoanId, bool>,
     /// For each lock on lent keys, the priority and tick of the last message that asked for the keys back.
     recalled: BTreeMap<LoanId, (Age, u64)>,
@@ -161,9 +160,9 @@ impl Primary<'_> {
         }
     }
 
-    /// Returns whether another shard's request to lock free keys should let this shard's younger requests go
-    /// first. It should if it is a script's first attempt to run commands on a large value here. Otherwise
-    /// plain commands would wait for every round trip of every older script.
+    /// Returns whether another shard's request to lock free keys should let younger local requests go first.
+    /// True for a script's first attempt to run commands on a large value here. Without this rule, plain
+    /// commands would wait for every round trip of every older script.
     ///
     /// Writes need one more scan of the queue, and reads need the proposed unlock to be applied. Neither
     /// depends on another request, so yielding cannot deadlock.
@@ -204,7 +203,7 @@ impl Primary<'_> {
     }
 
     /// Returns whether this shard may run the commands in `wants` tentatively, until another shard commits
-    /// them. That feature must be enabled, and the keys' slots must not be in a move that is delaying writes.
+    /// them. The cluster must have enabled such runs, and no slot move may be delaying writes to the keys.
     pub(super) fn may_try(&self, wants: &Wants) -> bool {
         let is_held_back = |name: &Name| {
             self.driver
@@ -299,8 +298,8 @@ impl Primary<'_> {
         match self.lock(id) {
             Some(lock) if lock.since == since && chunk.follows(lock.received()) => {
                 self.work.lender.returning.insert(id, chunk.is_last);
-                // If a third shard also borrows keys here, its next request will come soon. Delay logging
-                // that these keys are back, so that this and that request share one log entry.
+                // If a third shard also borrows keys here, it will soon send another request. Delay logging
+                // the return of these keys, so that the return and that request share one log entry.
                 let is_of_other_home = |other: &LoanId| {
                     other.home != id.home
                         && self.is_standing(*other)
@@ -330,7 +329,8 @@ impl Primary<'_> {
     fn answer_return(&mut self, id: LoanId, since: LockedAt) {
         let note = match self.lock(id).filter(|lock| lock.since == since) {
             Some(lock) => LoanNote::More(lock.received().0, lock.received().1),
-            // The lock is newer than this state, so this primary may be deposed. Confirm no return of keys.
+            // The lock is newer than the applied state here, so this primary may be deposed. It must not
+            // confirm that the keys are back.
             None if (self.work.term, self.applied) < since => return,
             None => LoanNote::Returned(since),
         };

@@ -70,7 +70,7 @@ use crate::replica::requests::batch::{BatchNumber, Batches};
 use crate::turn::Outbox;
 use primary::{Parcel, Proposed};
 
-/// A primary's state for lending keys between shards. A follower has only the reads that wait for a lock.
+/// The state for lending keys between shards. On a follower it holds only the reads that wait for a lock.
 #[derive(Debug, Default)]
 pub(crate) struct LoanDriver {
     /// The Raft term in which this replica is the leader, or zero if it is not the leader.
@@ -83,14 +83,14 @@ pub(crate) struct LoanDriver {
     home: home::Home,
     lender: lender::Lender,
     inbox: Vec<(NodeId, LoanMessage)>,
-    /// The proposed steps of lending or borrowing keys that are neither applied nor lost yet, in order.
+    /// The proposed commands that lock, borrow or return keys, in order, until they are applied or lost.
     proposed: VecDeque<(BatchNumber, Proposed, LoanId)>,
     /// The serialized keys being sent: this shard's lent keys, and the borrowed keys that it is returning.
     outgoing: BTreeMap<LoanId, Parcel>,
     /// Slots whose keys must not be lent, and until which tick: a slot move or a backup needs them unlocked.
     sealing: Vec<(SlotSet, u64)>,
-    /// The last log entry and write batch of earlier terms. Until they are applied, they may lock keys
-    /// without this primary knowing.
+    /// The last log entry and the last write batch from before this primary's term. Until those are applied,
+    /// keys may be locked without this primary knowing.
     inherited: (Index, BatchNumber),
     /// True if something has changed, so that the queue of lock waiters must be scanned again.
     needs_pass: bool,
@@ -212,7 +212,7 @@ impl LoanDriver {
         self.needs_pass = true;
     }
 
-    /// Returns whether a command proposed now may find any key locked, as lent out, when it is applied.
+    /// Returns whether a command proposed now may find any key locked for another shard.
     #[inline]
     pub(crate) fn may_have_locks(
         &self,
@@ -227,7 +227,7 @@ impl LoanDriver {
             || self.has_unseen_steps(raft, batches)
     }
 
-    /// Returns whether a command proposed now may find this key locked, as lent out, when it is applied.
+    /// Returns whether a command proposed now may find this key locked for another shard.
     pub(crate) fn may_be_locked(
         &self,
         name: &[u8],

@@ -30,7 +30,7 @@ use crate::replica::requests::batch::{BatchNumber, Batches};
 use crate::replica::requests::receipts::Refusals;
 use crate::turn::Outbox;
 
-/// The kind of a proposed, unapplied step in lending keys between shards.
+/// The kind of a proposed log command by which shards lend keys to each other, before it is applied.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Proposed {
     Lend,
@@ -101,7 +101,8 @@ impl<'a> Primary<'a> {
         }
         let inbox = std::mem::take(&mut self.work.inbox);
         if !self.log.writable() {
-            // The log is full. Refuse to lend keys, so that the asking shards do not keep other keys locked.
+            // The log is full. Refuse to lend keys at once, so that the asking shards do not keep other keys
+            // locked while they wait.
             for (_, ask) in inbox
                 .iter()
                 .filter(|(_, message)| matches!(message.note, LoanNote::Request(..)))
@@ -159,7 +160,7 @@ impl<'a> Primary<'a> {
         self.work.proposed.push_back((batch, kind, id));
     }
 
-    /// Like [`Self::propose`], but `step` waits to share the next write's log entry, for at most a tick.
+    /// Like [`Self::propose`], but waits up to a tick so that `step` can share the next write's log entry.
     pub(super) fn defer(&mut self, kind: Proposed, id: LoanId, step: &LoanStep<'_>) {
         let batch = (self.batches).push_deferred(self.env.now_tick, |out| put_step(out, step));
         self.work.proposed.push_back((batch, kind, id));

@@ -38,10 +38,9 @@ use crate::replica::requests::reads::Size;
 pub(crate) struct LockedRead {
     pub(super) age: Age,
     wants: Arc<Wants>,
-    /// For a read of the whole keyspace: it waits only for locks taken up to this log index.
+    /// Set for a read of the whole keyspace, which ignores locks taken after this log index.
     upto: Option<Index>,
-    /// True if the read waits for memory for its large reply. Meanwhile it keeps nobody from locking its
-    /// keys.
+    /// True if the read waits for memory for its large reply. Its keys are not reserved for it meanwhile.
     lacks_room: bool,
 }
 
@@ -83,7 +82,7 @@ impl LockedRead {
             ..Wants::default()
         };
         keys_of(spec, args).for_each(|name| wants.add(name, true));
-        // A read of the whole shard also waits for the next entry's locks: that entry may be partly applied.
+        // A read of the whole shard also waits for the next log entry's locks, as it may be half applied.
         let upto = wants.all_here.then_some(applied.next());
         Self {
             age,
@@ -93,9 +92,9 @@ impl LockedRead {
         }
     }
 
-    /// Returns how long a read may wait for locks. The timeout is short for a batch of pipelined reads, since
-    /// the others should not wait for one key. It is also short for a blocking command's check of its keys,
-    /// which delays later requests on its connection, and which its front end resends.
+    /// Returns how long a read may wait for locks. The timeout is short for a batch of pipelined reads, so
+    /// that one locked key does not delay them all. It is also short when a blocking command checks its keys:
+    /// that check delays later requests on its connection, and is resent anyway.
     fn timeout_ticks(&self, spec: &Spec, keyspace: &Keyspace, env: &Env, peers: &Peers) -> u64 {
         if spec.keys != Keys::Burst && !std::ptr::eq(spec, &raw const kvorum_kv::PROBE) {
             env.deadline_ticks()
@@ -130,7 +129,7 @@ impl LoanDriver {
         std::mem::swap(&mut self.reads.now, &mut self.reads.before);
     }
 
-    /// Forgets the reads that no longer wait for a lock. Returns whether to retry the waiting requests.
+    /// Forgets the reads that no longer wait for a lock. Returns true if the lock queue needs another scan.
     #[inline]
     pub(crate) fn end_reads(&mut self) -> bool {
         if !self.reads.before.is_empty() {
@@ -216,8 +215,9 @@ impl LoanDriver {
             let ran = run_as_step(keyspace, request, size, lacks_room, env, queue);
             read.lacks_room = lacks_room && ran.is_none();
             let Some(ran) = ran else {
-                // With no memory for the reply, time out a tick early, so that the pipeline's later reads
-                // still run. The error is not retryable: a retry would time out and blame a lost quorum.
+                // If there is still no memory for the reply, fail a tick before the deadline, so that the
+                // pipeline's later reads can run. The error is not retryable: a retry would time out and
+                // blame a lost quorum.
                 if read.lacks_room && env.now_tick + 1 >= request.since_tick + env.deadline_ticks()
                 {
                     let unread = RequestRefusal::error(UNREAD_REPLIES);
@@ -274,7 +274,7 @@ fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
     }
 }
 
-/// Runs a read in an abortable way. Returns `None` while it waits for a worker thread or for reply memory.
+/// Runs a read so that it can be aborted. Returns `None` while it waits for a worker thread or for memory.
 fn run_as_step(
     keyspace: &Keyspace,
     read: ReadyRead<'_>,
@@ -318,7 +318,7 @@ fn run_as_step(
     None
 }
 
-/// Returns whether a read must run in an abortable way: it may use undeclared keys, be slow, or lack memory.
+/// Returns whether a read must be abortable, as it may use undeclared keys, be slow, or run out of memory.
 #[inline]
 fn is_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, clients: &Clients) -> bool {
     !spec.flags.has(Flags::FAST)

@@ -24,14 +24,14 @@ use super::requests::{Obstacle, Request};
 use crate::format::loans::Age;
 use crate::limits::{REQUESTING_RIVALS_MAX, ROUND_TRIPS_MAX, TRIAL_BYTES};
 
-/// One request's state for large values in other shards, to which it sends commands instead of copying them.
+/// The state of a request that sends commands to other shards instead of copying their large values here.
 #[derive(Debug, Default)]
 pub(super) struct RoundTrips {
     /// The commands that the other shards run tentatively in the next round trip.
     trial: RemoteTrial,
     /// The encoded size of `trial`, cached because each scan of the waiting requests needs it.
     trial_bytes: usize,
-    /// The size in bytes of each key that the commands in `trial` use, with its value.
+    /// For each key that the commands in `trial` use, the size in bytes of the key and its value.
     sizes: BTreeMap<Name, u64>,
     /// Before the request's first run: how many older requests here need the same large key of another shard.
     rivals: u64,
@@ -57,13 +57,13 @@ impl RoundTrips {
         Some(self.sizes.iter().max_by_key(|(_, bytes)| **bytes)?.0)
     }
 
-    /// Sets `rivals`, the number of older requests for the same large key, from the per-key `counts`.
+    /// Sets `rivals`: how many older requests need this request's largest remote key, according to `counts`.
     pub(super) fn see_rivals(&mut self, counts: &BTreeMap<Name, u64>) {
         let count = self.largest().and_then(|name| counts.get(name));
         self.rivals = count.filter(|_| self.runs == 0).map_or(0, |count| *count);
     }
 
-    /// Adds one to the entry in `counts` of the largest key that this request uses in another shard.
+    /// Finds the largest key that this request uses in another shard, and increments its entry in `counts`.
     pub(super) fn count_as_rival(&self, counts: &mut BTreeMap<Name, u64>) {
         if let Some(largest) = self.largest() {
             *counts.entry(largest.clone()).or_default() += 1;
@@ -85,9 +85,9 @@ impl Primary<'_> {
         large.retain(|name, _| !request.trips.has(name) && !request.large.contains_key(name));
         let (command, trips) = (Command::decode(&request.command), &mut request.trips);
         if trips.is_empty() {
-            // Choose one random seed, so that every rerun of the request behaves the same. `TIME` takes its
-            // microseconds from the seed's last three decimal digits, plus one per script of a pipelined
-            // batch.
+            // Fix the random seed, so that every rerun of the request behaves the same. The seed's last three
+            // decimal digits also give `TIME` its microseconds, which rise by one for each script in a
+            // pipelined batch.
             let numbers = [
                 self.keyspace.clock().get(),
                 self.group.get(),
@@ -114,9 +114,9 @@ impl Primary<'_> {
         }
     }
 
-    /// Switches a request from sending its commands to the shards that hold its large values to copying the
-    /// values here, if that is cheaper. A request that locks whole shards always copies, since it can get no
-    /// second lock there.
+    /// Decides whether a request should copy its large values here, instead of sending commands to the shards
+    /// that hold them. It switches if copying is cheaper. A request that locks whole shards always copies,
+    /// since sending commands would need a second lock there.
     pub(super) fn maybe_end_trips(&self, request: &mut Request) {
         let trips = &request.trips;
         if trips.is_empty() {
@@ -155,8 +155,8 @@ impl Primary<'_> {
         request.trips.trial_bytes = trial.wants().bytes();
     }
 
-    /// Finds or creates one loan (lock request) per owning shard, to run the next commands on these keys
-    /// there.
+    /// Finds or creates a lock request to each shard that owns some of `names`. Under that lock, the shard
+    /// runs the request's next commands on those keys.
     pub(super) fn loans_for_trip(
         &mut self,
         request: &Request,

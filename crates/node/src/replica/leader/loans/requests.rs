@@ -35,13 +35,14 @@ use crate::replica::requests::batch::BatchNumber;
 use crate::replica::requests::receipts::TOO_LATE;
 use crate::turn::Outbox;
 
-/// A request is rolled back each time it finds that it needs more keys. After these numbers of rollbacks, it
-/// blocks younger requests for its keys, gets a fixed time and random seed, and blocks all younger scripts.
+/// A request is rolled back each time it finds that it needs more keys. Each of these rollback counts adds
+/// one measure. First, younger requests may not take its keys. Next, its time and random seed are fixed.
+/// Last, it blocks all younger scripts.
 const FINDINGS_TO_GUARD: u32 = 2;
 const FINDINGS_TO_FIX: u32 = 3;
 const FINDINGS_TO_EXCLUDE: u32 = 4;
-/// After this many round trips to run commands on other shards' large values, a request also blocks all
-/// younger scripts, since scripts may write keys that they do not name.
+/// A request may make this many round trips to run commands at the shards that hold its large values. After
+/// that it also blocks all younger scripts, since they may write keys that they do not declare.
 const ROUND_TRIPS_TO_EXCLUDE: u64 = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +103,7 @@ pub(super) struct Request {
     is_burst: bool,
     planned: Option<Planned>,
     fixed: Option<Fixed>,
-    /// The ids of the locks by which the request borrows other shards' keys. Valid until one is released.
+    /// The ids of the locks by which the request borrows other shards' keys. Stale once any is released.
     pub(super) loans: Vec<LoanId>,
     /// The number of the write batch (log entry) that holds the request, once it is proposed.
     batch: Option<BatchNumber>,
@@ -118,8 +119,8 @@ pub(crate) struct WaitingRequests {
     pub(crate) unfinished: Vec<Unfinished>,
     pub(super) epochs: Epochs,
     guarded: Guarded,
-    /// For each large key of another shard, the number of requests seen in this scan of the queue whose
-    /// largest key it is. The count limits how many requests use the key at a time.
+    /// While the queue is scanned, each request is counted here under its largest key in another shard. The
+    /// counts limit how many requests use such a key at a time.
     rivals: BTreeMap<Name, u64>,
     bytes: usize,
 }
@@ -166,8 +167,8 @@ impl Request {
         }
     }
 
-    /// Returns whether the request has timed out. Deadlines are extended while some shard is busy, except for
-    /// a pipelined batch, which may not need that shard.
+    /// Returns whether the request has timed out. Deadlines are extended while some shard is busy. A batch of
+    /// pipelined commands gets no extension, since it may not need the busy shard.
     fn is_overdue(&self, env: &Env) -> bool {
         self.deadline_tick + if self.is_burst { 0 } else { env.paused_ticks } <= env.now_tick
     }
@@ -245,9 +246,9 @@ impl WaitingRequests {
         self.epochs.refuse_overdue(env.now_tick, out);
     }
 
-    /// Starts a scan of the waiting requests, and returns the ages (queue positions) of those to visit. Of
-    /// the requests already proposed, it visits scripts, which may need other shards' keys again, and those
-    /// that still block younger requests.
+    /// Starts a scan of the waiting requests, and returns the ages (queue positions) of those to visit. A
+    /// request that is already proposed is skipped, unless it still blocks younger requests or is a script,
+    /// which may need other shards' keys again.
     pub(super) fn begin_pass(&mut self) -> impl Iterator<Item = Age> {
         self.guarded = Guarded::default();
         self.rivals.clear();
@@ -259,8 +260,8 @@ impl WaitingRequests {
 }
 
 impl Primary<'_> {
-    /// Requeues the requests that were rolled back, and drops those answered in write batches up to
-    /// `resolved`.
+    /// Requeues the requests that were rolled back. Forgets the requests that were answered in write batches
+    /// with numbers up to `resolved`.
     pub(super) fn settle_requests(&mut self, resolved: BatchNumber) {
         if !self.work.requests.unfinished.is_empty() {
             self.wait_again();
@@ -278,9 +279,8 @@ impl Primary<'_> {
                 if !request.loans.is_empty() && !request.wants.is_all() {
                     let meetings = &mut self.co_access;
                     match request.is_burst {
-                        // Count co-accessed keys per command, not per pipelined batch. The shard manager
-                        // moves such keys together, so pipelines of random keys would put all slots on one
-                        // shard.
+                        // Count keys as used together only within one command. The shard manager co-locates
+                        // such keys, so counting whole pipelines would pull all slots onto one shard.
                         true => Command::decode(&request.command)
                             .each_member(|names| meetings.count(names, None)),
                         false => meetings.count(request.names(), request.hauled),
@@ -341,8 +341,8 @@ impl Primary<'_> {
         (self.work.requests, self.work.needs_pass) = (requests, true);
     }
 
-    /// Proposes a request that waits for keys once it has them all, or refuses it. Returns the keys to
-    /// reserve for it, so that younger requests cannot take them.
+    /// Serves a request that waits for keys: proposes it once it has them all, or refuses it. Returns the
+    /// keys to reserve for it, so that younger requests cannot take them.
     pub(super) fn serve_request<'r>(
         &mut self,
         requests: &'r mut WaitingRequests,
@@ -425,14 +425,15 @@ impl Primary<'_> {
             .then_some(RequestRefusal::TOO_LARGE)
     }
 
-    /// Asks other shards for the keys that a request needs: their own, and local keys that they have
-    /// borrowed. Returns what it still waits for; `Err` for a long wait, during which it must hold no keys.
+    /// Asks other shards to lend the keys that a request needs, and to return local ones that they have
+    /// borrowed. Returns what the request still waits for. `Err` means a long wait, during which it must hold
+    /// no keys.
     fn gather(&mut self, request: &mut Request, age: Age) -> Result<Option<Obstacle>, Obstacle> {
         if self.is_leaving() || self.env.now_tick < request.not_before_tick {
             return Err(Obstacle::Move);
         }
-        // While other shards have yet to answer, skip the costly check of many local locks: the first attempt
-        // asked for the lent keys back, and they stay reserved.
+        // While waiting for other shards' keys, skip the costly check for locks on many local keys. The first
+        // attempt already asked for the locked keys back, and they stay reserved for this request.
         let is_asked = |id: &LoanId| {
             self.work
                 .home
@@ -476,8 +477,8 @@ impl Primary<'_> {
             None => (&*request.wants, Vec::new()),
         };
         let (keys, questions) = (&wanted.keys, &wanted.questions);
-        // Borrow values known to be large in a separate request. That request tells the owning shard not to
-        // object to large values, and the other keys still need that check.
+        // Borrow the values known to be large in a separate request, which waives the owning shard's size
+        // check. The other keys still need that check.
         let (mut missing, mut remote) = (BTreeMap::<(GroupId, bool), Vec<_>>::new(), Vec::new());
         for (name, needs_value) in keys {
             if self.keyspace.serves(name) {
@@ -548,8 +549,8 @@ impl Primary<'_> {
         id
     }
 
-    /// Adds a request to the next log entry. If the commands that it sent to run on another shard's large
-    /// values have failed, returns `None`; the request will then copy those values here instead.
+    /// Adds a request to the next log entry. Returns `None` if commands that the request ran at another
+    /// shard, on large values there, have failed. The request will then copy those values here instead.
     fn run(&mut self, request: &mut Request, age: Age) -> Option<BatchNumber> {
         let (mut trials, tried) = if let Some(planned) = request.planned.take() {
             (planned.trials, Some(Some(planned.command)))

@@ -156,8 +156,8 @@ impl Mover<'_> {
                 });
             }
         }
-        // Discard the received data of a slot move that the shard manager has closed: the source cancelled
-        // it.
+        // Discard the data of an incoming slot move that the shard manager has already closed. That means
+        // that the source cancelled the move.
         let given_up = moves
             .incoming
             .keys()

@@ -55,7 +55,7 @@ pub(crate) struct OutgoingStream {
     /// The copy-on-write snapshot of the slots that was sent last; the next changes are computed against it.
     /// It alone keeps the data removed since then alive, so it must be freed in small steps.
     streamed: Option<Frozen>,
-    /// The copy-on-write snapshot of the slots that preceded `streamed`, waiting to be freed.
+    /// The previous value of `streamed`, a copy-on-write snapshot that now waits to be freed.
     outdated: Option<Frozen>,
     passes: u32,
     /// True once all chunks of the move, including the final changes, have been produced.
@@ -154,7 +154,7 @@ impl OutgoingStream {
         from: GroupId,
         bytes_max: usize,
     ) -> Option<Bytes> {
-        // Drop the sent bytes only when few remain to be moved: one huge value can fill thousands of chunks.
+        // Delay dropping the sent bytes until few remain to shift: one value can fill thousands of chunks.
         if self.stream.len() - self.cut < bytes_max {
             self.stream.drain(..std::mem::take(&mut self.cut));
         }
@@ -180,7 +180,7 @@ impl OutgoingStream {
         let bytes = &self.stream[self.cut..self.stream.len().min(self.cut + bytes_max)];
         self.cut += bytes.len();
         self.is_made = self.pass_is_last && self.is_pass_over();
-        // Skip an empty chunk, unless the target has yet to get one in the current format (feature level).
+        // Skip an empty chunk, unless no chunk has been sent yet in the current format (feature level).
         if bytes.is_empty() && self.next > self.level_from {
             return None;
         }
@@ -237,7 +237,7 @@ impl OutgoingStream {
 }
 
 impl MoveDriver {
-    /// Starts or restarts sending a move's data, once this primary's `Sending` entry is applied.
+    /// Starts or restarts sending a slot move's data. Call it once the move's `Sending` log entry is applied.
     pub(crate) fn begin_stream(&mut self, id: MoveId, state: &mut Summary, now_tick: u64) {
         self.end_stream(id, Some(state));
         if let Some(out) = state.moves().outgoing.get(&id) {
@@ -336,7 +336,7 @@ impl Mover<'_> {
         self.driver.sources.insert(id, source);
     }
 
-    /// Restarts a slot move's transfer under a higher attempt number: an earlier primary's cannot be resumed.
+    /// Restarts a slot move's transfer as a new attempt: one by an earlier primary cannot be resumed.
     fn restart_stream(&mut self, id: MoveId, out: &Outgoing) {
         if self.driver.is_due(id, 5, self.env.now_tick) {
             let entry = MoveEntry::Sending {
@@ -385,8 +385,8 @@ impl Mover<'_> {
             && (somebody_waits || self.moving.bandwidth.has_room() && source.fits(self.background))
         {
             if source.is_pass_over() {
-                // Send the keys changed meanwhile only if the previous round is acknowledged, and the move
-                // cannot begin its final handover yet.
+                // Start another pass over the changed keys only if the previous pass is acknowledged and the
+                // move is not yet ready for its final handover.
                 let has_arrived =
                     source.unconfirmed.is_empty() && source.is_reachable(self.env.now_tick);
                 let is_worth_it = has_arrived && !source.may_seal(self.env.now_tick);
@@ -412,7 +412,8 @@ impl Mover<'_> {
                 chunks.push(bytes);
             }
         }
-        // Label even resent chunks with the current feature level (format version): older ones stay valid.
+        // Label all chunks with the current feature level (format version), even resent ones that were
+        // encoded at an older level. Their encoding stays valid.
         for bytes in chunks {
             self.out.counters.move_bytes += bytes.len() as u64;
             self.send_note(node, out.to, MoveNote::Chunk { level, room, bytes });
@@ -506,8 +507,8 @@ impl Mover<'_> {
     }
 }
 
-/// Returns the factor by which a slot move's cost counts against the budget for background work. It slows
-/// moves that even out load or size. Moves for a full node or a growing key range are urgent, and get 1.
+/// Returns the multiplier for a slot move's cost in the background work budget. It is above 1 for moves that
+/// only even out load or size, to slow them. Urgent moves (for a full node or a growing key range) get 1.
 fn factor_of(out: &Outgoing, cluster: Option<&State>) -> u64 {
     let has_first = |slots: &SlotRuns| out.slots.iter().take(1).any(|slot| slots.contains(slot));
     let target = cluster.and_then(|cluster| cluster.shards().get(&out.to));

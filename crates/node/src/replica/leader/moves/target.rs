@@ -64,12 +64,12 @@ impl Mover<'_> {
         let own_level = self.executor.summary().map(|state| state.level());
         if Some(level) > own_level {
             self.peers.level_in_use = self.peers.level_in_use.max(level);
-            // The chunk has a newer format (feature level) than this group has enabled. It soon will enable
-            // it, since all nodes support it. Until then the source resends the chunk.
+            // The chunk's format (feature level) is not enabled in this group yet. It soon will be, since all
+            // nodes support it. Until then the source resends the chunk.
             return self.report_progress(node, source, id);
         }
-        // A logged chunk is always applied, since the copy must equal the source's data. So check for free
-        // memory before proposing each chunk, not just the first: the slots grow while they are sent.
+        // Applying a logged chunk cannot be refused, since the copy must equal the source's data. So check
+        // for free memory before proposing. Do so for every chunk, since the slots grow while they are sent.
         let needed = if number == 0 { room } else { 0 };
         let has_room = self.has_room_for(needed, source);
         let entry = match has_room {
@@ -123,8 +123,7 @@ impl Mover<'_> {
         }
     }
 
-    /// Tells a slot move's source how far the move has got. With `refuse`, also rejects it if still
-    /// undecided.
+    /// Reports a slot move's progress to its source. With `refuse`, also rejects the move if it is undecided.
     pub(crate) fn answer_query(&mut self, node: NodeId, source: GroupId, id: MoveId, refuse: bool) {
         let is_open = !matches!(self.progress_of(id), Progress::Received | Progress::Refused);
         if refuse && is_open && self.driver.is_due(id, 10, self.env.now_tick) {
