@@ -32,7 +32,7 @@ pub enum Reason {
         /// The number of requests per second that use the slots together.
         per_second: u32,
     },
-    /// Requests had to send large values between the slots' shards, or were refused for that.
+    /// Requests that use these slots together had to copy large values between shards, or were too large to.
     Large,
 }
 

@@ -139,7 +139,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Consumes `mark`, which closes the `open` token from `line`, or fails with an error that names both.
+    /// Consumes the closing token `mark`. If it is missing, the error names the opening token and its line.
     fn expect_close(&mut self, mark: &'static str, open: &str, line: u32) -> Parsed<()> {
         if self.took(mark)? {
             return Ok(());

@@ -145,7 +145,7 @@ impl Drop for CarefulEntry<'_> {
 }
 
 impl Description {
-    /// Describes a logged command, as passed to [`Recorder::begin`].
+    /// Builds the description of a logged command that [`Recorder::begin`] takes.
     #[must_use]
     pub fn of(logged: &[u8]) -> Self {
         let bytes = ReceiptId::split(logged).1;

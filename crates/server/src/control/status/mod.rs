@@ -400,7 +400,7 @@ pub struct ProcessStatus {
     /// Whether the node serves clients, and has loaded all its replicas.
     pub ready: bool,
     pub reason: Option<String>,
-    /// Whether it has learned that it was removed from the cluster.
+    /// True if the node has learned that it was removed from the cluster.
     #[serde(default)]
     pub removed: bool,
     /// The event loop's last published status.

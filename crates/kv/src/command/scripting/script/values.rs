@@ -78,8 +78,7 @@ impl<'a> Reader<'a> {
             (b'-', _) => self.heap.new_record("err", Value::text(line)),
             (b':', _) => (parse_integer(line).unwrap_or(0) as f64).into(),
             (b'_', _) => self.nothing(),
-            // A RESP2 null occurs only in a reply from another node, to a script that runs outside the Raft
-            // log.
+            // A RESP2 null occurs only in another node's reply to a script that runs outside the log.
             (b'$', _) if line == b"-1" => self.nothing(),
             (b'$' | b'=', _) => {
                 let text = self.cut(count().unwrap_or(0));

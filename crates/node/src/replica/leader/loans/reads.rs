@@ -215,9 +215,8 @@ impl LoanDriver {
             let ran = run_as_step(keyspace, request, size, lacks_room, env, queue);
             read.lacks_room = lacks_room && ran.is_none();
             let Some(ran) = ran else {
-                // If there is still no memory for the reply, fail a tick before the deadline, so that the
-                // pipeline's later reads can run. The error is not retryable: a retry would time out and
-                // blame a lost quorum.
+                // With no memory for the reply, fail a tick early, so that the pipeline's later reads can
+                // run. The error is not retryable: a retry would time out and blame a lost quorum.
                 if read.lacks_room && env.now_tick + 1 >= request.since_tick + env.deadline_ticks()
                 {
                     let unread = RequestRefusal::error(UNREAD_REPLIES);
