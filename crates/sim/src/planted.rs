@@ -250,7 +250,10 @@ pub fn needs(bug: Bug) -> &'static [Danger] {
 
         bugs::DEPOSED_REDIRECTS => &[Danger::LonelyLeader, Danger::Partition],
         bugs::RECEIVED_UNCHECKED => &[Danger::Weather, Danger::FallingLeaders],
-        bugs::STAGING_NOT_IN_SNAPSHOT => &[Danger::Snapshot, Danger::Kill],
+        bugs::STAGING_NOT_IN_SNAPSHOT | bugs::TEXTS_NOT_IN_SNAPSHOT => {
+            &[Danger::Snapshot, Danger::Kill]
+        }
+        bugs::TEXTS_OUTLIVE_TERM => &[Danger::FallingLeaders, Danger::Transfer],
         bugs::CLOCK_STEPS_BACK | bugs::LOAN_WITHOUT_CLOCK => &[Danger::ClockJump],
         bugs::LATE_RETURN_APPLIED | bugs::SPECULATION_PASSES_LOCK => &[Danger::Weather],
         bugs::STALE_ORDER_EXECUTED => &[Danger::Kill, Danger::FallingLeaders],
@@ -280,13 +283,13 @@ fn themes(bug: Bug) -> &'static [Theme] {
         | bugs::HOME_LEAVES_WITH_LOANS
         | bugs::LOCKED_SLOT_SEALED
         | bugs::LOCK_STAYS_BEHIND
+        | bugs::TEXTS_NOT_IN_SNAPSHOT
+        | bugs::TEXTS_OUTLIVE_TERM
         | bugs::LENDS_AT_FIRST_LEVEL => &[Theme::Transfers],
         bugs::VIEWS_UNCOMPARED | bugs::SPECULATION_IGNORES_OWNER => &[Theme::Races],
         _ if OF_SPECULATIONS.contains(&bug) => &[Theme::Readers],
         _ if STAGED.contains(&bug) => &[Theme::Crowds],
-        bugs::RETURN_SHOWN_EARLY | bugs::TEXTS_NOT_IN_SNAPSHOT | bugs::TEXTS_OUTLIVE_TERM => {
-            &[Theme::Chains]
-        }
+        bugs::RETURN_SHOWN_EARLY => &[Theme::Chains],
         bugs::MESSAGE_OVERTAKES => &[Theme::Messages],
         bugs::HAND_OVER_LEAVES_TRACE => &[Theme::Limits],
         bugs::MARK_SURVIVES_WRITES | bugs::MARK_PASSES_LOCKS => &[Theme::Marks],
