@@ -11,7 +11,9 @@ use super::table::{Class, Id, Owner, Replica, SubRequest};
 use crate::backend::Ticket;
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::limits::{ANSWER_GRACE_TICKS, REDIRECTS_AT_ONCE, SEARCH_GRACE_TICKS, UNREAD_REPLIES};
+use crate::limits::{
+    ANSWER_GRACE_TICKS, DEADLINE_CHECK_TICKS, REDIRECTS_AT_ONCE, SEARCH_GRACE_TICKS, UNREAD_REPLIES,
+};
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 
 const REDIRECTED: RequestRefusal = RequestRefusal::unavailable(
@@ -127,7 +129,12 @@ impl Router {
         if env.has_passed(request.last_tick()) {
             return self.give_up(env, id);
         }
-        self.table.park(id, env.now_tick);
+        // A read that is retried at its deadline has no time to be confirmed, and its timeout would blame a
+        // lost majority. So it stays parked, and ends with this refusal, which names the real cause.
+        let is_last = request.class == Class::Read
+            && env.has_passed(request.last_tick().saturating_sub(DEADLINE_CHECK_TICKS));
+        let delay_ticks = if is_last { ANSWER_GRACE_TICKS } else { 0 };
+        self.table.park(id, env.now_tick + delay_ticks);
         env.counters.parked += 1;
     }
 

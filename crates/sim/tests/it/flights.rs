@@ -289,3 +289,24 @@ fn a_shared_read_does_not_use_a_lent_key() {
         },
     );
 }
+
+#[test]
+fn a_read_that_times_out_on_a_lent_key_names_the_loan() {
+    Ring::run(options(3), async |ring| {
+        let _writer = lock_c(ring).await;
+        ring.enable(1, 2, false);
+        ring.enable(2, 1, false);
+        let clients = [(); 10].map(|()| ring.connect(2));
+        for client in &clients {
+            client.tell(&["GET c"]);
+            ring.sent_within(11).await;
+        }
+        // A retry could no longer be confirmed.
+        ring.sent_within(4_800).await;
+        ring.host(3).pause();
+        for client in &clients {
+            let refusal = outcome(ring, client).await;
+            assert!(refusal.contains("lent to shard 1"), "{refusal}");
+        }
+    });
+}
