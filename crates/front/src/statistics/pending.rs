@@ -106,8 +106,8 @@ fn take_number(bytes: &mut &[u8]) -> Option<u32> {
 
 /// Returns true if an argument may be a password, a password's hash, or a proof of the cluster's secret.
 fn is_secret(spec: &Spec, args: Args<'_>, at: usize) -> bool {
-    let before = |buckets: usize| {
-        at.checked_sub(buckets)
+    let before = |distance: usize| {
+        at.checked_sub(distance)
             .and_then(|at| args.keyword(at))
             .unwrap_or_default()
     };

@@ -20,7 +20,7 @@ const EXACT_COUNT_MAX: u8 = 16;
 /// A key's access count (for LFU) falls by one for each minute without an access.
 const DECAY_TICKS: u32 = 6000;
 /// For eviction, a key's idle time is divided by its access count. This is the cap on that divisor.
-const TIMEOUT_MAX: u8 = 8;
+const COUNT_WEIGHT_MAX: u8 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Use {
@@ -38,7 +38,8 @@ impl Use {
     /// not get such a key evicted.
     #[inline]
     pub(crate) fn staleness(self) -> u64 {
-        (u64::from(self.idle_ticks) + 1) * u64::from(u8::MAX / self.count.clamp(1, TIMEOUT_MAX))
+        (u64::from(self.idle_ticks) + 1)
+            * u64::from(u8::MAX / self.count.clamp(1, COUNT_WEIGHT_MAX))
     }
 }
 
