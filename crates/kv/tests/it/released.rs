@@ -13,7 +13,7 @@ use kvorum_kv::{LEVEL_FIRST, LEVEL_MAX, Run, Spec};
 use crate::support::{keyspace_of_level, run};
 
 /// The level of the last release. To raise it, add the lines that the tests then name to `released.txt`.
-const LEVEL_RELEASED: u32 = 5;
+const LEVEL_RELEASED: u32 = 6;
 
 const RELEASED: &str = include_str!("released.txt");
 const SYNTAX: &str = include_str!("../../src/command/server/syntax.txt");
