@@ -41,11 +41,11 @@ struct Writing {
     /// folder
     #[arg(long, value_name = "FOLDER|URL", required = true)]
     to: Option<PathBuf>,
-    /// Write all keys, even if an incremental backup is possible
+    /// Write all keys, even if a differential backup is possible
     #[arg(long)]
     full: bool,
     /// How long the cluster keeps this backup's snapshot in memory, so that the next backup can be
-    /// incremental. A key that changes in this time uses twice its memory. At most 1h; 0 keeps no snapshot
+    /// differential. A key that changes in this time uses twice its memory. At most 1h; 0 keeps no snapshot
     #[arg(long, value_name = "TIME", default_value = "20m", value_parser = up_to_an_hour)]
     hold: Duration,
     /// How long to wait for a shard without a primary. After this time the command writes a partial

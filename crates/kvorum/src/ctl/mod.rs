@@ -183,15 +183,15 @@ enum Command {
     ///
     /// A backup contains the keys of all databases, the functions, the users and the CONFIG SET settings. The
     /// cluster pauses writes briefly when a backup starts. If the cluster still has the snapshot of the
-    /// folder's last backup in memory (see --hold), the new backup is incremental. An interrupted backup does
-    /// not harm other backups.
+    /// folder's last backup in memory (see --hold), the new backup is differential. An interrupted backup
+    /// does not harm other backups.
     Backup(backup::Options),
     /// Restore a backup into an empty cluster, or restore selected keys into a cluster in use
     ///
     /// The cluster may have any number of shards. Clients get LOADING errors until the restore
-    /// ends. After an interruption, run the same command to resume, or use --give-up to leave the
-    /// cluster empty. With --match, the cluster keeps serving clients and the command restores only
-    /// keys.
+    /// ends. After an interruption, run the same command to resume, with --at if the folder has newer data
+    /// by now. Or use --give-up to leave the cluster empty. With --match, the cluster keeps serving clients
+    /// and the command restores only keys.
     Restore(restore::Options),
     /// Keep this cluster a copy of another by following that cluster's journal, and fail over to the copy
     #[command(subcommand)]
