@@ -68,6 +68,7 @@ export interface Resources {
   disk_free_bytes: number;
   disk_total_bytes: number;
   disk_reserve_bytes: number;
+  nodes_here: number;
   cpu_percent: number;
   cores: number;
 }

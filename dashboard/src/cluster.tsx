@@ -238,7 +238,7 @@ function NodeRow({ node, overview }: { node: Node; overview: Overview }) {
       <th scope="row">
         {node.answers ? <a href={`http://${node.http}/`}>node {node.node}</a> : `node ${node.node}`}
       </th>
-      <td>{stateOf(node)}</td>
+      <td>{stateOf(node, overview)}</td>
       <td>{led.length > 0 ? list(led) : "nothing"}</td>
       <td className="wide">{node.client}</td>
       <td className="number wide">{node.answers ? count(node.clients) : ""}</td>
@@ -248,12 +248,16 @@ function NodeRow({ node, overview }: { node: Node; overview: Overview }) {
   );
 }
 
-function stateOf(node: Node): string {
+function stateOf(node: Node, overview: Overview): string {
   if (!node.answers) {
     return node.silent_ms < 1000 ? "down" : `down for ${duration(node.silent_ms)}`;
   }
   if (!node.ready) {
     return node.reason === null ? "not ready" : `not ready: ${node.reason}`;
+  }
+  const isHere = (replica: { node: number }) => replica.node === node.node;
+  if (node.state === "draining" && !overview.shards.some((shard) => shard.replicas.some(isHere))) {
+    return "drained";
   }
   return node.state === "in" ? "ready" : node.state;
 }

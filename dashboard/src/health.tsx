@@ -1,5 +1,5 @@
 // Faults, what each node uses of its limits, error replies, and what has happened lately.
-import type { ClusterEvent, Fault, Node, Overview } from "./api";
+import type { ClusterEvent, Fault, Node, Overview, Resources } from "./api";
 import { bytes, count, moment, some } from "./format";
 import { usePolled } from "./live";
 import { Table } from "./table";
@@ -60,8 +60,8 @@ function NodeCard({ node: { node, resources: uses, reason }, faults }: { node: N
             <Gauge
               name="Disk"
               severity={severityOf("disk")}
-              {...usage(uses.disk_total_bytes - uses.disk_free_bytes, uses.disk_total_bytes, bytes)}
-              note={`${bytes(uses.disk_free_bytes)} free. The reserve is ${bytes(uses.disk_reserve_bytes)}.`}
+              {...usage(diskUsed(uses), uses.disk_total_bytes, bytes)}
+              note={`${bytes(uses.disk_free_bytes)} free for this node. The reserve is ${bytes(uses.disk_reserve_bytes)}.`}
             />
           )}
           {uses.cores > 0 && (
@@ -146,4 +146,9 @@ function Timeline() {
       </ol>
     </section>
   );
+}
+
+/** The used bytes of a node's disk. Each node on it reports only its share of the free space. */
+export function diskUsed(disk: Pick<Resources, "disk_total_bytes" | "disk_free_bytes" | "nodes_here">): number {
+  return Math.max(0, disk.disk_total_bytes - disk.disk_free_bytes * Math.max(1, disk.nodes_here));
 }

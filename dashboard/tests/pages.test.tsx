@@ -4,6 +4,7 @@ import { Results, othersOf, rowsOf } from "../src/benchmarks";
 import { ClusterPage } from "../src/cluster";
 import { drawAll, type Box } from "../src/edges";
 import { bytes, duration, latency } from "../src/format";
+import { diskUsed } from "../src/health";
 import { Logs, NoJobs } from "../src/jobs";
 import { Load, cellsOf } from "../src/load";
 import { rangeOf } from "../src/ranges";
@@ -30,6 +31,21 @@ test("a shard of which no replica answers is not shown as empty", () => {
   for (const Page of [ClusterPage, SlotsPage]) {
     expect(renderToStaticMarkup(<Page overview={{ ...sampleOverview, shards }} />)).toMatch(/no primary.*unknown/);
   }
+});
+
+test("a draining node is drained once it has no replica", () => {
+  const nodes = sampleOverview.nodes.map((node) => ({ ...node, state: "draining" }));
+  expect(renderToStaticMarkup(<ClusterPage overview={{ ...sampleOverview, nodes }} />)).not.toContain("drained");
+  const shards = sampleOverview.shards.map((shard) => {
+    return { ...shard, replicas: shard.replicas.filter((replica) => replica.node !== 1) };
+  });
+  const page = renderToStaticMarkup(<ClusterPage overview={{ ...sampleOverview, nodes, shards }} />);
+  expect(page).toMatch(/node 1<.a><.th><td>drained<.*node 2<.a><.th><td>draining</);
+});
+
+test("the free space of all nodes on a disk counts as free", () => {
+  const disk = { disk_total_bytes: 100, disk_free_bytes: 20 };
+  expect([0, 1, 3, 6].map((nodes_here) => diskUsed({ ...disk, nodes_here }))).toEqual([80, 80, 40, 0]);
 });
 
 test("catch-ups and moves show bytes, rate and time left", () => {

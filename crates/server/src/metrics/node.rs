@@ -152,7 +152,7 @@ const GAUGES: &[Figure<NodeStatus>] = &[
     ),
     (
         "kvorum_disk_free_bytes",
-        "Free space on the file system of the data directory.",
+        "Free space on the file system of the data directory, divided by --nodes-here.",
         |node| node.disk_free_bytes as f64,
     ),
     (

@@ -162,6 +162,7 @@ fn process(node: u64, state: &State) -> ProcessStatus {
             memory_max_bytes: 64 << 20,
             disk_free_bytes: 70 << 30,
             disk_total_bytes: 100 << 30,
+            nodes_here: 1,
             connections: 9,
             routers: vec![("127.0.0.1:7380".to_owned(), 2)],
             commands_per_second: 1200 * node,

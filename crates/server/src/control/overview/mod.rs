@@ -128,6 +128,8 @@ pub struct Resources {
     pub disk_free_bytes: u64,
     pub disk_total_bytes: u64,
     pub disk_reserve_bytes: u64,
+    /// How many nodes share the disk. `disk_free_bytes` is one node's share.
+    pub nodes_here: u32,
     pub cpu_percent: u64,
     pub cores: u64,
 }
@@ -141,6 +143,7 @@ impl From<&NodeStatus> for Resources {
             disk_free_bytes: node.disk_free_bytes,
             disk_total_bytes: node.disk_total_bytes,
             disk_reserve_bytes: node.disk_reserve_bytes,
+            nodes_here: node.nodes_here,
             cpu_percent: node.process.cpu_percent,
             cores: node.process.cores,
         }

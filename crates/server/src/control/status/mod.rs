@@ -48,6 +48,8 @@ pub struct NodeStatus {
     pub disk_free_bytes: u64,
     /// The size of the data directory's file system; 0 if it is not known.
     pub disk_total_bytes: u64,
+    /// How many nodes share that file system (`--nodes-here`); 0 if it is not known.
+    pub nodes_here: u32,
     /// The free space below which the node refuses writes that add data. Reads and deletions keep working.
     pub disk_reserve_bytes: u64,
     /// Why slot moves wait, if no node has room for the data. Only the shard manager's primary sets it.

@@ -22,6 +22,7 @@ const REFUSAL_MS: u64 = 10_000;
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Vitals {
     disk_total_bytes: u64,
+    nodes_here: u32,
     cores: u64,
     cpu_percent: u64,
     oom_replies: u64,
@@ -40,6 +41,7 @@ impl Vitals {
         if status.disk_free_bytes > 0 || status.disk_full {
             status.disk_total_bytes = self.disk_total_bytes;
         }
+        status.nodes_here = self.nodes_here;
         status.process.cores = self.cores;
         status.process.cpu_percent = self.cpu_percent;
         status.refuses_for_memory = status.uptime_ms < self.refuses_until_ms;
@@ -79,6 +81,7 @@ fn watch(shared: &Shared) {
     let (mut vitals, mut before) = (
         Vitals {
             cores,
+            nodes_here: shared.settings.nodes_here,
             ..Vitals::default()
         },
         None,
