@@ -12,6 +12,7 @@ use crate::operations::node_states::wait_for_status;
 use crate::requests::routers::Router;
 use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, cluster_with};
+use crate::support::pipelines::Pipelines;
 use crate::support::process::{BUILT, TIMEOUT, TempDir, command_for, free_port, refused, wait_for};
 use crate::support::resp::{ask, bulk, ok};
 use crate::support::retry::eventually;
@@ -89,6 +90,8 @@ fn undo_held_upgrade(release: &str, level: u32) {
         ..Manner::default()
     };
     let load = Load::start(&[router.port], &[manner]);
+    let new_router = Router::start(&dir, &nodes, &[]);
+    let pipelines = Pipelines::start(&[router.port, new_router.port]);
     for node in &mut nodes {
         node.environment.push((FLAG.into(), "true".into()));
         replace(node, Path::new(BUILT), &load);
@@ -108,6 +111,7 @@ fn undo_held_upgrade(release: &str, level: u32) {
     for node in &mut nodes {
         replace(node, &old, &load);
     }
+    pipelines.finish();
     let told = load.finish();
     assert!(
         told.complaints().is_empty() && told.unknown() == 0,

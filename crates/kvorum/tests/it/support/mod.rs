@@ -3,6 +3,7 @@
 pub(crate) mod browser;
 pub(crate) mod load;
 pub(crate) mod nodes;
+pub(crate) mod pipelines;
 pub(crate) mod process;
 pub(crate) mod relay;
 pub(crate) mod resp;
