@@ -195,12 +195,20 @@ impl<'a> Board<'a> {
     /// Returns whether a node has the memory for a new replica. Normally some memory must stay free, since a
     /// full node stops the writes of all its shards. The reserve is waived if the node ends up no fuller than
     /// one of the group's current nodes. Otherwise a nearly full node's replica could never be replaced.
+    /// The comparison is also made without eviction: only the current nodes count the group's evictable keys
+    /// as free, so they would always look emptier.
     fn has_memory_for(&self, node: NodeId, group: GroupId) -> bool {
-        let percent = self.percent_with(node, group);
-        let nodes = self.memory.nodes_of(group);
-        let mut present = nodes.map(|node| self.memory.percent_with(node, 0));
-        percent <= NEW_REPLICA_PERCENT_MAX
-            || percent <= 100 && present.any(|other| percent <= other)
+        let (memory, size) = (&self.memory, self.memory.size(group));
+        let is_no_fuller = |percent_with: fn(&Room<'a>, NodeId, u64) -> u64| {
+            let percent = percent_with(memory, node, size);
+            let mut present = memory
+                .nodes_of(group)
+                .map(|node| percent_with(memory, node, 0));
+            percent <= 100 && present.any(|other| percent <= other)
+        };
+        self.percent_with(node, group) <= NEW_REPLICA_PERCENT_MAX
+            || is_no_fuller(Room::percent_with)
+            || is_no_fuller(Room::held_percent_with)
     }
 
     /// Returns the percentage of its memory that a node would use with a replica of this group added.

@@ -70,6 +70,8 @@ pub struct ReportedState {
     pub meetings: BTreeMap<(Slot, Slot), Reason>,
     /// The nodes' current memory limits, which `CONFIG SET` may have changed; 0 for none.
     pub memory_limits: BTreeMap<NodeId, u64>,
+    /// The bytes that each node with a memory limit could evict. They count as free memory.
+    pub evictable_bytes: BTreeMap<NodeId, u64>,
     /// True if the cluster was created with `--shards auto`. Unused after `BeginBalancing`.
     pub grows: bool,
     /// The load of each node that has lately reported it.

@@ -23,6 +23,12 @@ pub fn reported_slot_bytes(bytes: u64, slots: u64) -> u64 {
         .min(MOVE_BYTES_MAX / u64::from(MOVE_SLOTS_MAX))
 }
 
+fn percent_of(usage: Option<(u64, u64)>, more: u64) -> u64 {
+    usage.map_or(0, |(bytes, limit)| {
+        (bytes + more).saturating_mul(100).div_ceil(limit)
+    })
+}
+
 /// The estimated data size on each node, including replicas that are being added to it.
 #[derive(Debug)]
 pub(crate) struct Room<'a> {
@@ -68,15 +74,21 @@ impl<'a> Room<'a> {
         self.nodes_of(group).for_each(|node| self.add(node, bytes));
     }
 
-    /// Returns a node's data size and the lower of its memory and disk limits; `None` if it has no limit.
+    /// Returns a node's data size and the lower of its memory and disk limits; `None` if it has no limit. What
+    /// the node could evict is added to its memory limit.
     fn usage(&self, node: NodeId) -> Option<(u64, u64)> {
+        let evictable = self.reported.evictable_bytes.get(&node);
+        self.usage_evicting(node, evictable.copied().unwrap_or(0))
+    }
+
+    fn usage_evicting(&self, node: NodeId, evicted: u64) -> Option<(u64, u64)> {
         let capacity = self.state.nodes().get(&node)?.capacity;
         let memory = self
             .reported
             .memory_limits
             .get(&node)
             .map_or(capacity.memory_bytes, |limit| *limit);
-        let limit = [memory, capacity.disk_bytes]
+        let limit = [memory.saturating_add(evicted), capacity.disk_bytes]
             .into_iter()
             .filter(|limit| *limit > 0)
             .min()?;
@@ -85,9 +97,12 @@ impl<'a> Room<'a> {
 
     /// Returns the percentage of its limit that a node would use with `more` bytes added, rounded up.
     pub(crate) fn percent_with(&self, node: NodeId, more: u64) -> u64 {
-        self.usage(node).map_or(0, |(bytes, limit)| {
-            (bytes + more).saturating_mul(100).div_ceil(limit)
-        })
+        percent_of(self.usage(node), more)
+    }
+
+    /// Like [`Self::percent_with`], but without counting on eviction.
+    pub(crate) fn held_percent_with(&self, node: NodeId, more: u64) -> u64 {
+        percent_of(self.usage_evicting(node, 0), more)
     }
 
     /// Returns the nodes in service whose memory is nearly full, with their percentages, the fullest first.

@@ -9,6 +9,7 @@ use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster_of, primary, wait_for_newest_level};
 use crate::support::process::{TempDir, resident_bytes, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok, request};
+use crate::topology::membership::join;
 use crate::topology::moves::{orders, wait_until_settled};
 
 /// About so many keys take a mebibyte.
@@ -164,6 +165,26 @@ fn nodes_with_different_shards_stay_within_their_limit_also_when_one_is_drained(
     });
     wait_for_full_cache(&nodes[..4], 8 << 20);
     wait_for_status(&nodes[0].http(), &["5 shards"]);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn the_only_shard_of_a_full_cache_gets_a_replica_on_a_new_node() {
+    let dir = TempDir::new();
+    let flags = ["--max-memory=8mb", "--maxmemory-policy=allkeys-lru"];
+    let mut nodes = cluster_of(&dir, 3, 1, |_| flags.map(String::from).into(), &[]);
+    wait_for_newest_level(&nodes);
+    let mut client = Client::connect(nodes[0].redis_port()).unwrap();
+    write(&mut client, "SET key:# $", 0..12 * KEYS_PER_MIB);
+    wait_for_full_cache(&nodes, 8 << 20);
+    nodes.remove(2).kill();
+    orders(&nodes, &["nodes", "drain", "3"]);
+    nodes.push(join(&dir, &nodes, "new", &flags));
+    wait_for("over 90 % of the limit on the new node", || {
+        (nodes[2].status()?.status?.data_bytes() > (8 << 20) / 10 * 9).then_some(())
+    });
+    write(&mut client, "SET more:# $", 0..KEYS_PER_MIB);
+    wait_for_full_cache(&nodes, 8 << 20);
 }
 
 #[test]

@@ -146,17 +146,18 @@ impl Reports {
         reported.silent = nodes.clone().filter(is_silent).collect();
         reported.unfit = nodes.clone().filter(|node| !env.is_fit(*node)).collect();
         reported.indexing = nodes.clone().filter(may_be_indexing).collect();
-        let limit_of = |node: NodeId| {
-            let (lasting, limit) = peers.memory_at(node)?;
+        for (node, (lasting, limit)) in
+            nodes.filter_map(|node| Some((node, peers.memory_at(node)?)))
+        {
             let hosted = (cluster.shards().iter())
                 .filter(|(_, shard)| shard.replicas.values().any(|replica| replica.node == node));
             let sizes = hosted.filter_map(|(group, _)| reported.group_bytes.get(group));
-            // Evictable bytes count as free memory.
-            let evictable = sizes.sum::<u64>().saturating_sub(lasting)
-                * u64::from(limit > 0 && shared.eviction.is_on());
-            Some((node, limit.saturating_add(evictable)))
-        };
-        reported.memory_limits = nodes.filter_map(limit_of).collect();
+            if limit > 0 && shared.eviction.is_on() {
+                let evictable = sizes.sum::<u64>().saturating_sub(lasting);
+                reported.evictable_bytes.insert(node, evictable);
+            }
+            reported.memory_limits.insert(node, limit);
+        }
         reported.grows = env.config.adds_shards;
         let fresh = (self.loads.iter()).filter(|(node, (_, tick))| {
             now - tick <= LOAD_FRESH_TICKS && cluster.nodes().contains_key(node)
