@@ -2,8 +2,9 @@
 //!
 //! The allocator does not say how sparse its pages are. So a compaction pass begins when the process stays
 //! far larger than its data although all free pages were returned. The cause may be something else, such as
-//! clients' buffers. Then the pass gains nothing, and the next waits until the excess has grown again. Only a
-//! pass that had to skip the data of views is repeated, with a growing backoff.
+//! clients' buffers, or a view that holds deleted data. Then the pass gains nothing. Such a cause can end
+//! without a change in the process's size, so the pass is repeated with a growing backoff. That backoff grows
+//! more slowly if the pass had to skip the data of views.
 //!
 //! The compacted data lies in pages all over the old memory. Linux would join each of them with its free
 //! neighbours to a huge page, and so undo the pass within minutes. So the process does without new huge pages
@@ -19,6 +20,9 @@ const CHANGE_BYTES_MIN: u64 = 16 << 20;
 /// compaction, the wait before each retry grows by only one second. So even after 20 minutes of retries, the
 /// wait is under a minute.
 const WAIT_SECONDS: u32 = 3;
+/// Each full pass that gains nothing lengthens the wait for the next one by this much, unless the process
+/// grows.
+const FUTILE_SECONDS: u32 = 10;
 
 /// The process's memory at one moment.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +38,11 @@ pub(super) struct Sample {
 pub(super) struct Fragmentation {
     /// The memory figures at the start of the running compaction.
     began: Option<Sample>,
-    /// The excess memory that the last compaction failed to free. Only excess beyond it triggers another one.
+    /// The excess memory that the last compaction failed to free. It is tolerated for `futile_seconds` more.
     futile_bytes: u64,
+    futile_seconds: u32,
+    /// The number of full passes that gained nothing since the process last was small enough.
+    futile_passes: u32,
     /// For how many seconds in a row the process has been too large.
     excess_seconds: u32,
     /// The number of consecutive compactions that freed nothing, but had to skip data shared with a snapshot.
@@ -74,7 +81,14 @@ impl Fragmentation {
         if self.spread_bytes <= now.bound_bytes() {
             self.spread_bytes = 0;
         }
-        self.futile_bytes = self.futile_bytes.min(now.excess_bytes());
+        self.futile_seconds = self.futile_seconds.saturating_sub(1);
+        self.futile_bytes = match self.futile_seconds {
+            0 => 0,
+            _ => self.futile_bytes.min(now.excess_bytes()),
+        };
+        if now.excess_bytes() <= now.change_bytes_min() {
+            self.futile_passes = 0;
+        }
         if !self.is_too_large(now) {
             (self.excess_seconds, self.retries) = (0, 0);
             return false;
@@ -111,6 +125,8 @@ impl Fragmentation {
             // Remember the excess memory that compaction cannot free. Use the figure from before this
             // compaction, since deletions during it may have added fragmentation that can be freed.
             self.futile_bytes = began.excess_bytes();
+            self.futile_passes += 1;
+            self.futile_seconds = FUTILE_SECONDS * self.futile_passes;
         }
     }
 }
@@ -158,13 +174,16 @@ mod tests {
     }
 
     #[test]
-    fn after_a_pass_without_gain_only_growth_brings_another() {
+    fn a_pass_without_gain_is_repeated_ever_more_rarely_or_after_growth() {
         let mut node = Node::default();
-        assert_eq!(node.passes(800, 800), [3]);
-        assert_eq!(node.passes(810, 810), [0; 0]);
-        assert_eq!(node.passes(900, 900), [3]);
+        let passes = node.passes(800, 800);
+        assert_eq!((&passes[..4], passes.len()), (&[3, 16, 39, 72][..], 27));
+        assert_eq!(node.passes(900, 900)[0], 3);
+        // The view that held the deleted data is gone, but the process is as large as before.
+        node.passes(900, 100);
+        assert_eq!(node.resident_mib, 225);
         assert_eq!(node.passes(200, 200), [0; 0]);
-        assert_eq!(node.passes(400, 100), [3]);
+        assert_eq!(node.passes(800, 800), passes);
     }
 
     #[test]
