@@ -190,6 +190,7 @@ fn redis_py_sends_its_pipelines() {
 fn saq_channels_and_aiocache_do_their_jobs() {
     let packages = [
         "saq==0.26.4",
+        "typing-extensions==4.15.0",
         "channels-redis==4.3.0",
         "django==5.2.20",
         "aiocache==0.12.3",
