@@ -90,6 +90,9 @@ pub const NEARLY_FULL_PERCENT: u64 = 85;
 /// A new replica may fill a node's memory to this percentage. The rest is left for the writes of its shards.
 pub const NEW_REPLICA_PERCENT_MAX: u64 = 90;
 
+/// A new replica may fill a node to this percentage of its memory limit, if eviction can then make room.
+pub const LOADED_CACHE_PERCENT_MAX: u64 = 110;
+
 /// Data moves off a nearly full node only if the target ends up this many percentage points less full than
 /// the source is now. That keeps data from moving back and forth.
 pub const RELIEF_PERCENT_MIN: u64 = 5;

@@ -19,7 +19,8 @@ use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::command::{Command, Settings};
 use crate::limits::{
-    NEARLY_FULL_PERCENT, NEW_REPLICA_PERCENT_MAX, NEW_REPLICAS_PER_NODE, RELIEF_PERCENT_MIN,
+    LOADED_CACHE_PERCENT_MAX, NEARLY_FULL_PERCENT, NEW_REPLICA_PERCENT_MAX, NEW_REPLICAS_PER_NODE,
+    RELIEF_PERCENT_MIN,
 };
 use crate::nodes::{Node, NodeState};
 use crate::orders::{Addressee, Task};
@@ -195,20 +196,17 @@ impl<'a> Board<'a> {
     /// Returns whether a node has the memory for a new replica. Normally some memory must stay free, since a
     /// full node stops the writes of all its shards. The reserve is waived if the node ends up no fuller than
     /// one of the group's current nodes. Otherwise a nearly full node's replica could never be replaced.
-    /// The comparison is also made without eviction: only the current nodes count the group's evictable keys
-    /// as free, so they would always look emptier.
     fn has_memory_for(&self, node: NodeId, group: GroupId) -> bool {
-        let (memory, size) = (&self.memory, self.memory.size(group));
-        let is_no_fuller = |percent_with: fn(&Room<'a>, NodeId, u64) -> u64| {
-            let percent = percent_with(memory, node, size);
-            let mut present = memory
-                .nodes_of(group)
-                .map(|node| percent_with(memory, node, 0));
-            percent <= 100 && present.any(|other| percent <= other)
+        let memory = &self.memory;
+        let held = memory.held_percent_with(node, memory.size(group));
+        let mut present = (memory.nodes_of(group)).map(|node| memory.held_percent_with(node, 0));
+        // The node can evict keys of the new replica too, but only once all of it has arrived.
+        let coming = match held <= LOADED_CACHE_PERCENT_MAX {
+            true => memory.lasting_bytes_max(group),
+            false => memory.size(group),
         };
-        self.percent_with(node, group) <= NEW_REPLICA_PERCENT_MAX
-            || is_no_fuller(Room::percent_with)
-            || is_no_fuller(Room::held_percent_with)
+        memory.percent_with(node, coming) <= NEW_REPLICA_PERCENT_MAX
+            || held <= 100 && present.any(|other| held <= other)
     }
 
     /// Returns the percentage of its memory that a node would use with a replica of this group added.

@@ -55,6 +55,15 @@ impl<'a> Room<'a> {
         self.reported.group_bytes.get(&group).copied().unwrap_or(0)
     }
 
+    /// Returns the most bytes of a shard that cannot be evicted: no more than any of its nodes has of those.
+    pub(crate) fn lasting_bytes_max(&self, group: GroupId) -> u64 {
+        let lasting_at = |node| {
+            let evictable = self.reported.evictable_bytes.get(&node)?;
+            Some(self.bytes.get(&node)?.saturating_sub(*evictable))
+        };
+        (self.nodes_of(group).filter_map(lasting_at)).fold(self.size(group), u64::min)
+    }
+
     pub(crate) fn nodes_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> + use<'a> {
         let shard = self.state.shards().get(&group);
         shard

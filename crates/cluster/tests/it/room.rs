@@ -284,3 +284,29 @@ fn each_new_node_receives_a_few_replicas_at_once() {
         assert_eq!(changing.count() as u64, 4 * joining);
     }
 }
+
+#[test]
+fn a_full_cache_is_rebuilt_on_a_node_of_about_the_same_size() {
+    // The limit of the new node, the evictable part of the shard, and whether the node gets a replica.
+    for (limit, evictable, is_placed) in [
+        (1_050_000, 1_024_000, true),
+        (1_050_000, 50_000, true),
+        (1_000_000, 1_024_000, true),
+        (1_000_000, 50_000, false),
+        (900_000, 1_024_000, false),
+    ] {
+        let mut world = World::new(&plan(SLOTS, 3, 1, 3));
+        settle(&mut world);
+        for node in (1..=3).map(NodeId) {
+            world.reported.memory_limits.insert(node, 1_050_000);
+            world.reported.evictable_bytes.insert(node, evictable);
+        }
+        world.reported.memory_limits.insert(NodeId(4), limit);
+        world.apply(register(777, "new"));
+        let (node, draining) = (NodeId(1), true);
+        world.apply(Command::DrainNode { node, draining });
+        settle(&mut world);
+        let replica = world.state.shards()[&GroupId(1)].replica_on(NodeId(4));
+        assert_eq!(replica.is_some(), is_placed, "{limit}, {evictable}");
+    }
+}

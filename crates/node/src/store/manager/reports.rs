@@ -149,8 +149,9 @@ impl Reports {
         for (node, (lasting, limit)) in
             nodes.filter_map(|node| Some((node, peers.memory_at(node)?)))
         {
+            // A new replica has not arrived yet. It is missing from `lasting`, and would look evictable.
             let hosted = (cluster.shards().iter())
-                .filter(|(_, shard)| shard.replicas.values().any(|replica| replica.node == node));
+                .filter(|(_, shard)| shard.voters().any(|(_, voter)| voter == node));
             let sizes = hosted.filter_map(|(group, _)| reported.group_bytes.get(group));
             if limit > 0 && shared.eviction.is_on() {
                 let evictable = sizes.sum::<u64>().saturating_sub(lasting);
