@@ -20,8 +20,8 @@ const CHANGE_BYTES_MIN: u64 = 16 << 20;
 /// compaction, the wait before each retry grows by only one second. So even after 20 minutes of retries, the
 /// wait is under a minute.
 const WAIT_SECONDS: u32 = 3;
-/// Each full pass that gains nothing lengthens the wait for the next one by this much, unless the process
-/// grows.
+/// Each full pass that gains nothing lengthens the wait for the next one by this much, or by its own duration
+/// if that is more. Growth of the process ends the wait.
 const FUTILE_SECONDS: u32 = 10;
 
 /// The process's memory at one moment.
@@ -38,6 +38,7 @@ pub(super) struct Sample {
 pub(super) struct Fragmentation {
     /// The memory figures at the start of the running compaction.
     began: Option<Sample>,
+    pass_seconds: u32,
     /// The excess memory that the last compaction failed to free. It is tolerated for `futile_seconds` more.
     futile_bytes: u64,
     futile_seconds: u32,
@@ -72,6 +73,7 @@ impl Fragmentation {
     /// pages to the system, and yields the new resident size.
     pub(super) fn needs_pass(&mut self, mut now: Sample, collect: impl FnOnce() -> u64) -> bool {
         if let Some(began) = self.began {
+            self.pass_seconds += 1;
             if now.compactions.finished > began.compactions.finished {
                 now.resident_bytes = collect();
                 self.end_pass(began, now);
@@ -112,6 +114,7 @@ impl Fragmentation {
     }
 
     fn end_pass(&mut self, began: Sample, now: Sample) {
+        let seconds = std::mem::take(&mut self.pass_seconds);
         self.began = None;
         // Turn huge pages off only after a full compaction, not one that skipped data shared with a snapshot.
         if !now.compactions.was_partial {
@@ -126,7 +129,9 @@ impl Fragmentation {
             // compaction, since deletions during it may have added fragmentation that can be freed.
             self.futile_bytes = began.excess_bytes();
             self.futile_passes += 1;
-            self.futile_seconds = FUTILE_SECONDS * self.futile_passes;
+            self.futile_seconds = FUTILE_SECONDS
+                .max(seconds)
+                .saturating_mul(self.futile_passes);
         }
     }
 }
