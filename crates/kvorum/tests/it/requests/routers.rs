@@ -206,8 +206,8 @@ fn a_router_that_is_asked_to_stop_waits_for_what_it_took() {
     // Without a majority nobody takes the write.
     let old = primary(&nodes);
     let others: Vec<usize> = (0..3).filter(|at| *at != old).collect();
-    nodes[old].kill();
     nodes[others[0]].kill();
+    nodes[old].kill();
     wait_for("the router to notice", || {
         let report = router.report()?;
         let up = report
@@ -302,8 +302,9 @@ fn a_node_holds_nothing_on_the_link_of_a_router() {
         link.query(&["KVORUM.LINK", "ROUTER"]).expect("a reply"),
         ok()
     );
-    nodes[old].kill();
+    // The follower goes first, or it could still elect the node that is left.
     nodes[(old + 2) % 3].kill();
+    nodes[old].kill();
     wait_for("the node to know of no primary", || {
         match link.query(&["SET", "a", "1"]) {
             Ok(Reply::Error(text)) if text.starts_with("MOVED") => None,
