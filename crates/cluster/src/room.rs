@@ -83,8 +83,8 @@ impl<'a> Room<'a> {
         self.nodes_of(group).for_each(|node| self.add(node, bytes));
     }
 
-    /// Returns a node's data size and the lower of its memory and disk limits; `None` if it has no limit. What
-    /// the node could evict is added to its memory limit.
+    /// Returns a node's data size and the lower of its memory and disk limits; `None` if it has no limit.
+    /// What the node could evict is added to its memory limit.
     fn usage(&self, node: NodeId) -> Option<(u64, u64)> {
         let evictable = self.reported.evictable_bytes.get(&node);
         self.usage_evicting(node, evictable.copied().unwrap_or(0))

@@ -396,6 +396,9 @@ impl Cluster {
         if hosts[index].is_impaired() || impaired >= hosts.len().saturating_sub(3).max(1) {
             return false;
         }
+        if caches::eviction::is_held_back_without(&hosts[index], &self.options) {
+            return false;
+        }
         let victim = node_id(index);
         // Assume the worst: the shard manager may shrink a Raft group to three voters, and keep the damaged
         // nodes among them.
