@@ -23,6 +23,7 @@ pub fn reported_slot_bytes(bytes: u64, slots: u64) -> u64 {
         .min(MOVE_BYTES_MAX / u64::from(MOVE_SLOTS_MAX))
 }
 
+/// Returns how full `more` bytes would make a node with this usage and limit, in percent; 0 without a limit.
 fn percent_of(usage: Option<(u64, u64)>, more: u64) -> u64 {
     usage.map_or(0, |(bytes, limit)| {
         (bytes + more).saturating_mul(100).div_ceil(limit)
@@ -55,7 +56,8 @@ impl<'a> Room<'a> {
         self.reported.group_bytes.get(&group).copied().unwrap_or(0)
     }
 
-    /// Returns the most bytes of a shard that cannot be evicted: no more than any of its nodes has of those.
+    /// Returns an upper bound on the bytes of a shard that eviction cannot free. Reports give such bytes only
+    /// for whole nodes, so this is the least of those figures among the shard's nodes.
     pub(crate) fn lasting_bytes_max(&self, group: GroupId) -> u64 {
         let lasting_at = |node| {
             let evictable = self.reported.evictable_bytes.get(&node)?;

@@ -38,6 +38,7 @@ pub(super) struct Sample {
 pub(super) struct Fragmentation {
     /// The memory figures at the start of the running compaction.
     began: Option<Sample>,
+    /// How long the running compaction has taken so far.
     pass_seconds: u32,
     /// The excess memory that the last compaction failed to free. It is tolerated for `futile_seconds` more.
     futile_bytes: u64,

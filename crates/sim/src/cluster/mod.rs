@@ -396,7 +396,7 @@ impl Cluster {
         if hosts[index].is_impaired() || impaired >= hosts.len().saturating_sub(3).max(1) {
             return false;
         }
-        if caches::eviction::is_held_back_without(&hosts[index], &self.options) {
+        if caches::eviction::could_be_blocked_by_losing(&hosts[index], &self.options) {
             return false;
         }
         let victim = node_id(index);

@@ -149,7 +149,7 @@ impl Reports {
         for (node, (lasting, limit)) in
             nodes.filter_map(|node| Some((node, peers.memory_at(node)?)))
         {
-            // A new replica has not arrived yet. It is missing from `lasting`, and would look evictable.
+            // Skip learners: `lasting` lacks the data that they have yet to load, so it would look evictable.
             let hosted = (cluster.shards().iter())
                 .filter(|(_, shard)| shard.voters().any(|(_, voter)| voter == node));
             let sizes = hosted.filter_map(|(group, _)| reported.group_bytes.get(group));

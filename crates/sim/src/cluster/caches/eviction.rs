@@ -35,7 +35,7 @@ pub(in crate::cluster) fn policies(options: &Options) -> Policies {
 
 /// Returns true if the run needs eviction, and losing this machine could prevent it. A shard keeps its
 /// feature level while a voter is lost, and a new shard's level is too low to evict.
-pub(in crate::cluster) fn is_held_back_without(host: &Host, options: &Options) -> bool {
+pub(in crate::cluster) fn could_be_blocked_by_losing(host: &Host, options: &Options) -> bool {
     let can_evict = host.with_node(|node| {
         node.hosted().all(|group| {
             let state = node.inspect(group).and_then(|group| group.summary);
