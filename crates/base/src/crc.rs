@@ -12,6 +12,12 @@ pub fn crc32c_from(seed: u32, bytes: &[u8]) -> u32 {
     ::crc32c::crc32c_append(seed, bytes)
 }
 
+/// Continues the CRC `seed` over `len` bytes of which only their own `crc` is at hand. O(log len).
+#[must_use]
+pub fn crc32c_joined(seed: u32, crc: u32, len: usize) -> u32 {
+    ::crc32c::crc32c_combine(seed, crc, len)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

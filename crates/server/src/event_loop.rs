@@ -550,7 +550,6 @@ impl Core {
 
     /// Passes the process's resource usage to the node, and publishes the node's status to other threads.
     fn publish(&mut self) {
-        self.published = Instant::now();
         let (links, waiting) = self.peers.links_and_bytes();
         self.metrics.peer_links.set(links);
         self.metrics.peer_queue_bytes.set(waiting);
@@ -559,6 +558,8 @@ impl Core {
         let outdated = secrets.other.as_ref().map(|_| self.links_of_other_secret());
         crate::control::cluster::secret::publish(secrets, outdated.unwrap_or_default());
         (self.publish_to)(&self.sockets.host);
+        // The interval begins now, so that a slow status cannot take all of the loop's time.
+        self.published = Instant::now();
     }
 }
 

@@ -4,6 +4,7 @@
 //! reference-counted.
 
 use bytes::Bytes;
+use kvorum_base::crc::{crc32c_from, crc32c_joined};
 use kvorum_base::cursor::put_varint;
 
 /// A byte string stored as shared chunks, so that it is cheap to clone. Equality ignores chunk boundaries.
@@ -11,6 +12,8 @@ use kvorum_base::cursor::put_varint;
 pub struct Rope {
     chunks: Vec<Bytes>,
     len: usize,
+    /// The CRC of all bytes. It is kept because every status needs it for the state hash.
+    crc: u32,
 }
 
 impl Rope {
@@ -22,6 +25,7 @@ impl Rope {
 
     pub(crate) fn push(&mut self, chunk: Bytes) {
         self.len += chunk.len();
+        self.crc = crc32c_from(self.crc, &chunk);
         self.chunks.extend((!chunk.is_empty()).then_some(chunk));
     }
 
@@ -50,6 +54,13 @@ impl Rope {
     pub(crate) fn put_block(&self, out: &mut Vec<u8>) {
         put_varint(out, self.len as u64);
         self.put(out);
+    }
+
+    /// Continues the CRC `seed` over what [`Self::put_block`] appends, without reading the bytes.
+    pub(crate) fn block_crc_from(&self, seed: u32) -> u32 {
+        let mut len = Vec::new();
+        put_varint(&mut len, self.len as u64);
+        crc32c_joined(crc32c_from(seed, &len), self.crc, self.len)
     }
 }
 

@@ -45,6 +45,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kvorum_base::crc::crc32c_from;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Malformed, MoveId, Reader, Slot, SlotSet, UnixMillis};
@@ -397,8 +398,27 @@ fn read_progress(reader: &mut Reader<'_>) -> Result<Progress, Malformed> {
     })
 }
 
-/// Appends all moves of a group. Every field is destructured by name, so that a new one cannot be forgotten.
+/// Appends all moves of a group.
 pub fn put_moves(out: &mut Vec<u8>, moves: &Moves) {
+    put_moves_with(out, moves, Rope::put_block);
+}
+
+/// Returns the CRC of what [`put_moves`] appends. Its cost does not grow with a value that is half received.
+pub(crate) fn moves_crc(moves: &Moves) -> u32 {
+    let (mut crc, mut pending) = (0, Vec::new());
+    put_moves_with(&mut pending, moves, |partial, pending| {
+        crc = partial.block_crc_from(crc32c_from(crc, pending));
+        pending.clear();
+    });
+    crc32c_from(crc, &pending)
+}
+
+/// Every field is destructured by name, so that a new one cannot be forgotten.
+fn put_moves_with(
+    out: &mut Vec<u8>,
+    moves: &Moves,
+    mut put_partial: impl FnMut(&Rope, &mut Vec<u8>),
+) {
     let Moves {
         outgoing,
         incoming,
@@ -436,7 +456,7 @@ pub fn put_moves(out: &mut Vec<u8>, moves: &Moves) {
         put_numbers(out, &[id.0, from.0, u64::from(*attempt), *next]);
         out.push(u8::from(*broken));
         put_slots(out, slots);
-        partial.put_block(out);
+        put_partial(partial, out);
     }
     put_varint(out, ended.len() as u64);
     for (id, how) in ended {
@@ -558,5 +578,37 @@ fn check_round_trip<'a, T>(
     if let Ok(value) = read(&mut reader) {
         put(&mut out, &value);
         assert_eq!(out, bytes[..bytes.len() - reader.remaining()]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use kvorum_base::crc::crc32c;
+
+    use super::*;
+
+    /// Older releases compare the state hash that they compute from the encoding.
+    #[test]
+    fn the_kept_crc_of_half_received_values_is_that_of_the_encoding() {
+        let mut moves = Moves::default();
+        for (id, chunks) in [(1, 3), (2, 0), (3, 200)] {
+            let mut partial = Rope::default();
+            (0..chunks).for_each(|byte| partial.push(Bytes::from(vec![byte; byte.into()])));
+            let incoming = Incoming {
+                slots: SlotSet::default(),
+                from: GroupId(2),
+                attempt: 1,
+                next: chunks.into(),
+                partial,
+                broken: false,
+            };
+            moves.incoming.insert(MoveId(id), incoming);
+            let mut encoded = Vec::new();
+            put_moves(&mut encoded, &moves);
+            assert_eq!(moves_crc(&moves), crc32c(&encoded));
+            let read = read_moves(&mut Reader::new(&encoded)).unwrap();
+            assert_eq!(moves_crc(&read), crc32c(&encoded));
+        }
     }
 }

@@ -9,7 +9,7 @@ pub(crate) mod offload;
 
 use std::ops::{Deref, DerefMut};
 
-use kvorum_base::crc::crc32c;
+use kvorum_base::crc::crc32c_from;
 use kvorum_base::{Planted, Slot};
 use kvorum_kv::{Keyspace, Spec};
 use kvorum_raft::Entry;
@@ -17,7 +17,7 @@ use kvorum_resp::Args;
 
 use crate::format::chunk::SnapshotHeader;
 use crate::format::entry::put_taken;
-use crate::format::moves::put_moves;
+use crate::format::moves::moves_crc;
 use crate::summary::Summary;
 
 /// A shard's state machine, on the one thread that may change it.
@@ -125,10 +125,9 @@ impl<'a> Whole<'a> {
 
     /// Returns the state hash that replicas compare at checkpoints.
     pub fn hash(self) -> u64 {
-        let (header, mut moves) = (&self.0.header, Vec::new());
-        put_moves(&mut moves, &header.moves);
-        put_taken(&mut moves, header.taken);
-        let moves = u64::from(crc32c(&moves)) << 32;
+        let (header, mut taken) = (&self.0.header, Vec::new());
+        put_taken(&mut taken, header.taken);
+        let moves = u64::from(crc32c_from(moves_crc(&header.moves), &taken)) << 32;
         let manager = header.manager.as_ref().map_or(0, |manager| manager.hash());
         let keys = self.0.keyspace.state_hash();
         let parts = header.parts.len() as u64;
