@@ -235,7 +235,7 @@ pub(crate) const MISSES_PER_MATCH: u64 = 16;
 /// The work limit for a batch of pipelined commands. Beyond it the commands run one by one.
 pub(crate) const BRIEF_UNITS_MAX: u64 = 60 * UNITS_PER_MS;
 
-/// The largest reply built on the event loop. A request with a larger reply is rerun on another thread.
+/// The largest reply allowed on the event loop. A request with a larger one reruns elsewhere.
 pub(crate) const INLINE_REPLY_BYTES_MAX: u64 = 16 << 20;
 
 /// The least extra work allowed once a request meets another shard's key, to discover its other keys.

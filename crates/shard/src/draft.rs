@@ -1,9 +1,12 @@
 //! Replies that are buffered before they are sent.
 
+use std::ops::Deref;
+
+use kvorum_kv::Keyspace;
 use kvorum_resp::Replies;
 use kvorum_resp::limits::REPLY_BYTES_MAX;
 
-use crate::limits::RECEIPT_REPLY_BYTES_MAX;
+use crate::limits::{INLINE_DRAFT_BYTES_MAX, RECEIPT_REPLY_BYTES_MAX};
 
 /// The minimum size limit of a reply buffer. A cross-shard pipeline can use half of it for this shard's
 /// replies, and half for the replies that other shards have computed.
@@ -36,6 +39,25 @@ impl Draft {
         )
     }
 
+    /// As [`Self::of`], for the request that runs under `keyspace`'s limits. If that runs on the event loop
+    /// and its reply is long, it is stopped, to be rerun on another thread.
+    pub(crate) fn of_request<K: Deref<Target = Keyspace>>(
+        mut keyspace: K,
+        room: Option<usize>,
+        write: impl FnOnce(&mut K, &mut Replies<'_>),
+    ) -> Self {
+        if !keyspace.guard().is_inline() {
+            return Self::of(room, |replies| write(&mut keyspace, replies));
+        }
+        let draft = Self::within(INLINE_DRAFT_BYTES_MAX, |replies| {
+            write(&mut keyspace, replies);
+        });
+        if draft.is_cut {
+            keyspace.guard().leave_event_loop();
+        }
+        draft
+    }
+
     /// Buffers a reply that no local client awaits, to be stored so that it can be fetched after a failover.
     pub fn for_receipt(write: impl FnOnce(&mut Replies<'_>)) -> Self {
         Self::within(RECEIPT_REPLY_BYTES_MAX, write)
@@ -51,5 +73,39 @@ impl Draft {
             is_plain: replies.is_plain(),
             stored,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_kv::{Pace, TakenBack, Terms};
+
+    use super::*;
+
+    #[test]
+    fn the_event_loop_buffers_little_of_a_long_reply() {
+        let (keyspace, value) = (Keyspace::new([0; 16]), vec![0; 1 << 20]);
+        let run = |pace, count| {
+            let terms = Terms {
+                reach: None,
+                pace: Some(pace),
+                is_awaited: true,
+            };
+            let mut mebibytes = 0;
+            let end = keyspace.read_step(terms, || {
+                let draft = Draft::of_request(&keyspace, keyspace.reply_room(1), |_, replies| {
+                    replies.array(count);
+                    (0..count).for_each(|_| replies.bulk(&value));
+                });
+                mebibytes = draft.stored.len() >> 20;
+            });
+            (end, mebibytes)
+        };
+        assert!(matches!(run(Pace::Inline(1_000), 7), (Ok(()), 7)));
+        assert!(matches!(
+            run(Pace::Inline(1_000), 40),
+            (Err(TakenBack::Long), 7)
+        ));
+        assert!(matches!(run(Pace::Long, 40), (Ok(()), 40)));
     }
 }

@@ -148,16 +148,20 @@ pub(crate) fn run_for_draft(
     // entry, but other clients' unread replies may have used up that memory.
     let free = keyspace.own_headroom().reply_bytes;
     let room = (keyspace.reply_room(1)).map(|room| (room as u64).min(free) as usize);
-    let mut apply = |replies: &mut Replies<'_>| match command.is_burst() && !tried.is_empty() {
+    let apply = |keyspace: &mut Keyspace, replies: &mut Replies<'_>| match command.is_burst()
+        && !tried.is_empty()
+    {
         true => command.apply_with_trials(keyspace, tried, replies),
         false => command.apply(keyspace, replies),
     };
     match is_awaited {
-        true => Ran::Replied(Draft::of(room, apply)),
+        true => Ran::Replied(Draft::of_request(keyspace, room, |keyspace, replies| {
+            apply(keyspace, replies);
+        })),
         false if command.spec().is_read() => Ran::Unseen,
-        false if has_id => Ran::Replied(Draft::for_receipt(apply)),
+        false if has_id => Ran::Replied(Draft::for_receipt(|replies| apply(keyspace, replies))),
         false => {
-            apply(&mut Replies::nobody());
+            apply(keyspace, &mut Replies::nobody());
             Ran::Unseen
         }
     }
@@ -179,7 +183,9 @@ pub fn run_read(
         };
         let draft = match bytes_max {
             Some(bytes_max) => Draft::within(bytes_max, write),
-            None => Draft::of(keyspace.reply_room(1), write),
+            None => Draft::of_request(keyspace, keyspace.reply_room(1), |_, replies| {
+                write(replies);
+            }),
         };
         // Charge even for a discarded reply, or the event loop could build many replies without yielding.
         keyspace.meter().on_own_copy(draft.stored.len());

@@ -178,6 +178,18 @@ impl Guard {
         self.pace.get().is_some()
     }
 
+    /// Returns true if the running request is on the event loop, and can be rerun on another thread.
+    #[inline]
+    #[must_use]
+    pub fn is_inline(&self) -> bool {
+        matches!(self.pace.get(), Some(Pace::Inline(_)))
+    }
+
+    /// Stops a request that [`Self::is_inline`], to be rerun on another thread.
+    pub fn leave_event_loop(&self) {
+        self.stop(TakenBack::Long);
+    }
+
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.stop.borrow().is_some()
@@ -257,7 +269,7 @@ impl Guard {
         let then = meter.certain().saturating_add(units);
         match self.pace.get() {
             Some(Pace::Brief) if then > self.limit.get() => self.exceeds(Limit::Work),
-            Some(Pace::Inline(_)) if then > self.timeout.get() => self.stop(TakenBack::Long),
+            Some(Pace::Inline(_)) if then > self.timeout.get() => self.leave_event_loop(),
             _ => {}
         }
         !self.is_stopped()
@@ -318,7 +330,7 @@ impl Guard {
     /// Stops a request whose reply exceeds `limit`. If it ran on the event loop, it reruns on another thread.
     pub(crate) fn stop_reply(&self, limit: Limit) {
         match self.pace.get() {
-            Some(Pace::Inline(_)) => self.stop(TakenBack::Long),
+            Some(Pace::Inline(_)) => self.leave_event_loop(),
             _ => self.exceeds(limit),
         }
     }
