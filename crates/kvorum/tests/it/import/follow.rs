@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
 use redis::{cmd, pipe};
@@ -475,6 +476,21 @@ fn wait_for_info(port: u16, command: &str, wanted: &str) {
     });
 }
 
+/// Promotes a replica in a Redis Cluster. Redis silently gives up after five seconds, so this asks again.
+fn fail_over_to(port: u16) {
+    let mut ordered: Option<Instant> = None;
+    wait_for("Redis's failover", || {
+        if ask::<String>(&mut connect(port), "INFO replication").contains("role:master") {
+            return Some(());
+        }
+        if ordered.is_none_or(|at| at.elapsed() > Duration::from_secs(10)) {
+            script(port, "CLUSTER FAILOVER");
+            ordered = Some(Instant::now());
+        }
+        None
+    });
+}
+
 /// A replica passes its primary's stream on, which selects no database for a newcomer.
 #[test]
 #[ignore = "needs Redis"]
@@ -555,8 +571,11 @@ fn a_redis_cluster_is_followed_through_its_failover_and_a_moved_slot() {
     importer = importer.restart(|| write(port + 1));
     importer.wait_for_lag_0();
 
-    script(port + 2, "CLUSTER FAILOVER");
-    wait_for_info(port + 2, "INFO replication", "role:master");
+    // Primaries vote only for a node that they know as a replica.
+    for at in 0..2 {
+        wait_for_info(port + at, "CLUSTER NODES", &format!("slave {}", ids[1]));
+    }
+    fail_over_to(port + 2);
     drop(second);
     write(port + 2);
     importer.wait_for_lag_0();
