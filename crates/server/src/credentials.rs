@@ -24,8 +24,8 @@ use crate::web::HEALTH_CHECKS;
 static SECRETS: Mutex<Option<Arc<Secrets>>> = Mutex::new(None);
 static USERS: Mutex<Option<Arc<Users>>> = Mutex::new(None);
 
-const NEEDS_LOGIN: &str = "this port needs a user who may call INFO (--http-login). For kvorum's tools set \
-    KVORUM_USER and KVORUM_PASSWORD, or KVORUM_SECRET_FILE\n";
+pub(crate) const NEEDS_LOGIN: &str = "this port needs a user who may call INFO (--http-login). \
+    For kvorum's tools set KVORUM_USER and KVORUM_PASSWORD, or KVORUM_SECRET_FILE\n";
 
 /// The header that asks for HTTP Basic authentication. In a 401 response, it means that a login is required.
 /// In a 200 response, it means that a logged-in caller would see more.

@@ -365,8 +365,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["lcs"],
-        "On long strings the command runs in steps between other commands, and is refused in `MULTI` or a \
-         session.",
+        "On long strings the command runs in steps between other commands.",
     ),
     (
         &["incrbyfloat", "increx"],

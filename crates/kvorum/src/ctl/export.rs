@@ -190,9 +190,9 @@ fn write(
     print!("{}", report.simplified.listed(simplified));
     print!("{}", report.unportable.listed(unportable));
     let module_keys = match options.skip_module_keys {
-        true => "documents and Bloom filters are left out",
+        true => "keys are left out for needing the module for JSON or Bloom filters",
         false => {
-            "keys are documents or Bloom filters, so a server without their modules refuses the whole file \
+            "keys need the module for JSON or Bloom filters, so a server without it refuses the whole file \
              (see --skip-module-keys and --with-modules)"
         }
     };

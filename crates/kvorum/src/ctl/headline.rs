@@ -54,7 +54,9 @@ fn headline(survey: &Survey, facts: &Facts<'_>) -> String {
         return "no cluster yet: make one with `kvorum ctl init`".to_owned();
     }
     let (Some(cluster), Some(_)) = (&survey.cluster, survey.running().next()) else {
-        return "NO NODE ANSWERS: the cluster is stopped, or runs elsewhere (--cluster)".to_owned();
+        let stopped = "the cluster is stopped, or runs elsewhere (--cluster)";
+        let why = survey.login_demand().map_or(stopped, String::as_str);
+        return format!("NO NODE ANSWERS: {why}");
     };
     let faults = facts
         .faults()

@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use crate::operations::health::wait_for_check;
 use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster_of, signal};
 use crate::support::process::{
@@ -285,6 +286,7 @@ fn a_file_of_redis_gives_users_who_may_read_over_http() {
                 .then_some(())
         });
     }
+    wait_for_check(&nodes[0].http(), 2, "needs a user who may call INFO");
     let args = ctl(&nodes, &["shards", "list"]);
     let list = || kvorum(&args.iter().map(String::as_str).collect::<Vec<_>>());
     let refusal = list().output().expect("it ran").stderr;

@@ -136,6 +136,12 @@ impl Survey {
         Ok(survey)
     }
 
+    /// Returns the error of a node that runs, but gives its status only after a login.
+    pub fn login_demand(&self) -> Option<&String> {
+        let mut errors = self.all().flat_map(|answer| &answer.error);
+        errors.find(|error| error.ends_with(crate::credentials::NEEDS_LOGIN.trim_end()))
+    }
+
     /// Queries all nodes every `interval` until `check` accepts their answers. `None` after `timeout`.
     pub fn poll<T>(
         named: &[String],

@@ -95,7 +95,7 @@ fn keys_of_modules_stop_the_export_or_stay_out() {
     let export = ["export", "--to", text(&file)];
     let said = orders(&nodes, &export);
     assert!(
-        said.contains("3 keys are documents or Bloom filters"),
+        said.contains("3 keys need the module for JSON or Bloom filters"),
         "{said}"
     );
     let said = orders(&nodes, &[&export[..], &["--with-modules"]].concat());
