@@ -106,6 +106,9 @@ pub enum Rule {
     ListingSkipsSlots,
     /// Search has synonyms and dictionaries. Shards serve FT.GET, FT.SPELLCHECK and BM25STD.NORM.
     Synonyms,
+    /// A pipelined batch is never sent whole to the shard of a large value, since its scripts may use other
+    /// keys. Only its single commands are.
+    BurstsStayHome,
 }
 
 impl Rule {
@@ -150,7 +153,8 @@ impl Rule {
             | Self::TrimBySize
             | Self::SmallScanPages
             | Self::ListingSkipsSlots
-            | Self::Synonyms => 6,
+            | Self::Synonyms
+            | Self::BurstsStayHome => 6,
         };
         level >= since
     }

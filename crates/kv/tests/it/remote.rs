@@ -5,6 +5,7 @@ use kvorum_kv::loans::{LoanId, Name, RemoteTrial, Wants};
 use kvorum_kv::{Command, Keyspace, LEVEL_MAX, Pace, Reach, TakenBack, Terms, run_trial};
 use kvorum_resp::Replies;
 
+use crate::bursts;
 use crate::documents::{PATH_WRITES, large_document};
 use crate::loans::{Cluster, SINCE, draw_command, encoded, script, step, transaction};
 use crate::support::{keyspace_of_level, run, seeds, view_and_load};
@@ -261,6 +262,19 @@ fn the_cost_follows_the_commands_and_not_the_values() {
     });
     assert_eq!([costs[0].0, costs[1].0], [3, 3]);
     assert!(costs[1].1 < costs[0].1 + 20, "{costs:?}");
+}
+
+#[test]
+fn a_script_in_a_burst_reaches_other_keys_than_the_remote_one_that_it_names() {
+    let cluster = &mut Cluster::new(1, 0);
+    say(cluster, "RPUSH a x");
+    let text = "redis.call('RPUSH',KEYS[1],'y') return redis.call('INCRBY','b',7)";
+    let burst = bursts::logged(&[["EVAL", text, "1", "a"].iter().collect()]);
+    let mut request = Request::new(burst);
+    let reply = request.finish(cluster, 1);
+    assert!(reply.contains(":7\r\n"), "{reply}");
+    assert_eq!(request.travelling, Wants::default());
+    assert_eq!(say(cluster, "LLEN a"), say(cluster, "INCRBY b -5"));
 }
 
 #[test]

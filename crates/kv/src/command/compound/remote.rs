@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_keyspace::Rule;
 use kvorum_keyspace::loans::Name;
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
@@ -101,6 +102,9 @@ pub(crate) fn maybe_run(
     replies: &mut Replies<'_>,
 ) -> bool {
     let keyspace = access.keyspace();
+    if spec.keys == Keys::Burst && keyspace.follows(Rule::BurstsStayHome) {
+        return false;
+    }
     let Some(plan) = plan_of(spec, args) else {
         return false;
     };
