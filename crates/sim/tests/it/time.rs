@@ -81,7 +81,13 @@ impl Prober<'_> {
             returned: world.now(),
             error_ms: self.error_ms,
         };
-        (span, numbers(replies.last().expect("a reply")))
+        let last = replies.last().expect("a reply");
+        assert!(
+            !matches!(last, Reply::Error(_)),
+            "{:?}: {lines}: {last:?}",
+            self.port
+        );
+        (span, numbers(last))
     }
 
     async fn number(&self, line: &str) -> u64 {
@@ -219,7 +225,9 @@ fn one_wrong_clock_does_not_move_time_also_while_a_node_is_down() {
             Ring::run(options(seed), async |ring| {
                 let router = &ring.cluster.routers()[0];
                 router.set_wall_offset(offset_ms);
-                probe(ring, 0).await.unwrap();
+                // The router now relies on a node's time, whose way to it adds one delay to the node's own.
+                let delay_ms = ring.cluster.options.latency.as_micros().div_ceil(1000);
+                probe(ring, delay_ms as u64).await.unwrap();
                 router.set_wall_offset(0);
                 ring.host(1).set_wall_offset(offset_ms);
                 // A node that is far off hands its shards over.
