@@ -558,7 +558,7 @@ impl Core {
         let outdated = secrets.other.as_ref().map(|_| self.links_of_other_secret());
         crate::control::cluster::secret::publish(secrets, outdated.unwrap_or_default());
         (self.publish_to)(&self.sockets.host);
-        // The interval begins now, so that a slow status cannot take all of the loop's time.
+        // The interval begins now, so that slow periodic statuses cannot take all of the loop's time.
         self.published = Instant::now();
     }
 }

@@ -19,8 +19,8 @@ pub const LOAN_UNITS_PER_BYTE: u64 = 40;
 /// The size of the largest reply that replicas keep for the write's sender to fetch after a failover.
 pub const RECEIPT_REPLY_BYTES_MAX: usize = RECEIPTS_BYTES_MAX / 2;
 
-/// The most bytes of a reply that the event loop buffers for a command that can move to another thread. They
-/// are wasted if it does move, and fresh memory can be slow enough for the delay to cause an election.
+/// The size of a final reply at which a request is rerun on a thread of its own. The bytes so far are wasted,
+/// and fresh memory can be so slow that filling more of it causes an election.
 pub(crate) const INLINE_DRAFT_BYTES_MAX: usize = 8 << 20;
 
 /// The number of expired keys that each log entry removes after its commands; the same limit applies to hash

@@ -178,7 +178,7 @@ impl Guard {
         self.pace.get().is_some()
     }
 
-    /// Returns true if the running request is on the event loop, and can be rerun on another thread.
+    /// Returns true if the event loop waits for the running request, which can be rerun on its own thread.
     #[inline]
     #[must_use]
     pub fn is_inline(&self) -> bool {
