@@ -177,7 +177,8 @@ fn the_one_node_with_the_acknowledged_writes_keeps_them() {
     write(&nodes[0], 1000..1010);
 
     nodes[2].restart();
-    wait_for_status(&nodes[0].http(), &["nodes 2, 3 are DAMAGED"]);
+    // Node 1 is suspended too if node 3 wins an election first, since it must keep its ten writes.
+    wait_for_status(&nodes[0].http(), &["2, 3 are DAMAGED"]);
     let access = [
         "--cluster",
         &nodes[2].http(),
