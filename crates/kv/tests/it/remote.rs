@@ -271,6 +271,7 @@ fn a_script_in_a_burst_reaches_other_keys_than_the_remote_one_that_it_names() {
     let text = "redis.call('RPUSH',KEYS[1],'y') return redis.call('INCRBY','b',7)";
     let burst = bursts::logged(&[["EVAL", text, "1", "a"].iter().collect()]);
     let mut request = Request::new(burst);
+    request.has_follower = true;
     let reply = request.finish(cluster, 1);
     assert!(reply.contains(":7\r\n"), "{reply}");
     assert_eq!(request.travelling, Wants::default());

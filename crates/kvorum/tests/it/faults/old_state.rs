@@ -143,6 +143,10 @@ fn a_cut_log_is_noticed_and_can_still_be_recovered_from() {
         nodes[0].restart();
         wait_for_status(&nodes[0].http(), &["node 1 is DAMAGED", "log was cut"]);
         assert!(!passes_check(&nodes[0]));
+        wait_for("the saved suspension", || {
+            let evidence = fs::read(nodes[0].dir.join("EVIDENCE")).ok()?;
+            String::from_utf8_lossy(&evidence).find("log was cut")
+        });
 
         nodes[1..].iter_mut().for_each(Node::kill);
         nodes[0].kill();

@@ -86,7 +86,7 @@ fn loads_are_compared_at_one_redis_ports() {
     let out = dir.path().display().to_string();
     let port = free_port(3).to_string();
     let line = "bench scale --nodes 3:1,3:3 --one-redis --clients-per-node 4 --distribution zipf \
-                --loads set,mget-10,script --seconds 1 --keys 1000";
+                --loads set,mget-10,script --seconds 3 --keys 1000";
     let mut words: Vec<&str> = line.split(' ').collect();
     words.extend(["--port", &port, "--out", &out]);
     let said = succeeds(&words);
