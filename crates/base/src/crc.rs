@@ -12,7 +12,8 @@ pub fn crc32c_from(seed: u32, bytes: &[u8]) -> u32 {
     ::crc32c::crc32c_append(seed, bytes)
 }
 
-/// Continues the CRC `seed` over `len` bytes of which only their own `crc` is at hand. O(log len).
+/// Returns the CRC of two byte strings in a row, without reading them. `seed` is the CRC of the first; `crc`
+/// and `len` are the CRC and the length of the second.
 #[must_use]
 pub fn crc32c_joined(seed: u32, crc: u32, len: usize) -> u32 {
     ::crc32c::crc32c_combine(seed, crc, len)

@@ -235,8 +235,8 @@ pub(crate) const MISSES_PER_MATCH: u64 = 16;
 /// The work limit for a batch of pipelined commands. Beyond it the commands run one by one.
 pub(crate) const BRIEF_UNITS_MAX: u64 = 60 * UNITS_PER_MS;
 
-/// The largest reply of a batch, or of a command inside a request on the event loop. Such a request is then
-/// rerun on a thread of its own. The crate `shard` has a lower limit for its final reply.
+/// The largest reply that one command may build on the event loop, also inside a script or a transaction.
+/// Beyond it, a batch runs command by command, and any other request is rerun on a thread of its own.
 pub(crate) const INLINE_REPLY_BYTES_MAX: u64 = 16 << 20;
 
 /// The least extra work allowed once a request meets another shard's key, to discover its other keys.

@@ -413,7 +413,8 @@ pub(crate) fn moves_crc(moves: &Moves) -> u32 {
     crc32c_from(crc, &pending)
 }
 
-/// Every field is destructured by name, so that a new one cannot be forgotten.
+/// As [`put_moves`], but leaves each half-received value to `put_partial`. Every field is destructured by
+/// name, so that a new one cannot be forgotten.
 fn put_moves_with(
     out: &mut Vec<u8>,
     moves: &Moves,

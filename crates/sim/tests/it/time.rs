@@ -225,7 +225,7 @@ fn one_wrong_clock_does_not_move_time_also_while_a_node_is_down() {
             Ring::run(options(seed), async |ring| {
                 let router = &ring.cluster.routers()[0];
                 router.set_wall_offset(offset_ms);
-                // The router now relies on a node's time, whose way to it adds one delay to the node's own.
+                // The router now takes the time from a node, so that time is one more message delay old.
                 let delay_ms = ring.cluster.options.latency.as_micros().div_ceil(1000);
                 probe(ring, delay_ms as u64).await.unwrap();
                 router.set_wall_offset(0);
