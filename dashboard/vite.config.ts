@@ -10,7 +10,7 @@ export default defineConfig({
     cssCodeSplit: false,
     modulePreload: false,
     license: { fileName: "licences.md" },
-    rollupOptions: {
+    rolldownOptions: {
       output: {
         entryFileNames: "dashboard.js",
         chunkFileNames: "[name].js",
