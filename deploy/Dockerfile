@@ -1,6 +1,6 @@
 # kvorum, built from this source:  docker build -f deploy/Dockerfile -t kvorum .
 
-FROM rust:1.95-slim-trixie AS build
+FROM rust:1.100-slim-trixie AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --release --locked --package kvorum

@@ -28,7 +28,7 @@ jobs:
         step: ${{ fromJSON(needs.list.outputs.names) }}
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The check of the chart makes namespaces.
       options: --privileged --init
     steps:
@@ -39,7 +39,7 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

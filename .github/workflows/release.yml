@@ -15,12 +15,12 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # The program then runs with the C library of Debian 12, and any later one.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - run: apt-get update && apt-get install -y redis-tools
       - run: rustup component add llvm-tools
       - run: .ci/package

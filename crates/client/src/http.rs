@@ -165,6 +165,7 @@ impl AsyncRead for Tap {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::io::{BufRead, Write};
 
     use super::*;
@@ -202,18 +203,15 @@ mod tests {
 
     #[test]
     fn other_protocols_are_told_apart() {
-        assert!(matches!(ask("-ERR no\r\n", ""), Err(Failure::Redis(text)) if text == "ERR no"));
-        assert!(matches!(
-            ask("SSH-2.0-x\r\n\r\n", ""),
-            Err(Failure::Foreign)
-        ));
-        assert!(matches!(ask("HTTP/1.1 2", ""), Err(Failure::Foreign)));
+        assert_matches!(ask("-ERR no\r\n", ""), Err(Failure::Redis(text)) if text == "ERR no");
+        assert_matches!(ask("SSH-2.0-x\r\n\r\n", ""), Err(Failure::Foreign));
+        assert_matches!(ask("HTTP/1.1 2", ""), Err(Failure::Foreign));
     }
 
     #[test]
     fn no_more_is_read_than_a_response_may_have() {
         for first in ["", "HTTP/1.1 200 OK\r\n\r\n"] {
-            assert!(matches!(ask(first, "7777777777"), Err(Failure::Foreign)));
+            assert_matches!(ask(first, "7777777777"), Err(Failure::Foreign));
         }
     }
 }

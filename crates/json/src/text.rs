@@ -129,7 +129,7 @@ pub(crate) fn escaped_char(text: &[u8]) -> Option<(char, usize)> {
     if let Some((_, byte)) = ESCAPES.iter().find(|escape| escape.0 == letter) {
         return Some((char::from(*byte), 2));
     }
-    let units = text.chunks_exact(6).map_while(|unit| {
+    let units = text.as_chunks::<6>().0.iter().map_while(|unit| {
         let mut digits = unit.strip_prefix(b"\\u")?.iter();
         digits.try_fold(0, |sum: u16, digit| {
             Some(sum << 4 | char::from(*digit).to_digit(16)? as u16)

@@ -76,8 +76,8 @@ fn whole_word(bytes: &[u8]) -> u64 {
 pub fn bytes(data: &[u8]) -> u64 {
     let mut state = SEED ^ data.len() as u64;
     let mut second = KEYS[3];
-    let mut blocks = data.chunks_exact(32);
-    for block in &mut blocks {
+    let (blocks, mut rest) = data.as_chunks::<32>();
+    for block in blocks {
         // Hash in two independent lanes, so that the CPU can overlap their multiplications.
         state = fold(
             whole_word(&block[..8]) ^ KEYS[0] ^ state,
@@ -88,7 +88,6 @@ pub fn bytes(data: &[u8]) -> u64 {
             whole_word(&block[24..]) ^ KEYS[0],
         );
     }
-    let mut rest = blocks.remainder();
     if let Some((pair, behind)) = rest.split_first_chunk::<16>() {
         let (low, high) = (whole_word(&pair[..8]), whole_word(&pair[8..]));
         (state, rest) = (fold(low ^ KEYS[0] ^ state, high ^ KEYS[1]), behind);

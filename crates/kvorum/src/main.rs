@@ -13,6 +13,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use kvorum_client::printable;
+use kvorum_features as _;
 use kvorum_server::config::NodeOptions;
 use kvorum_server::router::RouterOptions;
 

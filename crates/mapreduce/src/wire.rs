@@ -146,6 +146,8 @@ pub(crate) fn receive<M: DeserializeOwned>(from: &mut impl Read) -> io::Result<O
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::coordinator::TaskId;
 
@@ -174,13 +176,13 @@ mod tests {
     fn the_hello_of_release_0_3_0_has_this_version_and_older_table_rules() {
         let text = r#"{"hello":{"version":4,"pid":1,"place":""}}"#;
         let hello: ToCoordinator = serde_json::from_str(text).expect("a message");
-        assert!(matches!(
+        assert_matches!(
             hello,
             ToCoordinator::Hello {
                 version: VERSION,
                 table_rules: 0,
                 ..
             }
-        ));
+        );
     }
 }

@@ -116,9 +116,11 @@ pub fn files_of(manifest: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
         let words = words_of(line.trim_ascii()).unwrap_or_default();
         let value = |name: &[u8]| {
             words
-                .chunks_exact(2)
-                .find(|pair| pair[0] == name)
-                .map(|pair| &pair[1][..])
+                .as_chunks()
+                .0
+                .iter()
+                .find(|[key, _]| key == name)
+                .map(|[_, value]| &value[..])
         };
         match (
             value(b"file").filter(|name| !name.contains(&b'/')),

@@ -291,7 +291,9 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         out.integer(id.0.wrapping_sub(node.base.0) as i64);
         out.integer(id.1.wrapping_sub(node.base.1) as i64);
         if has_same_fields {
-            args.chunks_exact(2).for_each(|pair| out.text(pair[1]));
+            for [_, value] in args.as_chunks().0 {
+                out.text(value);
+            }
             out.integer(pairs + 3);
         } else {
             out.integer(pairs);

@@ -1,6 +1,7 @@
 //! The readers on files that real servers wrote (`files/make.sh`), on rare encodings, and on damage.
 
 use std::alloc::{GlobalAlloc, Layout, System};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -187,10 +188,7 @@ fn what_is_written_is_read_again() {
         values(&original[..]).expect("read")
     );
     let first_item = |file: &[u8]| Reader::new(file).and_then(|mut file| file.item()).ok();
-    assert!(matches!(
-        first_item(&original),
-        Some(Some(Item::Functions(_)))
-    ));
+    assert_matches!(first_item(&original), Some(Some(Item::Functions(_))));
     assert_eq!(first_item(copy.get_ref()), first_item(&original));
 }
 

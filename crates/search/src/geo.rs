@@ -96,7 +96,8 @@ impl Circle {
         let (south, north) = (grid_line(latitude - height), grid_line(latitude + height));
         let wraps_around = longitude.abs() + width >= 180.0;
         if wraps_around || north - south > SEPARATE_ROWS {
-            return vec![cell(south, 0)..=cell(north, grid_line(180.0))];
+            let band = cell(south, 0)..=cell(north, grid_line(180.0));
+            return vec![band];
         }
         let (west, east) = (grid_line(longitude - width), grid_line(longitude + width));
         (south..=north)

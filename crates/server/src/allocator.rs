@@ -26,7 +26,10 @@ use std::time::{Duration, Instant};
 use kvorum_node::limits::LOG_CACHE_BYTES;
 use kvorum_node::status::GroupStatus;
 use kvorum_node::{Compactions, Status};
-use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t};
+use libmimalloc_sys::{
+    mi_collect, mi_option_arena_max_object_size, mi_option_arena_purge_immediate_size,
+    mi_option_arena_purge_min_size, mi_option_purge_delay, mi_option_set_default,
+};
 
 use crate::control::lock;
 use crate::mail::Mail;
@@ -34,13 +37,12 @@ use crate::memory;
 use crate::usage::{self, Usage};
 use fragmentation::{Fragmentation, Sample};
 
-/// `mi_option_purge_delay` of `mimalloc.h`, which the bindings do not name.
-const PURGE_DELAY: mi_option_t = 15;
 /// The delay before mimalloc returns freed memory to the system: a day. With the setting "never", mimalloc
 /// would also ignore explicit requests to return it.
 const PURGE_DELAY_MS: c_long = 86_400_000;
-/// The mimalloc option `mi_option_arena_max_object_size`, which the bindings do not name.
-const ARENA_OBJECT_MAX: mi_option_t = 45;
+/// The smallest free range that is returned: one mimalloc page. By default only whole huge pages are, and a
+/// few live keys in each would keep all memory resident.
+const PURGE_KIB_MIN: c_long = 64;
 /// Allocations above this size get their own memory mapping, and so go back to the system when freed.
 /// Otherwise, a long reply that reserves more memory than it fills would keep freed pages resident.
 const ARENA_OBJECT_KIB_MAX: c_long = 64 << 10;
@@ -114,8 +116,11 @@ impl Allocator {
     #[allow(unsafe_code, reason = "mimalloc has only a C function for this")]
     pub(crate) fn start(nodes_here: u32, send: impl Fn(Mail) + Send + 'static) -> io::Result<Self> {
         for (option, value) in [
-            (PURGE_DELAY, PURGE_DELAY_MS),
-            (ARENA_OBJECT_MAX, ARENA_OBJECT_KIB_MAX),
+            (mi_option_purge_delay, PURGE_DELAY_MS),
+            (mi_option_arena_max_object_size, ARENA_OBJECT_KIB_MAX),
+            // Smaller allocations wait for the memory thread too.
+            (mi_option_arena_purge_immediate_size, ARENA_OBJECT_KIB_MAX),
+            (mi_option_arena_purge_min_size, PURGE_KIB_MIN),
         ] {
             // SAFETY: The option exists, and nothing else sets one. Other threads read either the old or the
             // new value.
@@ -375,7 +380,10 @@ mod tests {
     #[test]
     #[allow(unsafe_code, reason = "mimalloc has only a C function for this")]
     fn the_options_have_their_documented_defaults() {
-        for (option, default) in [(PURGE_DELAY, 1000), (ARENA_OBJECT_MAX, 2 << 20)] {
+        for (option, default) in [
+            (mi_option_purge_delay, 1000),
+            (mi_option_arena_max_object_size, 2 << 20),
+        ] {
             // SAFETY: The option exists, and no test here sets one.
             assert_eq!(unsafe { libmimalloc_sys::mi_option_get(option) }, default);
         }

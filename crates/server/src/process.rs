@@ -54,7 +54,6 @@ pub(crate) const DESCRIPTORS_BESIDE_CLIENTS: u64 = 256;
 
 /// Runs a node until it exits. `warnings` are written to the log at startup. `jobs` creates the callback that
 /// reads MapReduce jobs for the node's HTTP pages.
-#[must_use]
 pub fn run_node(
     options: NodeOptions,
     warnings: &[String],

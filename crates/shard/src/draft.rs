@@ -78,6 +78,8 @@ impl Draft {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use kvorum_kv::{Pace, TakenBack, Terms};
 
     use super::*;
@@ -101,11 +103,8 @@ mod tests {
             });
             (end, mebibytes)
         };
-        assert!(matches!(run(Pace::Inline(1_000), 7), (Ok(()), 7)));
-        assert!(matches!(
-            run(Pace::Inline(1_000), 40),
-            (Err(TakenBack::Long), 7)
-        ));
-        assert!(matches!(run(Pace::Long, 40), (Ok(()), 40)));
+        assert_matches!(run(Pace::Inline(1_000), 7), (Ok(()), 7));
+        assert_matches!(run(Pace::Inline(1_000), 40), (Err(TakenBack::Long), 7));
+        assert_matches!(run(Pace::Long, 40), (Ok(()), 40));
     }
 }

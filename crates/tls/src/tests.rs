@@ -1,5 +1,6 @@
 //! Files with the mistakes that operators make, and connections over real sockets.
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
@@ -218,7 +219,7 @@ fn modes_that_are_one_step_apart_work_together() {
             }
         }
         let (_, far) = meet(&steps[1], Some("127.0.0.1"), &steps[3]).await;
-        assert!(matches!(far, Ok(Arrival::Forbidden(_))));
+        assert_matches!(far, Ok(Arrival::Forbidden(_)));
     });
     let plain = modes.map(|tls| tls.figures().plain_connections);
     assert_eq!(plain, [1, 1, 0]);

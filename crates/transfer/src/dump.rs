@@ -207,7 +207,7 @@ impl<'a> Dump<'a> {
         });
         let looks = store.exchange(&looks.collect::<Vec<_>>())?;
         let (mut group, mut group_bytes) = (Vec::new(), 0);
-        for (key, look) in keys.iter().zip(looks.chunks_exact(2)) {
+        for (key, look) in keys.iter().zip(looks.as_chunks::<2>().0) {
             let name = Elements::new(&look[0])
                 .text()
                 .ok_or_else(|| Error::of_reply(&look[0]))?;
@@ -247,7 +247,7 @@ impl<'a> Dump<'a> {
         });
         let replies = store.exchange(&reads.collect::<Vec<_>>())?;
         let mut values = Vec::new();
-        for (&(key, kind), replies) in group.iter().zip(replies.chunks_exact(2)) {
+        for (&(key, kind), replies) in group.iter().zip(replies.as_chunks::<2>().0) {
             if replies[1].starts_with(b"-") {
                 self.maybe_again(key, Error::of_reply(&replies[1]))?;
             }

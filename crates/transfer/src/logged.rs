@@ -141,7 +141,11 @@ fn add_or_trim(args: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
         // The server logs a duplicate XADD IDMP unchanged, with `*` as its id, although it added nothing.
         (Some(_), [b"*", ..]) => Ok(Vec::new()),
         (Some((producer, name)), [id, fields @ ..]) => {
-            let pairs = fields.chunks_exact(2).map(|pair| (pair[0], pair[1]));
+            let pairs = fields
+                .as_chunks()
+                .0
+                .iter()
+                .map(|&[field, value]| (field, value));
             let name =
                 name.map_or_else(|| kvorum_kv::idempotent_id(pairs).to_vec(), <[u8]>::to_vec);
             let record = [&b"XIDMPRECORD"[..], args[1], producer, &name, id];

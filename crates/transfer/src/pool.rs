@@ -50,6 +50,8 @@ impl Pool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -80,6 +82,6 @@ mod tests {
         pool.run(&mut sums, 1..=1000, add);
         assert_eq!(sums.iter().sum::<u64>(), 500_500);
         pool.run(&mut sums, 1.., add);
-        assert!(matches!(pool.finish(), Err(Error::ViewLost)));
+        assert_matches!(pool.finish(), Err(Error::ViewLost));
     }
 }

@@ -270,7 +270,7 @@ impl Source {
             put_args(&mut requests, &[b"MEMORY", b"USAGE", key]);
         }
         let replies = self.exchange(&requests, 2 * keys.len()).await?;
-        let looks = replies.chunks_exact(2).map(|reply| {
+        let looks = replies.as_chunks::<2>().0.iter().map(|reply| {
             let name = Elements::new(&reply[0]).text();
             let name = name.ok_or_else(|| self.refusal(b"TYPE", &reply[0]))?;
             Ok((

@@ -399,9 +399,9 @@ fn text_of(element: &[u8]) -> Option<Vec<u8>> {
 /// Returns the value of `name` in a reply of names and values, if it is a string or a number.
 pub(crate) fn text_in(reply: &[u8], name: &[u8]) -> Option<Vec<u8>> {
     let all = lists(reply);
-    let mut pairs = all.chunks_exact(2);
-    let found = pairs.find(|pair| text_of(&pair[0]).as_deref() == Some(name))?;
-    text_of(&found[1])
+    let mut pairs = all.as_chunks().0.iter();
+    let [_, value] = pairs.find(|[key, _]| text_of(key).as_deref() == Some(name))?;
+    text_of(value)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Whatever happens to nodes and shards: once nothing happens any more, everything is in its place.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{GroupId, NodeId, Prng, ReplicaId};
@@ -240,10 +241,7 @@ fn new_shards_are_spread_over_nodes_and_primaries() {
             wanted: 3,
         })
         .collect();
-    assert!(matches!(
-        world.apply(Command::Join { shards }),
-        Reply::Joined { .. }
-    ));
+    assert_matches!(world.apply(Command::Join { shards }), Reply::Joined { .. });
     world.settle();
     assert_eq!(spread(&world.load()), 0);
     assert_eq!(spread(&world.leads()), 0);

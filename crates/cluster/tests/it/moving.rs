@@ -1,5 +1,6 @@
 //! Moves: how they are planned, what opens them, what closes them.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use kvorum_base::{GroupId, Index, ReplicaId, Slot};
@@ -265,13 +266,13 @@ fn moves_are_small_and_no_more_than_may_be_open() {
     );
     assert_eq!(planned.len(), 3);
     for command in plan {
-        assert!(matches!(world.apply(command), Reply::MoveOpened(_)));
+        assert_matches!(world.apply(command), Reply::MoveOpened(_));
     }
     assert_eq!(next_commands(&world.state, &world.reported), []);
     assert_eq!(open(&mut world, A, B, 4, 4), Reply::Refused(Refusal::Busy));
     world.receive();
     let next = next_commands(&world.state, &world.reported);
-    assert!(matches!(&next[0], Command::OpenMove { slots, .. } if slots.to_string() == "4"));
+    assert_matches!(&next[0], Command::OpenMove { slots, .. } if slots.to_string() == "4");
 }
 
 #[test]
@@ -344,7 +345,7 @@ fn the_last_shard_stays_and_a_shard_that_is_not_founded_can_leave() {
             wanted: 3,
         }],
     });
-    assert!(matches!(world.apply(leave(B)), Reply::Config(_)));
+    assert_matches!(world.apply(leave(B)), Reply::Config(_));
     let late = world
         .state
         .orders()

@@ -1,5 +1,6 @@
 //! Orders: one step at a time, each closed by evidence, every way out of a change.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term};
@@ -95,13 +96,13 @@ fn a_replacement_step_by_step() {
     assert_eq!(close(&mut world, first, Outcome::Created), Reply::Done);
     let (second, task) = step(&world);
     assert!(second > first);
-    assert!(matches!(
+    assert_matches!(
         task,
         Task::AddLearner {
             replica: ReplicaId(7),
             ..
         }
-    ));
+    );
     let early = close(&mut world, second, members(3, &[4, 5, 6], &[]));
     assert_eq!(early, Reply::Refused(Refusal::WrongEvidence));
     assert_eq!(
@@ -163,7 +164,7 @@ fn a_replacement_step_by_step() {
         close(&mut world, last, Outcome::Deleted),
         Reply::Refused(Refusal::NoSuchOrder(last))
     );
-    assert!(matches!(replace(&mut world, 1, 5), Reply::Ordered(_)));
+    assert_matches!(replace(&mut world, 1, 5), Reply::Ordered(_));
 }
 
 #[test]
@@ -218,13 +219,13 @@ fn a_refused_step_takes_back_what_was_done() {
         assert_eq!(close(&mut world, order, Outcome::Refused), Reply::Done);
         if steps == 2 {
             let (order, task) = step(&world);
-            assert!(matches!(
+            assert_matches!(
                 task,
                 Task::Remove {
                     replica: ReplicaId(7),
                     ..
                 }
-            ));
+            );
             // A learner that nobody wants has to go, however often the group says no.
             assert_eq!(close(&mut world, order, Outcome::Refused), Reply::Done);
             let (again, _) = step(&world);

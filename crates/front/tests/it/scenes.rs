@@ -1,5 +1,7 @@
 //! Scenes that a storm rarely plays: each says in its name what must be.
 
+use std::assert_matches;
+
 use kvorum_base::Planted;
 use kvorum_base::{ConnId, SlotSet};
 use kvorum_front::Event;
@@ -256,7 +258,7 @@ fn each_database_has_its_own_keys_in_all_shards() {
             panic!("no walk");
         };
         assert_eq!(walk[0], bulk("0"));
-        assert!(matches!(&walk[1], Reply::Array(found) if found.len() == keys.len()));
+        assert_matches!(&walk[1], Reply::Array(found) if found.len() == keys.len());
     }
     let info = ask(&mut world, conns[0].1, "INFO keyspace");
     let line = |(database, keys)| format!("db{database}:keys={keys},expires=0,avg_ttl=0\r\n");
@@ -585,14 +587,11 @@ fn what_only_a_cluster_knows_is_refused_as_by_a_redis_alone() {
         let refused = "ERR This instance has cluster support disabled".to_owned();
         assert_eq!(ask(&mut world, conn, text), Reply::Error(refused));
     }
-    assert!(matches!(
-        ask(&mut world, conn, "KVORUM.LINK ROUTER"),
-        Reply::Error(_)
-    ));
-    assert!(matches!(
+    assert_matches!(ask(&mut world, conn, "KVORUM.LINK ROUTER"), Reply::Error(_));
+    assert_matches!(
         ask(&mut world, conn, "KVORUM.SLOTS COUNT 0 1"),
         Reply::Error(_)
-    ));
+    );
     assert_eq!(ask(&mut world, conn, "SELECT 0"), ok());
     let Reply::Bulk(Some(info)) = ask(&mut world, conn, "INFO cluster") else {
         panic!("no INFO");

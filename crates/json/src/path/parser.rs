@@ -196,9 +196,8 @@ impl<'a> Parser<'a> {
         let filter = if self.depth > FILTER_DEPTH_MAX {
             return Err("filters are nested more than 16 deep");
         } else if self.take("(") {
-            Some(self.any()?)
-                .filter(|_| self.take(")"))
-                .ok_or("expected `)`")?
+            let inner = self.any()?;
+            self.take(")").then_some(inner).ok_or("expected `)`")?
         } else if self.take("!") {
             Filter::Not(Box::new(self.test()?))
         } else {

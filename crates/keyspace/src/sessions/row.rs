@@ -200,10 +200,12 @@ impl Compared for Arc<SessionRow> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn record(row: &mut SessionRow, sequence: u64) {
-        assert!(matches!(row.judge(sequence, sequence), Ok(())));
+        assert_matches!(row.judge(sequence, sequence), Ok(()));
         row.record(Recorded {
             sequence,
             command_hash: sequence,
@@ -218,11 +220,11 @@ mod tests {
             record(&mut row, sequence);
         }
         assert!(row.is_valid());
-        assert!(matches!(row.judge(2, 2), Err(NotRun::Forgotten)));
-        assert!(matches!(row.judge(8, 8), Err(NotRun::Forgotten)));
-        assert!(matches!(row.judge(9, 9), Ok(())));
-        assert!(matches!(row.judge(10, 10), Err(NotRun::Answered(reply)) if reply == ":10\r\n"));
-        assert!(matches!(row.judge(10, 11), Err(NotRun::OtherCommand)));
+        assert_matches!(row.judge(2, 2), Err(NotRun::Forgotten));
+        assert_matches!(row.judge(8, 8), Err(NotRun::Forgotten));
+        assert_matches!(row.judge(9, 9), Ok(()));
+        assert_matches!(row.judge(10, 10), Err(NotRun::Answered(reply)) if reply == ":10\r\n");
+        assert_matches!(row.judge(10, 11), Err(NotRun::OtherCommand));
         assert_eq!(row.replies.len(), 2);
     }
 

@@ -1,6 +1,8 @@
 //! A guarded step leaves all of its changes, events and messages, or none. Where it is handed over makes no
 //! difference.
 
+use std::assert_matches;
+
 use kvorum_base::{Prng, UnixMillis};
 use kvorum_kv::catalog::{RequestLimits, Rows};
 use kvorum_kv::{
@@ -403,10 +405,10 @@ fn scripts_and_payloads_take_large_values_within_the_working_memory_from_level_5
     let too_long = Limit::Fixed("ERR the arguments are longer than 32 MiB".to_owned());
     assert_eq!(guarded(old, &script, Pace::Long), Err(too_long));
     run(old, "SETRANGE a 33999999 x");
-    assert!(matches!(
+    assert_matches!(
         guarded(old, &args_from("DUMP a"), Pace::Long),
         Err(Limit::Fixed(_))
-    ));
+    );
 
     let keyspace = &mut keyspace_at(1000);
     assert_eq!(

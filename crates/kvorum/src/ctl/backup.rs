@@ -245,7 +245,7 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
                 (summary(chain[0]), line_of(chain[0]))
             }
             Err(why) => (
-                json!({ "name": name, "error": why.to_string() }),
+                json!({ "name": name, "error": why }),
                 format!("cannot be restored: {why}"),
             ),
         };

@@ -219,6 +219,8 @@ fn secret_to_give(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use kvorum_server::config::Advertised;
 
@@ -319,10 +321,7 @@ mod tests {
             state(7002, "started", Some(&plan)),
         ];
         all[0].addresses.host = Some("another".to_owned());
-        assert!(matches!(
-            decide(&nodes(2), &all, SHAPE),
-            Ok(Decision::Done(_))
-        ));
+        assert_matches!(decide(&nodes(2), &all, SHAPE), Ok(Decision::Done(_)));
         let lost = [
             state(7001, "started", Some(&plan)),
             state(7002, "uninitialised", None),

@@ -123,7 +123,6 @@ struct Program {
 ///     kvorum_mapreduce::command::main(vec![lengths])
 /// }
 /// ```
-#[must_use]
 pub fn main(apps: Vec<App>) -> ExitCode {
     let options = Program::parse().options;
     run(options, apps, &[]).unwrap_or_else(|error| {

@@ -252,6 +252,8 @@ pub(crate) fn column_index(number: &str) -> Result<usize> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -263,11 +265,8 @@ mod tests {
             .cut(br#"{"user":{"name":"ada\tl"},"bytes":12}"#)
             .expect("both fields");
         assert_eq!(cut, (&b"ada l"[..], &b"12"[..]));
-        assert!(matches!(
-            cutter.cut(b"{\"bytes\":1}"),
-            Err(Error::BadRecord(_))
-        ));
-        assert!(matches!(cutter.cut(b"{"), Err(Error::BadRecord(_))));
+        assert_matches!(cutter.cut(b"{\"bytes\":1}"), Err(Error::BadRecord(_)));
+        assert_matches!(cutter.cut(b"{"), Err(Error::BadRecord(_)));
         let mut cutter = Cutter::new(Format::Json, Dialect::default(), &BTreeMap::new());
         assert_eq!(
             cutter.cut(b"[1]").expect("a document"),

@@ -3,7 +3,7 @@
 use crate::input::csv::split_line;
 use crate::number::Number;
 
-pub(crate) const SEPARATORS: [u8; 3] = [b';', b'|', b','];
+pub(crate) const SEPARATORS: [u8; 3] = *b";|,";
 /// The placeholders that may stand for a missing number.
 const NO_NUMBERS: [&str; 12] = [
     "na", "n/a", "#n/a", "<na>", "nan", "null", "\\n", "nil", "none", "unknown", "inf", "-inf",

@@ -118,7 +118,7 @@ pub(crate) fn entries(chunk: &Chunk, mut each: impl FnMut(&Entry<'_>) -> Result<
             PAGE_KEYS.as_bytes(),
         ];
         let (next, items) = fetch_page(&mut pager, &mut store, &args)?;
-        for item in items.chunks_exact(3) {
+        for item in items.as_chunks::<3>().0 {
             let [Reply::Bulk(Some(key)), Reply::Bulk(Some(type_name)), value] = item else {
                 return Err(Error::new("a page of a view is malformed"));
             };
@@ -165,8 +165,10 @@ fn object_of(hash: &Reply) -> Vec<u8> {
     };
     let text = |item| String::from_utf8_lossy(&text_of(item)).into_owned();
     let fields = items
-        .chunks_exact(2)
-        .map(|pair| (text(&pair[0]), text(&pair[1])));
+        .as_chunks()
+        .0
+        .iter()
+        .map(|[name, value]| (text(name), text(value)));
     fields
         .collect::<serde_json::Value>()
         .to_string()

@@ -1,5 +1,7 @@
 //! The coordinator step by step: what it does, exactly, and why.
 
+use std::assert_matches;
+
 use kvorum_base::Planted;
 use kvorum_mapreduce::coordinator::{
     AttemptId, Coordinator, Effect, Event, Outcome, Record, Rules, TaskId, WorkerId,
@@ -32,13 +34,13 @@ impl Rig {
             coordinator,
             records: 1,
         };
-        assert!(matches!(
+        assert_matches!(
             effects[..],
             [Effect::Record {
                 seq: 1,
                 record: Record::Epoch(_)
             }]
-        ));
+        );
         let effects = rig.step(Event::Recorded(1));
         (rig, effects)
     }
@@ -120,7 +122,7 @@ fn a_silent_worker_loses_its_task_and_its_late_report_is_refused() {
     let again = assigned(&effects).expect("the map again");
     assert_eq!(again.task, lost.task);
     assert_eq!(rig.done(ONE, lost), [Effect::Discard(lost)]);
-    assert!(matches!(rig.done(TWO, again)[..], [Effect::Record { .. }]));
+    assert_matches!(rig.done(TWO, again)[..], [Effect::Record { .. }]);
 }
 
 #[test]
@@ -141,7 +143,7 @@ fn a_living_worker_keeps_its_lease_until_it_stalls() {
         rig.ticks(1).contains(&Effect::Discard(attempt)),
         "no progress for 100 ticks"
     );
-    assert!(matches!(rig.step(alive(1))[..], [Effect::Abandon { .. }]));
+    assert_matches!(rig.step(alive(1))[..], [Effect::Abandon { .. }]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::packages::python_with;
 
 /// The versions that are known to work, by their exact numbers: a test must not depend on the day.
-const SERVER: [&str; 3] = ["moto[s3]==5.2.7", "flask==3.1.3", "flask-cors==6.0.5"];
+const SERVER: [&str; 3] = ["moto[s3]==5.2.7", "flask==3.1.3", "flask-cors==6.1.0"];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Server {

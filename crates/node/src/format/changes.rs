@@ -23,7 +23,10 @@ const BLOCK_BYTES: usize = 16;
 #[must_use]
 pub fn encode(old: &[u8], new: &[u8]) -> Option<Vec<u8>> {
     let mut blocks: Vec<(&[u8], usize)> = old
-        .chunks_exact(BLOCK_BYTES)
+        .as_chunks::<BLOCK_BYTES>()
+        .0
+        .iter()
+        .map(|block| &block[..])
         .zip((0..).step_by(BLOCK_BYTES))
         .collect();
     blocks.sort_unstable();

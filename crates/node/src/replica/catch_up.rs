@@ -188,7 +188,7 @@ impl Replica {
         let unknown_after = (self.raft.retention).for_unknown(index, state_bytes, allowance);
         if !self.raft.is_leader() {
             let needs = Needs {
-                absent: Some(unknown_after).filter(|_| self.raft.membership().nodes.len() > 1),
+                absent: (self.raft.membership().nodes.len() > 1).then_some(unknown_after),
                 receiving: None,
             };
             return (shared.log).retain(self.id, needs.retained_after(allowance.room));

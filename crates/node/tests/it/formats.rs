@@ -1,6 +1,7 @@
 //! The byte formats: golden bytes, so that no change of a layout goes unnoticed; and any bytes at
 //! all, which must be refused or come back the same.
 
+use std::assert_matches;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -108,7 +109,7 @@ fn entries_are_golden() {
     assert_eq!(bytes[32], 7, "kind");
     assert_eq!(bytes[33..], request.encode());
     let read = decoded(&bytes);
-    assert!(matches!(entry::content(&read), Content::Request(read) if *read == request));
+    assert_matches!(entry::content(&read), Content::Request(read) if *read == request);
     assert_golden(
         "empty",
         &entry::encode_raft(Term(3), Index(7), &Payload::Empty),
@@ -162,7 +163,7 @@ fn an_entry_is_read_as_it_was_built() {
     let payload = Payload::Membership(membership());
     let entry = decoded(&entry::encode_raft(Term(2), Index(9), &payload));
     assert_eq!(entry.payload, payload);
-    assert!(matches!(entry::content(&entry), Content::Membership));
+    assert_matches!(entry::content(&entry), Content::Membership);
     assert_eq!(entry::commands(&entry).count(), 0);
 }
 
@@ -182,7 +183,7 @@ fn a_part_of_a_long_entry_has_these_bytes() {
             .part(range, Some(8192))
             .seal(Term(1), Index(2), UnixMillis(3));
         assert_eq!(&bytes[entry::HEADER_BYTES - 1..], payload);
-        assert!(matches!(entry::content(&decoded(&bytes)), Content::Part(_)));
+        assert_matches!(entry::content(&decoded(&bytes)), Content::Part(_));
         entry::fuzz(&bytes);
     }
 }

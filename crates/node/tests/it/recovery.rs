@@ -1,5 +1,6 @@
 //! A replica goes on alone as ordered, once, and not while the others are heard.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -125,7 +126,7 @@ fn a_replica_goes_on_alone_and_the_manager_hears_of_it() {
     };
     assert_eq!(members.voters.len(), 1);
     let next = manager.0.orders()[&order].task.clone();
-    assert!(matches!(next, Task::Recover { floor: ordered, .. } if ordered == *floor));
+    assert_matches!(next, Task::Recover { floor: ordered, .. } if ordered == *floor);
     manager.apply(record.clone());
     fixture.tell(&manager.0);
     pass(&mut fixture, 1);

@@ -1,6 +1,8 @@
 //! The Raft paper ("In Search of an Understandable Consensus Algorithm", extended version) walked
 //! section by section: each test is a sentence or two of it, in our words.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use kvorum_base::{Index, Planted, Prng, ReplicaId, Term};
 use kvorum_raft::{
@@ -130,7 +132,7 @@ fn section_5_1_older_terms_are_refused() {
     let sent = sent(&mut raft);
     assert_eq!(sent.len(), 2);
     assert!(sent.iter().all(|(_, message)| message.term == Term(3)));
-    assert!(matches!(sent[1].1.body, Body::VoteReply { granted: false }));
+    assert_matches!(sent[1].1.body, Body::VoteReply { granted: false });
     assert_eq!((raft.leader(), raft.commit()), (None, Index(0)));
 }
 
@@ -370,7 +372,7 @@ fn section_6_a_leader_that_left_goes() {
     let mut target = kvorum_raft::Target::of(cluster.host(A).raft.membership());
     target.voters.remove(&A);
     let proposed = cluster.with(A, |host| host.raft.propose_membership(Index(0), &target));
-    assert!(matches!(proposed, Some(Ok(_))));
+    assert_matches!(proposed, Some(Ok(_)));
     assert!(
         cluster.host(A).raft.membership().is_joint(),
         "in force at once"

@@ -54,8 +54,10 @@ impl Reply {
 
     fn entries(&self) -> impl Iterator<Item = (Vec<u8>, &Self)> {
         self.items()
-            .chunks_exact(2)
-            .filter_map(|pair| Some((pair[0].word()?, &pair[1])))
+            .as_chunks()
+            .0
+            .iter()
+            .filter_map(|[name, value]| Some((name.word()?, value)))
     }
 
     fn get(&self, name: &str) -> Option<&Self> {

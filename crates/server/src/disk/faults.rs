@@ -102,7 +102,7 @@ impl Faults {
             return Ok(());
         };
         let more = self.more_room();
-        room.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| {
+        room.try_update(Ordering::AcqRel, Ordering::Acquire, |left| {
             Some(left - signed(bytes)).filter(|left| left.saturating_add(more) >= 0)
         })
         .map(drop)

@@ -354,6 +354,8 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::identity::Manifest;
     use crate::testing::{TempDir, manifest};
@@ -384,10 +386,7 @@ mod tests {
             .expect("started");
         disk.prepare(SegmentId(1));
         let rig = Rig { disk, mail, dir };
-        assert!(matches!(
-            rig.report(),
-            DiskReport::SegmentReady(SegmentId(1))
-        ));
+        assert_matches!(rig.report(), DiskReport::SegmentReady(SegmentId(1)));
         rig
     }
 
@@ -408,7 +407,7 @@ mod tests {
             if let Some(here) = self.disk.begin(append(number), Turn::default()) {
                 assert_eq!(self.disk.append_here(here), Ok(None));
             }
-            assert!(matches!(self.report(), DiskReport::NoRoom(upto) if upto.0 == number));
+            assert_matches!(self.report(), DiskReport::NoRoom(upto) if upto.0 == number);
         }
 
         fn is_written(&self, number: u8) -> bool {
@@ -437,7 +436,7 @@ mod tests {
             assert!(rig.disk.begin(append(number), Turn::default()).is_none());
         }
         for number in 1..=3 {
-            assert!(matches!(rig.report(), DiskReport::Synced(BatchSeq(upto)) if upto == number));
+            assert_matches!(rig.report(), DiskReport::Synced(BatchSeq(upto)) if upto == number);
             rig.disk.reported();
         }
         let bytes = std::fs::read(rig.dir.path().join("lane-0/wal-0000000001")).expect("bytes");
@@ -465,7 +464,7 @@ mod tests {
         rig.fault("sync-fail");
         rig.disk.begin(append(1), Turn::default());
         rig.disk.begin(append(2), Turn::default());
-        assert!(matches!(rig.report(), DiskReport::Failed(_)));
+        assert_matches!(rig.report(), DiskReport::Failed(_));
         rig.fault("");
         assert!(rig.mail.recv_timeout(Duration::from_millis(50)).is_err());
     }
@@ -493,7 +492,7 @@ mod tests {
             rig.fault("write-full");
             rig.finds_no_room(1);
             rig.fault("");
-            assert!(matches!(rig.report(), DiskReport::Synced(BatchSeq(1))));
+            assert_matches!(rig.report(), DiskReport::Synced(BatchSeq(1)));
             assert!(rig.is_written(1));
         }
     }
@@ -514,7 +513,7 @@ mod tests {
             // The manifest records a higher feature level before the batch, and that the log exists after it.
             assert_eq!(rig.is_written(1), level == 1);
             std::fs::remove_file(temporary).expect("removed");
-            assert!(matches!(rig.report(), DiskReport::Synced(BatchSeq(1))));
+            assert_matches!(rig.report(), DiskReport::Synced(BatchSeq(1)));
             let stored = Manifest::load(rig.dir.path())
                 .expect("read")
                 .expect("there");

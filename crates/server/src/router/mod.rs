@@ -28,7 +28,6 @@ use kvorum_secret::random_id;
 pub use options::{RouterOptions, RouterSettings};
 
 /// Runs a router until it exits. `warnings` are written to the log at startup.
-#[must_use]
 pub fn run_router(options: RouterOptions, warnings: &[String]) -> ExitCode {
     let settings = match options.settle() {
         Ok(settings) => settings,

@@ -1,5 +1,6 @@
 //! The judge of histories, judged: known histories, a slow twin, and big ones.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -66,7 +67,7 @@ fn good(history: &[StringOperation]) {
 
 #[track_caller]
 fn bad(history: &[StringOperation]) {
-    assert!(matches!(verdict(history), Verdict::Violated(_)));
+    assert_matches!(verdict(history), Verdict::Violated(_));
 }
 
 #[test]

@@ -203,7 +203,7 @@ impl Feed {
                 put_args(&mut requests, &[b"EXEC"]);
             }
             let replies = source.exchange(&requests, 5 * names.len()).await?;
-            for (name, replies) in names.iter().zip(replies.chunks_exact(5)) {
+            for (name, replies) in names.iter().zip(replies.as_chunks::<5>().0) {
                 bytes += replies[4].len();
                 let refusal = replies.iter().find(|reply| reply.starts_with(b"-"));
                 match refusal.map(|reply| source.refusal(b"to give a copy of a key", reply)) {

@@ -3,6 +3,8 @@
 mod random;
 mod traffic;
 
+use std::assert_matches;
+
 use kvorum_base::{GroupId, NodeId, Slot};
 use kvorum_cluster::{
     Action, Balancer, Cause, Command, Range, Ranges, Reason, Refusal, Reply, ShardRef, SlotRuns,
@@ -467,7 +469,7 @@ fn an_upgraded_cluster_balances_only_its_ranges() {
         at(3000)
     };
     // Release 0.4.0 places a range as an operator does.
-    assert!(matches!(next(&traffic.world), Some(Command::Assign { .. })));
+    assert_matches!(next(&traffic.world), Some(Command::Assign { .. }));
     traffic.world.apply(Command::BeginTogether);
     let (slots, shard) = (SlotRuns::run(1, 2), ShardRef::Group(GroupId(1)));
     traffic.world.apply(Command::Assign {
@@ -480,13 +482,13 @@ fn an_upgraded_cluster_balances_only_its_ranges() {
         ranges: slots,
     });
     assert_eq!(traffic.run(60), []);
-    assert!(matches!(
+    assert_matches!(
         next(&traffic.world),
         Some(Command::Balance(Step {
             cause: Cause::RangeBytes,
             ..
         }))
-    ));
+    );
     set(&mut traffic, Some(false), None);
     assert_eq!(next(&traffic.world), None);
 }

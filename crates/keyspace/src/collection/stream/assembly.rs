@@ -29,8 +29,8 @@ impl Assembly {
     /// Appends an entry. `words` alternates between fields and values.
     pub fn entry(&mut self, id: Id, words: &[&[u8]]) -> Option<()> {
         let mut fields = Vec::new();
-        for pair in words.chunks_exact(2) {
-            put(&mut fields, pair[0], pair[1]);
+        for [field, value] in words.as_chunks().0 {
+            put(&mut fields, field, value);
         }
         put(&mut self.encoded, &with_id(vec![ENTRY], id), &fields);
         self.len += 1;

@@ -315,7 +315,7 @@ pub(super) fn is_flush(spec: &Spec) -> bool {
 
 pub(crate) fn logged_slots(args: Args<'_>) -> SlotSet {
     let number = |bytes: &[u8]| u16::from_le_bytes([bytes[0], bytes[1]]);
-    let runs = args.get(0).chunks_exact(4);
+    let runs = args.get(0).as_chunks::<4>().0.iter();
     SlotSet::of_runs(runs.map(|run| (number(&run[..2]), number(&run[2..]))))
 }
 

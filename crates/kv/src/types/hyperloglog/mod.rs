@@ -117,7 +117,7 @@ fn apply_pfadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
 /// Applies the register updates of a PFADD. Returns the new HyperLogLog (`None` if unchanged) and the
 /// estimated nanoseconds spent.
 fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64), Refusal> {
-    let raises = raises.chunks_exact(RAISE_BYTES).map(|raise| {
+    let raises = raises.as_chunks::<RAISE_BYTES>().0.iter().map(|raise| {
         let register = u16::from_le_bytes([raise[0], raise[1]]);
         (usize::from(register) % REGISTERS, raise[2])
     });

@@ -277,13 +277,12 @@ impl BitScan {
 
 /// Counts the set bits, eight bytes at a time.
 fn ones(text: &[u8]) -> i64 {
-    let mut words = text.chunks_exact(8);
+    let (words, rest) = text.as_chunks();
     let mut count = 0;
-    for word in &mut words {
-        let word = word.try_into().map_or(0, u64::from_le_bytes);
-        count += i64::from(word.count_ones());
+    for word in words {
+        count += i64::from(u64::from_le_bytes(*word).count_ones());
     }
-    let rest = words.remainder().iter();
+    let rest = rest.iter();
     count + rest.map(|byte| i64::from(byte.count_ones())).sum::<i64>()
 }
 

@@ -14,8 +14,8 @@ use crate::support::process::{Running, TempDir, wait_for};
 use crate::support::resp::{Client, Reply, bulk};
 
 /// The versions that are known to work, by their exact numbers: a test must not depend on the day.
-const REDIS_PY: &str = "redis==8.1.0";
-const IOREDIS: &str = "ioredis@6.0.0";
+const REDIS_PY: &str = "redis==8.2.1";
+const IOREDIS: &str = "ioredis@6.2.0";
 
 /// What a script says to have the primary killed, and what it is told then.
 const KILL: &str = "kill the primary";

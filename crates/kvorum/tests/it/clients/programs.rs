@@ -134,7 +134,7 @@ fn arq_does_its_jobs() {
 #[ignore = "needs Node.js"]
 fn express_keeps_its_sessions() {
     let packages = [
-        "connect-redis@9.0.0",
+        "connect-redis@11.0.0",
         "redis@6.4.0",
         "express-session@1.19.0",
     ];
@@ -146,7 +146,7 @@ fn express_keeps_its_sessions() {
 fn bullmq_does_its_jobs() {
     runs(
         &["bullmq.js"],
-        &node_js_with(&["bullmq@6.7.12", "ioredis@6.0.0"]),
+        &node_js_with(&["bullmq@6.9.14", "ioredis@6.2.0"]),
     );
 }
 
@@ -158,7 +158,7 @@ fn celery_and_redbeat_do_their_jobs() {
         &python_with(&[
             "celery[redis]==5.7.0",
             "celery-redbeat==2.4.2",
-            "packaging==26.3",
+            "packaging==26.4",
         ]),
     );
 }
@@ -166,7 +166,7 @@ fn celery_and_redbeat_do_their_jobs() {
 #[test]
 #[ignore = "needs Python"]
 fn dramatiq_does_its_jobs() {
-    let packages = ["dramatiq==1.18.0", "redis==5.3.1"];
+    let packages = ["dramatiq==2.2.1", "redis==5.3.1"];
     runs(&["dramatiq_jobs.py"], &python_with(&packages));
 }
 
@@ -189,8 +189,8 @@ fn redis_py_sends_its_pipelines() {
 #[ignore = "needs Python"]
 fn saq_channels_and_aiocache_do_their_jobs() {
     let packages = [
-        "saq==0.26.4",
-        "typing-extensions==4.15.0",
+        "saq==0.26.5",
+        "typing-extensions==4.16.0",
         "channels-redis==4.3.0",
         "django==5.2.20",
         "aiocache==0.12.3",
@@ -208,7 +208,7 @@ fn bull_bee_queue_ioredis_and_node_redis_do_their_jobs() {
     let packages = [
         "bull@4.16.5",
         "bee-queue@2.0.0",
-        "ioredis@6.0.0",
+        "ioredis@6.2.0",
         "redis@6.4.0",
     ];
     runs(

@@ -1,6 +1,7 @@
 //! What stock clients do about a write whose reply is lost: they repeat it, with the settings they come with,
 //! and it happens twice. Through a session it happens once.
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Command;
@@ -92,7 +93,7 @@ fn counts(mut script: Command, kind: &str) {
     );
     assert_eq!(value("as-advised"), bulk("1"));
     assert_eq!(value("by-session"), bulk("1"));
-    assert!(matches!(ask(port, &["DBSIZE"]), Ok(Reply::Integer(3))));
+    assert_matches!(ask(port, &["DBSIZE"]), Ok(Reply::Integer(3)));
 }
 
 #[test]

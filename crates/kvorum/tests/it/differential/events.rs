@@ -1,5 +1,7 @@
 //! What becomes of keys, as it is told to whoever listens: the same words for the same requests.
 
+use std::assert_matches;
+
 use super::servers::{Came, Link, Servers, Value, encoded};
 use crate::support::process::TIMEOUT;
 
@@ -176,7 +178,7 @@ impl Side {
             let told = Value::of(&told);
             let args: Vec<String> = told.elements().iter().map(Value::text).collect();
             if args[0] == "message" {
-                assert!(matches!(self.asking.next(TIMEOUT), Came::Reply(_)));
+                assert_matches!(self.asking.next(TIMEOUT), Came::Reply(_));
                 return events;
             }
             let event = args[2].trim_start_matches("__keyevent@0__:");

@@ -237,7 +237,7 @@ fn all_workers_live_through(faults: usize) {
     let celery = [
         "celery[redis]==5.7.0",
         "celery-redbeat==2.4.2",
-        "packaging==26.3",
+        "packaging==26.4",
     ];
     workers_live_through(faults, "celery_busy.py", python_with(&celery));
     workers_live_through(
@@ -248,7 +248,7 @@ fn all_workers_live_through(faults: usize) {
     workers_live_through(
         faults,
         "bullmq_busy.js",
-        node_js_with(&["bullmq@6.7.12", "ioredis@6.0.0"]),
+        node_js_with(&["bullmq@6.9.14", "ioredis@6.2.0"]),
     );
 }
 

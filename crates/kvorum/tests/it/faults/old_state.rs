@@ -1,5 +1,6 @@
 //! Directories that have lost what their nodes had acknowledged, although no checksum shows it.
 
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -160,7 +161,7 @@ fn a_cut_log_is_noticed_and_can_still_be_recovered_from() {
         assert!(recover_from(&nodes[0], "1").contains("DAMAGED"));
         stop(&mut nodes[0]);
         nodes[0].restart();
-        assert!(matches!(keys_at(&nodes[0]), Reply::Integer(15..500)));
+        assert_matches!(keys_at(&nodes[0]), Reply::Integer(15..500));
         write(&nodes[0], 0..20);
         assert_eq!(nodes[0].status().unwrap().status.unwrap().lost, None);
     }

@@ -23,7 +23,7 @@ fn the_examples_end_as_they_promise() {
             "running shoes\nduring the sale: shoes for long runs, running shoes\n",
         ),
     ] {
-        let mut python = python_with(&["redis==8.1.0"]);
+        let mut python = python_with(&["redis==8.2.1"]);
         let output = python
             .env("PATH", &path)
             .arg(folder.join(name))

@@ -1,5 +1,7 @@
 //! A value over the limit, from a client that writes all of a request before it reads.
 
+use std::assert_matches;
+
 use crate::requests::routers::Router;
 use crate::support::nodes::cluster;
 use crate::support::process::{TIMEOUT, TempDir, wait_for};
@@ -38,7 +40,7 @@ fn a_value_over_the_limit_is_answered_and_the_connection_goes_on() {
             matches!(&refusal, Reply::Error(text) if text.contains("at most 2 MiB (proto-max-bulk-len)")),
             "{refusal:?}"
         );
-        assert!(matches!(ask(&["EXEC"]), Reply::Error(text) if text.starts_with("EXECABORT")));
+        assert_matches!(ask(&["EXEC"]), Reply::Error(text) if text.starts_with("EXECABORT"));
         assert_eq!(ask(&["GET", "k"]), Reply::Bulk(None));
     }
 }

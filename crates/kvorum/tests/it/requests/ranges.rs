@@ -1,5 +1,6 @@
 //! Ordered databases in the cluster of `kvorum up --keys ordered`, with its default limits.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -250,7 +251,7 @@ fn three_shards_begin_with_the_alphabet_and_an_operator_changes_that() {
     let mut link = connect(cluster.port + 1);
     assert_eq!(say(&mut link, "KVORUM.LINK ROUTER"), "OK");
     link.send(&["KVORUM.RANGE", "a", "b"]).expect("sent");
-    assert!(matches!(link.reply(), Ok(Reply::Error(text)) if text.contains("a link")));
+    assert_matches!(link.reply(), Ok(Reply::Error(text)) if text.contains("a link"));
 
     // Two keys of one hash slot come apart while a client waits for both.
     let mut waiter = cluster.client(1);

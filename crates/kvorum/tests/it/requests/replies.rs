@@ -1,5 +1,6 @@
 //! Replies that a front end makes itself, at a router and at a node's one-Redis port.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use crate::requests::routers::Router;
@@ -96,10 +97,7 @@ fn info_counts_for_the_whole_cluster() {
             calls.ends_with("rejected_calls=0,failed_calls=3"),
             "{calls}"
         );
-        assert!(matches!(
-            client.query(&["LASTSAVE"]),
-            Reply::Integer(1_600_000_000..)
-        ));
+        assert_matches!(client.query(&["LASTSAVE"]), Reply::Integer(1_600_000_000..));
         let own = client.text(&["CLIENT", "INFO"]);
         assert!(own.contains(&format!(" laddr=127.0.0.1:{port} ")), "{own}");
     });

@@ -1,5 +1,6 @@
 //! A cluster as a cache: which keys go at the memory limit, and which stay.
 
+use std::assert_matches;
 use std::ops::Range;
 
 use crate::clients::libraries::redis_cli;
@@ -287,7 +288,7 @@ fn a_lower_limit_evicts_and_tells_listeners_trackers_and_watchers() {
                 .into()
         )
     );
-    assert!(matches!(tracker.reply().unwrap(), Reply::List(push) if push[0] == bulk("invalidate")));
+    assert_matches!(tracker.reply().unwrap(), Reply::List(push) if push[0] == bulk("invalidate"));
     assert_eq!(say(&mut watcher, "EXEC"), Reply::Bulk(None));
     assert_eq!(say(&mut client, "DBSIZE"), Reply::Integer(2000));
 }

@@ -1,5 +1,7 @@
 //! Subscribers that do not read, at processes whose memory the kernel limits.
 
+use std::assert_matches;
+
 use super::sweep::Limited;
 use crate::support::process::{TIMEOUT, wait_for};
 use crate::support::resp::{Client, Reply, bulk, request};
@@ -18,7 +20,7 @@ fn publish(port: u16, texts: &[String]) {
             .flat_map(|text| request(&["PUBLISH", "news", text]));
         client.send_bytes(&Vec::from_iter(requests)).unwrap();
         for _ in chunk {
-            assert!(matches!(client.reply().unwrap(), Reply::Integer(_)));
+            assert_matches!(client.reply().unwrap(), Reply::Integer(_));
         }
     }
 }

@@ -151,7 +151,17 @@ pub fn parts(args: Args<'_>) -> impl Iterator<Item = Part<'_>> {
 /// Iterates over the batch's multi-key commands, yielding the slots of each.
 pub fn meetings(args: Args<'_>) -> impl Iterator<Item = impl Iterator<Item = Slot>> {
     let mut reader = Reader::new(args.get(args.len() - 1));
-    std::iter::from_fn(move || Some(reader.block("slots").ok()?.chunks_exact(2).map(slot_in)))
+    std::iter::from_fn(move || {
+        Some(
+            reader
+                .block("slots")
+                .ok()?
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .map(|slot| slot_in(slot)),
+        )
+    })
 }
 
 /// Iterates over one shard's commands, yielding each one's [`Fragment`] number and its encoding.

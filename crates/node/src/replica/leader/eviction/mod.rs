@@ -165,12 +165,11 @@ impl Evictor {
             return;
         }
         // A follower that is catching up applies old writes, so backdate these key accesses by its lag.
-        let now = Some(env.clocks.wall())
-            .filter(|_| !raft.is_leader())
-            .unwrap_or_default();
-        let ago_ms = now
-            .get()
-            .saturating_sub(state.clock().get() + env.config.clock_skew_ms_max / 10);
+        let now = match raft.is_leader() {
+            true => 0,
+            false => env.clocks.wall().get(),
+        };
+        let ago_ms = now.saturating_sub(state.clock().get() + env.config.clock_skew_ms_max / 10);
         eviction.touch(
             &writes,
             (ago_ms / env.config.tick_ms).min(i32::MAX as u64) as u32,
