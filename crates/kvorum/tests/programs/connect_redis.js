@@ -2,10 +2,11 @@
 'use strict';
 
 const assert = require('node:assert');
-const { RedisStore } = require('connect-redis');
 const { createClient } = require('redis');
 
 async function main() {
+  // An ES module, and `import` does not search NODE_PATH.
+  const { RedisStore } = await import(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
   const client = createClient({ url: `redis://127.0.0.1:${process.argv[2]}` });
   await client.connect();
   const store = new RedisStore({ client, ttl: 100 });
