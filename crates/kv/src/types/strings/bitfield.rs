@@ -253,13 +253,8 @@ fn resolve_bitfield(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal
 }
 
 fn apply_bitfield(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let steps: Vec<Step> = args
-        .get(1)
-        .as_chunks::<STEP_BYTES>()
-        .0
-        .iter()
-        .map(|step| Step::take(step))
-        .collect();
+    let (steps, _) = args.get(1).as_chunks::<STEP_BYTES>();
+    let steps: Vec<Step> = steps.iter().map(|step| Step::take(step)).collect();
     let at = keyspace.locate(args.get(0));
     // In a long string, run the operations one by one. A joint run would copy all bytes between their fields.
     let is_long = reach(&steps).end > VALUE_BYTES_MAX && keyspace.follows(Rule::LongStrings);

@@ -152,15 +152,8 @@ pub fn parts(args: Args<'_>) -> impl Iterator<Item = Part<'_>> {
 pub fn meetings(args: Args<'_>) -> impl Iterator<Item = impl Iterator<Item = Slot>> {
     let mut reader = Reader::new(args.get(args.len() - 1));
     std::iter::from_fn(move || {
-        Some(
-            reader
-                .block("slots")
-                .ok()?
-                .as_chunks::<2>()
-                .0
-                .iter()
-                .map(|slot| slot_in(slot)),
-        )
+        let (slots, _) = reader.block("slots").ok()?.as_chunks::<2>();
+        Some(slots.iter().map(|slot| slot_in(slot)))
     })
 }
 
