@@ -158,7 +158,7 @@ fn celery_and_redbeat_do_their_jobs() {
         &python_with(&[
             "celery[redis]==5.7.0",
             "celery-redbeat==2.4.2",
-            "packaging==26.4",
+            "packaging==26.3",
         ]),
     );
 }

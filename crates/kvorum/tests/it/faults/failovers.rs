@@ -237,7 +237,7 @@ fn all_workers_live_through(faults: usize) {
     let celery = [
         "celery[redis]==5.7.0",
         "celery-redbeat==2.4.2",
-        "packaging==26.4",
+        "packaging==26.3",
     ];
     workers_live_through(faults, "celery_busy.py", python_with(&celery));
     workers_live_through(
