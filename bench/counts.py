@@ -5,7 +5,7 @@ kvorum's processes and threads, but not the kernel. Ticks and status reports go 
 counts of requests. Needs valgrind and redis-benchmark.
 
 --check fails if a count exceeds that in bench/counts.json by more than the noise, and --record rewrites that file.
-The recorded counts are those of the release build on x86-64, with the compiler that the README names.
+The recorded counts are those of the release build on x86-64, with Rust 1.95.
 """
 
 import argparse
