@@ -16,7 +16,7 @@
 pub const LEVEL_FIRST: u32 = 1;
 
 /// The highest feature level that this binary can apply.
-pub const LEVEL_MAX: u32 = 6;
+pub const LEVEL_MAX: u32 = 7;
 
 /// A behaviour that is switched on by raising the cluster's feature level, once all nodes are upgraded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -109,6 +109,18 @@ pub enum Rule {
     /// A pipelined batch is never sent whole to the shard of a large value, since its scripts may use other
     /// keys. Only its single commands are.
     BurstsStayHome,
+    /// Commands on the whole database, searches, and writes of any size are atomic over shards.
+    AtomicOverShards,
+    /// PUBLISH is answered once the nodes with matching subscribers have confirmed the message.
+    ConfirmedMessages,
+    /// Scripts get the number of a channel's subscribers from their log entry.
+    SubscriberCounts,
+    /// Reads of streams return all entries that the request asks for, within the limit on replies.
+    WholeStreamReads,
+    /// The reply of a tracking client's script names the keys that the script read.
+    TrackedScriptReads,
+    /// CLIENT PAUSE and MONITOR cover all nodes and routers.
+    ClusterWideAdmin,
 }
 
 impl Rule {
@@ -155,6 +167,12 @@ impl Rule {
             | Self::ListingSkipsSlots
             | Self::Synonyms
             | Self::BurstsStayHome => 6,
+            Self::AtomicOverShards
+            | Self::ConfirmedMessages
+            | Self::SubscriberCounts
+            | Self::WholeStreamReads
+            | Self::TrackedScriptReads
+            | Self::ClusterWideAdmin => 7,
         };
         level >= since
     }

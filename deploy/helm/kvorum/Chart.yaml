@@ -2,4 +2,4 @@ apiVersion: v2
 name: kvorum
 description: A sharded, replicated key-value store for Redis clients
 type: application
-version: 0.6.0
+version: 0.7.0
