@@ -75,6 +75,10 @@ kvorum_base::bugs! {
     TRACKED_READS_LOCALLY = "tracked-reads-locally",
     /// Reads forwarded by another front end are answered without a ReadIndex round, so they may be stale.
     LINK_READS_LOCALLY = "link-reads-locally",
+    /// A count, a listing or a search merges the shards' answers although they show different moments.
+    READ_UNVALIDATED = "read-unvalidated",
+    /// FLUSHALL and FLUSHDB flush one shard after the other, and so can tear a transaction.
+    FLUSH_BY_SHARD = "flush-by-shard",
 }
 
 kvorum_base::bugs! {
@@ -88,6 +92,8 @@ kvorum_base::bugs! {
     MOVING_SLOT_MISSED = "moving-slot-missed",
     /// A scan of a range-sharded database ignores the checksums that reveal missed or repeated keys.
     SEAMS_IGNORED = "seams-ignored",
+    /// A read of all keys accepts one changed shard's answer without checking the others again.
+    OTHERS_UNCHECKED = "others-unchecked",
     /// EXEC does not check the versions of the watched keys.
     WATCH_FORGOTTEN = "watch-forgotten",
     /// A tracking client gets the invalidation for its own write before the reply to that write.

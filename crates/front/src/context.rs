@@ -10,6 +10,7 @@ use kvorum_resp::ArgsBuf;
 
 use crate::bugs;
 use crate::connection::Clients;
+use crate::division::Division;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::request::{Call, Cause, RequestId};
@@ -21,6 +22,7 @@ pub(crate) struct Context {
     pub(crate) env: Env,
     pub(crate) clients: Clients,
     pub(crate) router: Router,
+    pub(crate) division: Division,
 }
 
 impl Context {
@@ -82,7 +84,7 @@ impl Context {
                 request.version = client.connection.version(request_id.seq);
             }
             request.is_tracked = client.tracker.is_some()
-                && matches!(owner, Owner::Client | Owner::Whole | Owner::Wait(_));
+                && matches!(owner, Owner::Client | Owner::Flush | Owner::Wait(_));
             let is_passed_on = matches!(owner, Owner::Client | Owner::Part(_) | Owner::Reads(..));
             request.replica = match request.class {
                 Class::Read if is_passed_on && client.is_readonly => Replica::Follower,

@@ -40,6 +40,9 @@ pub(crate) struct Env {
     pub(crate) lacks_large_values: bool,
     /// The highest feature level that any shard has enabled, which every node supports; 0 if unknown.
     pub(crate) level: u32,
+    /// The level that the cluster has or is about to have. After a restart `level` is too low for a while, so a
+    /// guarantee of a level must depend on this one. A shard refuses a feature that it lacks.
+    pub(crate) expected_level: u32,
     /// The IP address of each named host to which this node has a peer link.
     pub(crate) peer_ips: BTreeMap<String, String>,
     pub(crate) counters: Counters,

@@ -9,12 +9,13 @@
 //! | `admin` | commands about the process and the cluster, which use several parts |
 //! | `pipeline`, `fanout`, `blocking`, `pubsub`, `feeds`, `search`, `acl`, `monitor` | the parts |
 //! | `local_reads`, `links`, `status` | more parts, and their status |
+//! | `validation` | makes a read of all keys atomic over shards |
 //! | `context` | the state that the parts share |
 //! | `router` | sub-requests in flight, retries, deadlines |
 //! | `connection` | protocol state, login, database, MULTI queue, order of replies |
 //! | `backend` | delivery: to the groups here, or over links |
 //! | `env`, `catalog`, `users`, `scripts`, `sentinel` | the known state of the process and the cluster |
-//! | `request`, `outcome`, `ranges`, `settings` | values |
+//! | `request`, `outcome`, `division`, `ranges`, `settings` | values |
 //! | `statistics`, `pause`, `pacer`, `config` | counts and start-up settings |
 //! | `staleness` | the setting `local-reads` |
 //! | `policy` | the settings of eviction, and lists by database |
@@ -26,11 +27,10 @@
 //!   answer is lost, a read or a command in a session is sent again, and for a write the front end fetches
 //!   the receipt (the stored reply) from its shard. Nothing else is sent twice, except after a refusal.
 //! - *Order.* The requests of a connection take effect in their order, over all shards.
-//! - *Complete scans.* DBSIZE, FLUSHALL and SCAN cover every slot, also those that move meanwhile.
+//! - *Complete scans.* DBSIZE, KEYS and SCAN cover every slot, also those that move meanwhile.
 //! - *Blocking commands survive failovers,* and no client waits for the request of another client.
 //!
-//! A command over several slots is atomic, except for a write that `fanout/gather.rs` has to split. A front
-//! end keeps no state that another one would need.
+//! Every command is atomic, whatever slots it covers. A front end keeps no state that another one would need.
 
 mod acl;
 mod admin;
@@ -41,6 +41,7 @@ mod catalog;
 mod config;
 mod connection;
 mod context;
+mod division;
 mod env;
 mod event;
 mod fanout;
@@ -72,6 +73,7 @@ mod staleness;
 mod statistics;
 pub mod status;
 mod users;
+mod validation;
 
 pub use acl::first::FirstUsers;
 pub use backend::legacy::outcome_of;

@@ -198,9 +198,6 @@ pub const ANSWERS_BYTES_MAX: usize = 16 << 20;
 /// request is refused.
 pub const WAITING_BYTES_MAX: usize = 1 << 20;
 
-/// The most bytes of key names in an `-UNKNOWN` error that lists the keys in doubt.
-pub const NAMED_KEYS_BYTES_MAX: usize = 4096;
-
 const _: () = assert!(OUTPUT_BYTES_PAUSE < OUTPUT_BYTES_MAX);
 const _: () = assert!(CLIENT_REQUEST_BYTES_MAX < REQUEST_BYTES_MAX);
 const _: () = assert!(LINK_DOUBT_TICKS < LINK_SILENCE_TICKS);
@@ -251,9 +248,17 @@ pub const DENIALS_MAX: usize = 128;
 /// The default offset from a node's Redis Cluster port to its port that acts as a standalone Redis.
 pub const REDIS_PORT_OFFSET: u16 = 150;
 
-/// The most restarts of a command on all keys (such as KEYS), each because keys moved between slots while it
-/// ran. After that the client gets TRYAGAIN.
+/// The most restarts of a command on all keys (such as KEYS), each because keys changed or moved between slots
+/// while it ran. After that the client gets TRYAGAIN.
 pub(crate) const SWEEP_TRIES_MAX: u32 = 16;
+
+/// How often a count, a listing or a search may conflict with writes before it pauses them. A pause may have
+/// to be waited for, so a quick read tries again without one.
+pub(crate) const UNPAUSED_TRIES_MAX: u32 = 3;
+
+/// The shortest time limit, in ms, that a read sets for a step of its pause of writes. The limit doubles each
+/// time that it proves too short, up to [`kvorum_kv::limits::PAUSE_MS_MAX`].
+pub(crate) const PAUSE_MS_MIN: u64 = 40;
 
 /// The most pipelined commands of one client in a batch. The others go in the next batch.
 pub const BURST_MEMBERS_MAX: usize = 2048;
@@ -496,9 +501,9 @@ pub const STALENESS_MS_MAX: u32 = 60_000;
 /// scan keys that are not indexed yet, and stops the search itself at its own work limit.
 pub(crate) const SEARCH_GRACE_TICKS: u64 = 30_000;
 
-/// Ticks for which a front end caches how the slots divide into shards, to send a search once to each shard.
-/// If slots move meanwhile, a shard may get the same search twice.
-pub(crate) const SEARCH_DIVISION_TICKS: u64 = 1000;
+/// Ticks for which a front end caches how the slots divide into shards, to ask all shards at once. If slots
+/// move meanwhile, a shard may get the same search twice.
+pub(crate) const DIVISION_TICKS: u64 = 1000;
 
 /// The most open FT.AGGREGATE cursors at one front end. A further one is refused.
 pub(crate) const CURSORS_MAX: usize = 1024;

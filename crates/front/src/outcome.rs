@@ -45,7 +45,7 @@ pub enum Reason {
     Unavailable,
     /// The keys lie in several slots, and the client is a cluster client or an upgrade is in progress.
     CrossSlot,
-    /// The request is too large to run atomically, but may succeed if it is split by slot.
+    /// The request is too large for a log entry, or to be sent between shards.
     TooLarge,
     /// The request was routed by hash slot, but its database is sharded by key range.
     Ordered,

@@ -109,7 +109,7 @@ pub enum Rule {
     /// A pipelined batch is never sent whole to the shard of a large value, since its scripts may use other
     /// keys. Only its single commands are.
     BurstsStayHome,
-    /// Commands on the whole database, searches, and writes of any size are atomic over shards.
+    /// Flushes, counts, listings and searches are atomic over shards.
     AtomicOverShards,
     /// PUBLISH is answered once the nodes with matching subscribers have confirmed the message.
     ConfirmedMessages,

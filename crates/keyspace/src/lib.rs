@@ -96,7 +96,7 @@ pub use sessions::{NotRun, Once, Recorded, SessionRow, Token};
 pub use snapshot::delta::{Change, Delta};
 pub use snapshot::frozen::Frozen;
 pub use snapshot::view::{Item, KeyItem, MetaItem, SlotItem, View};
-pub use stamps::Point;
+pub use stamps::{Point, Validity};
 pub use step::{Guard, Headroom, Limit, Pace, Reach, Step, TakenBack, Terms};
 pub use storage::directory::{WARM_KEYS_MAX, warm_bytes};
 pub use storage::{KeyBucket, KeyWalk, StoredKey};

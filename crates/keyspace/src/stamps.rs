@@ -6,7 +6,9 @@
 //! table instead. The next read recreates it, and it knows nothing before its *floor*, the index at that
 //! time.
 //!
-//! Stamps are derived, and apply never reads them. A shard without such reads has no table.
+//! A read that names no keys, such as DBSIZE, gets a [`Validity`] instead, from the stamp of the whole shard.
+//!
+//! Stamps are derived, and apply never reads them. A shard without reads over shards has no table.
 //!
 //! | rule | otherwise |
 //! |---|---|
@@ -31,11 +33,26 @@ pub struct Point {
     pub index: Index,
 }
 
+/// The part of a shard's log over which the result of a read was the same.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Validity {
+    /// The last log entry that may have changed the result. It follows `point` if it is half applied.
+    pub changed: Index,
+    /// The last log entry that was fully applied at the time of the read.
+    pub point: Point,
+    /// True if keys were lent at the time of the read, so that it may lack a committed transaction.
+    pub has_locks: bool,
+}
+
 #[derive(Default, Debug)]
 pub(crate) struct Stamps {
     applied: Point,
     /// The index of the log entry that is being applied, or else of the one applied last.
-    current: Index,
+    pub(crate) current: Index,
+    /// The index of the last log entry that may have changed any key, as a flush or a slot move does.
+    pub(crate) bulk_change: Index,
+    /// The index of the last log entry that created or removed a key in a served slot.
+    pub(crate) name_change: Index,
     table: OnceCell<Cells>,
 }
 
@@ -84,6 +101,32 @@ impl Point {
     }
 }
 
+impl Validity {
+    #[must_use]
+    pub fn encode(self) -> Vec<u8> {
+        let changed = self.changed.0.to_le_bytes();
+        [&self.point.encode()[..], &changed, &[self.has_locks.into()]].concat()
+    }
+
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (point, rest) = bytes.split_first_chunk()?;
+        let (changed, has_locks) = rest.split_first_chunk()?;
+        Some(Self {
+            changed: Index(u64::from_le_bytes(*changed)),
+            point: Point::decode(point),
+            has_locks: has_locks != [0],
+        })
+    }
+
+    /// Returns true if the read's result has not changed since `earlier`, a point from before the read.
+    #[must_use]
+    pub fn reaches_back_to(self, earlier: Point) -> bool {
+        (self.point.group, self.point.term) == (earlier.group, earlier.term)
+            && self.changed <= earlier.index
+    }
+}
+
 impl Stamps {
     pub(crate) fn applied(&self) -> Point {
         self.applied
@@ -98,6 +141,10 @@ impl Stamps {
     }
 
     pub(crate) fn end_entry(&mut self, applied: Point) {
+        // No entry was begun if the state comes from a snapshot.
+        if self.current != applied.index {
+            self.bulk_change = applied.index;
+        }
         (self.applied, self.current) = (applied, applied.index);
     }
 
@@ -114,9 +161,18 @@ impl Stamps {
         }
     }
 
+    /// Records that a key is created or removed. Only the keys of served slots count.
+    #[inline]
+    pub(crate) fn stamp_name(&mut self, is_served: bool) {
+        if is_served {
+            self.name_change = self.current;
+        }
+    }
+
     /// Drops the table of the keys' last writes, so that every key counts as changed.
     pub(crate) fn raise_floor(&mut self, planted: Planted) {
         if !planted.has(bugs::FLOOR_KEPT) {
+            self.bulk_change = self.current;
             self.table.take();
         }
     }

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use kvorum_base::{SessionId, Slot};
+use kvorum_base::{Index, SessionId, Slot};
 
 use crate::limits::INLINE_BYTES_MAX;
 use crate::position::{Name, Position};
@@ -17,6 +17,8 @@ use crate::value::ValueRef;
 #[derive(Default, Debug)]
 pub(crate) struct UndoLog {
     is_on: bool,
+    /// The log index at which a key was last created or removed before the step began.
+    pub(crate) name_change: Index,
     records: Vec<Record>,
     /// The keys whose whole old entry is already in the undo log, so that further writes save nothing.
     saved: indexmap::IndexSet<Name>,
@@ -57,8 +59,8 @@ impl Before {
 }
 
 impl UndoLog {
-    pub(crate) fn begin(&mut self) {
-        self.is_on = true;
+    pub(crate) fn begin(&mut self, name_change: Index) {
+        (self.is_on, self.name_change) = (true, name_change);
     }
 
     #[inline]

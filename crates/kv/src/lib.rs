@@ -51,11 +51,12 @@ pub use command::admin::catalog::{
     change_of_catalog, installing, is_of_manager, is_put, is_repeatable, putting,
 };
 pub use command::admin::fence::Fence;
+pub use command::admin::flush::is_cluster_flush;
 pub use command::admin::sweep::{
     cursor_of, flushed_at_once, narrow_sweep, slot_of_cursor, swept_slots,
 };
 pub use command::admin::view::{NO_VIEW, named_view, read_view};
-pub use command::admin::{mark, page, ranges, standby};
+pub use command::admin::{mark, page, ranges, standby, validation};
 pub use command::compound::burst;
 pub use command::compound::session::Session;
 pub use command::compound::speculation;
@@ -84,8 +85,8 @@ pub use kvorum_keyspace::{
     Change, Changed, Changes, Compaction, Delta, Fixed, Found, Frozen, Headroom, IndexLoad, Item,
     KeyEvent, KeyHash, KeyItem, LEVEL_FIRST, LEVEL_MAX, Lifetime, Limit, LoadError, Loader,
     MetaItem, Pace, PinnedItem, Point, Position, Reach, Recorded, Resident, Rule, ScriptCall,
-    SessionRow, SideEffects, SlotItem, Table, TakenBack, Terms, Text, Token, Value, ValueRef,
-    Versions, View, WARM_KEYS_MAX, loans, value, warm_bytes,
+    SessionRow, SideEffects, SlotItem, Table, TakenBack, Terms, Text, Token, Validity, Value,
+    ValueRef, Versions, View, WARM_KEYS_MAX, loans, value, warm_bytes,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
 pub use refusal::{NOT_DONE, Refusal, TOO_MANY_CLIENTS, printed, wrong_subcommand};

@@ -179,6 +179,10 @@ pub(crate) const PAGE_KEYS: u64 = 8192;
 /// ms. A client that dies stalls the others no longer than this. More is refused with an error reply.
 pub const MARK_MS_MAX: u64 = 2000;
 
+/// The longest pause of writes that a count, a listing or a search may ask of a shard, in ms. It allows for
+/// some round trips between continents. A longer request is cut to this.
+pub const PAUSE_MS_MAX: u64 = 1000;
+
 /// How long a shard keeps its part of a cluster-wide snapshot unless it is renewed, in milliseconds. A shard
 /// holds only a few snapshots, so those of a dead client must expire soon.
 pub const MARK_LIFE_MS: u64 = 40_000;

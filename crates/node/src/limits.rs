@@ -425,6 +425,22 @@ pub(crate) const FEW_KEYS: usize = 64;
 /// Otherwise each scan of the waiting requests would check every one of its keys.
 pub(crate) const MANY_KEYS: usize = 20_000;
 
+/// The memory that each key of a request over shards takes while the request runs, beside its name and value:
+/// in the lists of wanted, locked and borrowed keys, and in the undo log. A request whose keys do not fit the
+/// nodes' free memory is refused with `OOM`.
+pub(crate) const LENT_KEY_BYTES: u64 = 700;
+
+/// How many copies of a key's name a node holds while a request over shards runs: in the request, in log
+/// entries, and in the lists of [`LENT_KEY_BYTES`].
+pub(crate) const LENT_NAME_COPIES: u64 = 10;
+
+/// Pauses for counts, listings and searches may delay a shard's writes for its time divided by this. Further
+/// reads that need a pause wait.
+pub(crate) const PAUSE_TIME_DIVISOR: u64 = 20;
+
+/// Ticks for which a read waits at a primary for admission to a pause. Its front end then asks again.
+pub(crate) const PAUSE_ADMISSION_TICKS: u64 = 100;
+
 /// A stalled node may be silent for this many extra election timeouts. Reading, planning or answering a
 /// request of a million commands takes the event loop a second or two.
 pub(crate) const GRACE_ELECTIONS: u64 = 4;

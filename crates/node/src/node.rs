@@ -434,5 +434,17 @@ fn announce_rules(store: &Store, front: &mut Front) {
     let follows = |rule| is_followed(rule, &store.groups, &store.env, &store.shared.peers);
     front.set_bursts(follows(Rule::Bursts));
     front.set_large_values(follows(Rule::LargeValues));
-    front.set_level(store.shared.peers.level_in_use);
+    let (peers, config) = (&store.shared.peers, &store.env.config);
+    let newest = u32::from(config.level_max);
+    let is_expected = peers.level_in_use < newest
+        && follows(Rule::AtomicOverShards)
+        && (config.members.keys()).all(|node| peers.can_apply(*node, newest));
+    front.set_level(
+        peers.level_in_use,
+        if is_expected {
+            newest
+        } else {
+            peers.level_in_use
+        },
+    );
 }

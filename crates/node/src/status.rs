@@ -166,6 +166,8 @@ pub struct Counters {
     pub epochs: u64,
     /// The batches of pipelined writes that this node has refused to merge into a cross-shard batch.
     pub epoch_refusals: u64,
+    /// The microseconds in which primaries here delayed writes for counts, listings and searches.
+    pub write_pause_us: u64,
     /// The number of times a shard's state moved to another thread for a long command.
     pub long_steps: u64,
     /// The number of times a shard's entries were applied on another thread, to use more than one CPU core.

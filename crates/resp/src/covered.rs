@@ -28,6 +28,8 @@ pub struct Covered<'a> {
     /// For a database sharded by key range, a checksum that detects keys moving between slots; otherwise 0. A
     /// scan of all slots is consistent only if this field adds up to 0 over all the replies of the scan.
     pub seam: i64,
+    /// The encoded part of the shard's log over which the result was the same, if the request asked for it.
+    pub validity: Option<&'a [u8]>,
     /// The command's own result, which follows the list of slots in the reply.
     pub result: Elements<'a>,
 }
@@ -37,16 +39,18 @@ impl<'a> Covered<'a> {
     #[must_use]
     pub fn read(reply: &'a [u8]) -> Option<Self> {
         let (mut result, mut slots) = (Elements::new(reply), SlotSet::none());
-        let has_seam = result.array().filter(|len| matches!(len, 2 | 3))? == 3;
+        let len = result.array().filter(|len| matches!(len, 2..=4))?;
         for _ in 0..result.array()? {
             result.array().filter(|len| *len == 2)?;
             let (first, last) = read_run(&mut result)?;
             slots.insert_run(first, last);
         }
-        let seam = if has_seam { result.integer()? } else { 0 };
+        let seam = if len > 2 { result.integer()? } else { 0 };
+        let validity = if len > 3 { Some(result.text()?) } else { None };
         Some(Self {
             slots,
             seam,
+            validity,
             result,
         })
     }

@@ -123,6 +123,16 @@ impl Coordinator {
         Ok(reader.end("partial result")?)
     }
 
+    /// Returns whether this round reads the documents of the answer, and not only statistics for scores.
+    pub fn reads_documents(&self) -> bool {
+        self.counts.is_none() && self.normalized.is_none()
+    }
+
+    /// Discards the replies of a round that [reads documents](Self::reads_documents), to send it again.
+    pub fn repeat_phase(&mut self) {
+        (self.plan.branches.iter_mut()).for_each(|branch| branch.stage.clear());
+    }
+
     /// Removes and returns the keys that [`Command::Keys`] has found since the last call.
     pub fn take_keys(&mut self) -> Vec<Vec<u8>> {
         match self.plan.branches[0].stage.take_output() {

@@ -368,6 +368,15 @@ impl Stage {
         }
     }
 
+    /// Discards all merged output.
+    pub(crate) fn clear(&mut self) {
+        self.count = 0;
+        match &mut self.sink {
+            Sink::Top(top) => drop(top.take_rows()),
+            Sink::Groups(groups) => groups.clear(),
+        }
+    }
+
     /// Merges a shard's output: a count, followed by either rows or groups. Rows have `width` columns.
     pub(crate) fn merge(&mut self, output: &[u8], width: usize) -> Result<()> {
         let reader = &mut Reader::new(output);

@@ -1,4 +1,4 @@
-//! Requests whose keys lie in several slots: split into a part for each slot, and put together again.
+//! Reads whose keys lie in several slots: split into a part for each slot, and put together again.
 //!
 //! Reads come here only if they cannot go as a burst: during an upgrade, after a refusal, or with thousands
 //! of keys. To show one moment they take three phases: the versions of the keys, their values, and the
@@ -8,21 +8,16 @@
 //! The parts are plain commands, which bursts of reads cannot replace: every release answers them, and they
 //! wait for locks in the order of age. Borrowing at once would need a disk with room, and would lock the keys
 //! of healthy shards while one has no primary.
-//!
-//! A write is split only during an upgrade, or if it is too large to be atomic. Then it is not atomic. It is
-//! refused only if every part was, and is otherwise `-UNKNOWN` with the keys that are not known to be done: a
-//! client that was told "refused" would believe that nothing had happened.
 
 use std::collections::BTreeMap;
 
-use kvorum_base::name::key_of;
 use kvorum_base::{ConnId, Slot};
 use kvorum_kv::{Spec, keys_of};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::Fanout;
 use crate::context::Context;
-use crate::limits::{NAMED_KEYS_BYTES_MAX, READ_TRIES_MAX};
+use crate::limits::READ_TRIES_MAX;
 use crate::merge::{merge, merge_of};
 use crate::outcome::{Outcome, RequestRefusal};
 use crate::request::Call;
@@ -31,20 +26,14 @@ use crate::router::table::{Owner, SubRequest};
 /// The result that the parts of a split request are gathered for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Goal {
-    /// A reply that is merged from per-slot requests, which need not run atomically.
-    Reply,
     /// A reply that is an atomic snapshot: the keys' versions are read before and after, and must match.
     Moment { tries: u8 },
     /// The current versions of the keys of a WATCH.
     Watch,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Part {
-    Done(Vec<u8>),
-    Refused(Vec<u8>),
-    Unknown,
-}
+/// The reply to one slot's request, or the text of its error.
+type Part = Result<Vec<u8>, Vec<u8>>;
 
 /// A request that was split by slot, with its parts in flight.
 #[derive(Debug)]
@@ -72,23 +61,16 @@ pub(crate) struct Gathers {
 }
 
 fn split(spec: &Spec, args: Args<'_>) -> Parts {
-    let kvorum_kv::Keys::Range { step, .. } = spec.keys else {
-        unreachable!("{} has keys in a range", spec.name);
-    };
-    let step = step as usize;
     let mut parts: Vec<(Slot, ArgsBuf)> = Vec::new();
     let mut numbers = BTreeMap::new();
     let mut part_of_key = Vec::new();
-    for (at, key) in keys_of(spec, args).enumerate() {
+    for key in keys_of(spec, args) {
         let slot = kvorum_base::slot::slot_of(key);
         let number = *numbers.entry(slot).or_insert_with(|| {
             parts.push((slot, args.iter().take(1).collect()));
             parts.len() - 1
         });
-        // Copy the key into its slot's request, along with its value for a command such as MSET.
-        for position in 1 + at * step..(1 + (at + 1) * step).min(args.len()) {
-            parts[number].1.push(args.get(position));
-        }
+        parts[number].1.push(key);
         part_of_key.push(number as u32);
     }
     (parts, part_of_key)
@@ -113,65 +95,30 @@ impl Gather {
     fn begin_phase(&mut self) -> usize {
         let first = self.parts.len();
         self.awaited = self.requests.len();
-        self.parts.resize(first + self.awaited, Part::Unknown);
+        self.parts.resize(first + self.awaited, Err(Vec::new()));
         first
     }
 
     /// Records the outcome of a part. Returns true if it was the last one awaited.
     fn note(&mut self, part: usize, outcome: &Outcome<'_>) -> bool {
-        self.parts[part] = match outcome.value() {
-            Ok(reply) => {
-                self.bytes += reply.len();
-                Part::Done(reply.to_vec())
-            }
-            Err(_) if matches!(outcome, Outcome::Unknown(_)) => Part::Unknown,
-            Err(text) => Part::Refused(text.to_vec()),
-        };
+        self.bytes += outcome.value().map_or(0, <[u8]>::len);
+        self.parts[part] = outcome.value().map(Vec::from).map_err(Vec::from);
         self.awaited -= 1;
         self.awaited == 0
     }
 
     fn reply(&self, replies: &mut Replies<'_>) {
-        let (mut done, mut refused) = (Vec::new(), Vec::new());
-        for part in &self.parts {
-            match part {
-                Part::Done(reply) => done.push(&reply[..]),
-                Part::Refused(text) => refused.push(text),
-                Part::Unknown => {}
-            }
-        }
-        let is_done = done.len() == self.parts.len();
         let first = usize::from(matches!(self.goal, Goal::Moment { .. })) * self.requests.len();
-        let is_unchanged = !self.spec.is_write() || refused.len() == self.parts.len();
-        match (merge_of(self.spec), refused.first()) {
-            (Some(how), _) if is_done => merge(
-                how,
+        let parts = self.parts.iter().map(|part| part.as_deref());
+        match parts.collect::<Result<Vec<_>, _>>() {
+            Ok(done) => merge(
+                merge_of(self.spec).expect("a command that can be split"),
                 &done[first..][..self.requests.len()],
                 self.part_of_key.iter().copied(),
                 replies,
             ),
-            (_, Some(text)) if is_unchanged => replies.error_bytes(text),
-            _ => replies.error_bytes(&self.doubt(done.len(), refused.len())),
+            Err(text) => replies.error_bytes(text),
         }
-    }
-
-    /// Builds the `-UNKNOWN` error for a write that was split by slot and may be only partly done. It says
-    /// how many parts succeeded, and lists the keys that may be unwritten.
-    fn doubt(&self, done: usize, refused: usize) -> Vec<u8> {
-        let all = self.parts.len();
-        let mut text = Vec::from(format!(
-            "UNKNOWN {done} of {all} parts were done and {refused} refused; of the others it is not known. \
-             Not known to be done, by key:"
-        ));
-        let bytes_max = text.len() + NAMED_KEYS_BYTES_MAX;
-        for (key, part) in keys_of(self.spec, self.request.as_args()).zip(&self.part_of_key) {
-            match self.parts[*part as usize] {
-                Part::Done(_) => {}
-                _ if text.len() + key.len() >= bytes_max => return [&text, &b" ..."[..]].concat(),
-                _ => text.extend(b" ".iter().chain(key_of(key))),
-            }
-        }
-        text
     }
 }
 
@@ -199,10 +146,7 @@ impl Fanout {
     /// Continues once all slots have answered: sends the next round of requests, retries, or replies.
     fn go_on_gathering(&mut self, cx: &mut Context, last: &SubRequest, gather: Gather) {
         let call = last.call(&last.args);
-        let is_done = gather
-            .parts
-            .iter()
-            .all(|part| matches!(part, Part::Done(_)));
+        let is_done = gather.parts.iter().all(Result::is_ok);
         let mut versions = gather.parts.chunks(gather.requests.len()).step_by(2);
         match (gather.goal, versions.next(), versions.next()) {
             (Goal::Moment { .. }, _, None) if is_done => self.send_phase(cx, &call, gather),
@@ -210,7 +154,7 @@ impl Fanout {
                 let call = call.with(gather.spec, &gather.request);
                 match tries < READ_TRIES_MAX {
                     true => self.gather(cx, &call, Goal::Moment { tries: tries + 1 }),
-                    false => cx.send(&call, gather.requests[0].0, Owner::Whole),
+                    false => cx.send(&call, gather.requests[0].0, Owner::Client),
                 }
             }
             (Goal::Watch, ..) => {
@@ -234,9 +178,8 @@ impl Fanout {
     ) {
         let (Gathers { open, bytes }, key) = (&mut self.gathers, sub_request.request_id.key());
         let gather = open.get_mut(&key).expect("the request of a part");
-        // The answers to writes are short, so they are always kept.
         let len = outcome.value().map_or(0, <[u8]>::len);
-        let has_room = gather.spec.is_write() || cx.clients.may_gather(*bytes + len);
+        let has_room = cx.clients.may_gather(*bytes + len);
         let full = match cx.clients.may_gather(gather.bytes + len) {
             true => RequestRefusal::FULL.into(),
             false => RequestRefusal::NO_MEMORY.into(),
@@ -263,7 +206,7 @@ mod tests {
         let request = request(argv);
         let args = request.as_args();
         let spec = kvorum_kv::find(args).expect("a command");
-        let mut gather = Gather::new(spec, args, Goal::Reply);
+        let mut gather = Gather::new(spec, args, Goal::Watch);
         gather.begin_phase();
         for (part, outcome) in answers.iter().enumerate() {
             assert_eq!(gather.note(part, outcome), part + 1 == answers.len());
@@ -277,23 +220,13 @@ mod tests {
         RequestRefusal::error(text).into()
     }
 
-    fn unknown() -> Outcome<'static> {
-        Outcome::Unknown(b"UNKNOWN")
-    }
-
     #[test]
     fn a_request_is_split_by_slot_and_keeps_the_order_within() {
-        let request = request(&["MSET", "a", "1", "b", "2", "{a}x", "3", "a", "4"]);
-        let spec = kvorum_kv::find(request.as_args()).expect("MSET");
+        let request = request(&["MGET", "a", "b", "{a}x", "a"]);
+        let spec = kvorum_kv::find(request.as_args()).expect("MGET");
         let (parts, part_of_key) = split(spec, request.as_args());
         let argv: Vec<String> = parts.iter().map(|(_, args)| format!("{args:?}")).collect();
-        assert_eq!(
-            argv,
-            [
-                r#"["MSET", "a", "1", "{a}x", "3", "a", "4"]"#,
-                r#"["MSET", "b", "2"]"#
-            ]
-        );
+        assert_eq!(argv, [r#"["MGET", "a", "{a}x", "a"]"#, r#"["MGET", "b"]"#]);
         assert_eq!(part_of_key, [0, 1, 0, 0]);
     }
 
@@ -312,39 +245,12 @@ mod tests {
     #[test]
     fn counts_are_added() {
         let answers = [Outcome::Done(b":2\r\n"), Outcome::Done(b":1\r\n")];
-        assert_eq!(gather(&["DEL", "a", "b", "{a}x"], &answers), ":3\r\n");
+        assert_eq!(gather(&["EXISTS", "a", "b", "{a}x"], &answers), ":3\r\n");
     }
 
     #[test]
-    fn a_read_is_refused_and_a_write_only_as_a_whole() {
-        let done = Outcome::Done(b":1\r\n");
-        let no = || refused("TRYAGAIN no");
-        assert_eq!(
-            gather(&["EXISTS", "a", "b"], &[done.clone(), no()]),
-            "-TRYAGAIN no\r\n"
-        );
-        assert_eq!(
-            gather(&["DEL", "a", "b"], &[no(), no()]),
-            "-TRYAGAIN no\r\n"
-        );
-        let reply = gather(&["DEL", "a", "b"], &[done, no()]);
-        assert!(
-            reply.starts_with("-UNKNOWN 1 of 2 parts were done and 1 refused"),
-            "{reply}"
-        );
-        assert!(reply.ends_with("by key: b\r\n"), "{reply}");
-        let reply = gather(&["DEL", "a", "b"], &[unknown(), no()]);
-        assert!(reply.starts_with("-UNKNOWN 0 of 2"), "{reply}");
-        assert!(reply.ends_with("by key: a b\r\n"), "{reply}");
-        let oom = Outcome::Done(b"-OOM no\r\n");
-        let reply = gather(&["MSET", "a", "1", "b", "2"], &[oom.clone(), oom]);
-        assert_eq!(reply, "-OOM no\r\n");
-    }
-
-    #[test]
-    fn a_reply_names_only_so_many_keys() {
-        let long = "k".repeat(NAMED_KEYS_BYTES_MAX);
-        let reply = gather(&["DEL", "a", &long], &[unknown(), unknown()]);
-        assert!(reply.ends_with("by key: a ...\r\n"), "{}", reply.len());
+    fn a_read_is_refused_if_one_part_is() {
+        let answers = [Outcome::Done(b":1\r\n"), refused("TRYAGAIN no")];
+        assert_eq!(gather(&["EXISTS", "a", "b"], &answers), "-TRYAGAIN no\r\n");
     }
 }

@@ -1,11 +1,13 @@
 //! Requests that need the answers of several shards or nodes.
 //!
-//! - [`gather`]: keys of several slots; [`sweeps`]: all keys; [`in_order`]: a range of ordered keys;
+//! - [`gather`]: keys of several slots; [`sweeps`] and [`flush`]: all keys;
+//! - [`in_order`]: a range of ordered keys;
 //! - [`broadcast`]: queries to all nodes; [`rows`]: queries about the clients of all nodes and routers;
 //! - [`copies`]: how many disks have the logs of all shards.
 
 mod broadcast;
 mod copies;
+pub(crate) mod flush;
 pub(crate) mod gather;
 mod in_order;
 pub(crate) mod rows;

@@ -5,8 +5,9 @@
 //! counts slots, and not shards: it asks the owner of the first remaining slot about all remaining slots
 //! (`KVORUM.SLOTS`), and that shard says which it covered. A sweep waits for a sealed slot.
 //!
-//! A one-Redis client's sweep is about all slots. A cluster client's is about those of the shards that its
-//! port stands for; a read restarts if one of them leaves.
+//! A one-Redis client's sweep is about all slots. DBSIZE, KEYS and RANDOMKEY ask all shards at once, and are
+//! [validated](crate::validation). Its flush is no sweep, but [one transaction](flush). A cluster
+//! client's sweep is about the slots of the shards that its port stands for; a read restarts if one leaves.
 //!
 //! The keys of an ordered database move from slot to slot. Each reply about one has a checksum, the *seam*,
 //! and the sweep restarts unless the seams show that every key was covered once ([`kvorum_kv::Table::seam`]).
@@ -22,12 +23,15 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Prng, Slot, SlotSet};
 use kvorum_kv::ranges::{is_among, scan_of_ranges};
 use kvorum_kv::spec::AllKeys;
-use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Spec, TOO_MANY_KEYS, cursor_of, slot_of_cursor};
+use kvorum_kv::validation::{Scope, is_step};
+use kvorum_kv::{
+    KEYS_REPLY_BYTES_MAX, Spec, TOO_MANY_KEYS, cursor_of, slot_of_cursor, swept_slots,
+};
 use kvorum_resp::covered::{Covered, slot_args};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
-use super::Fanout;
+use super::{Fanout, flush};
 use crate::bugs;
 use crate::context::Context;
 use crate::event::PortMode;
@@ -35,6 +39,7 @@ use crate::limits::SWEEP_TRIES_MAX;
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::request::{Call, Cause, Ran};
 use crate::router::table::{Owner, SubRequest};
+use crate::validation::{Progress, Validation};
 
 const MALFORMED: &[u8] = b"ERR a node does not say which slots it covered, or how to go on";
 const WALKING: &str = "TRYAGAIN ranges were split and moved each time that their keys were counted";
@@ -77,8 +82,16 @@ pub(crate) struct Sweep {
     kind: Kind,
     spec: &'static Spec,
     args: ArgsBuf,
-    /// The slots for which no shard has answered yet.
+    /// The slots for which no shard has answered yet, except those that concurrent sub-requests name.
     left: SlotSet,
+    /// The number of unanswered sub-requests.
+    open: usize,
+    /// The slots that each shard has answered for, if the shards are asked concurrently.
+    covered: Vec<SlotSet>,
+    since_tick: u64,
+    /// The first failure of a concurrent sub-request. The client gets it once the others are answered.
+    failure: Option<RequestRefusal>,
+    validation: Option<Validation>,
     /// The number of keys counted or matched so far. `found` has the matching keys, RESP-encoded.
     count: u64,
     found: Vec<u8>,
@@ -122,9 +135,29 @@ impl Kind {
 }
 
 impl Sweep {
-    /// Returns the next sub-request, and the slot whose owner gets it; `None` if all slots are covered.
-    fn question(&self, chance: &mut Prng) -> Option<(Slot, ArgsBuf)> {
-        let (args, first) = (self.args.as_args(), self.left.next_from(0)?);
+    /// Returns true if all shards are asked at once, and not one after the other.
+    fn is_concurrent(&self) -> bool {
+        matches!(self.kind, Kind::Count | Kind::Keys | Kind::Random { .. })
+    }
+
+    /// Sends the sub-requests for the slots that are left.
+    fn send(&mut self, cx: &mut Context, call: &Call<'_>, chance: &mut Prng) {
+        let mut parts = vec![self.left.clone()];
+        if self.is_concurrent() {
+            let left = std::mem::replace(&mut self.left, SlotSet::none());
+            parts = Vec::from_iter(cx.division.parts().iter().map(|part| part.common(&left)));
+        }
+        for slots in parts {
+            if let Some((slot, args)) = self.question(&slots, chance) {
+                self.open += 1;
+                cx.send_generated(call, &args, slot, Owner::Sweep);
+            }
+        }
+    }
+
+    /// Returns the sub-request about `slots`, and the slot whose owner gets it; `None` without slots.
+    fn question(&self, slots: &SlotSet, chance: &mut Prng) -> Option<(Slot, ArgsBuf)> {
+        let (args, first) = (self.args.as_args(), slots.next_from(0)?);
         let database = sign_of(by_sign(args.get(args.len() - 1)).unwrap_or(0));
         let chance = chance.next_u64().to_string();
         let head: &[&[u8]] = match &self.kind {
@@ -151,19 +184,32 @@ impl Sweep {
             args.iter().skip(2).for_each(|option| argv.push(option));
             return Some((slot, argv));
         }
-        slot_args(&self.left).for_each(|arg| argv.push(&arg));
+        let marker = self.validation.as_ref().map(Validation::marker);
+        (marker.into_iter().chain(slot_args(slots))).for_each(|arg| argv.push(&arg));
         Some((first, argv))
     }
 
     /// Merges one shard's reply into the result, and marks its slots as done. `None` if it is malformed.
-    fn add(&mut self, reply: &[u8], chance: &mut Prng, has_time: bool) -> Option<()> {
+    fn add(
+        &mut self,
+        cx: &mut Context,
+        reply: &[u8],
+        chance: &mut Prng,
+        has_time: bool,
+    ) -> Option<()> {
+        let covered = Covered::read(reply)?;
+        if let Some(validation) = &mut self.validation {
+            validation.add(cx, &covered)?;
+        }
         let Covered {
             slots,
             seam,
             mut result,
-        } = Covered::read(reply)?;
+            ..
+        } = covered;
         let (_, last) = slots.runs().last()?;
         self.left.remove_all(&slots);
+        self.covered.extend(self.is_concurrent().then_some(slots));
         self.seam = self.seam.wrapping_add(seam);
         match &mut self.kind {
             Kind::Page { keys, next, .. } => {
@@ -218,7 +264,7 @@ impl Sweep {
 
     fn begin_anew(&mut self) {
         (self.left, self.count, self.found) = (SlotSet::all(), 0, Vec::new());
-        (self.seam, self.tries) = (0, self.tries + 1);
+        (self.seam, self.covered) = (0, Vec::new());
         match &mut self.kind {
             Kind::Databases(keys) => keys.clear(),
             Kind::Random { drawn } => *drawn = None,
@@ -265,6 +311,10 @@ impl Fanout {
     /// Starts a request about all keys of these slots, such as DBSIZE or SCAN.
     pub(crate) fn sweep(&mut self, cx: &mut Context, call: &Call<'_>, slots: SlotSet) -> Ran {
         match Kind::of(call.spec, call.args, cx.env.ranges.ordered()) {
+            Ok(Kind::Flush { .. }) if flush::is_atomic(cx, call) => {
+                cx.clients.go_alone(call)?;
+                flush::send(cx, call);
+            }
             Ok(kind) => {
                 cx.clients.go_alone(call)?;
                 self.begin_sweep(cx, call, kind, slots);
@@ -294,40 +344,106 @@ impl Fanout {
 
     fn begin_sweep(&mut self, cx: &mut Context, call: &Call<'_>, kind: Kind, left: SlotSet) {
         cx.env.counters.sweeps += 1;
-        let sweep = Sweep {
+        let mut sweep = Sweep {
             kind,
             spec: call.spec,
             args: call.args.into(),
             left,
+            open: 0,
+            covered: Vec::new(),
+            since_tick: cx.env.now_tick,
+            failure: None,
+            validation: None,
             count: 0,
             found: Vec::new(),
             seam: 0,
             tries: 1,
         };
+        if sweep.is_concurrent() {
+            sweep.validation = Validation::begin(cx, call.mode, Scope::Names, Owner::Sweep);
+        }
         self.query_next(cx, call, sweep);
     }
 
-    /// Queries the owner of the first slot that is not covered yet, or answers the client if none is left.
-    fn query_next(&mut self, cx: &mut Context, call: &Call<'_>, sweep: Sweep) {
+    /// Queries the owners of the slots that are not covered yet, or ends the sweep if none is left.
+    fn query_next(&mut self, cx: &mut Context, call: &Call<'_>, mut sweep: Sweep) {
         let others = self.sweeps.values().map(|sweep| sweep.found.len());
         if matches!(sweep.kind, Kind::Keys) && sweep.found.len() > KEYS_REPLY_BYTES_MAX {
-            cx.clients.reply_error(call.request_id, TOO_MANY_KEYS);
+            sweep.failure = Some(RequestRefusal::error(TOO_MANY_KEYS));
         } else if !cx.clients.may_gather(sweep.found.len()) {
-            cx.clients
-                .reply_error(call.request_id, RequestRefusal::NO_MEMORY.text());
+            sweep.failure = Some(RequestRefusal::NO_MEMORY);
         } else if matches!(sweep.kind, Kind::Keys) && !cx.clients.may_gather(others.sum()) {
-            cx.clients
-                .reply_error(call.request_id, RequestRefusal::FULL.text());
-        } else if let Some((slot, args)) = sweep.question(&mut self.chance) {
+            sweep.failure = Some(RequestRefusal::FULL);
+        }
+        match sweep.failure {
+            Some(_) => sweep.found = Vec::new(),
+            None => sweep.send(cx, call, &mut self.chance),
+        }
+        if sweep.open > 0 {
             self.sweeps.insert(call.request_id.conn, sweep);
-            cx.send_generated(call, &args, slot, Owner::Sweep);
-        } else if let Kind::Databases(keys) = sweep.kind {
-            self.found(cx, call.request_id, |findings| findings.keys = Some(keys));
-        } else if matches!(sweep.kind, Kind::Install { .. }) && sweep.spec.all_keys.is_some() {
-            cx.run_again(&call.with(sweep.spec, &sweep.args));
+        } else if let Some(failure) = sweep.failure.take() {
+            self.sweep_failed(cx, call, &sweep, &failure.into());
         } else {
-            cx.clients
-                .reply(call.request_id, |replies| sweep.reply(replies));
+            self.end_attempt(cx, call, sweep);
+        }
+    }
+
+    /// Decides whether the result of a sweep that has covered all its slots is complete and atomic.
+    fn end_attempt(&mut self, cx: &mut Context, call: &Call<'_>, mut sweep: Sweep) {
+        // A cluster client's request reaches only some of the shards.
+        if call.mode != PortMode::Redis {
+            return self.end_sweep(cx, call, sweep, Progress::Valid);
+        }
+        if sweep.is_concurrent() {
+            (cx.division).learn(std::mem::take(&mut sweep.covered), sweep.since_tick);
+        }
+        // The shards' checksums of their key range bounds sum to 0, unless a range moved and keys were missed
+        // or seen twice.
+        let progress = if sweep.seam != 0 && !cx.env.config.planted.has(bugs::SEAMS_IGNORED) {
+            sweep.tries += 1;
+            if sweep.tries > SWEEP_TRIES_MAX {
+                return self.sweep_failed(
+                    cx,
+                    call,
+                    &sweep,
+                    &RequestRefusal::unavailable(WALKING).into(),
+                );
+            }
+            (sweep.validation.as_mut()).map_or(Progress::Again, |one| one.read_again(cx))
+        } else if matches!(sweep.kind, Kind::Random { drawn: Some(_) }) {
+            // The key existed when its shard drew it. Only "there is no key" is a claim about all shards.
+            Progress::Valid
+        } else {
+            (sweep.validation.as_mut()).map_or(Progress::Valid, |one| one.end_attempt(cx, call))
+        };
+        self.end_sweep(cx, call, sweep, progress);
+    }
+
+    /// Answers or repeats a sweep that has covered all its slots, as its validation has decided.
+    fn end_sweep(
+        &mut self,
+        cx: &mut Context,
+        call: &Call<'_>,
+        mut sweep: Sweep,
+        progress: Progress,
+    ) {
+        match (progress, &mut sweep.kind) {
+            (Progress::Waiting, _) => drop(self.sweeps.insert(call.request_id.conn, sweep)),
+            (Progress::Failed(text), _) => cx.clients.reply_error(call.request_id, text),
+            (Progress::Again, _) => {
+                sweep.begin_anew();
+                self.query_next(cx, &call.until(cx.env.deadline_tick()), sweep);
+            }
+            (Progress::Valid, Kind::Databases(keys)) => {
+                let keys = std::mem::take(keys);
+                self.found(cx, call.request_id, |findings| findings.keys = Some(keys));
+            }
+            (Progress::Valid, Kind::Install { .. }) if sweep.spec.all_keys.is_some() => {
+                cx.run_again(&call.with(sweep.spec, &sweep.args));
+            }
+            (Progress::Valid, _) => {
+                (cx.clients).reply(call.request_id, |replies| sweep.reply(replies))
+            }
         }
     }
 
@@ -341,27 +457,33 @@ impl Fanout {
         let mut call = sub_request.call(&sub_request.args);
         let sweep = self.sweeps.remove(&call.request_id.conn);
         let mut sweep = sweep.expect("the sweep of a sub-request");
-        let has_time = cx.env.now_tick + cx.env.config.deadline_ticks / 2 < call.deadline_tick;
-        let Ok(reply) = outcome.value() else {
-            return self.sweep_failed(cx, &call, &sweep, outcome);
-        };
-        if sweep.add(reply, &mut self.chance, has_time).is_none() {
-            return self.sweep_failed(cx, &call, &sweep, &RequestRefusal::error(MALFORMED).into());
+        if let Some(validation) = sweep.validation.as_mut().filter(|_| is_step(call.spec)) {
+            let progress = validation.answered(cx, &call, outcome);
+            return self.end_sweep(cx, &call, sweep, progress);
         }
+        sweep.open -= 1;
+        if sweep.is_concurrent()
+            && let Some(Ok(asked)) = swept_slots(call.spec, call.args)
+        {
+            sweep.left = asked;
+        }
+        let has_time = cx.env.now_tick + cx.env.config.deadline_ticks / 2 < call.deadline_tick;
+        let failure = match outcome.value() {
+            Ok(reply) => (sweep.add(cx, reply, &mut self.chance, has_time).is_none())
+                .then(|| RequestRefusal::error(MALFORMED)),
+            Err(_) if !sweep.is_concurrent() => {
+                return self.sweep_failed(cx, &call, &sweep, outcome);
+            }
+            Err(text) => Some(RequestRefusal::new(
+                outcome.reason().cloned().unwrap_or(Reason::Final),
+                text,
+            )),
+        };
+        sweep.failure = sweep.failure.take().or(failure);
         if cx.env.config.planted.has(bugs::MOVING_SLOT_MISSED) {
             let (map, slots) = (&cx.router.remote.map, (0..SLOT_COUNT).map(Slot));
             for slot in slots.filter(|slot| map.owner(*slot) == map.owner(sub_request.slot)) {
                 sweep.left.remove(slot);
-            }
-        }
-        // The shards' checksums of their key range bounds sum to 0, unless a range moved and keys were missed
-        // or seen twice. Skip this test for a cluster client, whose request reaches only some of the shards.
-        let has_gap = sweep.left.is_empty() && sweep.seam != 0 && call.mode == PortMode::Redis;
-        if has_gap && !cx.env.config.planted.has(bugs::SEAMS_IGNORED) {
-            sweep.begin_anew();
-            if sweep.tries > SWEEP_TRIES_MAX {
-                let outcome = RequestRefusal::unavailable(WALKING).into();
-                return self.sweep_failed(cx, &call, &sweep, &outcome);
             }
         }
         // Renew the deadline after each reply, since flushing one database may take many requests.

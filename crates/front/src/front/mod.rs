@@ -45,6 +45,7 @@ use crate::blocking::Blocking;
 use crate::config::Config;
 use crate::connection::Clients;
 use crate::context::Context;
+use crate::division::Division;
 use crate::env::Env;
 use crate::event::{Effect, LinkId};
 use crate::fanout::Fanout;
@@ -101,6 +102,7 @@ impl Front {
             cx: Context {
                 router: Router::new(&config),
                 clients: Clients::new(config.buffer_bytes),
+                division: Division::default(),
                 env: Env {
                     config,
                     ..Env::default()

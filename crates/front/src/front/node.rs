@@ -285,9 +285,10 @@ impl Front {
         self.cx.router.remote.ips.get(host).map(String::as_str)
     }
 
-    /// Records the highest feature level that any shard is known to have enabled.
-    pub fn set_level(&mut self, level: u32) {
-        links::set_level(&mut self.cx, level);
+    /// Records the highest feature level that any shard is known to have enabled, and the `expected` one that
+    /// the cluster has or is about to have.
+    pub fn set_level(&mut self, level: u32, expected: u32) {
+        links::set_level(&mut self.cx, level, expected);
     }
 
     /// Closes the routers' pub/sub connections, since this node is cut off and misses messages.

@@ -13,7 +13,7 @@ use crate::backend::local::Groups;
 use crate::backend::{Ticket, legacy};
 use crate::connection::held::Held;
 use crate::connection::replies::Answered;
-use crate::fanout::gather::Goal;
+use crate::fanout::flush;
 use crate::limits::{OUTPUT_BYTES_MAX, SMALL_READ_BYTES};
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::pipeline::speculation::long::LongSpeculation;
@@ -99,7 +99,7 @@ impl Front {
             Origin::SubRequest => match self.cx.router.take_attempt(to.seq) {
                 None => return write(&mut Replies::nobody()),
                 Some((ticket, request))
-                    if matches!(request.owner, Owner::Client | Owner::Whole)
+                    if request.owner == Owner::Client
                         && request.spec.keys != Keys::None
                         && request.open_question().is_none() =>
                 {
@@ -231,10 +231,6 @@ impl Front {
         cx.release(request);
         cx.env.counters.unknown += u64::from(matches!(outcome, Outcome::Unknown(_)));
         match request.owner {
-            Owner::Whole if matches!(reason, Some(Reason::CrossSlot | Reason::TooLarge)) => {
-                self.fanout
-                    .gather(cx, &request.call(&request.args), Goal::Reply);
-            }
             Owner::Client
                 if reason == Some(&Reason::CrossSlot) && request.spec.keys == Keys::Transaction =>
             {
@@ -251,7 +247,7 @@ impl Front {
                 cx.clients
                     .reply(request_id, |replies| replies.integer(there + heard as i64));
             }
-            Owner::Client | Owner::Whole | Owner::Message { .. } => {
+            Owner::Client | Owner::Message { .. } => {
                 cx.clients.conclude(request_id, outcome);
             }
             Owner::Burst(number) => self.pipelines.burst_answered(cx, number, outcome),
@@ -266,6 +262,11 @@ impl Front {
                 .watch_answered(request_id, request.args.as_args(), outcome),
             Owner::Part(part) => self.fanout.part_answered(cx, request, part, outcome),
             Owner::Sweep => self.fanout.sweep_answered(cx, request, outcome),
+            Owner::Flush => {
+                if let Some(catalog) = flush::answered(cx, request, outcome) {
+                    self.receive_catalog(catalog);
+                }
+            }
             Owner::Search(number) => {
                 if let Some(catalog) = self.searches.answered(cx, number, request, outcome) {
                     self.receive_catalog(&catalog);

@@ -50,6 +50,17 @@ impl Front {
         if clients.pause.holds(spec, self.cx.env.now_tick) && !clients.is_link(request_id.conn) {
             return Err(Cause::Pause);
         }
+        if !self.cx.router.remote.was_reached
+            && self.cx.env.is_router()
+            && (spec.all_keys.is_some()
+                || matches!(
+                    spec.run,
+                    Run::Node(NodeCommand::Range | NodeCommand::Search(_))
+                ))
+        {
+            // The cluster's feature level decides whether this is atomic, and a new router does not know it.
+            return Err(Cause::Group(0));
+        }
         if self.pubsub.withholds_for(&self.cx, request_id.conn) {
             // While the client's SUBSCRIBE is unconfirmed, only its subscription commands may run. Otherwise
             // another client could see the effect of a later command, conclude that the subscription is
@@ -226,23 +237,17 @@ impl Front {
     /// command normally goes to the shard of its first key, which locks and fetches the other keys.
     fn send_alone(&mut self, mut member: Member) {
         let call @ Call { spec, args, .. } = member.call();
-        let owner = if spec.is_message() {
+        if spec.is_message() {
             return self.pubsub.send_message(&mut self.cx, &call);
-        } else if merge_of(spec).is_none() || slot_of_keys(keys_of(spec, args)).is_ok() {
-            Owner::Client
-        } else if spec.is_read() {
-            return self
-                .fanout
-                .gather(&mut self.cx, &call, Goal::Moment { tries: 1 });
-        } else if let Err(refusal) = kvorum_kv::resolve(spec, args, &mut Vec::new()) {
-            return self.cx.clients.reply_error(call.request_id, refusal.text());
-        } else {
-            Owner::Whole
-        };
+        }
+        if spec.is_read() && merge_of(spec).is_some() && slot_of_keys(keys_of(spec, args)).is_err()
+        {
+            return (self.fanout).gather(&mut self.cx, &call, Goal::Moment { tries: 1 });
+        }
         let slot = slot_of(member.first_key());
         let home = key_of_large_value(spec, args).map(|name| self.cx.env.ranges.slot_of(name));
         let args = std::mem::take(&mut member.args);
-        let mut request = SubRequest::new(&member.call(), args, slot, owner);
+        let mut request = SubRequest::new(&member.call(), args, slot, Owner::Client);
         request.home = home;
         self.cx.send_request(request);
     }
@@ -380,6 +385,7 @@ fn check_keyless(spec: &'static Spec, args: Args<'_>) -> Result<(), Vec<u8>> {
     // Validate the request here, since a node of kvorum's first release checks transactions only partly.
     Operation::parse(spec, args)?;
     let names_slots = kvorum_kv::swept_slots(spec, args).is_some()
+        || kvorum_kv::is_cluster_flush(spec)
         || kvorum_kv::is_of_manager(spec)
         || kvorum_kv::named_view(spec, args).is_some();
     if names_slots {

@@ -123,6 +123,7 @@ impl Front {
                 env,
                 clients,
                 router,
+                ..
             } = &mut self.cx;
             router.remote.wants_calls = self.monitors.has_clients();
             router.remote.headroom =
@@ -261,6 +262,7 @@ impl Front {
         self.feeds.tick(&mut self.cx, self.stopping.is_some());
         self.fanout.tick_relays(&mut self.cx);
         self.searches.tick(&mut self.cx);
+        self.cx.division.tick(self.cx.env.now_tick);
     }
 
     fn opened(&mut self, profile: Profile) {

@@ -86,8 +86,9 @@ pub(crate) fn set_large_values(cx: &mut Context, are_taken: bool) {
 }
 
 /// Records which features all nodes support (the feature level), and notifies routers of a change.
-pub(crate) fn set_level(cx: &mut Context, level: u32) {
-    if std::mem::replace(&mut cx.env.level, level) != level {
+pub(crate) fn set_level(cx: &mut Context, level: u32, expected: u32) {
+    if (cx.env.level, cx.env.expected_level) != (level, expected) {
+        (cx.env.level, cx.env.expected_level) = (level, expected);
         push_to_routers(cx, push_level);
     }
 }
@@ -196,10 +197,14 @@ fn push_large_values(cx: &mut Context, conn: ConnId) {
     });
 }
 
-/// Sends a router the cluster's feature level. A router of 0.5.0 ignores this push.
+/// Sends a router the cluster's feature level, and the expected one. Older routers ignore what they do not know.
 fn push_level(cx: &mut Context, conn: ConnId) {
-    let level = i64::from(cx.env.level);
-    (cx.clients).push_on_link(conn, wire::LEVEL, |replies| replies.integer(level));
+    for (kind, level) in [
+        (wire::LEVEL, cx.env.level),
+        (wire::EXPECTED_LEVEL, cx.env.expected_level),
+    ] {
+        (cx.clients).push_on_link(conn, kind, |replies| replies.integer(level.into()));
+    }
 }
 
 /// Sends a router all nodes' addresses. It links to each, so that it learns of a new primary immediately.

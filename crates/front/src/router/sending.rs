@@ -67,7 +67,10 @@ impl Router {
     fn back_end_for(&mut self, env: &mut Env, id: Id, groups: &dyn Groups) -> Result<Via, String> {
         let (request, now_tick) = (&mut self.table[id], env.now_tick);
         request.range = env.ranges.range_of(request.spec, request.args.as_args());
-        let kind = (Way::of(request.spec), request.version);
+        let kind = (
+            Way::of(request.spec, request.args.as_args()),
+            request.version,
+        );
         if let Owner::Broadcast(node) = request.owner {
             return self.remote.link_to(node, kind, now_tick).map(Via::Link);
         }

@@ -53,6 +53,8 @@ pub(crate) enum Owner {
     /// A client's request that was split into one sub-request per slot. Holds this sub-request's index.
     Part(u32),
     Sweep,
+    /// A client's FLUSHALL or FLUSHDB, as one transaction.
+    Flush,
     Search(u64),
     /// A subscription to the changes of a shard.
     Feed,
@@ -72,8 +74,6 @@ pub(crate) enum Owner {
     Probe(u64),
     /// The blocked clients whose commands are retried in the batch with this number.
     Tries(u64),
-    /// A multi-slot request that was sent unsplit. It is split by slot if it cannot run atomically.
-    Whole,
     /// A batch of pipelined commands, by its number. The outcome goes to the clients that sent them.
     Burst(u64),
     /// A batch of reads that is split by shard: the batch's number, and the index of this shard's part.

@@ -4,6 +4,8 @@
 //! once. Unlike a sweep it queries all shards concurrently: it divides the slots as the last replies did, and
 //! retries the slots that a reply has not covered. No two open requests name the same slot.
 //!
+//! A phase that reads documents is [validated](crate::validation), so that they show one moment.
+//!
 //! This front end's catalog may be stale. Shards [report that](kvorum_kv::search::message), and the search
 //! restarts. A reply that comes from the catalog alone, such as an error or a list of indexes, is confirmed
 //! by one shard first, since every shard has each acknowledged change.
@@ -26,6 +28,7 @@ use kvorum_kv::search::{
     Answer, Command, Coordinator, DATABASE, Definition, KEYS_MAX, Next, blocks_in, explain,
     is_shard_search, rows, script_of_add,
 };
+use kvorum_kv::validation::{self, Scope};
 use kvorum_kv::{Catalog, Rule, SearchCommand as Is, Spec, installing, named, swept_slots};
 use kvorum_resp::covered::{Covered, slot_args};
 use kvorum_resp::{Args, ArgsBuf, Replies};
@@ -33,10 +36,11 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 use crate::config::Config;
 use crate::context::{Context, spec_of};
 use crate::event::PortMode;
-use crate::limits::{DELETE_BYTES_MAX, DELETE_KEYS_MAX, SEARCH_DIVISION_TICKS, SWEEP_TRIES_MAX};
+use crate::limits::{DELETE_BYTES_MAX, DELETE_KEYS_MAX, DIVISION_TICKS, SWEEP_TRIES_MAX};
 use crate::outcome::Outcome;
 use crate::request::{Call, RequestId};
 use crate::router::table::{Owner, SubRequest};
+use crate::validation::{Progress, Validation};
 use cursors::{Cursors, Refill};
 use definitions::{Done, check_permissions, text_of, unknown};
 use memory::Memory;
@@ -55,10 +59,6 @@ pub(crate) struct Searches {
     /// The running searches, by attempt number. A reply to an earlier attempt finds no entry.
     running: BTreeMap<u64, Search>,
     attempts: u64,
-    /// A cache of which slots belong to the same shard, learned from the replies to a recent search.
-    division: Vec<SlotSet>,
-    /// Searches numbered up to this began before the cache `division` was last reset, and must not refill it.
-    divided_after: u64,
     /// A cache of parsed index definitions, by their encoded form.
     parsed: BTreeMap<Vec<u8>, Arc<Definition>>,
     cursors: Cursors,
@@ -92,6 +92,7 @@ struct Search {
     /// shard's checksum of its key range bounds. The sum is zero unless keys moved between ranges meanwhile.
     covered: Vec<SlotSet>,
     seam: i64,
+    validation: Option<Validation>,
     /// The keys that FT.DROPINDEX has found at each shard.
     found: Vec<Vec<Vec<u8>>>,
 }
@@ -112,7 +113,6 @@ enum Stage {
 impl Searches {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
-            division: vec![SlotSet::all()],
             cursors: Cursors::new(crc32c(config.run_id.as_bytes()).into()),
             ..Self::default()
         }
@@ -178,16 +178,14 @@ impl Searches {
             open: 0,
             covered: Vec::new(),
             seam: 0,
+            validation: None,
             found: Vec::new(),
         };
         match search.stage {
             Stage::Confirming(_) | Stage::Writing(..) => {
                 search.query(cx, &SlotSet::of_runs([(0, 0)]));
             }
-            _ => self
-                .division
-                .iter()
-                .for_each(|slots| search.query(cx, slots)),
+            _ => search.begin_phase(cx),
         }
         self.running.insert(number, search);
     }
@@ -279,7 +277,12 @@ impl Searches {
         outcome: &Outcome<'_>,
     ) -> Option<Vec<u8>> {
         let search = self.running.get_mut(&number)?;
-        let request_id = search.order.request_id;
+        if validation::is_step(request.spec) {
+            let call = search.order.call(cx);
+            let progress = search.validation.as_mut()?.answered(cx, &call, outcome);
+            self.go_on(cx, number, progress);
+            return None;
+        }
         let mut taken = search.take(cx, request, outcome);
         // Building the reply copies the rows, so they may take only half of the free memory.
         if search.memory_bytes() > cx.clients.half_of_headroom() {
@@ -292,7 +295,8 @@ impl Searches {
             self.memory.put_aside(search.order, bytes);
             return None;
         }
-        let done = match taken {
+        let progress = match taken {
+            Err(text) => Progress::Failed(text),
             Ok(Some(catalog)) => return Some(catalog),
             Ok(None) if search.open > 0 => return None,
             // Restart: a key moved between key ranges during the search, and may be missing or found twice.
@@ -300,16 +304,44 @@ impl Searches {
                 self.restart(cx, number);
                 return None;
             }
-            done => done,
+            Ok(None) => {
+                if matches!(search.stage, Stage::Searching(..)) {
+                    let covered = std::mem::take(&mut search.covered);
+                    cx.division.learn(covered, search.order.since_tick);
+                }
+                let call = search.order.call(cx);
+                (search.validation.as_mut())
+                    .map_or(Progress::Valid, |one| one.end_attempt(cx, &call))
+            }
         };
-        let search = self.running.remove(&number)?;
-        if let Err(text) = done.and_then(|_| self.end_phase(cx, search)) {
-            cx.clients.reply_error(request_id, text);
+        self.go_on(cx, number, progress);
+        None
+    }
+
+    /// Ends or repeats a phase whose replies are complete, as its validation has decided.
+    fn go_on(&mut self, cx: &mut Context, number: u64, progress: Progress) {
+        let mut search = self.running.remove(&number).expect("a running search");
+        let request_id = search.order.request_id;
+        match progress {
+            Progress::Waiting | Progress::Again => {
+                if let (Progress::Again, Stage::Searching(coordinator, _)) =
+                    (progress, &mut search.stage)
+                {
+                    coordinator.repeat_phase();
+                    search.query_all(cx);
+                }
+                self.running.insert(number, search);
+            }
+            Progress::Failed(text) => cx.clients.reply_error(request_id, text),
+            Progress::Valid => {
+                if let Err(text) = self.end_phase(cx, search) {
+                    cx.clients.reply_error(request_id, text);
+                }
+            }
         }
         if !self.running.contains_key(&number) {
             self.memory.end(number);
         }
-        None
     }
 
     fn end_phase(&mut self, cx: &mut Context, mut search: Search) -> Done {
@@ -338,19 +370,13 @@ impl Searches {
                 cx.run_again(&call.with(call.spec, &without_option));
             }
             Stage::Searching(coordinator, index) => {
-                let covered = std::mem::take(&mut search.covered);
-                if search.number > self.divided_after {
-                    self.division = covered;
-                }
                 match coordinate(|| coordinator.end_phase())? {
-                    Next::Again => self
-                        .division
-                        .iter()
-                        .for_each(|slots| search.query(cx, slots)),
+                    Next::Again => search.begin_phase(cx),
                     Next::Done(_) if search.order.command == Is::DropIndex => search.delete(cx),
                     // FT.SPELLCHECK used this process's dictionaries, so ask a shard if they are current.
                     Next::Done(answer) if search.order.command == Is::Spellcheck => {
                         search.stage = confirming(|replies| answer.reply(replies));
+                        search.validation = None;
                         search.query(cx, &SlotSet::of_runs([(0, 0)]));
                     }
                     Next::Done(answer)
@@ -402,9 +428,8 @@ impl Searches {
             .chain(self.memory.waiting())
             .filter_map(|order| order.refill);
         self.cursors.expire(now_tick, &refills);
-        if now_tick.is_multiple_of(SEARCH_DIVISION_TICKS) {
-            (self.division, self.parsed) = (vec![SlotSet::all()], BTreeMap::new());
-            self.divided_after = self.attempts;
+        if now_tick.is_multiple_of(DIVISION_TICKS) {
+            self.parsed.clear();
         }
     }
 }
@@ -486,6 +511,26 @@ impl Search {
         }
     }
 
+    /// Sends the coordinator's next request to all shards.
+    fn begin_phase(&mut self, cx: &mut Context) {
+        // FT.GET reads one key, FT.INFO only reports progress, and FT.DROPINDEX deletes whatever it finds.
+        let is_atomic = !matches!(self.order.command, Is::Get | Is::Info | Is::DropIndex);
+        self.validation = match &self.stage {
+            Stage::Searching(coordinator, index) if is_atomic && coordinator.reads_documents() => {
+                let (scope, owner) = (Scope::Index(index.name()), Owner::Search(self.number));
+                Validation::begin(cx, PortMode::Redis, scope, owner)
+            }
+            _ => None,
+        };
+        self.query_all(cx);
+    }
+
+    fn query_all(&mut self, cx: &mut Context) {
+        for slots in cx.division.parts() {
+            self.query(cx, &slots);
+        }
+    }
+
     fn query(&mut self, cx: &mut Context, slots: &SlotSet) {
         let (name, request) = match &self.stage {
             Stage::Searching(coordinator, _) => {
@@ -499,7 +544,8 @@ impl Search {
             request,
             self.order.command == Is::Verify,
         );
-        self.send_for(cx, question.args().iter().collect(), slots);
+        let marker = self.validation.as_ref().map(Validation::marker);
+        self.send_for(cx, question.args().iter().chain(&marker).collect(), slots);
     }
 
     /// Deletes the keys that FT.DROPINDEX has found. Each DEL has the keys of one shard, so it spans shards
@@ -550,6 +596,9 @@ impl Search {
                 }
                 (Verdict::Partial(partial), Stage::Searching(coordinator, _)) => {
                     coordinate(|| coordinator.add(partial))?;
+                    if let Some(validation) = &mut self.validation {
+                        validation.add(cx, &covered).ok_or(MALFORMED)?;
+                    }
                     if self.order.command == Is::DropIndex {
                         self.found.push(coordinator.take_keys());
                     }

@@ -227,7 +227,7 @@ impl Storm {
             14..16 => Asked::Bits { key },
             16..18 => {
                 let token = self.token();
-                let keys = (0..3).map(|number| format!("multi-{token}-{number}"));
+                let keys = (0..3).map(|number| format!("multi-{{{token}}}-{number}"));
                 Asked::MultiSet {
                     keys: keys.collect(),
                     value: token,
@@ -327,7 +327,7 @@ impl Storm {
         for key in (0..KEYS).map(|number| format!("key-{number}")) {
             self.judge_key(&key)?;
         }
-        self.judge_splits()
+        self.judge_multi_sets()
     }
 
     /// The tokens of a key, in their order, and what each client was told of it.
@@ -441,7 +441,7 @@ impl Storm {
         Ok(())
     }
 
-    fn judge_splits(&self) -> Verdict {
+    fn judge_multi_sets(&self) -> Verdict {
         for requester in &self.askers {
             for (asked, reply) in requester
                 .asked
@@ -461,13 +461,10 @@ impl Storm {
                         ensure!(there == keys.len(), "{keys:?}: {there} of an OK are there");
                     }
                     Reply::Error(text) if text.starts_with("UNKNOWN") => {
-                        // Those that it does not name are there.
-                        for key in keys.iter().filter(|key| !text.contains(key.as_str())) {
-                            ensure!(
-                                is_there(&key) || !text.contains("by key:"),
-                                "{key} is not there: {text}"
-                            );
-                        }
+                        ensure!(
+                            there % keys.len() == 0,
+                            "{keys:?}: {there} of an UNKNOWN are there"
+                        );
                     }
                     _ => ensure!(
                         there == 0,

@@ -291,20 +291,24 @@ fn wrong_requests_over_the_keyspace_get_redis_s_words() {
     );
 }
 
-fn keys_of_several_slots_are_split_and_put_together() {
+fn reads_of_several_slots_are_split_and_writes_are_not() {
     let mut world = World::new(2, 3, 3);
     let conn = world.open(0);
-    assert_eq!(ask(&mut world, conn, "MSET a 1 b 2 c 3 {a}d 4"), ok());
+    for line in ["MSET a 1 {a}d 4", "SET b 2", "SET c 3"] {
+        assert_eq!(ask(&mut world, conn, line), ok());
+    }
     let values = Reply::Array(vec![bulk("3"), Reply::Bulk(None), bulk("1"), bulk("4")]);
     assert_eq!(ask(&mut world, conn, "MGET c x a {a}d"), values);
     assert_eq!(ask(&mut world, conn, "EXISTS a b x a"), Reply::Integer(3));
     assert_eq!(ask(&mut world, conn, "TOUCH a b x"), Reply::Integer(2));
-    assert_eq!(ask(&mut world, conn, "DEL a b x"), Reply::Integer(2));
-    assert_eq!(ask(&mut world, conn, "UNLINK c {a}d a"), Reply::Integer(2));
-    let Reply::Error(text) = ask(&mut world, conn, "MSETNX a 1 b 2") else {
-        panic!("MSETNX over two slots");
-    };
-    assert!(text.starts_with("CROSSSLOT"), "{text}");
+    // These shards cannot lend their keys, so no write over them could be atomic.
+    for line in ["MSET a 5 b 5", "DEL a b", "UNLINK a b", "MSETNX a 5 x 5"] {
+        let Reply::Error(text) = ask(&mut world, conn, line) else {
+            panic!("{line} is done");
+        };
+        assert!(text.starts_with("CROSSSLOT"), "{text}");
+    }
+    assert_eq!(ask(&mut world, conn, "MGET c x a {a}d"), values);
 }
 
 fn a_client_of_version_3_gets_that_version() {
@@ -654,7 +658,7 @@ in_each_setup! {
     a_read_over_slots_does_not_show_half_of_a_write,
     each_database_has_its_own_keys_in_all_shards,
     wrong_requests_over_the_keyspace_get_redis_s_words,
-    keys_of_several_slots_are_split_and_put_together,
+    reads_of_several_slots_are_split_and_writes_are_not,
     a_client_of_version_3_gets_that_version,
     a_sealed_slot_is_waited_for_alone_and_refused_in_the_end,
     a_pipeline_has_time_for_as_long_as_it_gets_on,

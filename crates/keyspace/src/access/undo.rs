@@ -12,7 +12,7 @@ use crate::undo::{Before, Record};
 impl KeyAccess {
     pub(crate) fn begin_undo(&mut self) {
         self.effects.set_savepoint();
-        self.undo.begin();
+        self.undo.begin(self.table.stamps.name_change);
     }
 
     #[inline]
@@ -97,6 +97,7 @@ impl KeyAccess {
         self.table.garbage_mut().add_nodes(garbage);
         if takes_back {
             self.effects.roll_back();
+            self.table.stamps.name_change = self.undo.name_change;
         }
     }
 

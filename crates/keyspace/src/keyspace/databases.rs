@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use kvorum_base::name::DATABASES;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Slot, SlotSet};
 
 use super::Keyspace;
 use crate::bugs;
 use crate::level::Rule;
-use crate::limits::KEYLESS_UNITS;
+use crate::limits::{KEYLESS_UNITS, LOOKUP_UNITS};
 use crate::position::Position;
 use crate::ranges::{Founding, NotOrdered};
 use crate::storage::StoredKey;
@@ -83,6 +84,43 @@ impl<D> Keyspace<D> {
             return self.clear_in(slots);
         }
         self.remove_database(database, slots);
+    }
+
+    /// Flushes one database, or all for `None`, in all shards. `question` is the query that locks the other
+    /// shards. Does nothing if the running request must be run again, with those locks or on another thread.
+    ///
+    /// This must be all that the request does. Nothing can fail once the first key is removed, so the keys
+    /// are not saved for undo, and a flush of any size needs no memory and meets no limit.
+    pub fn flush_cluster(&mut self, database: Option<u8>, question: &[u8]) {
+        self.need_all_here();
+        if self.reaches_others() {
+            self.query_others(database.unwrap_or(0), question);
+        }
+        if self.access.step.has_wants() {
+            return;
+        }
+        let served = Arc::clone(self.served());
+        let is_quick = self.table().removed_at_once(database, &served) == *served;
+        if !is_quick && !self.has_time_for(self.table().stored_len() * LOOKUP_UNITS) {
+            return;
+        }
+        self.flush_others(database);
+        let undo = std::mem::take(&mut self.access.undo);
+        self.flush_slots(database.map_or(u16::MAX, |one| 1 << one), &served);
+        self.access.undo = undo;
+        // Other shards flush after the reply. Tracking clients must drop those shards' keys before it.
+        self.effects_mut().trace_flush();
+    }
+
+    /// Removes the keys in `slots` of the databases in the bit mask `databases`.
+    pub(super) fn flush_slots(&mut self, databases: u16, slots: &SlotSet) {
+        self.effects_mut().side_effects.removed_unnamed = true;
+        if databases == u16::MAX {
+            return self.clear_in(slots);
+        }
+        for database in (0..DATABASES).filter(|database| databases >> database & 1 == 1) {
+            self.clear_database(database, slots);
+        }
     }
 
     fn remove_database(&mut self, database: u8, slots: &SlotSet) {

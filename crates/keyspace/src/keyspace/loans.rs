@@ -1,8 +1,7 @@
 //! The five steps of a [loan](crate::loans), with their effects on keys, expiry times and the clock.
 
 use bytes::Bytes;
-use kvorum_base::name::DATABASES;
-use kvorum_base::{GroupId, Malformed, Reader, SlotSet, UnixMillis};
+use kvorum_base::{GroupId, Malformed, Reader, UnixMillis};
 
 use super::Keyspace;
 use super::trials::RunTrial;
@@ -129,7 +128,7 @@ impl<D> Keyspace<D> {
             self.effects_mut().side_effects.touched.extend(names);
         }
         if let Some(slots) = returning.slots.filter(|_| returning.flushed != 0) {
-            self.flush_returned(returning.flushed, &slots);
+            self.flush_slots(returning.flushed, &slots);
         }
         for (name, key) in returning.keys {
             self.table_mut().put_returned(&name, key);
@@ -140,16 +139,6 @@ impl<D> Keyspace<D> {
         }
         if let Some(stamps) = unstamped {
             self.access.table.stamps = stamps;
-        }
-    }
-
-    fn flush_returned(&mut self, databases: u16, slots: &SlotSet) {
-        self.effects_mut().side_effects.removed_unnamed = true;
-        if databases == u16::MAX {
-            return self.clear_in(slots);
-        }
-        for database in (0..DATABASES).filter(|database| databases >> database & 1 == 1) {
-            self.clear_database(database, slots);
         }
     }
 

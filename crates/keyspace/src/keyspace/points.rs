@@ -4,7 +4,7 @@ use kvorum_base::Index;
 
 use super::Keyspace;
 use crate::bugs;
-use crate::stamps::{Point, Since};
+use crate::stamps::{Point, Since, Validity};
 
 impl<D> Keyspace<D> {
     /// Records that the following changes are made by applying the log entry at `index`.
@@ -21,13 +21,42 @@ impl<D> Keyspace<D> {
         self.table().stamps.applied()
     }
 
+    /// Returns the index of the log entry that is being applied, or else of the one applied last.
+    pub fn current_entry(&self) -> Index {
+        self.table().stamps.current
+    }
+
+    /// Returns the index of the last log entry that created or removed a key.
+    pub fn name_change(&self) -> Index {
+        self.table().stamps.name_change
+    }
+
+    /// Returns the validity of a read that depends on keys whose last write was at the log index `written`.
+    pub fn validity(&self, written: Index) -> Validity {
+        let stamps = &self.table().stamps;
+        Validity {
+            // A key that has expired and is still stored may have vanished with any entry's timestamp.
+            changed: match self.stores_expired() {
+                true => stamps.current,
+                false => written.max(stamps.bulk_change),
+            },
+            point: stamps.applied(),
+            has_locks: !self.loans().locks().is_empty(),
+        }
+    }
+
+    fn stores_expired(&self) -> bool {
+        let first = self.table().expiries().next();
+        first.is_some_and(|first| first < self.expiry_clock())
+            && !self.has_planted(bugs::EXPIRY_UNFLAGGED)
+    }
+
     /// Returns a predicate that says whether a key may have changed after the log position `point`. An
     /// expired key or field that is still stored counts as changed: it has vanished without a write.
     pub fn changes_since(&self, point: Point) -> impl Fn(&[u8]) -> bool {
         let (table, clock) = (self.table(), self.expiry_clock());
         let since = table.stamps.since(point, table.planted());
-        let any_expired = table.expiries().next().is_some_and(|first| first < clock)
-            && !self.has_planted(bugs::EXPIRY_UNFLAGGED);
+        let any_expired = self.stores_expired();
         move |name| {
             if matches!(since, Since::None) && !any_expired {
                 return false;

@@ -27,6 +27,9 @@ pub struct Wants {
     pub all_here: bool,
 }
 
+/// An upper bound on the encoded bytes of a key or a query, beside its own.
+const NAME_OVERHEAD_BYTES: usize = 5;
+
 /// The first byte of `trial` if its commands belong to a batch of pipelined commands (a burst).
 const OF_BURST: &[u8] = &[0];
 
@@ -91,7 +94,30 @@ impl Wants {
     pub fn bytes(&self) -> usize {
         let names = self.keys.keys().map(|name| name.len());
         let lens = names.chain(self.questions.iter().map(Vec::len));
-        15 + self.trial.len() + lens.map(|len| len + 5).sum::<usize>()
+        15 + self.trial.len() + lens.map(|len| len + NAME_OVERHEAD_BYTES).sum::<usize>()
+    }
+
+    /// Divides the keys into requests of at most `bytes_max` [bytes](Self::bytes), each to be locked by its own
+    /// log entry. A request for all keys stays whole, since it must be a shard's only lock.
+    pub fn split(self, bytes_max: usize) -> Vec<Self> {
+        if self.is_all() || self.bytes() <= bytes_max {
+            return vec![self];
+        }
+        let (mut parts, mut bytes) = (Vec::<Vec<_>>::new(), bytes_max);
+        for (name, needs_value) in self.keys {
+            let more = name.len() + NAME_OVERHEAD_BYTES;
+            if bytes + more > bytes_max {
+                parts.push(Vec::new());
+                bytes = Self::default().bytes();
+            }
+            bytes += more;
+            parts.last_mut().expect("a part").push((name, needs_value));
+        }
+        let of_keys = |keys: Vec<_>| Self {
+            keys: keys.into_iter().collect(),
+            ..Self::default()
+        };
+        parts.into_iter().map(of_keys).collect()
     }
 
     pub fn put(&self, out: &mut Vec<u8>) {

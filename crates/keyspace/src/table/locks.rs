@@ -85,7 +85,7 @@ impl Table {
 
     /// Stores a lent key that the borrowing shard has changed. It gets a new version, so that WATCH notices.
     pub(crate) fn put_returned(&mut self, name: &[u8], key: LentKey) {
-        let at = self.locate(name);
+        let (at, name_change) = (self.locate(name), self.stamps.name_change);
         let lent = self.take_entry(at);
         let lent_version = lent.as_ref().map(Entry::version);
         self.garbage.add_entries(lent);
@@ -100,6 +100,9 @@ impl Table {
                 }
                 entry.set_version(version);
                 self.put_new(at, entry);
+                if lent_version.is_some() {
+                    self.stamps.name_change = name_change;
+                }
             }
         }
         if self.planted.has(bugs::RETURN_UNMARKED) {

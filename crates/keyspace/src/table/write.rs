@@ -179,6 +179,7 @@ impl Table {
         self.weigh(at, entry.weight(), Weight::default());
         let is_served = self.served.contains(slot);
         self.counts.removed(at.key, slot, is_served);
+        self.stamps.stamp_name(is_served);
         self.ranges.removed(at);
         self.slots.get_mut(slot).keys -= 1;
         Some(entry)
@@ -205,6 +206,7 @@ impl Table {
         self.index_expiry(at, Due::default(), due);
         let is_served = self.served.contains(at.slot());
         self.counts.added(at.key, at.slot(), is_served);
+        self.stamps.stamp_name(is_served);
         self.note_dirty(at);
         self.ranges.added(at);
         self.ranges.resized(at, 0, weight.bytes);

@@ -9,6 +9,7 @@
 use kvorum_keyspace::{Pace, Rule};
 use kvorum_resp::{Args, Replies};
 
+use crate::command::admin::flush::is_cluster_flush;
 use crate::command::compound::{burst, session, transaction};
 use crate::command::reach::finds_keys;
 use crate::command::{Command, keys_of_applied};
@@ -103,7 +104,7 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
                 .saturating_mul(count.max(1))
         }
         Keys::None => {
-            if is_queued {
+            if is_queued || is_cluster_flush(spec) {
                 u64::MAX
             } else {
                 0

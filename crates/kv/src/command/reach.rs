@@ -3,7 +3,8 @@
 use kvorum_keyspace::loans::Wants;
 use kvorum_resp::Args;
 
-use crate::command::admin::{ranges, sweep};
+use crate::command::admin::flush::is_cluster_flush;
+use crate::command::admin::{mark, ranges, sweep, validation};
 use crate::command::compound::transaction::{self, Transaction};
 use crate::command::compound::{burst, session};
 use crate::command::operation::Operation;
@@ -29,14 +30,17 @@ pub fn is_about_all(spec: &Spec) -> bool {
 /// Returns true if a command must wait while a cross-shard transaction holds any key of its shard.
 #[must_use]
 pub fn meets_all_locks(spec: &Spec) -> bool {
-    is_about_all(spec) && !crate::command::admin::mark::passes_locks(spec)
+    is_about_all(spec) && !mark::passes_locks(spec) && !validation::passes_locks(spec)
 }
 
 /// Returns true if a command may use keys that it does not name.
 #[must_use]
 #[inline]
 pub fn finds_keys(spec: &Spec) -> bool {
-    spec.script.is_some() || spec.has(Traits::KEY_PATTERNS) || ranges::is_order(spec)
+    spec.script.is_some()
+        || spec.has(Traits::KEY_PATTERNS)
+        || ranges::is_order(spec)
+        || is_cluster_flush(spec)
 }
 
 fn finds_keys_in_transaction(spec: &Spec) -> bool {

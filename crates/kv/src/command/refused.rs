@@ -281,15 +281,17 @@ pub const REFUSED: &[Refused] = &[
     ),
 ];
 
-const SPLIT: &str = "Atomic over any keys, up to 32 MiB of short arguments and 16 MiB of keys. A larger \
-     command is split by slot, and so is every command during an upgrade from 0.1.0. \
-     If a part fails, the reply is `-UNKNOWN` and names the keys.";
+const MANY_KEYS: &str = "Atomic over any keys. A command that does not fit \
+     [the memory](limits.md#memory-for-requests) is refused.";
 const IN_STEPS: &str = "On a long string the command runs in steps between other commands. Its reply \
      reflects the value at its start.";
 
 /// Supported commands that differ from Redis, and how.
 pub const DIFFERENT: &[(&[&str], &str)] = &[
-    (&["del", "unlink", "exists", "touch", "mget", "mset"], SPLIT),
+    (
+        &["del", "unlink", "exists", "touch", "mget", "mset"],
+        MANY_KEYS,
+    ),
     (
         &["rename", "renamenx", "copy"],
         "Between shards the value is transferred; see [Limits](limits.md).",
@@ -374,8 +376,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["keys"],
-        "Returns a point-in-time list for each shard, and runs in steps between other commands. More than \
-         128 MiB of keys are refused: use `SCAN`.",
+        "Returns the keys of [one moment](transactions.md#commands-on-all-keys), and runs in steps between other \
+         commands. More than 128 MiB of keys are refused: use `SCAN`.",
     ),
     (
         &["scan"],
@@ -390,13 +392,13 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["flushall"],
-        "A node flushes the shards that it is primary of, and a router all shards. It is not atomic across \
-         shards.",
+        "A router flushes all shards atomically. For a cluster client, a node flushes the shards that it is \
+         primary of, one after the other.",
     ),
     (
         &["flushdb"],
-        "As `FLUSHALL`. If other databases have keys, it deletes key by key. A router does that in steps; a \
-         node refuses it for a shard with more than 20000 keys in its slots.",
+        "As `FLUSHALL`. If other databases have keys, it deletes key by key. A node refuses that to a \
+         cluster client for a shard with more than 20000 keys in its slots.",
     ),
     (
         &["dump", "restore"],

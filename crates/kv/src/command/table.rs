@@ -5,7 +5,7 @@
 
 use kvorum_resp::Args;
 
-use crate::command::admin::{catalog, fence, mark, ranges, sweep, view};
+use crate::command::admin::{catalog, fence, flush, mark, ranges, sweep, validation, view};
 use crate::command::compound::{burst, session, transaction};
 use crate::command::keys::{self, dump, expiry, listing, object, renaming, scan, sort};
 use crate::command::scripting::{functions, scripts};
@@ -36,6 +36,8 @@ const OTHER_FAMILIES: &[&[Spec]] = &[
     sweep::SPECS,
     view::SPECS,
     mark::SPECS,
+    validation::SPECS,
+    flush::SPECS,
     fence::SPECS,
     ranges::SPECS,
     search::SPECS,

@@ -57,6 +57,8 @@ pub(crate) struct Maintained {
     /// The index's encoded definition, without its synonyms.
     row: Vec<u8>,
     pub(crate) index: Index,
+    /// A log index after which no key with one of the index's prefixes was written.
+    pub(crate) changed: kvorum_base::Index,
     dirty: BTreeSet<Name>,
     /// Documents that are not in the index for lack of memory. None of them is also in `dirty`.
     postponed: BTreeSet<Name>,
@@ -193,7 +195,7 @@ pub(crate) fn with_indexes<T>(keyspace: &Keyspace, work: impl FnOnce(&mut Indexe
     if dirty.is_all || indexes.version != keyspace.catalog().version() {
         indexes.follow_catalog(keyspace, dirty.is_all);
     }
-    indexes.note(&dirty);
+    indexes.note(&dirty, keyspace);
     let result = work(&mut indexes);
     indexing.set_load(indexes.load());
     let is_needed = keyspace.catalog().has_indexes() || !indexes.garbage.is_empty();
@@ -226,14 +228,16 @@ impl Indexes {
         }
     }
 
-    fn note(&mut self, dirty: &Dirty) {
+    fn note(&mut self, dirty: &Dirty, keyspace: &Keyspace) {
         let prefixes = std::mem::take(&mut self.prefixes);
         for name in &dirty.keys {
             for index in key_in(name)
                 .into_iter()
                 .flat_map(|key| prefixes.covering(key))
             {
-                if let Some(one) = self.get(index).filter(|one| !one.is_off) {
+                let Some(one) = self.get(index) else { continue };
+                one.changed = keyspace.current_entry();
+                if !one.is_off {
                     one.postponed.remove(name);
                     one.dirty.insert(name.clone());
                 }
@@ -309,6 +313,7 @@ impl Maintained {
         Self {
             row: row.to_vec(),
             index: Index::new(definition, keyspace.locator().member_hash(row).into()),
+            changed: keyspace.current_entry(),
             dirty: BTreeSet::new(),
             postponed: BTreeSet::new(),
             memory: Memory::Ample,

@@ -20,8 +20,8 @@ commands with Redis 8 and Valkey 9.
 - **Ports.** At its port for cluster clients (7001), a node takes a command whose keys are in one slot, and
   answers `MOVED` or `CROSSSLOT` as a Redis Cluster does. A router is one Redis: it sends no `MOVED`, and
   reports `cluster_enabled:0`. Notes about a router also hold for a node's `--redis-listen` port (7151).
-- **Atomicity.** A command, a transaction or a script is atomic, whatever shards its keys are in. A command
-  about all keys (`SCAN`, `FLUSHALL`) visits the shards one after the other.
+- **Atomicity.** A command, a transaction or a script is atomic, whatever shards its keys are in. So are
+  [commands on all keys](transactions.md#commands-on-all-keys), such as `KEYS` and `FLUSHALL`.
 - **Errors** have Redis's texts. `TRYAGAIN`, `CLUSTERDOWN`, `MOVED`, `OOM` and `MISCONF` mean that the
   command did not happen. After [`-UNKNOWN`](retries.md) a write may have happened, and kvorum does not
   retry it.

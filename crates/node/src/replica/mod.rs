@@ -7,7 +7,7 @@
 //! | [`consensus`] | Raft, candidacy, the log's level and its entries in memory |
 //! | [`requests`] | batches, reads, receipts, deadlines |
 //! | [`snapshots`] | files, transfers, timing, checkpoints |
-//! | [`leader`] | the drivers of loans, moves, ranges, eviction, members and catch-up |
+//! | [`leader`] | the drivers of loans, moves, ranges, eviction, members, catch-up and pauses of writes |
 //!
 //! The other files of this directory call the parts in order. Events only step Raft or queue requests; the
 //! replica proposes, applies and replies at the end of a turn (one iteration of the event loop).
@@ -52,6 +52,7 @@ use leader::loans::LoanDriver;
 use leader::members::MemberDriver;
 use leader::moves::MoveDriver;
 use leader::ranges::RangeDriver;
+use leader::write_pause::WritePause;
 use requests::Requests;
 use requests::reads::By;
 use snapshots::Snapshots;
@@ -74,6 +75,7 @@ pub(crate) struct Replica {
     throttle: Throttle,
     pub(crate) moves: MoveDriver,
     pub(crate) loans: LoanDriver,
+    write_pause: WritePause,
     pub(crate) ranges: RangeDriver,
     pub(crate) evictor: Evictor,
     pub(crate) members: MemberDriver,
@@ -98,6 +100,7 @@ impl Replica {
             throttle: Throttle::default(),
             moves: MoveDriver::default(),
             loans: LoanDriver::default(),
+            write_pause: WritePause::default(),
             ranges: RangeDriver::default(),
             evictor: Evictor::default(),
             members: MemberDriver::default(),
@@ -286,6 +289,10 @@ impl Replica {
         let hurries = clients.front.has_waiters() && self.requests.batches.hurry();
         if self.mover(env, shared).drive_moves() | self.loans.end_reads() | hurries {
             self.drive_raft(effects, env, shared);
+        }
+        if !self.write_pause.is_idle() {
+            let delay_us = (self.write_pause).end_turn(&self.requests.batches, &self.loans, env);
+            shared.out.counters.write_pause_us += delay_us;
         }
     }
 

@@ -46,6 +46,7 @@ impl Replica {
             && self.raft.membership().is_voter(self.replica)
             && (self.raft.uncommitted_bytes() as u64) < UNCOMMITTED_BYTES_MAX
             && !self.is_throttled(env)
+            && !self.write_pause.holds_writes(env.now_tick)
             && let Some(mut batch) =
                 self.requests
                     .batches
@@ -203,7 +204,8 @@ impl Replica {
     pub(crate) fn propose_clock(&mut self, env: &Env, shared: &Shared) {
         let is_quiet =
             self.requests.batches.is_idle() && self.raft.commit() == self.raft.last_index();
-        if !self.leading() || !is_quiet || !shared.log.writable() {
+        let is_paused = self.write_pause.holds_writes(env.now_tick);
+        if !self.leading() || !is_quiet || is_paused || !shared.log.writable() {
             return;
         }
         let due = self.summary().and_then(Summary::next_known_expiry);

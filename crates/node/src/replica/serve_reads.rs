@@ -5,8 +5,10 @@ use kvorum_base::{ConnId, Index, UnixMillis};
 use kvorum_front::{Front, LocalRead, Origin, RequestRefusal, put_slots};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::speculation::{self, CONFIRM};
+use kvorum_kv::validation::{self, PauseRequest};
 use kvorum_kv::{
-    Blocked, Headroom, Keyspace, PROBE, Poll, REFUSAL, Run, Spec, keys_of, pace_of, queries_usage,
+    Blocked, Headroom, Keys, Keyspace, PROBE, Poll, REFUSAL, Run, Spec, keys_of, pace_of,
+    queries_usage,
 };
 use kvorum_raft::Raft;
 use kvorum_resp::Args;
@@ -15,6 +17,7 @@ use kvorum_shard::Shard;
 use super::Replica;
 use super::consensus::Consensus;
 use super::leader::loans::reads::{Checked, Reading};
+use super::leader::write_pause::PauseProgress;
 use super::requests::reads::{Attempt, Size};
 use crate::bugs;
 use crate::clients::{Clients, ReadyRead, number_at};
@@ -156,12 +159,20 @@ impl Replica {
         let run = |read: ReadyRead<'_>, size: &mut Size| {
             let (to, spec, args, since_tick) = (read.to, read.spec, read.args, read.since_tick);
             let (mut waits_since, is_served) = (None, at.serves(spec, args));
+            let pause = (spec.keys == Keys::None)
+                .then(|| PauseRequest::of(spec, args))
+                .flatten();
+            let progress = pause.map_or(PauseProgress::Done, |request| {
+                let (batches, loans) = (&self.requests.batches, &mut self.loans);
+                (self.write_pause).serve(request, since_tick, keyspace, batches, loans, env)
+            });
             let has_ended = || shows_expired(keyspace, spec, args, now, since_tick, env);
-            let is_early = is_clock_late && spec.is_read() && has_ended();
+            // A pause stops the shard's clock too, so a read must not wait for the clock in its own pause.
+            let is_early = is_clock_late && spec.is_read() && pause.is_none() && has_ended();
             // Decide first whether the read must wait: `check_read` may already run and answer it.
             let is_slow = !spec.flags.has(Flags::FAST) && spec.is_read();
             let is_held = is_early || is_slow && clients.holds_back(read, env);
-            let checked = match is_served && !is_held {
+            let checked = match is_served && !is_held && progress == PauseProgress::Done {
                 true => self.loans.check_read(at, read, size, clients, queue),
                 false => Checked::Free,
             };
@@ -181,8 +192,10 @@ impl Replica {
             } else if spec.is_write() {
                 waits_since = answer_write(keyspace, read, clients);
                 returning.extend(waits_since.map(|tick| (to.conn, tick)));
-            } else if is_early {
+            } else if is_early || progress == PauseProgress::Waiting {
                 waits_since = Some(since_tick);
+            } else if progress == PauseProgress::TimedOut {
+                (clients.front).answer(to, |out| validation::reply(keyspace, args, false, out));
             } else if queries_usage(spec) {
                 let front = &mut clients.front;
                 (self.evictor).reply_usage(keyspace, read, front, env, &shared.eviction);
@@ -192,6 +205,9 @@ impl Replica {
             }
             if waits_since.is_none() {
                 counted = at.count(read, counted, clients, &mut shared.meter);
+                if let Some(PauseRequest::Read { token }) = pause {
+                    (self.write_pause).release(token, &mut self.loans, env.now_tick);
+                }
             }
             let has_time = clients.spent(keyspace) - spent_before < shared.budget.read_units;
             has_more |= !has_time;

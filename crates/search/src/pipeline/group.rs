@@ -119,6 +119,10 @@ impl Groups {
         Ok(units)
     }
 
+    pub(super) fn clear(&mut self) {
+        (self.groups, self.memory_bytes) = (BTreeMap::new(), 0);
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }

@@ -118,6 +118,11 @@ const TOTALS: &[Figure<NodeStatus>] = &[
         |node| node.counted("epoch_refusals"),
     ),
     (
+        "kvorum_write_pause_seconds_total",
+        "Time for which primaries here delayed writes for counts, listings and searches over shards.",
+        |node| node.counted("write_pause_us") / 1e6,
+    ),
+    (
         "kvorum_long_steps_total",
         "Times that a replica here ran a large request on a thread of its own.",
         |node| node.counted("long_steps"),

@@ -295,6 +295,11 @@ impl Remote {
                 self.follow_rules(env);
                 Received::Nothing
             }
+            wire::EXPECTED_LEVEL => {
+                self[index].expected_level = elements.integer()?.try_into().ok()?;
+                self.follow_rules(env);
+                Received::Nothing
+            }
             arg => Received::Published(arg, elements),
         })
     }
@@ -305,6 +310,8 @@ impl Remote {
             env.is_upgrading = !self.links.iter().any(|link| link.takes_bursts);
             env.lacks_large_values = !self.links.iter().any(|link| link.takes_large_values);
             env.level = self.links.iter().map(|link| link.level).fold(0, u32::max);
+            let expected = self.links.iter().map(|link| link.expected_level);
+            env.expected_level = expected.fold(env.level, u32::max);
         }
     }
 }

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use kvorum_base::texts::SentTexts;
 use kvorum_kv::search::is_shard_search;
-use kvorum_kv::{Keys, Rule, Run, Spec};
+use kvorum_kv::validation::PauseRequest;
+use kvorum_kv::{Keys, Rule, Run, Spec, is_about_all};
 use kvorum_resp::request::put_request;
 use kvorum_resp::{Args, OutBuf, Version};
 
@@ -28,14 +29,20 @@ pub(crate) enum Way {
     Long,
     /// KEYS and search commands, which can take seconds.
     Keys,
+    /// Other reads of all keys. They must not wait behind the writes that are paused for them.
+    AllKeys,
+    /// Requests for admission to a pause of writes, which can wait for a second.
+    Admission,
 }
 
 impl Way {
-    pub(crate) fn of(spec: &Spec) -> Self {
+    pub(crate) fn of(spec: &Spec, args: Args<'_>) -> Self {
         match spec.run {
             Run::Long(_) if spec.keys == Keys::None => Self::Keys,
             Run::Long(_) => Self::Long,
-            _ => Self::Quick,
+            _ if !is_about_all(spec) || !spec.is_read() => Self::Quick,
+            _ if PauseRequest::of(spec, args) == Some(PauseRequest::Admit) => Self::Admission,
+            _ => Self::AllKeys,
         }
     }
 }
@@ -91,6 +98,8 @@ pub(crate) struct Link {
     pub(super) takes_large_values: bool,
     /// The cluster's feature level (which features all nodes support), as this link's node has reported it.
     pub(super) level: u32,
+    /// The node's [`Env::expected_level`].
+    pub(super) expected_level: u32,
     pub(super) distance: Distance,
     /// The Raft groups that this link's node leads; `None` if its version is older than 0.3.0.
     pub(crate) led: Option<Vec<Led>>,

@@ -45,7 +45,7 @@ use time::TimeBounds;
 /// The index of the connection on which a router subscribes to pub/sub. The higher indexes belong to the
 /// nodes, each of which has one connection per `Way` (class of requests) and RESP version.
 pub(crate) const SUBSCRIPTION_LINK: u32 = 0;
-const LINKS_PER_NODE: u32 = 6;
+const LINKS_PER_NODE: u32 = 10;
 
 /// A front end has one connection to each node for each class of requests and RESP version.
 pub(crate) type LinkKind = (Way, Version);
@@ -174,7 +174,13 @@ impl Remote {
             is_optional,
             is_alias: false,
         });
-        for way in [Way::Quick, Way::Long, Way::Keys] {
+        for way in [
+            Way::Quick,
+            Way::Long,
+            Way::Keys,
+            Way::AllKeys,
+            Way::Admission,
+        ] {
             self.add_link(node, way, Version::Resp2);
             self.add_link(node, way, Version::Resp3);
         }

@@ -61,7 +61,7 @@ pub(crate) const LEADS: &[u8] = b"kvorum.leads";
 /// The types of pushes to routers. `MEMBERS`: all nodes' addresses. `CLIENTS`: a command such as CLIENT LIST
 /// to run. `CATALOG`: users, settings and indexes. `RANGES`: the key ranges. `BUSY`: postpone request
 /// deadlines. `BURSTS`, `LARGE_VALUES`: whether the cluster supports batches and large values. `LEVEL`: its
-/// feature level.
+/// feature level. `EXPECTED_LEVEL`: the level that it has or is about to have.
 pub(crate) const MEMBERS: &[u8] = b"kvorum.members";
 pub(crate) const CLIENTS: &[u8] = b"kvorum.clients";
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
@@ -70,6 +70,7 @@ pub(crate) const BUSY: &[u8] = b"kvorum.busy";
 pub(crate) const BURSTS: &[u8] = b"kvorum.bursts";
 pub(crate) const LARGE_VALUES: &[u8] = b"kvorum.large";
 pub(crate) const LEVEL: &[u8] = b"kvorum.level";
+pub(crate) const EXPECTED_LEVEL: &[u8] = b"kvorum.expected";
 
 /// A push with host names, each with the IP address at which the node has a link to that peer. Versions
 /// before 0.6.0 ignore it.

@@ -11,6 +11,7 @@
 
 use kvorum_base::name::key_of;
 
+use super::flush::is_cluster_flush;
 use super::sweep;
 use crate::spec::{Keys, Spec, Spread};
 
@@ -26,7 +27,7 @@ pub const CLOSED: &str = "LOADING this cluster is a standby, or was closed for a
 pub fn is_refused(spec: &Spec, first_name: Option<&[u8]>) -> bool {
     let Some(name) = first_name else {
         let flushes = spec.is_write() && (spec.spread() == Spread::All || sweep::is_flush(spec));
-        return flushes || spec.keys != Keys::None;
+        return flushes || is_cluster_flush(spec) || spec.keys != Keys::None;
     };
     let is_own = key_of(name).starts_with(OWN_PREFIX.as_bytes());
     !is_own || spec.is_write() && spec.keys != Keys::Transaction

@@ -17,6 +17,8 @@
 //! A database is given by its sign, a reserved prefix ([`kvorum_base::name`]); without one, COUNT and FLUSH
 //! cover all databases. A pattern carries the sign of its keys' database.
 //!
+//! COUNT, KEYS and RANDOM take a [marker](super::validation) before the slots, and then report their validity.
+//!
 //! A node first narrows the request to the slots of the shard that owns the first named slot
 //! ([`narrow_sweep`]), so the commands here cover all their slots. Cursors are as in SCAN; 0 means that the
 //! covered slots are done.
@@ -28,10 +30,11 @@
 use kvorum_base::name::by_sign;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_keyspace::Position;
+use kvorum_keyspace::{Position, Validity};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
+use crate::command::admin::validation::{self, Scope};
 use crate::command::admin::{catalog, fence, mark, ranges, view};
 use crate::command::keys::listing::{Matching, chance_of};
 use crate::command::keys::scan;
@@ -52,7 +55,7 @@ const DATABASES: u16 = 254;
 /// is in the log, the slots are always its first argument.
 pub(crate) struct Sweeping {
     pub(crate) operation: u16,
-    /// The index of the argument where the slot ranges begin, or of a database number that precedes them.
+    /// The index of the argument where the slot ranges begin, or of the database or marker that precedes them.
     pub(crate) runs_at: usize,
     /// The most slot ranges that the command takes. Any further arguments are its other options.
     pub(crate) runs_max: usize,
@@ -83,6 +86,10 @@ const SWEEPING: &[Sweeping] = &[
     mark::FORCING,
     mark::CHECKING,
     mark::ENDING,
+    validation::CHECKING,
+    validation::ADMITTING,
+    validation::DRAINING,
+    validation::HOLDING,
     ranges::PAGING,
     crate::command::search::SEARCHING,
 ];
@@ -145,17 +152,40 @@ const fn sweep(spec: Spec) -> Spec {
 #[must_use]
 pub fn swept_slots(spec: &Spec, args: Args<'_>) -> Option<Result<SlotSet, &'static str>> {
     let sweeping = sweeping(spec)?;
-    let (_, runs) = database_and_runs(args, sweeping.runs_at);
+    let runs = Tail::of(args, sweeping.runs_at).runs;
     Some(parse_runs(runs, sweeping.runs_max).ok_or(WRONG_RUNS))
 }
 
-/// Splits the arguments into the optional database and the runs of slots.
-fn database_and_runs(args: Args<'_>, runs_at: usize) -> (Option<u8>, Args<'_>) {
-    let database = args.iter().nth(runs_at).and_then(by_sign);
-    (
-        database,
-        args.skip(runs_at + usize::from(database.is_some())),
-    )
+/// The last arguments of a request on all keys of some slots: an optional database, an optional
+/// [marker](validation::marker), and the runs of slots.
+#[derive(Clone, Copy)]
+pub(crate) struct Tail<'a> {
+    database: Option<u8>,
+    token: Option<u64>,
+    pub(crate) runs: Args<'a>,
+}
+
+impl<'a> Tail<'a> {
+    pub(crate) fn of(args: Args<'a>, mut at: usize) -> Self {
+        let database = args.iter().nth(at).and_then(by_sign);
+        at += usize::from(database.is_some());
+        let token = args.iter().nth(at).and_then(validation::token_of);
+        Self {
+            database,
+            token,
+            runs: args.skip(at + usize::from(token.is_some())),
+        }
+    }
+
+    /// Returns the validity of a read of `scope` that begins now, if the request asks for it.
+    pub(crate) fn validity(self, scope: Scope<'_>, keyspace: &Keyspace) -> Option<Validity> {
+        self.token.map(|_| scope.validity(keyspace))
+    }
+}
+
+/// Returns the token in the marker of a request on all keys of some slots.
+pub(super) fn token_in(spec: &Spec, args: Args<'_>) -> Option<u64> {
+    Tail::of(args, sweeping(spec)?.runs_at).token
 }
 
 fn sweeping(spec: &Spec) -> Option<&'static Sweeping> {
@@ -170,8 +200,7 @@ pub fn narrow_sweep(spec: &Spec, args: Args<'_>, owned: &SlotSet) -> Option<Args
     let runs_at = sweeping(spec)?.runs_at;
     let covered = named.common(owned);
     let first = covered.next_from(0)?;
-    let (database, _) = database_and_runs(args, runs_at);
-    let head = runs_at + usize::from(database.is_some());
+    let head = args.len() - Tail::of(args, runs_at).runs.len();
     let mut narrowed: ArgsBuf = args.iter().take(head).collect();
     let mut push = |slot: u16| narrowed.push(slot.to_string().as_bytes());
     if spec.operation == SCAN {
@@ -221,7 +250,18 @@ pub(crate) fn covers(slots: &SlotSet, replies: &mut Replies<'_>) {
 
 /// Begins a reply as [`covers`] does, and adds `seam`: a checksum that reveals missed or repeated key ranges.
 pub(crate) fn covers_ranges(slots: &SlotSet, seam: Option<u64>, replies: &mut Replies<'_>) {
-    replies.array(2 + usize::from(seam.is_some()));
+    covers_read(slots, seam, None, replies);
+}
+
+/// Begins a reply as [`covers_ranges`] does, and adds the read's validity if the request has asked for it.
+pub(crate) fn covers_read(
+    slots: &SlotSet,
+    seam: Option<u64>,
+    validity: Option<Validity>,
+    replies: &mut Replies<'_>,
+) {
+    let seam = seam.or(validity.map(|_| 0));
+    replies.array(2 + usize::from(seam.is_some()) + usize::from(validity.is_some()));
     replies.array(slots.runs().count());
     for (first, last) in slots.runs() {
         replies.array(2);
@@ -231,10 +271,13 @@ pub(crate) fn covers_ranges(slots: &SlotSet, seam: Option<u64>, replies: &mut Re
     if let Some(seam) = seam {
         replies.integer(seam as i64);
     }
+    if let Some(validity) = validity {
+        replies.bulk(&validity.encode());
+    }
 }
 
 fn count(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (database, runs) = database_and_runs(args, RUNS_AT);
+    let tail @ Tail { database, runs, .. } = Tail::of(args, RUNS_AT);
     let Some(slots) = parse_runs(runs, usize::MAX) else {
         return replies.error(WRONG_RUNS);
     };
@@ -242,7 +285,11 @@ fn count(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         Some(database) => keyspace.len_of(database, &slots),
         None => keyspace.table().len_in(&slots, keyspace.expiry_clock()),
     };
-    covers_ranges(&slots, keyspace.table().seam(database, &slots), replies);
+    let (seam, validity) = (
+        keyspace.table().seam(database, &slots),
+        tail.validity(Scope::Names, keyspace),
+    );
+    covers_read(&slots, seam, validity, replies);
     replies.integer(i64::try_from(keys).unwrap_or(i64::MAX));
 }
 
@@ -268,7 +315,7 @@ pub fn flushed_at_once(
     keyspace: &Keyspace,
     slots: &SlotSet,
 ) -> Option<SlotSet> {
-    let (database, _) = database_and_runs(args, RUNS_AT);
+    let database = Tail::of(args, RUNS_AT).database;
     (spec.operation == FLUSH).then(|| {
         keyspace
             .table()
@@ -278,7 +325,7 @@ pub fn flushed_at_once(
 
 fn resolve_flush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let slots = encoded_slots(&FLUSHING, args)?;
-    let (database, _) = database_and_runs(args, RUNS_AT);
+    let database = Tail::of(args, RUNS_AT).database;
     out.begin(FLUSH, 1 + usize::from(database.is_some()));
     out.argument(&slots);
     if let Some(database) = database {
@@ -289,8 +336,7 @@ fn resolve_flush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 
 /// Encodes a request's slots for the log: the first and last slot of each range, two bytes each.
 pub(super) fn encoded_slots(sweeping: &Sweeping, args: Args<'_>) -> Result<Vec<u8>, Refusal> {
-    let (_, runs) = database_and_runs(args, sweeping.runs_at);
-    let slots = parse_runs(runs, sweeping.runs_max);
+    let slots = parse_runs(Tail::of(args, sweeping.runs_at).runs, sweeping.runs_max);
     let slots = slots.ok_or_else(|| Refusal::new(WRONG_RUNS))?;
     let mut bytes = Vec::new();
     for (first, last) in slots.runs() {
@@ -357,14 +403,17 @@ fn scan_slots(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn keys(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
-    match parse_runs(args.skip(RUNS_AT + 1), usize::MAX) {
-        Some(slots) => Box::new(Matching::new(keyspace, args.get(RUNS_AT), Some(slots))),
-        None => Box::new(Refusal::new(WRONG_RUNS)),
-    }
+    let tail = Tail::of(args, RUNS_AT + 1);
+    let Some(slots) = parse_runs(tail.runs, usize::MAX) else {
+        return Box::new(Refusal::new(WRONG_RUNS));
+    };
+    let mut matching = Matching::new(keyspace, args.get(RUNS_AT), Some(slots));
+    matching.validity = tail.validity(Scope::Names, keyspace);
+    Box::new(matching)
 }
 
 fn random(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (database, runs) = database_and_runs(args, RUNS_AT + 1);
+    let tail @ Tail { database, runs, .. } = Tail::of(args, RUNS_AT + 1);
     let Some(slots) = parse_runs(runs, usize::MAX) else {
         return replies.error(WRONG_RUNS);
     };
@@ -376,7 +425,11 @@ fn random(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let table = keyspace.table();
     let key = table.some_key(database, &slots, chance, keyspace.expiry_clock());
     let keys = keyspace.len_of(database, &slots);
-    covers_ranges(&slots, table.seam(Some(database), &slots), replies);
+    let (seam, validity) = (
+        table.seam(Some(database), &slots),
+        tail.validity(Scope::Names, keyspace),
+    );
+    covers_read(&slots, seam, validity, replies);
     replies.array(2);
     replies.integer(i64::try_from(keys).unwrap_or(i64::MAX));
     replies.bulk_or_null(key);

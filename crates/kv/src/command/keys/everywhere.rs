@@ -253,6 +253,11 @@ pub(crate) fn order_query(database: u8) -> [u8; 2] {
     [ORDER, database]
 }
 
+/// Encodes the query to all other shards that prepares flushing one database, or all for `None`.
+pub(crate) fn flush_query(database: Option<u8>) -> [u8; 2] {
+    [FLUSH, database.unwrap_or(u8::MAX)]
+}
+
 /// Returns how many keys a database has in the other shards.
 pub(crate) fn count(keyspace: &Keyspace, database: u8) -> u64 {
     let answers = keyspace
@@ -265,8 +270,7 @@ pub(crate) fn count(keyspace: &Keyspace, database: u8) -> u64 {
 /// Flushes one database, or all, in the other shards. If that would take too long, does nothing and returns
 /// false.
 pub(crate) fn flush(keyspace: &mut Keyspace, database: Option<u8>) -> bool {
-    let answers =
-        keyspace.query_others(database.unwrap_or(0), &[FLUSH, database.unwrap_or(u8::MAX)]);
+    let answers = keyspace.query_others(database.unwrap_or(0), &flush_query(database));
     let can = answers.iter().all(|answer| *answer == [1]);
     if can {
         keyspace.flush_others(database);

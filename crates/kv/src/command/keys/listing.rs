@@ -1,7 +1,7 @@
 //! KEYS and RANDOMKEY.
 //!
-//! KEYS walks a view of the buckets in steps, while writes continue. So it returns each shard's keys at one
-//! moment, but the moments of shards differ.
+//! KEYS walks a view of the buckets in steps, while writes continue. So it returns a shard's keys at one
+//! moment.
 //!
 //! RANDOMKEY needs randomness, which neither a keyspace nor a log has. So a random number is appended to the
 //! request when it is received.
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use kvorum_base::name::{by_sign, name_of, parts_of};
 use kvorum_base::{Slot, SlotSet, UnixMillis};
-use kvorum_keyspace::{KeyBucket, KeyWalk, Position, StoredKey};
+use kvorum_keyspace::{KeyBucket, KeyWalk, Position, StoredKey, Validity};
 use kvorum_resp::{Args, Replies};
 
 use crate::command::keys::everywhere;
@@ -85,6 +85,8 @@ pub(crate) struct Matching {
     /// Both go into the reply. The requesting node checks with them that the shards together covered every
     /// key once.
     named: Option<(SlotSet, Option<u64>)>,
+    /// The part of the log over which the same keys existed, if the reply must report that.
+    pub(crate) validity: Option<Validity>,
     /// Keys that had expired at this time are left out.
     clock: UnixMillis,
     database: u8,
@@ -131,6 +133,7 @@ impl Matching {
                 let seam = keyspace.table().seam(Some(database), &named);
                 (named, seam)
             }),
+            validity: None,
             clock: keyspace.expiry_clock(),
             database,
             prefix,
@@ -256,7 +259,7 @@ impl Work for Matching {
             return replies.error(text);
         }
         if let Some((named, seam)) = &self.named {
-            crate::command::admin::sweep::covers_ranges(named, *seam, replies);
+            crate::command::admin::sweep::covers_read(named, *seam, self.validity, replies);
         }
         // An array of bulk strings is the same in RESP2 and RESP3.
         let head = format!("*{}\r\n", self.count);

@@ -1,7 +1,7 @@
 //! KVORUM.SEARCH, between a front end and a shard.
 //!
 //! ```text
-//! KVORUM.SEARCH question first last [...]  -> [[[first, last], ...], seam?, verdict]
+//! KVORUM.SEARCH question [marker] first last [...]  -> [[[first, last], ...], seam?, validity?, verdict]
 //!
 //! question  | catalog version, varint | hash of the index's row 8 | verifies 1 | name, block | request |
 //! verdict   | 'P' | partial result |    or    | 'C' | catalog |    or    | 'B' |

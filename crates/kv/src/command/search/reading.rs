@@ -9,14 +9,15 @@ use kvorum_base::containment::{FAILED, contained};
 use kvorum_base::name::{key_of, name_of};
 use kvorum_base::{SlotSet, UnixMillis};
 use kvorum_keyspace::loans::Name;
-use kvorum_keyspace::{KeysAt, Position, Rule};
+use kvorum_keyspace::{KeysAt, Position, Rule, Validity};
 use kvorum_resp::{Args, Replies};
 use kvorum_search::ShardSearch;
 
 use super::message::{Question, Verdict};
 use super::{DATABASE, SEARCHING, rows};
 use crate::bugs;
-use crate::command::admin::sweep::{covers_ranges, parse_runs};
+use crate::command::admin::sweep::{Tail, covers_read, parse_runs};
+use crate::command::admin::validation::Scope;
 use crate::limits::{
     BEGIN_UNITS, DIRTY_UNITS_PER_SEARCH, HEADROOM_BYTES_MIN, LOOKUP_UNITS, SCAN_UNITS_AT_ONCE,
 };
@@ -33,6 +34,7 @@ const DIFFERENT: Refusal = fixed("ERR the index of a shard and a scan give diffe
 struct Reading {
     slots: SlotSet,
     seam: Option<u64>,
+    validity: Option<Validity>,
     keys: KeysAt,
     /// The unfinished searches: one, plus a second without the index if the result is to be verified.
     passes: Vec<Pass>,
@@ -57,14 +59,17 @@ impl From<kvorum_search::Error> for Refusal {
 }
 
 pub(super) fn begin(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
-    let slots = parse_runs(args.skip(SEARCHING.runs_at), SEARCHING.runs_max);
+    let tail = Tail::of(args, SEARCHING.runs_at);
+    let slots = parse_runs(tail.runs, SEARCHING.runs_max);
     let (Some(slots), Ok(question)) = (slots, Question::decode(args.get(1))) else {
         return Box::new(SYNTAX);
     };
     if keyspace.has_planted(bugs::SEARCH_PANICS) && question.name.ends_with(b"poison") {
         return Box::new(Panics);
     }
+    let (index, _) = rows::resolve(keyspace.catalog(), question.name);
     let mut reading = Reading {
+        validity: tail.validity(Scope::Index(index), keyspace),
         seam: keyspace.table().seam(Some(DATABASE), &slots),
         slots,
         keys: keyspace.table().keys_at(DATABASE),
@@ -196,7 +201,7 @@ impl Work for Reading {
     fn reply(&self, replies: &mut Replies<'_>) {
         match &self.verdict {
             Ok(verdict) => {
-                covers_ranges(&self.slots, self.seam, replies);
+                covers_read(&self.slots, self.seam, self.validity, replies);
                 replies.bulk(verdict);
             }
             Err(refusal) => refusal.reply(replies),

@@ -381,8 +381,6 @@ fn nodes_of_0_1_0_are_upgraded_one_by_one_under_load() {
         for port in &ports {
             let reply = format!("{:?}", ask(*port, &["SUNIONSTORE", "a", "b", "c"]));
             assert!(reply.contains("CROSSSLOT"), "{port}: {reply}");
-            assert_eq!(eventually(*port, &["MSET", "a", "1", "b", "2"]), ok());
-            assert_eq!(eventually(*port, &["DEL", "a", "b"]), Reply::Integer(2));
         }
         orders(nodes, &["shards", "move", "3290-3310", "shard-3"]);
         orders(nodes, &["shards", "move", "15490-15510", "shard-1"]);

@@ -1,6 +1,7 @@
 //! Commands, transactions and scripts over shards, with real processes. The keys `a`, `b` and `c` are in
 //! three shards.
 
+mod all_keys;
 mod appends;
 mod remote;
 mod work;

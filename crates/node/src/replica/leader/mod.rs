@@ -7,3 +7,4 @@ pub(crate) mod members;
 pub(crate) mod moves;
 pub(crate) mod ranges;
 pub(crate) mod throttle;
+pub(crate) mod write_pause;

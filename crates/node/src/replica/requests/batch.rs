@@ -212,6 +212,11 @@ impl Batches {
         self.pending.is_empty() && self.nothing_unproposed()
     }
 
+    /// Returns whether a batch of this term is proposed and not applied yet.
+    pub(crate) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
     pub(crate) fn somebody_waits(&self) -> bool {
         let proposed = self.pending.iter().chain(&self.orphans);
         !self.nothing_unproposed() || proposed.into_iter().any(|batch| !batch.replies.is_empty())

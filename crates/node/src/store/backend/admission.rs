@@ -13,7 +13,7 @@ use kvorum_kv::burst::epoch;
 use kvorum_kv::ranges::NOT_IN_RANGES;
 use kvorum_kv::{Blocked, Keys, Operation, Poll, burst, keys_of, queries_usage, standby};
 
-use super::large::CommandLimits;
+use super::large::{CommandLimits, check_memory_for_keys};
 use super::questions::{log_question, refusal_of_id};
 use super::reach::{Way, must_go_alone, refusal_by_order, refuse_for_level, way_of};
 use crate::bugs;
@@ -317,7 +317,9 @@ impl Store {
                 env: &self.env,
                 peers: &self.shared.peers,
             };
-            if let Err(refusal) = limits.encode(request.operation, &mut command) {
+            let fits = check_memory_for_keys(request.operation, &self.shared.headrooms, &self.env);
+            if let Err(refusal) = fits.and_then(|()| limits.encode(request.operation, &mut command))
+            {
                 return Admission::Refused(refusal);
             }
             let timeout = match request.operation.is_burst() {

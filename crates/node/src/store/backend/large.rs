@@ -1,19 +1,21 @@
 //! Admission of a command that is too long for one entry, and so is logged in parts (`replica/propose.rs`).
 //!
-//! Only its long arguments may exceed the size of an entry. Bytes are quick to copy, but each of a million
-//! short arguments may be a key, which is locked and looked up.
+//! Only its long arguments may exceed the size of an entry, unless it is a command such as `MSET` or `DEL`.
+//! Bytes are quick to copy, but each of a million short arguments may be a key, which is locked and looked up.
 //!
 //! The front end has checked `proto-max-bulk-len` and its own memory. The other nodes of the group must apply
 //! the command too, and may have less memory.
 
 use kvorum_front::{Reason, RequestRefusal, human};
+use kvorum_kv::spec::Split;
 use kvorum_kv::{OUT_OF_MEMORY, Operation, Rule};
 
 use super::room::may_add_data;
 use crate::clients::encode;
 use crate::config::batch_bytes;
 use crate::env::Env;
-use crate::limits::LARGE_WRITE_COPIES;
+use crate::headroom::Headrooms;
+use crate::limits::{LARGE_WRITE_COPIES, LENT_KEY_BYTES, LENT_NAME_COPIES, MANY_KEYS};
 use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
@@ -24,6 +26,35 @@ pub(super) struct CommandLimits<'a> {
     pub(super) executor: &'a Executor,
     pub(super) env: &'a Env,
     pub(super) peers: &'a Peers,
+}
+
+/// Refuses a request over shards whose keys alone would not fit the free memory of every node. Its locks are
+/// taken before it runs, so the limits of a running request would stop it too late.
+pub(super) fn check_memory_for_keys(
+    operation: &Operation<'_>,
+    headrooms: &Headrooms,
+    env: &Env,
+) -> Result<(), RequestRefusal> {
+    if operation.args.len() <= MANY_KEYS {
+        return Ok(());
+    }
+    let (keys, bytes) = operation.names().fold((0, 0), |(keys, bytes), name| {
+        (
+            keys + 1,
+            bytes + LENT_KEY_BYTES + LENT_NAME_COPIES * name.len() as u64,
+        )
+    });
+    let free = headrooms.least(env.config.members.keys().copied());
+    if bytes <= free {
+        return Ok(());
+    }
+    Err(RequestRefusal::error(format!(
+        "OOM a request over shards with {keys} keys needs {} of memory, and a node has {} free; nothing was \
+         done. Name at most {} keys at a time",
+        human(bytes),
+        human(free),
+        keys * free / bytes
+    )))
 }
 
 impl CommandLimits<'_> {
@@ -49,8 +80,9 @@ impl CommandLimits<'_> {
         let long: usize = lens
             .filter(|len| *len >= batch_bytes(&self.env.config))
             .sum();
+        let is_of_many_keys = matches!(operation.spec.split, Some(Split::Each(_)));
         (self.executor.summary()).is_some_and(|state| state.follows(Rule::LargeValues))
-            && bytes.saturating_sub(long) <= self.bytes_max
+            && (is_of_many_keys || bytes.saturating_sub(long) <= self.bytes_max)
     }
 
     #[cold]
@@ -66,15 +98,7 @@ impl CommandLimits<'_> {
                     human(bytes),
                     human(limit)
                 );
-                // `TooLarge` makes the sender split an `MSET`, which helps only if each argument fits on its
-                // own.
-                let may_split = operation.args.iter().all(|arg| arg.len() <= self.bytes_max);
-                let reason = if may_split {
-                    Reason::TooLarge
-                } else {
-                    Reason::Final
-                };
-                return Err(RequestRefusal::new(reason, text));
+                return Err(RequestRefusal::error(text));
             }
             if used + bytes > limit && may_add_data(operation) {
                 return Err(RequestRefusal::error(OUT_OF_MEMORY));

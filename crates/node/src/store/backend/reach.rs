@@ -170,8 +170,7 @@ fn keep_out_of_log(
 /// only after ReadIndex has confirmed that this primary is current. Otherwise this could happen:
 ///
 /// 1. The primary is paused. The others elect another one, which raises the level.
-/// 2. The old primary wakes and refuses an `MSET`. Its front end splits it, and other clients see half of
-///    it.
+/// 2. The old primary wakes and refuses an `MSET`, although other clients have already used the feature.
 ///
 /// A placeholder read has the level as its second argument. If the level has risen, the request is retried.
 pub(super) fn refuse_for_level(
@@ -180,7 +179,7 @@ pub(super) fn refuse_for_level(
     refusal: &RequestRefusal,
     env: &Env,
 ) -> Admission {
-    // Encode `CROSSSLOT` as an empty text. No other refusal makes the sender split the request by slot.
+    // Encode `CROSSSLOT` as an empty text. It is the only refusal with a reason of its own.
     let text = (*refusal.reason() != Reason::CrossSlot).then(|| refusal.text());
     let level = group.summary().map_or(0, Summary::level).to_le_bytes();
     let args: ArgsBuf = [text.unwrap_or_default(), &level].iter().collect();

@@ -11,7 +11,7 @@
 
 use kvorum_front::{Admission, Origin, Request};
 use kvorum_kv::limits::DIRTY_KEYS_MAX;
-use kvorum_kv::{OUT_OF_MEMORY, Operation};
+use kvorum_kv::{OUT_OF_MEMORY, Operation, is_cluster_flush};
 
 use super::reach::Way;
 use crate::bugs;
@@ -42,7 +42,9 @@ const KEYS_AWAITED: &str = "TRYAGAIN too many requests wait here for the keys of
 const READS_BEHIND: &str = "TRYAGAIN too many bytes of reads wait here; nothing was read";
 
 pub(super) fn may_add_data(operation: &Operation<'_>) -> bool {
-    operation.needs_memory() || operation.finds_keys() || operation.session.is_some()
+    operation.needs_memory()
+        || operation.finds_keys() && !is_cluster_flush(operation.spec)
+        || operation.session.is_some()
 }
 
 /// Delays a request until the overloaded group has caught up. `text` is the error if it times out.

@@ -47,20 +47,19 @@ impl Bench {
     }
 }
 
-/// The others may have elected a primary that has raised the level, and an `MSET` would be split needlessly.
+/// The others may have elected a primary that has raised the level, and an `MSET` would be refused needlessly.
 #[test]
 fn a_cut_off_primary_refuses_nothing_for_its_old_level() {
-    let splits = both_ways(bugs::LEVEL_REFUSAL_UNCONFIRMED, |mut bench| {
+    let refuses = both_ways(bugs::LEVEL_REFUSAL_UNCONFIRMED, |mut bench| {
         bench.make_two_shards();
         bench.cut = vec![(NODES[0], NODES[1]), (NODES[0], NODES[2])];
-        assert_eq!(bench.exchange("redis-c", NODES[0], "MSET a 1 b 1"), "");
-        let splits = bench.status_of(NODES[0]).front.counters.splits;
+        let early = bench.exchange("redis-c", NODES[0], "MSET a 1 b 1");
         bench.cut.clear();
         bench.tick(30);
-        assert_eq!(bench.trace, "redis-c: +OK\n");
-        splits
+        assert!(early.contains("CROSSSLOT") != bench.trace.contains("CROSSSLOT"));
+        !early.is_empty()
     });
-    assert_eq!(splits, [0, 1]);
+    assert_eq!(refuses, [false, true]);
 }
 
 /// The script is applied after the level has risen, so it must be logged as one that may borrow keys.

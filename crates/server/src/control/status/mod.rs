@@ -297,6 +297,7 @@ fn counters(counters: &Counters) -> BTreeMap<String, u64> {
         ("taken_back", counters.taken_back),
         ("epochs", counters.epochs),
         ("epoch_refusals", counters.epoch_refusals),
+        ("write_pause_us", counters.write_pause_us),
         ("moves_broken", counters.moves_broken),
         ("truncations", counters.truncations),
         ("divergences", counters.divergences),

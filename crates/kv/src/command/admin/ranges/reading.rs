@@ -3,6 +3,8 @@
 //! ```text
 //! KVORUM.RANGES PART database from to [REV] [LIMIT count] [WITHVALUES]
 //!                       -> [where to go on or nil, [key, value if wanted, ...]]
+//! KVORUM.RANGES PART database from to [REV] [LIMIT count] [WITHVALUES] @0
+//!                       -> [[[slot, slot]], 0, validity, the same]
 //! KVORUM.RANGES PAGE cursor count pattern type first last [first last ...]
 //!                       -> [[[first, last], ...], seam, [next cursor or 0, [cursor, key, ...]]]
 //! ```
@@ -23,6 +25,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 use super::{NOT_IN_RANGES, PAGE, not_ordered};
 use crate::bugs;
 use crate::command::admin::sweep::{self, Sweeping, of_slots};
+use crate::command::admin::validation::{self, Scope};
 use crate::command::keys::renaming::parse_database;
 use crate::command::keys::scan::Request;
 use crate::glob;
@@ -50,6 +53,8 @@ pub struct Query<'a> {
     pub limit: u64,
     /// Whether each key is followed by its value.
     pub has_values: bool,
+    /// Whether a shard must report the validity of its part.
+    pub is_validated: bool,
 }
 
 impl<'a> Query<'a> {
@@ -60,6 +65,7 @@ impl<'a> Query<'a> {
             is_reversed: false,
             limit: RANGE_KEYS_DEFAULT,
             has_values: false,
+            is_validated: false,
         };
         // A bound may have one more byte than a key, to name the position after the longest key.
         if query.from.len().max(query.to.len()) > KEY_BYTES_MAX + 1 {
@@ -73,6 +79,7 @@ impl<'a> Query<'a> {
                 b"limit" => {
                     query.limit = u64::try_from(rest.integer()?).map_err(|_| MUST_BE_POSITIVE)?;
                 }
+                marker if validation::token_of(marker).is_some() => query.is_validated = true,
                 _ => return Err(SYNTAX),
             }
         }
@@ -85,6 +92,15 @@ impl<'a> Query<'a> {
         match self.is_reversed {
             true => KeyPosition::below(database, self.to),
             false => KeyPosition::at(database, self.from),
+        }
+    }
+
+    /// Returns the data that the query's result depends on.
+    #[must_use]
+    pub fn scope(&self) -> Scope<'static> {
+        match self.has_values {
+            true => Scope::Values,
+            false => Scope::Names,
         }
     }
 
@@ -113,6 +129,7 @@ impl<'a> Query<'a> {
         let options = [
             (self.is_reversed, &b"REV"[..]),
             (self.has_values, b"WITHVALUES"),
+            (self.is_validated, &validation::marker(0)),
         ];
         let options = options
             .into_iter()
@@ -215,6 +232,14 @@ pub(super) fn part(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         reached = part.fill(keyspace, &query, &wanted, bounds, slot);
     }
     keyspace.meter().on_lookups(part.examined);
+    if query.is_validated {
+        let slot = keyspace.served().next_from(0).unwrap_or_default().get();
+        let (slots, validity) = (
+            SlotSet::of_runs([(slot, slot)]),
+            query.scope().validity(keyspace),
+        );
+        sweep::covers_read(&slots, None, Some(validity), replies);
+    }
     replies.array(2);
     replies.bulk_or_null(reached);
     replies.array(part.found.len() << usize::from(query.has_values));

@@ -57,6 +57,10 @@ impl Lender {
         self.requests.is_empty() && self.lending.is_empty()
     }
 
+    pub(super) fn has_proposed_locks(&self) -> bool {
+        !self.lending.is_empty()
+    }
+
     pub(super) fn requests(&self) -> impl Iterator<Item = (Age, LoanId)> {
         self.requests.iter().map(|(id, ask)| (ask.age, *id))
     }

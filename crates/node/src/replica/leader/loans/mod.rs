@@ -87,7 +87,7 @@ pub(crate) struct LoanDriver {
     proposed: VecDeque<(BatchNumber, Proposed, LoanId)>,
     /// The serialized keys being sent: this shard's lent keys, and the borrowed keys that it is returning.
     outgoing: BTreeMap<LoanId, Parcel>,
-    /// Slots whose keys must not be lent, and until which tick: a slot move or a backup needs them unlocked.
+    /// Slots whose keys must not be lent, and until which tick: a move, a backup or a read needs them unlocked.
     sealing: Vec<(SlotSet, u64)>,
     /// The last log entry and the last write batch from before this primary's term. Until those are applied,
     /// keys may be locked without this primary knowing.
@@ -260,6 +260,16 @@ impl LoanDriver {
         self.calm(slots, now_tick, MOVE_PROPOSE_TICKS);
         !self.is_lending(slots, executor)
             && (executor.here()).is_some_and(|(shard, _)| may_seal(shard.keyspace(), slots))
+    }
+
+    /// Returns whether any lock is proposed and not applied yet.
+    pub(crate) fn has_proposed_locks(&self) -> bool {
+        self.lender.has_proposed_locks()
+    }
+
+    /// Returns whether another shard waits to borrow keys of this one.
+    pub(crate) fn has_loan_requests(&self) -> bool {
+        self.lender.requests().next().is_some()
     }
 
     /// Returns whether a lock on keys of these slots is proposed and not applied yet.

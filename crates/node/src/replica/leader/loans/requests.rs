@@ -470,7 +470,7 @@ impl Primary<'_> {
     }
 
     /// Returns the ids of the loans (locks on other shards' keys) that cover a request's foreign keys. Reuses
-    /// existing loans, and creates one per shard for the remaining keys.
+    /// existing loans, and creates one per shard for the remaining keys, or more if their names fill a log entry.
     fn loans_for(&mut self, request: &Request, age: Age) -> Result<Vec<LoanId>, Obstacle> {
         let (wanted, mut loans) = match &request.planned {
             Some(planned) => (&planned.wants, planned.trials.clone()),
@@ -522,7 +522,9 @@ impl Primary<'_> {
                 questions: questions.clone(),
                 ..Wants::default()
             };
-            loans.push(self.loan_of_values(request, age, lender, wants));
+            for wants in wants.split(self.step_bytes_max()) {
+                loans.push(self.loan_of_values(request, age, lender, wants));
+            }
         }
         loans.sort_unstable();
         loans.dedup();
