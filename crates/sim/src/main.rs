@@ -35,6 +35,7 @@ kvorum-sim --marks ...                                      either, with marks f
 kvorum-sim --ranges ...                                     either, with ordered databases
 kvorum-sim --documents ...                                  either, with documents and Bloom filters
 kvorum-sim --search ...                                     either, with searches that are compared with scans
+kvorum-sim --databases ...                                  either, with flushes, counts, listings and searches
 kvorum-sim --readers ...                                    either, with scripts that only read
 kvorum-sim --crowds ...                                     either, with shared reads and epochs
 kvorum-sim --failovers ...                                  either, with single faults and no error allowed
@@ -66,6 +67,7 @@ impl Args {
             (_, " --marks") => Options::draw(seed).about_marks(),
             (_, " --documents") => Options::draw(seed).about_documents(),
             (_, " --search") => Options::draw(seed).about_search(),
+            (_, " --databases") => Options::draw(seed).about_databases(),
             (_, " --readers") => Options::draw(seed).about_readers(),
             (_, " --crowds") => Options::draw(seed).about_crowds(),
             (_, " --ranges") => Options::draw(seed).about_ranges(),
@@ -89,6 +91,7 @@ impl Args {
             Mark::MarksCounted | Mark::MarksSpoiled => " --marks",
             Mark::DocumentsOverShards => " --documents",
             Mark::SearchesVerified | Mark::SearchesAfterEviction => " --search",
+            Mark::LargeWrites | Mark::WritePauses => " --databases",
             Mark::StaleReads => " --local-reads",
             _ if Mark::OF_CACHES.contains(&mark) => " --caches",
             _ if Mark::OF_HEALING.contains(&mark) => " --healing",
@@ -120,6 +123,7 @@ fn parse() -> Result<Args, String> {
             " --ranges",
             " --documents",
             " --search",
+            " --databases",
             " --readers",
             " --crowds",
             " --failovers",

@@ -166,6 +166,7 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         bugs::PIPELINE_UNORDERED | bugs::READS_UNCHECKED | bugs::UNCONFIRMED_TRIAL_RUN => {
             &["serializability"]
         }
+        bugs::READ_UNVALIDATED | bugs::FLUSH_BY_SHARD => &["serializability"],
         bugs::SPECULATION_IGNORES_DEADLINES => &["expiry"],
         bugs::TEXTS_NOT_IN_SNAPSHOT | bugs::TEXTS_OUTLIVE_TERM => {
             &["replica-equality", "assertion"]
@@ -290,6 +291,7 @@ fn themes(bug: Bug) -> &'static [Theme] {
         _ if OF_SPECULATIONS.contains(&bug) => &[Theme::Readers],
         _ if STAGED.contains(&bug) => &[Theme::Crowds],
         bugs::RETURN_SHOWN_EARLY => &[Theme::Chains],
+        bugs::READ_UNVALIDATED | bugs::FLUSH_BY_SHARD => &[Theme::Databases],
         bugs::MESSAGE_OVERTAKES => &[Theme::Messages],
         bugs::HAND_OVER_LEAVES_TRACE => &[Theme::Limits],
         bugs::MARK_SURVIVES_WRITES | bugs::MARK_PASSES_LOCKS => &[Theme::Marks],

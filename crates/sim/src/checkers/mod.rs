@@ -4,6 +4,7 @@
 //! iteration. A replica's own reports are trusted only where a false one would show elsewhere. The
 //! linearizability check is in [`kvorum_history`].
 
+pub mod databases;
 pub mod durability;
 pub mod election_safety;
 pub mod expiry;

@@ -48,6 +48,10 @@ marks! {
     SearchesVerified = "searches compared with a scan",
     /// A search found fewer documents than were written, because some were evicted.
     SearchesAfterEviction = "searches after eviction",
+    /// A write over shards was larger than a log entry.
+    LargeWrites = "writes larger than an entry",
+    /// A primary delayed writes for one microsecond, so that a read could find all shards unchanged.
+    WritePauses = "microseconds of paused writes",
     SnapshotsStored = "snapshots stored",
     /// A leader's snapshot was installed.
     SnapshotInstalls = "snapshot installs",

@@ -358,6 +358,7 @@ impl Cluster {
             (Mark::TakenBack, |of| of.taken_back),
             (Mark::Epochs, |of| of.epochs),
             (Mark::EpochRefusals, |of| of.epoch_refusals),
+            (Mark::WritePauses, |of| of.write_pause_us),
             (Mark::Carries, |of| of.carries),
             (Mark::StreamsBegunAnew, |of| of.streams_anew),
             (Mark::ReplicasMade, |of| of.replicas_made),

@@ -390,6 +390,16 @@ impl Options {
         options
     }
 
+    /// Adapts the options for a short run of flushes, counts, listings, searches and large writes.
+    #[must_use]
+    pub fn about_databases(self) -> Self {
+        Self {
+            themes: &[Theme::Databases],
+            is_ordered: self.seed % 4 == 3,
+            ..self.about_loans()
+        }
+    }
+
     /// Adapts the options for a short run of mostly read-only scripts and transactions, with failovers.
     #[must_use]
     pub fn about_readers(mut self) -> Self {

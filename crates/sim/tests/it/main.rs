@@ -1,5 +1,6 @@
 //! One binary for all tests of the judge: its own parts, and the labs' scenarios.
 
+mod all_keys;
 mod balance;
 mod distance;
 mod epochs;

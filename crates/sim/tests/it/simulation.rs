@@ -71,6 +71,7 @@ fn a_seed_of_each_long_theme_passes() {
         Options::about_local_reads,
         Options::about_documents,
         Options::about_search,
+        Options::about_databases,
     ];
     for theme in themes {
         let options = theme(Options::draw(1));
@@ -119,6 +120,22 @@ fn ranges_walk_and_move_while_things_go_wrong() {
     ] {
         assert!(coverage.count(mark) > 0, "no {}", mark.name());
     }
+}
+
+#[test]
+#[ignore = "takes long"]
+fn flushes_counts_and_searches_are_atomic_while_things_go_wrong() {
+    let mut coverage = Coverage::default();
+    for seed in 2..=3 {
+        let report = run(Options::draw(seed).about_databases(), false);
+        assert_eq!(report.failure, None, "seed {seed}");
+        coverage.merge(&report.coverage);
+    }
+    for mark in [Mark::LargeWrites, Mark::WritePauses] {
+        assert!(coverage.count(mark) > 0, "no {}", mark.name());
+    }
+    is_caught(bugs::READ_UNVALIDATED, 1);
+    is_caught(bugs::FLUSH_BY_SHARD, 1);
 }
 
 #[test]

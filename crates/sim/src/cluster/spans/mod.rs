@@ -13,11 +13,13 @@
 //! - [`messages`]: a listener reads the writes that came before a message;
 //! - [`documents`]: JSON documents and Bloom filters change together;
 //! - [`search`]: every search is compared with a scan, and with what its client wrote;
+//! - [`databases`]: flushes, counts, listings, searches and large writes, all on the same few keys;
 //! - [`strings`]: TTLs, versions and scans;
 //! - [`ranges`]: in some seeds the keys are in a range-partitioned database, whose ranges split and merge.
 
 mod appends;
 mod crowds;
+mod databases;
 mod documents;
 mod limits;
 mod marks;
@@ -96,6 +98,8 @@ pub enum Theme {
     Documents,
     /// Each client writes hashes of its own, and searches for them.
     Search,
+    /// Clients flush, count, list and search the same few keys that they write.
+    Databases,
 }
 
 impl Theme {
@@ -141,6 +145,7 @@ pub(super) struct Records {
     chains: BTreeSet<u64>,
     /// The databases that are known to be range-partitioned.
     ordered: BTreeSet<u8>,
+    databases: databases::Histories,
 }
 
 /// The kind of request that runs several commands atomically.
@@ -266,6 +271,7 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
     spanner.judge_appends(&records.transactions).await;
     spanner.judge_stocks(&records).await;
     spanner.judge_ranges(&records).await;
+    spanner.judge_databases(&records.databases);
 }
 
 /// Returns the hash slots of the cross-shard clients' keys.
@@ -333,6 +339,7 @@ impl Spanner {
                     Theme::Ranges => self.own_ranges().await,
                     Theme::Documents => self.documents().await,
                     Theme::Search => self.search().await,
+                    Theme::Databases => self.databases().await,
                 }
             }
         }
