@@ -1,8 +1,9 @@
 # Three nodes and a router, to be tried on one machine:
 #
 #   cd deploy
-#   openssl rand -hex 32 > secret                          readable by user 1000, who runs the nodes
-#   echo "KVORUM_PASSWORD=$(openssl rand -hex 16)" > .env
+#   mkdir -m 700 private                                   keeps this machine's other users out
+#   openssl rand -hex 32 > private/secret                  readable by user 1000, who runs the nodes
+#   (umask 077; echo "KVORUM_PASSWORD=$(openssl rand -hex 16)" > .env)
 #   docker compose up --build
 #   redis-cli -p 7379 -a PASSWORD set a 1                  or at any node: 7151, 7152, 7153
 #
@@ -43,7 +44,7 @@ services:
     <<: *node
     build: { context: .., dockerfile: deploy/Dockerfile }
     environment: { <<: *settings, KVORUM_ADVERTISE: node-1 }
-    # One Redis, and the dashboard, which asks for no password.
+    # One Redis, and the dashboard, which shows the status without a password.
     ports: ["127.0.0.1:7151:7151", "127.0.0.1:7201:7201"]
     volumes: [node-1:/data]
   node-2:
@@ -87,4 +88,4 @@ volumes:
   node-3:
 
 secrets:
-  cluster: { file: ./secret }
+  cluster: { file: ./private/secret }

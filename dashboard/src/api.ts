@@ -339,13 +339,17 @@ export class Refusal extends Error {
   }
 }
 
-/** Asks the node that this page comes from. */
-export async function ask<T>(path: string, signal: AbortSignal, headers: Record<string, string> = {}): Promise<T> {
+/** Sends a request to the node that this page comes from. */
+export async function request(path: string, signal: AbortSignal, headers: Record<string, string>): Promise<Response> {
   const answer = await fetch(path, { signal, headers, cache: "no-store" });
   if (!answer.ok) {
     throw new Refusal(answer.status, (await answer.text()).trim());
   }
-  return (await answer.json()) as T;
+  return answer;
+}
+
+export async function ask<T>(path: string, signal: AbortSignal, headers: Record<string, string>): Promise<T> {
+  return (await (await request(path, signal, headers)).json()) as T;
 }
 
 export interface SearchIndex {

@@ -8,7 +8,7 @@ import { JobsPage } from "./jobs";
 import { KeysPage } from "./keys";
 import { useOverview, type Live } from "./live";
 import { LoadPage } from "./load";
-import { WithSession } from "./login";
+import { Denied, LogOut, WithSession } from "./login";
 import { SlotsPage } from "./slots";
 import { SlowLogPage, TopPage } from "./top";
 import { summary } from "./words";
@@ -47,6 +47,14 @@ function usePage(): [PageName, URLSearchParams] {
 }
 
 export function App() {
+  return (
+    <WithSession>
+      <Frame />
+    </WithSession>
+  );
+}
+
+function Frame() {
   const [page, query] = usePage();
   const live = useOverview();
   const title = PAGES.find((known) => known.name === page)?.title ?? "";
@@ -55,7 +63,7 @@ export function App() {
     document.title = `${title} · kvorum: ${health.text}`;
   }, [title, health.text]);
   return (
-    <WithSession>
+    <>
       <header className="bar">
         <a className="brand" href="#cluster" aria-label="kvorum, to the cluster">
           <img src="/icon.svg" alt="" width="24" height="24" />
@@ -74,9 +82,10 @@ export function App() {
       </header>
       {live.lost && <Lost overview={live.overview} />}
       <main>
+        <LogOut />
         <Failures key={page}>
           <Suspense fallback={<p className="quiet">Loading the charts.</p>}>
-            <Page name={page} query={query} live={live} />
+            {live.denial ? <Denied reason={live.denial} /> : <Page name={page} query={query} live={live} />}
           </Suspense>
         </Failures>
       </main>
@@ -90,16 +99,16 @@ export function App() {
         )}
         <a href="/licences.md">licences</a>
       </footer>
-    </WithSession>
+    </>
   );
 }
 
-function healthOf({ overview, lost }: Live): { text: string; mood: "good" | "warning" | "bad" | "unknown" } {
+function healthOf({ overview, lost, denial }: Live): { text: string; mood: "good" | "warning" | "bad" | "unknown" } {
   if (lost) {
     return { text: "Connection lost", mood: "bad" };
   }
   if (!overview) {
-    return { text: "Connecting", mood: "unknown" };
+    return { text: denial ? "Not logged in" : "Connecting", mood: "unknown" };
   }
   if (overview.state !== "started") {
     return { text: "Not a cluster yet", mood: "unknown" };

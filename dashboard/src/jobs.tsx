@@ -3,11 +3,15 @@ import { useState } from "react";
 import type { AttemptLog, Job, Node, Partition, Standing } from "./api";
 import { bytes, count, duration, some } from "./format";
 import { usePolled } from "./live";
+import { Denied } from "./login";
 
 const EVERY_MS = 1000;
 
 export function JobsPage({ nodes }: { nodes: Node[] }) {
-  const { answer, error } = usePolled<Job[]>("/api/v1/jobs", EVERY_MS);
+  const { answer, error, denied } = usePolled<Job[]>("/api/v1/jobs", EVERY_MS);
+  if (denied) {
+    return <Denied reason={error ?? ""} />;
+  }
   const jobs = answer ? [...answer].reverse() : [];
   const running = jobs.filter((job) => job.state === "running" || job.state === "orphaned").length;
   return (
@@ -36,7 +40,7 @@ export function NoJobs({ nodes }: { nodes: Node[] }) {
       <p>No job has run on this cluster yet. These commands start a worker and count words:</p>
       <pre>
         {[
-          "openssl rand -hex 32 > secret",
+          "(umask 077; openssl rand -hex 32 > secret)",
           `kvorum mr worker ${site} --dir worker-1 &`,
           `kvorum mr run ${site} --app wc --input 'books/*.txt' --output out`,
         ].join("\n")}

@@ -4,7 +4,7 @@ import { some } from "./format";
 import { Gauge } from "./health";
 import { KeyLink } from "./keys";
 import { usePolled } from "./live";
-import { LogIn, useHeaders } from "./login";
+import { LogIn } from "./login";
 import { nameOf } from "./moves";
 import { SLOTS } from "./slot";
 import { MapFrame, ROW, ownerOf } from "./slots";
@@ -19,7 +19,7 @@ const ROWS_MAX = 10;
 const SHARDS_MAX = 3;
 
 export function LoadPage({ overview }: { overview: Overview }) {
-  const { answer, error } = usePolled<Balance>("/api/v1/balance", EVERY_MS, undefined, useHeaders());
+  const { answer, error } = usePolled<Balance>("/api/v1/balance", EVERY_MS);
   return (
     <>
       {error !== null && <p className="fault warning">{error}</p>}

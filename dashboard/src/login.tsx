@@ -1,48 +1,70 @@
-// Answers that need a login. The password stays in this page's memory, and a reload forgets it.
-import { createContext, useContext, useEffect, useMemo, useState, type ReactNode } from "react";
-import { Refusal, ask } from "./api";
-import { isTemporary, reasonOf } from "./live";
+// The one login of all pages. The password stays in this tab's memory, and a reload forgets it.
+import { Fragment, useContext, useEffect, useMemo, useState, type ReactNode } from "react";
+import { ask } from "./api";
+import { isDenied, isTemporary, reasonOf } from "./live";
+import { Session, headersOf, type Login } from "./session";
 
 /** The pause before a page asks again after the node or the cluster could not answer. */
 const RETRY_MS = 3000;
 
-interface Login {
-  user: string;
-  password: string;
-}
-
-const Session = createContext<[Login | null, (login: Login | null) => void]>([null, () => {}]);
-
+/** Gives its children the login. When that changes they begin anew, so nothing stays of the former user's view. */
 export function WithSession({ children }: { children: ReactNode }) {
-  return <Session value={useState<Login | null>(null)}>{children}</Session>;
+  const [{ login, number }, setState] = useState<{ login: Login | null; number: number }>({ login: null, number: 0 });
+  const [logouts] = useState(() => new BroadcastChannel("logout"));
+  const session = useMemo(() => {
+    const change = (next: Login | null) => setState((last) => ({ login: next, number: last.number + 1 }));
+    const logOut = () => {
+      change(null);
+      logouts.postMessage(null);
+    };
+    return { login, headers: headersOf(login), change, logOut };
+  }, [login, logouts]);
+  // A logout also ends the logins of this node's other tabs.
+  useEffect(() => {
+    logouts.onmessage = () => session.change(null);
+  }, [logouts, session]);
+  return (
+    <Session value={session}>
+      <Fragment key={number}>{children}</Fragment>
+    </Session>
+  );
 }
 
-function headersOf(login: Login | null): Record<string, string> {
-  // The node then refuses without a challenge, for which the browser would open a form of its own.
-  const headers = { "x-requested-with": "dashboard" };
-  if (login === null) {
-    return headers;
-  }
-  const bytes = new TextEncoder().encode(`${login.user}:${login.password}`);
-  return { ...headers, authorization: `Basic ${btoa(String.fromCharCode(...bytes))}` };
+export function LogOut() {
+  const { login, logOut } = useContext(Session);
+  return (
+    login && (
+      <p className="controls session">
+        <button onClick={logOut}>Log out {login.user}</button>
+      </p>
+    )
+  );
 }
 
-/** The headers of a request in the user's name. */
-export function useHeaders(): Record<string, string> {
-  const [login] = useContext(Session);
-  return useMemo(() => headersOf(login), [login]);
+/** The node's reason for refusing a request, and the form for another login. */
+export function Denied({ reason }: { reason: string }) {
+  const { login } = useContext(Session);
+  return (
+    <section className="empty">
+      <p role="alert">
+        {login && <strong>Refused for {login.user}. </strong>}
+        {reason}
+      </p>
+      <LogIn />
+    </section>
+  );
 }
 
 /** Asks for a path in the user's name. Shows the answer, or why there is none. */
 export function Guarded<T>({ path, children }: { path: string; children: (answer: T) => ReactNode }) {
-  const [login, setLogin] = useContext(Session);
+  const { headers } = useContext(Session);
   const [round, setRound] = useState(0);
   const [outcome, setOutcome] = useState<{ path: string; answer?: T; error?: unknown } | null>(null);
   useEffect(() => {
     const gone = new AbortController();
     let retry: number | undefined;
     const once = () =>
-      ask<T>(path, gone.signal, headersOf(login)).then(
+      ask<T>(path, gone.signal, headers).then(
         (answer) => setOutcome({ path, answer }),
         (error: unknown) => {
           if (!gone.signal.aborted) {
@@ -57,39 +79,28 @@ export function Guarded<T>({ path, children }: { path: string; children: (answer
       gone.abort();
       window.clearTimeout(retry);
     };
-  }, [path, login, round]);
+  }, [path, headers, round]);
   if (outcome?.path !== path) {
     return <p className="quiet">Asking the cluster.</p>;
   }
   const { answer, error } = outcome;
-  const logOut = login && <button onClick={() => setLogin(null)}>Log out {login.user}</button>;
-  if (error instanceof Refusal && [401, 403].includes(error.status)) {
-    return (
-      <section className="empty">
-        <p role="alert">
-          {login && <strong>Refused for {login.user}. </strong>}
-          {error.message}
-        </p>
-        <LogIn />
-        <p>{logOut}</p>
-      </section>
-    );
+  if (isDenied(error)) {
+    return <Denied reason={error.message} />;
   }
   return (
     <>
       {answer === undefined ? <p role="alert">{reasonOf(error)}</p> : children(answer)}
       <p className="controls">
         <button onClick={() => setRound(round + 1)}>Refresh</button>
-        {logOut}
       </p>
     </>
   );
 }
 
 export function LogIn() {
-  const [, setLogin] = useContext(Session);
+  const { change } = useContext(Session);
   return (
-    <Form button="Log in" onSubmit={({ user, password = "" }) => setLogin({ user: user || "default", password })}>
+    <Form button="Log in" onSubmit={({ user, password = "" }) => change({ user: user || "default", password })}>
       <label>
         User <input name="user" placeholder="default" autoComplete="username" autoCapitalize="none" />
       </label>

@@ -1,6 +1,7 @@
 // The ranges of ordered databases: which keys each has, where it is, and how large and busy.
 import type { Overview, Range } from "./api";
 import { bytes, count, list, some } from "./format";
+import { LogIn } from "./login";
 import { nameOf } from "./moves";
 
 /** A shard's card names so many ranges at most. */
@@ -37,9 +38,12 @@ export function Ranges({ overview }: { overview: Overview }) {
     <section aria-labelledby="ranges-title">
       <h2 id="ranges-title">Ranges</h2>
       {overview.ranges.some((range) => range.redacted) && (
-        <p className="quiet">
-          The bounds of ranges are parts of keys. <a href="login">Log in</a> to see them.
-        </p>
+        <>
+          <p className="quiet">
+            The bounds of ranges are parts of keys. Log in to see them, as a user who may read all keys.
+          </p>
+          <LogIn />
+        </>
       )}
       <table>
         <thead>

@@ -33,7 +33,7 @@ const HOUSE: &[(&str, &[&str])] = &[
         &["base", "resp", "raft", "kv", "front", "cluster", "shard"],
     ),
     ("kvorum-secret", &[]),
-    ("kvorum-tls", &[]),
+    ("kvorum-tls", &["secret"]),
     ("kvorum-objects", &[]),
     ("kvorum-client", &["base", "resp", "secret", "tls"]),
     (
@@ -619,7 +619,7 @@ fn only_sources_enter_the_build_context_of_the_image() {
     assert_eq!(patterns.next(), Some("*"));
     for admitted in patterns.filter_map(|line| line.strip_prefix('!')) {
         assert!(root().join(admitted).exists(), "{admitted}");
-        for private in ["deploy/secret", "deploy/.env", "kvorum-data"] {
+        for private in ["deploy/private", "deploy/.env", "kvorum-data"] {
             assert!(
                 !Path::new(private).starts_with(admitted),
                 "{admitted} has {private}"

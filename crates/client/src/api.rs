@@ -19,9 +19,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(40);
 /// The size limit of a response body.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// The text with which a node refuses the proof of a secret that it does not accept.
-pub const OTHER_SECRET: &str = "the secret is not this cluster's";
-
 /// The error of an API request. Most variants begin with the server's address.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -57,6 +54,12 @@ impl Error {
     #[must_use]
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Status(400..500, _) | Self::NeedsTls(_))
+    }
+
+    /// Returns whether the node has refused the request's credentials.
+    #[must_use]
+    pub fn is_denied(&self) -> bool {
+        matches!(self, Self::Status(401 | 403, _))
     }
 }
 
@@ -144,8 +147,10 @@ pub(crate) async fn request(
         takes_any_name: false,
     };
     let mut response = send(&request).await?;
-    // If the port demands a login, try the cluster secret first, and the password only if that fails.
-    for credential in [proof_header(path), login_header()] {
+    // If the port demands a login, try the cluster secret first, and the password only if that fails. A POST
+    // has brought its own proof.
+    let proof = proof_header(path).filter(|_| body.is_none());
+    for credential in [proof, login_header()] {
         if credential.is_some() && response.needs_login {
             request.credential = credential;
             response = send(&request).await?;

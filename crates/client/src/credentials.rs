@@ -9,6 +9,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use kvorum_secret::{Secret, to_hex};
 use sha2::Sha256;
 
+use crate::Login;
 use crate::http::Header;
 
 /// The HTTP header with which a request proves that its sender knows the cluster's secret.
@@ -17,8 +18,8 @@ pub const PROOF_HEADER: &str = "x-kvorum-proof";
 pub const PROOF_LABEL: &str = "kvorum admin";
 
 static SECRET: Mutex<Option<Secret>> = Mutex::new(None);
-/// The user and password, in the base64 form of HTTP Basic authentication.
-static LOGIN: OnceLock<String> = OnceLock::new();
+/// The user, which is empty for `default`, and the password.
+static LOGIN: OnceLock<(String, String)> = OnceLock::new();
 
 /// Sets the cluster secret with which this process authenticates from now on.
 pub fn set_secret(secret: Secret) {
@@ -34,7 +35,19 @@ fn secret() -> Option<Secret> {
 
 /// Sets the login that this process sends when an HTTP port demands one. Only the first call counts.
 pub fn set_login(user: &str, password: &str) {
-    let _ = LOGIN.set(STANDARD.encode(format!("{user}:{password}")));
+    let _ = LOGIN.set((user.to_owned(), password.to_owned()));
+}
+
+/// Returns the login for an operator's requests: the cluster's secret if known, else that of [`set_login`].
+#[must_use]
+pub fn login_of_operator() -> Login {
+    match (secret(), LOGIN.get().cloned()) {
+        (Some(_), _) => Login::Secret,
+        (None, Some((user, password))) => {
+            Login::Password(Some(user).filter(|user| !user.is_empty()), password)
+        }
+        (None, None) => Login::Anonymous,
+    }
 }
 
 /// Returns the value of [`PROOF_HEADER`] for a request that is sent now.
@@ -59,7 +72,9 @@ pub fn proof_header(page: &str) -> Option<Header> {
 }
 
 pub(crate) fn login_header() -> Option<Header> {
-    Some(("authorization", format!("Basic {}", LOGIN.get()?)))
+    let (user, password) = LOGIN.get()?;
+    let login = STANDARD.encode(format!("{user}:{password}"));
+    Some(("authorization", format!("Basic {login}")))
 }
 
 /// Derives the key with which a connection to a client port proves the secret.

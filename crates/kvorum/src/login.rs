@@ -8,11 +8,12 @@ use kvorum_server::credentials;
 #[derive(Args, Clone, Default)]
 pub(crate) struct LoginFlags {
     /// Log in as this user, with --password [default: default]
-    #[arg(long, value_name = "NAME", env = "KVORUM_USER")]
+    #[arg(long, global = true, value_name = "NAME", env = "KVORUM_USER")]
     user: Option<String>,
     /// Log in with this password
     #[arg(
         long,
+        global = true,
         value_name = "TEXT",
         env = "KVORUM_PASSWORD",
         hide_env_values = true
@@ -30,14 +31,5 @@ impl LoginFlags {
         if let Some(password) = &self.password {
             credentials::set_login(self.user.as_deref().unwrap_or_default(), password);
         }
-    }
-}
-
-/// Returns the login for admin requests: the cluster's secret if known, else the environment's user.
-pub(crate) fn of_operator() -> Login {
-    let variable = |name| std::env::var(name).ok();
-    match credentials::secrets() {
-        Some(_) => Login::Secret,
-        None => Login::new(variable("KVORUM_USER"), variable("KVORUM_PASSWORD")),
     }
 }

@@ -1,7 +1,9 @@
 //! The kvorum binary: nodes, routers, the operator's tools, and a whole cluster on one machine.
 
+mod arguments;
 mod bench;
 mod ctl;
+mod directory;
 mod environment;
 mod login;
 mod mr;
@@ -14,6 +16,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use kvorum_client::printable;
 use kvorum_features as _;
+use kvorum_secret::without_credentials;
 use kvorum_server::config::NodeOptions;
 use kvorum_server::router::RouterOptions;
 
@@ -75,7 +78,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, String> {
 }
 
 fn main() -> ExitCode {
-    let command = Arguments::parse().command;
+    let command = arguments::parse::<Arguments>().command;
     let warnings = environment::warnings(&Arguments::command());
     // Nodes and routers write the warnings into their logs instead, which may be JSON.
     if !matches!(command, Command::Node(_) | Command::Router(_)) && !environment::is_local_worker()
@@ -113,7 +116,7 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("kvorum: {}", printable(error));
+            eprintln!("kvorum: {}", printable(without_credentials(&error)));
             ExitCode::FAILURE
         }
     }

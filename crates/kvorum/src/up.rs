@@ -5,6 +5,7 @@
 //! that ends: each holds the other end of a pipe as its standard input.
 
 mod certificates;
+mod founding;
 mod protection;
 mod readiness;
 mod router;
@@ -22,13 +23,13 @@ use kvorum_server::config::{
 };
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
-use kvorum_server::credentials;
 use kvorum_server::disk::{make_dir, private_file};
 use kvorum_server::identity::{Manifest, Plan, Shape, split_address};
 use kvorum_server::secrets::SECRET_FILE;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::certificates::Certificates;
+use self::founding::FoundingSecret;
 use self::readiness::Ready;
 use self::router::RouterProcess;
 use crate::ctl::init::make_cluster;
@@ -307,17 +308,14 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
 }
 
 /// Applies `--keys` to database 0: shards it by key range, or checks that it is sharded by hash.
-fn spread_keys(keys: Keys, http: &[String], dirs: &[PathBuf]) -> Result<(), String> {
+fn spread_keys(keys: Keys, http: &[String]) -> Result<(), String> {
     let is_ordered = ranges::of(&Survey::take(http), 0).next().is_some();
     match (keys, is_ordered) {
         (Keys::Hashed, true) => {
             Err("database 0 of this cluster is ordered: start it without --keys".to_owned())
         }
-        (Keys::Ordered, false) => {
-            credentials::set_secrets(router::newest_secrets(dirs.iter().map(|dir| &**dir))?);
-            ranges::order(http, 0)
-                .map_err(|why| format!("{why}. Start without --keys, or with another --dir"))
-        }
+        (Keys::Ordered, false) => ranges::order(http, 0)
+            .map_err(|why| format!("{why}. Start without --keys, or with another --dir")),
         _ => Ok(()),
     }
 }
@@ -418,21 +416,24 @@ impl Cluster {
 
     /// Starts all processes, and returns when the cluster serves clients.
     pub(crate) async fn begin(&mut self) -> Result<Ready, String> {
+        let dirs: Vec<PathBuf> = self.nodes.iter().map(|node| node.dir.clone()).collect();
+        let founding = FoundingSecret::write(&self.options.dir, &dirs)?;
         for place in 0..self.nodes.len() {
-            self.start(place)?;
+            self.start(place, founding.as_ref())?;
         }
         self.wait_for_answers().await?;
         let http: Vec<String> = self.nodes.iter().map(Node::http).collect();
         // This blocks, but briefly: the nodes are local and answer immediately.
-        make_cluster(&http, self.options.shape(), None)?;
+        let secret = founding.as_ref().map(|founding| &founding.secret);
+        make_cluster(&http, self.options.shape(), secret)?;
+        drop(founding);
         if let Some(router) = &mut self.router {
             router.copy_secret(self.nodes.iter().map(|node| &*node.dir))?;
             router.start(&self.program, &self.options.dir)?;
         }
         let ready = self.wait_until_ready(&http).await?;
         if let Some(keys) = self.options.keys {
-            let dirs: Vec<PathBuf> = self.nodes.iter().map(|node| node.dir.clone()).collect();
-            let spread = tokio::task::spawn_blocking(move || spread_keys(keys, &http, &dirs)).await;
+            let spread = tokio::task::spawn_blocking(move || spread_keys(keys, &http)).await;
             spread.map_err(|error| error.to_string())??;
         }
         Ok(ready)
@@ -454,11 +455,12 @@ impl Cluster {
         }
     }
 
-    fn start(&mut self, place: usize) -> Result<(), String> {
+    fn start(&mut self, place: usize, founding: Option<&FoundingSecret>) -> Result<(), String> {
         let node = &mut self.nodes[place];
         let log_path = self.options.dir.join(format!("node-{}.log", node.number));
         let child = process_of(&self.program, &log_path)?
             .args(node.arguments())
+            .envs(founding.map(|founding| ("KVORUM_SECRET_FILE", &founding.file)))
             .arg("--stop-with-stdin")
             .spawn()
             .map_err(|error| format!("cannot start node {}: {error}", node.number))?;
@@ -557,7 +559,7 @@ impl Cluster {
                 .restart_at
                 .is_some_and(|at| at <= Instant::now())
             {
-                self.start(place)?;
+                self.start(place, None)?;
             }
         }
         self.check_router()

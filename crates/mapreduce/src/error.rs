@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{self, Write};
 
 use kvorum_client::printable;
+use kvorum_secret::without_credentials;
 
 use crate::coordinator::AttemptId;
 
@@ -111,7 +112,11 @@ pub(crate) fn excerpt(text: &[u8]) -> String {
 
 /// Prints a warning about a problem that does not stop the job. Ignores a closed standard error.
 pub(crate) fn warn(text: &str) {
-    let _ = writeln!(io::stderr(), "warning: {}", printable(text));
+    let _ = writeln!(
+        io::stderr(),
+        "warning: {}",
+        printable(without_credentials(text))
+    );
 }
 
 /// Runs a function of the user. A panic fails its attempt, not its worker.

@@ -5,7 +5,11 @@
 //! the other side computes the same. A label opens each MAC, so that a proof made for one purpose is not
 //! valid for another.
 //!
-//! This crate also has the only true source of randomness of all crates: the system's generator.
+//! This crate also has the only true source of randomness of all crates: the system's generator. And it
+//! keeps credentials from other users: in [`files`], and in messages ([`without_credentials`]).
+
+pub mod files;
+mod urls;
 
 use std::fmt;
 use std::io::Read;
@@ -13,6 +17,8 @@ use std::path::Path;
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
+
+pub use urls::without_credentials;
 
 pub const MAC_LEN: usize = 32;
 
@@ -42,16 +48,17 @@ impl Secret {
         &self.0
     }
 
-    /// Reads a file of 64 hexadecimal digits.
+    /// Reads a file of 64 hexadecimal digits, which must not be open to all users.
     ///
     /// # Errors
     /// With a sentence for the operator.
     pub fn read(path: &Path) -> Result<Self, String> {
+        files::check_private(path)?;
         let text = std::fs::read_to_string(path)
-            .map_err(|error| format!("cannot read the secret {}: {error}", path.display()))?;
+            .map_err(|error| format!("cannot read the secret {}: {error}", files::name_of(path)))?;
         Self::from_hex(text.trim()).ok_or_else(|| {
             format!(
-                "{} must hold 64 hexadecimal digits and nothing else (make one: openssl rand -hex 32)",
+                "{} must hold 64 hexadecimal digits and nothing else (make one: umask 077; openssl rand -hex 32)",
                 path.display()
             )
         })

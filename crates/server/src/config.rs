@@ -6,6 +6,7 @@
 //! A client that reaches an open port can read and write everything. So a node that listens beyond
 //! loopback needs a password for its clients and a secret for its peers, and does not start without.
 
+mod file;
 mod options;
 mod sentinel;
 mod values;
@@ -37,6 +38,16 @@ pub const SENTINEL_PORT_OFFSET: u16 = 250;
 pub const SENTINEL_NAME: &str = "mymaster";
 /// The default of `--max-clients`, for nodes and routers.
 pub(crate) const CLIENTS_MAX_DEFAULT: u32 = 10_000;
+
+/// The refusal of an address that [`has_credentials`], after the name of its flag.
+pub const NO_CREDENTIALS: &str =
+    "takes HOST:PORT, without a login or options: put the password into KVORUM_PASSWORD";
+
+/// Returns true if an address seems to include a password. It must be refused before any message repeats it.
+#[must_use]
+pub fn has_credentials(address: &str) -> bool {
+    address.contains(['@', '?']) || address.to_ascii_lowercase().contains("password=")
+}
 
 /// The settings of one node, complete and checked.
 #[derive(Clone, Debug)]
@@ -127,7 +138,7 @@ impl Settings {
         ] {
             if let Some(address) = address.filter(|address| !address.ip().is_loopback())
                 && self.password.is_none()
-                && self.access()?.is_open()
+                && self.access()?.users.is_default_open()
             {
                 return Err(format!(
                     "refusing to listen on {address} (--{name}) without authentication: any \
@@ -136,6 +147,9 @@ impl Settings {
                      file), or listen on 127.0.0.1"
                 ));
             }
+        }
+        if self.join.iter().any(|address| has_credentials(address)) {
+            return Err(format!("--join {NO_CREDENTIALS}"));
         }
         self.advertised.check_labels()?;
         if !(50..=60_000).contains(&self.election_ms) {

@@ -2,21 +2,26 @@
 //!
 //! The control thread changes the secrets, and the event loop picks them up at its next tick. The event loop
 //! publishes the users, and the control thread checks logins against them.
+//!
+//! Programs log in by HTTP Basic authentication. A browser is never asked for that, since it would keep the
+//! password and send it unasked, even after a logout. The dashboard has its own form, and its own header.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use axum::extract::{FromRequestParts, Request};
+use axum::extract::{ConnectInfo, FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 pub use kvorum_client::credentials::set_login;
 use kvorum_front::Users;
 
 use crate::control::http::auth::{self, PROOF_HEADER};
+use crate::control::http::{dashboard, is_direct};
 use crate::control::lock;
 use crate::secrets::Secrets;
 use crate::web::HEALTH_CHECKS;
@@ -26,6 +31,9 @@ static USERS: Mutex<Option<Arc<Users>>> = Mutex::new(None);
 
 pub(crate) const NEEDS_LOGIN: &str = "this port needs a user who may call INFO (--http-login). \
     For kvorum's tools set KVORUM_USER and KVORUM_PASSWORD, or KVORUM_SECRET_FILE\n";
+
+/// The header with the dashboard's login, in the form of Basic authentication. It overrides `Authorization`.
+const DASHBOARD_LOGIN: &str = "x-kvorum-login";
 
 /// The header that asks for HTTP Basic authentication. In a 401 response, it means that a login is required.
 /// In a 200 response, it means that a logged-in caller would see more.
@@ -49,49 +57,74 @@ pub(crate) fn set_users(users: Arc<Users>) {
     *lock(&USERS) = Some(users);
 }
 
-/// Middleware that demands a login for reading. Health checks stay open, and admin routes do their own check.
+/// Middleware that demands a login for reading. Health checks and the dashboard's static files stay open, and
+/// admin routes do their own check.
 pub(crate) async fn require_login(request: Request, next: Next) -> Response {
-    let path = request.uri().path();
+    let (path, headers) = (request.uri().path(), request.headers());
+    let (user, password) = login_of(headers);
     if HEALTH_CHECKS.contains(&path)
+        || dashboard::serves(path)
         || path.starts_with("/api/v1/admin/")
-        || may_read(request.headers(), path)
+        || proves_secret(headers, path)
+        || users().is_some_and(|users| users.may_watch(&user, &password))
     {
         return next.run(request).await;
     }
-    (StatusCode::UNAUTHORIZED, CHALLENGE, NEEDS_LOGIN).into_response()
+    let reason = match is_browser(headers) {
+        true => "This needs the login of a user who may call INFO.",
+        false => NEEDS_LOGIN,
+    };
+    (StatusCode::UNAUTHORIZED, CHALLENGE, reason).into_response()
 }
 
-/// Whether the sender of an HTTP request may see data from keys and values in the response.
+/// Middleware that removes the [`CHALLENGE`] from responses to browsers.
+pub(crate) async fn challenge_no_browser(request: Request, next: Next) -> Response {
+    let is_browser = is_browser(request.headers());
+    let mut response = next.run(request).await;
+    if is_browser {
+        response.headers_mut().remove(header::WWW_AUTHENTICATE);
+        if response.status() == StatusCode::UNAUTHORIZED {
+            *response.status_mut() = StatusCode::FORBIDDEN;
+        }
+    }
+    response
+}
+
+pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
+    let agent = headers.get(header::USER_AGENT);
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
+}
+
+/// Whether the sender of an HTTP request may see data from any keys and values in the response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Caller {
-    /// The caller has logged in or proved that it knows the cluster's secret, or else no password is set.
+    /// The caller has proved the cluster's secret, or is a user who may read every key.
     Trusted,
-    Anonymous,
+    Untrusted,
 }
 
 impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(match may_read(&parts.headers, parts.uri.path()) {
+        let (user, password) = login_of(&parts.headers);
+        let is_reader = |users: Arc<Users>| {
+            users.may_read_all(&user, &password) && !lacks_password(parts, &users, &user)
+        };
+        let has_secret = proves_secret(&parts.headers, parts.uri.path());
+        Ok(match has_secret || users().is_some_and(is_reader) {
             true => Self::Trusted,
-            false => Self::Anonymous,
+            false => Self::Untrusted,
         })
     }
 }
 
-/// Makes a browser ask for a login, which it then sends with the dashboard's requests.
-pub(crate) async fn login_page(caller: Caller) -> Response {
-    let advice = "log in as a user who may call INFO\n";
-    match caller {
-        Caller::Trusted => Redirect::to("./").into_response(),
-        Caller::Anonymous => (StatusCode::UNAUTHORIZED, CHALLENGE, advice).into_response(),
-    }
-}
-
-fn may_read(headers: &HeaderMap, path: &str) -> bool {
-    let (user, password) = login_of(headers);
-    proves_secret(headers, path) || users().is_some_and(|users| users.may_watch(&user, &password))
+/// Returns true if a request must not act as `user`, because that user has no password and the request is not
+/// local. A remote web page can look local through DNS rebinding, so the request must also be direct.
+pub(crate) fn lacks_password(parts: &Parts, users: &Users, user: &[u8]) -> bool {
+    let from = parts.extensions.get::<ConnectInfo<SocketAddr>>();
+    let is_near = from.is_some_and(|from| from.ip().to_canonical().is_loopback());
+    users.admits(user, b"") && !(is_near && is_direct(&parts.uri, &parts.headers))
 }
 
 /// Returns the ACL users, once the event loop knows them.
@@ -109,7 +142,8 @@ pub(crate) fn proves_secret(headers: &HeaderMap, path: &str) -> bool {
 /// Returns the user and the password that a request names.
 pub(crate) fn login_of(headers: &HeaderMap) -> (Vec<u8>, Vec<u8>) {
     let basic = headers
-        .get(header::AUTHORIZATION)
+        .get(DASHBOARD_LOGIN)
+        .or(headers.get(header::AUTHORIZATION))
         .and_then(|value| value.to_str().ok()?.split_once(' '));
     let basic = basic.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"));
     let login = basic.and_then(|(_, encoded)| STANDARD.decode(encoded.trim()).ok());

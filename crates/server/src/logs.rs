@@ -79,7 +79,8 @@ fn write_lines(lines: &Receiver<Line>) {
     while let Ok(line) = lines.recv() {
         match line {
             Line::Text(text) => {
-                let _ = out.write_all(&text);
+                let text = kvorum_secret::without_credentials(&String::from_utf8_lossy(&text));
+                let _ = out.write_all(text.as_bytes());
             }
             Line::Flush(done) => {
                 let _ = done.try_send(());

@@ -4,6 +4,7 @@
 //! written before all checks have passed that could reveal a conflicting process. A new node then waits,
 //! reachable by HTTP only, until `kvorum ctl init` makes it part of a cluster.
 
+mod protection;
 mod redis_port;
 
 use std::collections::BTreeMap;
@@ -137,7 +138,7 @@ pub(crate) fn install_tls(tls: &Tls) -> Result<(), String> {
 }
 
 pub(crate) fn refuse(text: &str) -> ExitCode {
-    eprintln!("kvorum: {text}");
+    eprintln!("kvorum: {}", kvorum_secret::without_credentials(text));
     ExitCode::FAILURE
 }
 
@@ -148,11 +149,13 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     let http_port = bind(settings.http, "http")?;
     let manifest = Manifest::load(&settings.dir)?;
     check_secret(&settings, manifest.as_ref())?;
+    protection::close_directory(&settings.dir)?;
     if let Some(password) = &settings.password {
         // A new node queries other nodes before it has the secret, so it logs in with the password.
         credentials::set_login("default", password);
     }
     let access = settings.access()?;
+    protection::check_password(&settings, &access.users)?;
     credentials::set_users(Arc::clone(&access.users));
     match &manifest {
         Some(manifest) => join::check_cluster(&settings, manifest)?,
@@ -186,6 +189,7 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
         // A new node learns its cluster's secret only when it joins, which it has just done.
         credentials::set_secrets(Secrets::load(&shared.dir, &member)?);
     }
+    protection::record_password(&shared.settings);
     backups::start(&shared)?;
     journal::start(&shared)?;
     standby::start(&shared)?;
@@ -253,7 +257,7 @@ fn check_secret(settings: &Settings, manifest: Option<&Manifest>) -> Result<(), 
         (None, None) if settings.beyond_loopback() => Err(format!(
             "refusing to listen on {} and {} (--peer-listen, --http) without a secret: any client \
              that reaches these ports could add this node to its own cluster. Give all nodes the \
-             same --secret-file (make one: openssl rand -hex 32), or listen on 127.0.0.1",
+             same --secret-file (make one: umask 077; openssl rand -hex 32), or listen on 127.0.0.1",
             settings.peer_listen, settings.http
         )),
         _ => Ok(()),

@@ -18,7 +18,7 @@ impl TempDir {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let path =
             std::env::temp_dir().join(format!("kvorum-{name}-{}-{number}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("a temporary directory");
+        crate::disk::make_dir(&path).expect("a temporary directory");
         Self(path)
     }
 

@@ -23,6 +23,7 @@ use axum::Router;
 use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{StatusCode, header};
+use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Redirect, Response};
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
@@ -35,6 +36,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
 use crate::control::lock;
+use crate::credentials::{challenge_no_browser, require_login};
 use crate::logs::Logs;
 use crate::process::DESCRIPTORS_BESIDE_CLIENTS;
 use crate::sockets::accept::{
@@ -69,10 +71,11 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 pub(crate) const HEALTH_CHECKS: [&str; 2] = ["/healthz", "/readyz"];
 
 pub(crate) fn guarded(pages: Router, needs_login: bool) -> Router {
-    match needs_login {
-        true => pages.layer(axum::middleware::from_fn(crate::credentials::require_login)),
+    let pages = match needs_login {
+        true => pages.layer(from_fn(require_login)),
         false => pages,
-    }
+    };
+    pages.layer(from_fn(challenge_no_browser))
 }
 
 /// Starts the control thread, which serves `pages` and runs the future `beside` concurrently.

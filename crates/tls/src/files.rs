@@ -6,6 +6,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use kvorum_secret::files::{check_private, name_of};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
@@ -45,6 +46,7 @@ impl Texts {
                 .map_err(|error| format!("cannot read {}: {error}", named(settings, path, name))),
             None => Ok(Vec::new()),
         };
+        settings.key.as_deref().map_or(Ok(()), check_private)?;
         Ok(Self {
             ca: read(&settings.ca, "ca")?,
             cert: read(&settings.cert, "cert")?,
@@ -138,7 +140,7 @@ pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, String> {
 }
 
 fn named(settings: &Settings, path: &Path, name: &str) -> String {
-    format!("{} ({})", path.display(), settings.flag(name))
+    format!("{} ({})", name_of(path), settings.flag(name))
 }
 
 /// Parses the certificates in a PEM file. Fails if there is none.

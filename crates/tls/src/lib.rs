@@ -149,6 +149,11 @@ impl Tls {
         self.0.is_some()
     }
 
+    #[must_use]
+    pub fn has_certificate(&self) -> bool {
+        (self.0.as_ref()).is_some_and(|state| state.settings.cert.is_some())
+    }
+
     /// Returns whether plain connections are forbidden.
     #[must_use]
     pub fn is_required(&self) -> bool {

@@ -3,6 +3,7 @@
 use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -22,7 +23,11 @@ struct Folder {
 impl Folder {
     fn new(name: &str) -> Self {
         let dir = std::env::temp_dir().join(format!("kvorum-tls-{}-{name}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a folder");
+        std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&dir)
+            .expect("a folder");
         let authority = Authority::new(name).expect("an authority");
         let folder = Self { dir, authority };
         folder.write("ca.crt", &folder.authority.cert());

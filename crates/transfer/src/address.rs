@@ -43,7 +43,7 @@ impl FromStr for Address {
             .rsplit_once(':')
             .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         let database = if database.is_empty() { "0" } else { database };
-        if server.is_empty() || server.starts_with(':') {
+        if !is_server(server) {
             return Err(FORM.into());
         }
         let login = login
@@ -60,6 +60,25 @@ impl FromStr for Address {
             database: database.parse().map_err(|_| FORM)?,
             is_encrypted,
         })
+    }
+}
+
+/// Returns true for `HOST` or `HOST:PORT`. Errors quote the server, and any other text may be a password.
+fn is_server(text: &str) -> bool {
+    let split = text
+        .rsplit_once(':')
+        .filter(|(_, port)| port.parse::<u16>().is_ok());
+    let host = split.map_or(text, |(host, _)| host);
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
+    match host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+    {
+        Some(ip) => ip
+            .split('%')
+            .next()
+            .is_some_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok()),
+        None => !host.is_empty() && host.chars().all(is_plain),
     }
 }
 

@@ -9,6 +9,8 @@
 //!
 //! The node repeats this until it receives a catalog that needs no initial users.
 
+use std::sync::Arc;
+
 use kvorum_kv::Catalog;
 use kvorum_kv::catalog::{USER_ROW, rows_of};
 
@@ -19,7 +21,8 @@ use crate::limits::{FIRST_USERS_DEADLINE_TICKS, FIRST_USERS_TICKS};
 use crate::outcome::Outcome;
 use crate::request::RequestId;
 use crate::router::table::SubRequest;
-use crate::users::{DEFAULT, file};
+use crate::users::user::User;
+use crate::users::{DEFAULT, Users, file};
 
 /// The key in the cluster's metadata which records that the cluster has adopted its initial users.
 const TAKEN_ROW: &[u8] = b"sfirst-users";
@@ -29,7 +32,7 @@ const TAKEN_ROW: &[u8] = b"sfirst-users";
 pub struct FirstUsers {
     /// For each metadata row to write: its name, its expected value and its new value.
     rows: Vec<[Vec<u8>; 3]>,
-    closes_default: bool,
+    default: Option<Arc<User>>,
     is_on_its_way: bool,
 }
 
@@ -47,7 +50,7 @@ impl FirstUsers {
     /// The first line that is wrong.
     pub fn read(text: &[u8]) -> Result<Option<Self>, String> {
         let users = file::read(text)?;
-        let closes_default = users.get(DEFAULT).is_some_and(|user| !user.is_open());
+        let default = users.get(DEFAULT).cloned().map(Arc::new);
         let rows = users
             .into_iter()
             .map(|(name, user)| [[&[USER_ROW], &name[..]].concat(), Vec::new(), user.row()]);
@@ -59,15 +62,21 @@ impl FirstUsers {
         let is_on_its_way = false;
         Ok(Some(Self {
             rows,
-            closes_default,
+            default,
             is_on_its_way,
         }))
     }
 
-    /// Returns true if the file gives `default` a password or switches it off.
+    /// Returns the users that apply until the cluster has stored its first ones. If `users` has an open
+    /// `default`, the file's replaces it. Otherwise anybody could use a new cluster for a moment.
     #[must_use]
-    pub fn closes_default(&self) -> bool {
-        self.closes_default
+    pub fn until_stored(&self, users: &Arc<Users>) -> Arc<Users> {
+        match &self.default {
+            Some(default) if users.is_default_open() && !users.are_stored() => {
+                Arc::new(users.with_default(default))
+            }
+            _ => Arc::clone(users),
+        }
     }
 
     pub(crate) fn have(&self, name: &[u8]) -> bool {
@@ -80,6 +89,13 @@ impl Acl {
     /// Proposes `users` as the cluster's initial ACL users. They are ignored if it has or had users.
     pub(crate) fn offer_users(&mut self, users: Option<FirstUsers>) {
         self.first_users = users;
+        self.anticipate_first_users();
+    }
+
+    pub(super) fn anticipate_first_users(&mut self) {
+        if let Some(first) = &self.first_users {
+            self.users = first.until_stored(&self.users);
+        }
     }
 
     pub(crate) fn tick_first_users(&mut self, cx: &mut Context) {

@@ -68,6 +68,7 @@ impl Acl {
     pub(crate) fn follow_catalog(&mut self, cx: &mut Context) {
         let before = self.users.given_password();
         self.users = Arc::new(self.users.of(&cx.env.catalog));
+        self.anticipate_first_users();
         let password = self.users.given_password();
         cx.router.remote.is_password_outdated = password == GivenPassword::Replaced;
         if password != before && cx.env.config.password.is_some() {

@@ -94,6 +94,14 @@ impl Users {
         }
     }
 
+    /// Returns these users with another `default`.
+    pub(crate) fn with_default(&self, default: &Arc<User>) -> Self {
+        Self {
+            default: Arc::clone(default),
+            ..self.clone()
+        }
+    }
+
     pub(crate) fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
         match name {
             DEFAULT => Some(&self.default),
@@ -155,5 +163,24 @@ impl Users {
     #[must_use]
     pub fn may_watch(&self, name: &[u8], password: &[u8]) -> bool {
         self.admits(name, password) && self.allows(name, &[b"info"])
+    }
+
+    /// Returns true if this is the password of a user who may read every key.
+    #[must_use]
+    pub fn may_read_all(&self, name: &[u8], password: &[u8]) -> bool {
+        // This is the one ordinary read that needs a pattern for all keys.
+        let request: ArgsBuf = [&b"sort_ro"[..], b"key", b"get", b"*"].iter().collect();
+        let (request, user) = (request.as_args(), self.get(name));
+        user.zip(kvorum_kv::find(request).ok())
+            .is_some_and(|(user, spec)| {
+                user.admits(password) && user.permissions.check_patterns(spec, request).is_ok()
+            })
+    }
+
+    /// Returns true if this is the password of a user with `~* +@all`.
+    #[must_use]
+    pub fn may_administer(&self, name: &[u8], password: &[u8]) -> bool {
+        self.get(name)
+            .is_some_and(|user| user.admits(password) && user.permissions.is_admin())
     }
 }

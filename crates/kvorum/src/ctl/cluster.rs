@@ -10,8 +10,10 @@ use kvorum_server::control::client;
 use kvorum_server::control::cluster::{Carried, ClusterLayout, ConfigInfo, Given, Issuer, Order};
 use kvorum_server::control::health::group_name;
 use kvorum_server::control::status::{MoveStatus, ProcessStatus};
+use kvorum_server::credentials;
 
 use super::survey::entrances;
+use crate::login::LoginFlags;
 use crate::shards::REPLICAS_DEFAULT;
 
 #[derive(Subcommand)]
@@ -108,14 +110,20 @@ pub(super) struct Access {
     /// File with the cluster's secret (required to change the cluster from another machine)
     #[arg(long, global = true, env = "KVORUM_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) login: LoginFlags,
     /// Print the result as JSON
     #[arg(long, global = true)]
     pub(super) json: bool,
 }
 
 impl Access {
+    /// Returns the secret of `--secret-file`, or else the one that `ctl` has found in a data directory.
     pub(super) fn secret(&self) -> Result<Option<Secret>, String> {
-        self.secret_file.as_deref().map(Secret::read).transpose()
+        match &self.secret_file {
+            Some(file) => Secret::read(file).map(Some),
+            None => Ok(credentials::secrets().map(|secrets| secrets.current.clone())),
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use kvorum_base::words::counted;
+use kvorum_client::Login;
 use kvorum_rdb::{Dialect, Kind};
 use kvorum_tls::{Role, Settings, Tls};
 use kvorum_transfer::export::{self, Server, server_of};
@@ -28,7 +29,8 @@ pub(super) struct Options {
     /// `redis-cli --rdb`
     #[arg(long, value_name = "[HOST:]PORT", conflicts_with_all = ["to", "json"])]
     serve: Option<String>,
-    /// Password that replicas must send as `masterauth`; required to listen beyond loopback
+    /// Password that replicas must send as `masterauth`; required if this command logs in to the cluster, or
+    /// listens beyond loopback
     #[arg(
         long,
         value_name = "PASSWORD",
@@ -125,6 +127,13 @@ fn serve(named: &[String], address: &str, options: &Options) -> Result<(), Strin
         server: options.server.unwrap_or_default(),
         modules: options.modules(),
     };
+    let logs_in =
+        options.login.login() != Login::Anonymous || kvorum_tls::of_process().has_certificate();
+    if logs_in && order.password.is_none() {
+        return Err("the cluster needs a login, but --serve would give its keys to anybody: set \
+            KVORUM_SERVE_PASSWORD or --serve-password, and give the replica that password as masterauth"
+            .into());
+    }
     let (named, login) = (named.to_vec(), options.login.clone());
     Ok(serve::run(move || connector_of(&named, &login), order)?)
 }

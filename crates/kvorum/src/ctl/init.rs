@@ -194,7 +194,7 @@ fn secret_to_give(
             return Err(format!(
                 "{node} is not on this machine and was started without --secret-file, and init \
                  does not send a secret over a network. Start all nodes with the same \
-                 --secret-file (make one: openssl rand -hex 32)"
+                 --secret-file (make one: umask 077; openssl rand -hex 32)"
             ));
         }
     }

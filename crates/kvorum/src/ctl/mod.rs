@@ -29,7 +29,7 @@ mod transfer;
 pub(crate) mod upgrade;
 mod wal;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use kvorum_base::words::counted;
@@ -41,6 +41,8 @@ use kvorum_server::credentials;
 use kvorum_server::secrets::Secrets;
 
 use self::survey::entrances;
+use crate::directory::{LocalCluster, cluster_in};
+use crate::login::LoginFlags;
 use crate::shards::{Shards, shape};
 
 #[derive(Args)]
@@ -55,6 +57,10 @@ pub(crate) struct Options {
         value_delimiter = ','
     )]
     cluster: Vec<String>,
+    /// Directory of `kvorum up` or of a node. It supplies the default of --cluster, and the secret that
+    /// changes of the cluster need [default: ./kvorum-data, if it belongs to the cluster]
+    #[arg(long = "dir", global = true, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     #[command(flatten)]
     tls: kvorum_tls::Flags,
     #[command(subcommand)]
@@ -228,6 +234,8 @@ struct InitOptions {
     /// File with the secret that all nodes were started with (required beyond loopback)
     #[arg(long, env = "KVORUM_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    login: LoginFlags,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -263,13 +271,15 @@ enum WalCommand {
 
 pub(crate) fn run(options: Options) -> Result<(), String> {
     let Options {
-        cluster: named,
+        cluster: mut named,
+        data_dir,
         tls,
         command,
     } = options;
     let prepared = tls
         .install(kvorum_tls::Role::Tool, None)
-        .and_then(|()| take_credentials(&command));
+        .and_then(|()| take_credentials(&command))
+        .and_then(|()| use_directory(data_dir.as_deref(), &command, &mut named));
     if let Command::Status(StatusOptions { check: true, .. }) = command {
         std::process::exit(status::check(&named, prepared));
     }
@@ -345,28 +355,39 @@ fn init(options: &InitOptions) -> Result<(), String> {
     Ok(())
 }
 
+impl Command {
+    /// Returns the credential flags of a command that sends admin requests.
+    fn access(&self) -> Option<&cluster::Access> {
+        match self {
+            Self::Shards { access, .. }
+            | Self::Nodes { access, .. }
+            | Self::Moves { access, .. }
+            | Self::Balance { access, .. }
+            | Self::Together { access, .. }
+            | Self::Ranges { access, .. }
+            | Self::Secret { access, .. }
+            | Self::Primary { access, .. }
+            | Self::Config { access, .. }
+            | Self::Paused { access, .. }
+            | Self::Upgrade { access, .. }
+            | Self::Top(top::Options { access, .. })
+            | Self::Recover(recover::Options { access, .. }) => Some(access),
+            _ => None,
+        }
+    }
+}
+
 /// Sets the credentials that this tool sends when an HTTP port asks for a login.
 fn take_credentials(command: &Command) -> Result<(), String> {
-    let secret = match command {
-        Command::Shards { access, .. }
-        | Command::Nodes { access, .. }
-        | Command::Moves { access, .. }
-        | Command::Balance { access, .. }
-        | Command::Together { access, .. }
-        | Command::Ranges { access, .. }
-        | Command::Secret { access, .. }
-        | Command::Primary { access, .. }
-        | Command::Config { access, .. }
-        | Command::Paused { access, .. }
-        | Command::Upgrade { access, .. }
-        | Command::Recover(recover::Options { access, .. }) => access.secret().ok().flatten(),
-        Command::Top(options) => {
-            if let Some(password) = &options.password {
-                credentials::set_login(options.user.as_deref().unwrap_or_default(), password);
-            }
-            options.access.secret()?
+    let secret = match (command, command.access()) {
+        (_, Some(access)) => {
+            access.login.use_for_http();
+            access.secret()?
         }
-        Command::Init(options) => options.secret()?,
+        (Command::Init(options), _) => {
+            options.login.use_for_http();
+            options.secret()?
+        }
         _ => {
             std::env::var_os("KVORUM_SECRET_FILE").and_then(|file| Secret::read(file.as_ref()).ok())
         }
@@ -376,6 +397,33 @@ fn take_credentials(command: &Command) -> Result<(), String> {
     }
     if let Ok(password) = std::env::var("KVORUM_PASSWORD") {
         credentials::set_login(&std::env::var("KVORUM_USER").unwrap_or_default(), &password);
+    }
+    Ok(())
+}
+
+/// Takes the addresses and the secret that the flags have not given from a data directory. The default
+/// directory only supplies the secret, and only to its own cluster.
+fn use_directory(
+    dir: Option<&Path>,
+    command: &Command,
+    named: &mut Vec<String>,
+) -> Result<(), String> {
+    let (default, lacks_secret) = (Path::new("kvorum-data"), credentials::secrets().is_none());
+    let found = match dir {
+        Some(dir) => Some(cluster_in(dir, None)?),
+        None if lacks_secret && command.access().is_some() && default.is_dir() => {
+            survey::cluster_at(named).and_then(|name| cluster_in(default, Some(&name)).ok())
+        }
+        None => None,
+    };
+    let Some(LocalCluster { http, secrets }) = found else {
+        return Ok(());
+    };
+    if lacks_secret {
+        credentials::set_secrets(secrets);
+    }
+    if dir.is_some() && named.is_empty() {
+        *named = http;
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use kvorum_base::name::DATABASES;
 use kvorum_base::words::counted;
 use kvorum_client::Runtime;
+use kvorum_client::credentials::login_of_operator;
 use kvorum_secret::to_hex;
 use kvorum_server::control::cluster::Order;
 use kvorum_server::control::status::ranges::{RangeInfo, text_of};
@@ -16,7 +17,6 @@ use kvorum_transfer::Nodes;
 use super::cluster::{Access, give, print_json};
 use super::summary::amount;
 use super::survey::{Survey, connector};
-use crate::login;
 
 /// How long to wait for a new cluster to become ready, or for a range split or join to finish.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -176,7 +176,7 @@ fn change(named: &[String], database: u8, key: &[u8], verb: &str) -> Result<(), 
 
 fn query(named: &[String], args: &[&[u8]]) -> Result<(), String> {
     let runtime = Runtime::new()?;
-    let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login::of_operator()))?;
+    let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login_of_operator()))?;
     let args = [&[&b"KVORUM.RANGES"[..]], args].concat();
     let asked = nodes
         .query_primary(&args, TIMEOUT)

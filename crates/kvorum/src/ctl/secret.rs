@@ -189,9 +189,7 @@ impl Change<'_> {
         };
         // Authenticate with the new secret, and fall back to the old one if the node does not accept it yet.
         client::post(http, PATH, &order, Some(&self.new)).or_else(|error| match &self.old {
-            Some(old) if error.to_string().ends_with(client::OTHER_SECRET) => {
-                client::post(http, PATH, &order, Some(old))
-            }
+            Some(old) if error.is_denied() => client::post(http, PATH, &order, Some(old)),
             _ => Err(error),
         })
     }

@@ -16,17 +16,6 @@ pub(super) struct Options {
     /// Show only keys that begin with this text, and group them by their next segment
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
-    /// Log in as this user, with --password [default: default]
-    #[arg(long, value_name = "NAME", env = "KVORUM_USER")]
-    pub(super) user: Option<String>,
-    /// Log in with this password
-    #[arg(
-        long,
-        value_name = "TEXT",
-        env = "KVORUM_PASSWORD",
-        hide_env_values = true
-    )]
-    pub(super) password: Option<String>,
     #[command(flatten)]
     pub(super) access: Access,
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use kvorum_client::Runtime;
+use kvorum_client::credentials::login_of_operator;
 use kvorum_kv::catalog::STANDBY_WRITER;
 use kvorum_kv::{Catalog, Rule};
 use kvorum_node::upgrade::{LEVEL_HOLDS, Order, ROW};
@@ -13,7 +14,6 @@ use serde::Serialize;
 
 use super::cluster::{Access, print_json};
 use super::survey::{Group, Survey, connector};
-use crate::login;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
@@ -165,7 +165,7 @@ fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
 /// Stores the request to hold or finish the upgrade, if given, and returns the cluster's replicated settings.
 fn catalog(named: &[String], order: Option<Order>) -> Result<Catalog, String> {
     let runtime = Runtime::new()?;
-    let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login::of_operator()))?;
+    let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login_of_operator()))?;
     // A standby cluster refuses ordinary clients, so use the special client name that it accepts.
     nodes.call(STANDBY_WRITER);
     Ok(match order {

@@ -33,6 +33,6 @@ pub(crate) fn pages(settings: &Settings) -> Arc<ReadJobs> {
         true => settings.advertised.client.clone(),
         false => address.to_string(),
     };
-    let jobs = Jobs::new(address, settings.password.clone());
+    let jobs = Jobs::new(address);
     Arc::new(move |job| jobs.read(job))
 }

@@ -7,9 +7,9 @@ use std::time::Instant;
 use kvorum_secret::Secret;
 use kvorum_server::control::client::get;
 use kvorum_server::disk::replace_file;
-use kvorum_server::identity::Manifest;
 use kvorum_server::router::http::RouterReport;
-use kvorum_server::secrets::Secrets;
+
+use crate::directory::newest_secrets;
 
 pub(super) struct RouterProcess {
     port: u16,
@@ -119,13 +119,4 @@ impl RouterProcess {
             let _ = child.kill();
         }
     }
-}
-
-/// Loads the cluster's secrets from the directory of the node that has completed the most rotations.
-pub(super) fn newest_secrets<'a>(
-    dirs: impl DoubleEndedIterator<Item = &'a Path>,
-) -> Result<Secrets, String> {
-    let load = |dir| Secrets::load(dir, &Manifest::load(dir).ok()??).ok();
-    let newest = dirs.rev().filter_map(load).max_by_key(Secrets::changes);
-    newest.ok_or_else(|| "no node's directory has the cluster's secret".to_owned())
 }

@@ -33,7 +33,7 @@ use crate::worker::serve;
     run --app wc --input 'kv://127.0.0.1:7151/?match=book:*' --output 'kv://127.0.0.1:7151/?prefix=count:'\n\
     A build with object stores takes their URLs too, such as s3://BUCKET/NAME.\n\n\
     With workers on many machines, and the job's record in a kvorum cluster, so that any process may die:\n  \
-    openssl rand -hex 32 > secret\n  \
+    (umask 077; openssl rand -hex 32 > secret)\n  \
     worker --cluster 127.0.0.1:7379 --secret-file secret --dir /scratch/worker-1\n  \
     run --cluster 127.0.0.1:7379 --secret-file secret --app wc --input /data/books --output /data/out\n  \
     list --cluster 127.0.0.1:7379\n\n\
@@ -129,7 +129,7 @@ pub fn main(apps: Vec<App>) -> ExitCode {
         let _ = writeln!(
             std::io::stderr(),
             "error: {}",
-            kvorum_client::printable(error)
+            kvorum_client::printable(kvorum_secret::without_credentials(&error.to_string()))
         );
         ExitCode::FAILURE
     })

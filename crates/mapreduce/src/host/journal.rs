@@ -7,6 +7,7 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use kvorum_base::crc::crc32c;
@@ -32,9 +33,11 @@ pub(crate) struct Journal {
 impl Journal {
     pub(crate) fn create(path: &Path, job: &Job) -> Result<Self> {
         let what = || Error::io(format!("create {}", path.display()));
+        // The job's commands and URLs may hold secrets.
         let file = OpenOptions::new()
             .append(true)
             .create_new(true)
+            .mode(0o600)
             .open(path)
             .map_err(what())?;
         let mut this = Self::locked(file, path)?;

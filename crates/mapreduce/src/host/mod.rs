@@ -123,7 +123,7 @@ pub(crate) fn begin(request: &Request, apps: &[App]) -> Result<Begun> {
     refuse_existing(&request.output)?;
     let folder = folder_of(&request.output);
     let mut job = plan::job(request, apps)?;
-    job.objects = objects_of(&request.output, &JobId::draw(job.program_name()));
+    job.objects = objects_of(&request.output, &JobId::draw(&job.program));
     let journal = make_output(&folder, |layout| Journal::create(&layout.journal(), &job))?;
     Ok(Begun {
         layout: Layout::new(&folder),

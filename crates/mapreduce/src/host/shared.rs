@@ -62,7 +62,7 @@ pub(crate) fn begin(mut request: Request, apps: &[App], site: &Site) -> Result<(
     }
     let mut job = plan::job(&request, apps)?;
     job.output.clone_from(&request.output);
-    let id = JobId::draw(job.program_name());
+    let id = JobId::draw(&job.program);
     job.objects = objects_of(&request.output, &id);
     match &job.objects {
         Some(objects) => objects.claim()?,

@@ -41,6 +41,10 @@ impl Url {
             .ok_or_else(|| wrong("the URL does not begin with kv://"))?;
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (nodes, path) = location.split_once('/').unwrap_or((location, ""));
+        if location.contains('@') {
+            let text = "a kv:// URL takes no login: set KVORUM_USER and KVORUM_PASSWORD";
+            return Err(Error::new(text));
+        }
         let nodes: Vec<String> = nodes.split(',').map(str::to_owned).collect();
         if nodes.iter().any(|node| !node.contains(':')) {
             return Err(wrong("each node must be HOST:PORT"));

@@ -34,6 +34,7 @@ use clap::Args;
 use kvorum_client::Login;
 
 use crate::error::{Error, Result};
+use crate::job::Program;
 use crate::store::client::Store;
 use kvorum_secret::{random, to_hex};
 
@@ -87,13 +88,17 @@ impl StoreOptions {
 pub(crate) struct JobId(String);
 
 impl JobId {
-    /// Generates a unique job name that begins with the program's name.
-    pub(crate) fn draw(program: &str) -> Self {
-        let program: String = program
-            .chars()
-            .filter(|letter| letter.is_ascii_alphanumeric())
-            .take(20)
-            .collect();
+    /// Generates a unique job name that begins with the app's name. A shell command is no part of it: the
+    /// command may hold a secret, and the name shows in process lists and in the names of objects.
+    pub(crate) fn draw(program: &Program) -> Self {
+        let program: String = match program {
+            Program::App(name) => name
+                .chars()
+                .filter(char::is_ascii_alphanumeric)
+                .take(20)
+                .collect(),
+            Program::Streaming { .. } => "sh".to_owned(),
+        };
         let program = if program.is_empty() { "job" } else { &program };
         let bytes: [u8; 6] = random();
         Self(format!("{program}-{}", to_hex(&bytes)))
@@ -129,8 +134,8 @@ mod tests {
 
     #[test]
     fn names_of_jobs() {
-        let drawn = JobId::draw("./map.py --x");
-        assert!(drawn.as_str().starts_with("mappyx-"), "{drawn}");
+        let drawn = JobId::draw(&Program::App("word_count".to_owned()));
+        assert!(drawn.as_str().starts_with("wordcount-"), "{drawn}");
         assert_eq!(JobId::parse(drawn.as_str()).expect("a name"), drawn);
         assert_eq!(drawn.key("lease:1"), format!("{{mr:{drawn}}}:lease:1"));
         for bad in ["", "a/b", "..", "a}b", "a b"] {

@@ -42,11 +42,12 @@ struct Reader {
 }
 
 impl Jobs {
-    /// Creates a reader for the store at this address, HOST:PORT. It connects lazily.
+    /// Creates a reader for the store at this address, HOST:PORT. It connects lazily, and logs in with this
+    /// process's cluster secret.
     #[must_use]
-    pub fn new(address: String, password: Option<String>) -> Self {
+    pub fn new(address: String) -> Self {
         Self(Mutex::new(Reader {
-            store: Store::new(&[address], Login::new(None, password), TIMEOUT),
+            store: Store::new(&[address], Login::Secret, TIMEOUT),
             over: BTreeMap::new(),
             answers: BTreeMap::new(),
         }))

@@ -192,7 +192,10 @@ impl Roamer<'_> {
     fn complain(&mut self, error: &Error) {
         let text = error.to_string();
         if text != self.complaint {
-            eprintln!("{}", kvorum_client::printable(&text));
+            eprintln!(
+                "{}",
+                kvorum_client::printable(kvorum_secret::without_credentials(&text))
+            );
             self.complaint = text;
         }
     }

@@ -6,7 +6,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use kvorum_front::policy::Policies;
 use kvorum_secret::Secret;
@@ -124,7 +124,7 @@ pub struct NodeOptions {
     pub password: Option<String>,
 
     /// File with the cluster's secret: 64 hexadecimal digits, the same on all nodes; required to
-    /// listen beyond loopback (create one with `openssl rand -hex 32`)
+    /// listen beyond loopback (create one with `umask 077; openssl rand -hex 32`)
     #[arg(long, env = "KVORUM_SECRET_FILE", value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
 
@@ -305,6 +305,17 @@ impl NodeOptions {
         })
     }
 
+    /// Adds the options of the configuration file, if there is one.
+    ///
+    /// # Errors
+    /// With a sentence for the operator, if the file cannot be read or understood.
+    pub fn with_file(self) -> Result<Self, String> {
+        match &self.config {
+            Some(path) => super::file::read(path).map(|file| self.over(file)),
+            None => Ok(self),
+        }
+    }
+
     /// Validates the options and fills in the defaults. Reads the configuration file, the secret and the TLS
     /// files.
     ///
@@ -312,10 +323,7 @@ impl NodeOptions {
     /// With a sentence for the operator, if a file cannot be read or understood, or if the settings
     /// contradict each other.
     pub fn settle(self) -> Result<Settings, String> {
-        let options = match &self.config {
-            Some(path) => read_file(path).map(|file| self.over(file))?,
-            None => self,
-        };
+        let options = self.with_file()?;
         let listen = options
             .listen
             .clone()
@@ -507,12 +515,6 @@ impl NodeOptions {
             stop_with_stdin: self.stop_with_stdin,
         }
     }
-}
-
-fn read_file(path: &Path) -> Result<NodeOptions, String> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| format!("cannot read the configuration {}: {error}", path.display()))?;
-    toml::from_str(&text).map_err(|error| format!("in {}: {error}", path.display()))
 }
 
 /// Returns the address to advertise: the first that is set in `given`, or else the listen host. Its port

@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kvorum_front::{Config, RouterCore};
 use kvorum_secret::Secret;
+use kvorum_secret::files::check_private;
 
 use crate::allocator::{Allocator, choose_page_size};
 use crate::credentials;
@@ -42,6 +43,7 @@ pub fn run_router(options: RouterOptions, warnings: &[String]) -> ExitCode {
 
 fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
     install_tls(&settings.tls)?;
+    settings.aclfile.as_deref().map_or(Ok(()), check_private)?;
     let clients = bind(settings.listen, "listen")?;
     let http = bind(settings.http, "http")?;
     let max_clients = raise_descriptors(settings.max_clients);
@@ -98,9 +100,14 @@ fn follow_secret(mut current: Secret, file: PathBuf) -> std::io::Result<()> {
     /// The previous secret is still tried for this many seconds: the nodes may not have the new one yet.
     const POLLS_WITH_FORMER: u32 = 600;
     credentials::set_secrets(Secrets::new(current.clone(), None));
-    let mut polls_left = 0;
+    let (mut polls_left, mut was_refused) = (0, false);
     let look = move || loop {
         std::thread::sleep(Duration::from_secs(1));
+        let refusal = check_private(&file).err();
+        if let Some(why) = refusal.as_ref().filter(|_| !was_refused) {
+            tracing::error!("the former secret stays in use: {why}");
+        }
+        was_refused = refusal.is_some();
         if let Some(new) = Secret::read(&file).ok().filter(|read| *read != current) {
             tracing::info!("{} has a new secret: {}", file.display(), fingerprint(&new));
             let former = std::mem::replace(&mut current, new.clone());

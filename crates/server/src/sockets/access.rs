@@ -9,6 +9,7 @@ use kvorum_base::ConnId;
 use kvorum_client::credentials::link_key;
 use kvorum_front::{Event, FirstUsers, LinkKeys, Setting, Users};
 use kvorum_kv::Catalog;
+use kvorum_secret::files::check_private;
 use kvorum_secret::random;
 
 use super::{Host, Keeper, Sockets};
@@ -99,22 +100,19 @@ impl Access {
         password: Option<&str>,
         aclfile: Option<&Path>,
     ) -> Result<Self, String> {
+        aclfile.map_or(Ok(()), check_private)?;
         let catalog = recall_catalog(dir).unwrap_or_default();
         let aclfile = aclfile.filter(|_| FirstUsers::are_wanted(&catalog));
+        let first_users = aclfile.map_or(Ok(None), first_users)?;
+        let mut users = Arc::new(Users::new(password).of(&catalog));
+        if let Some(first) = &first_users {
+            users = first.until_stored(&users);
+        }
         Ok(Self {
-            users: Arc::new(Users::new(password).of(&catalog)),
-            first_users: aclfile.map_or(Ok(None), first_users)?,
             catalog,
+            users,
+            first_users,
         })
-    }
-
-    /// Returns true if the user `default` needs no password, neither now nor after `--aclfile` is applied.
-    pub(crate) fn is_open(&self) -> bool {
-        self.users.is_default_open()
-            && !self
-                .first_users
-                .as_ref()
-                .is_some_and(FirstUsers::closes_default)
     }
 }
 
@@ -131,6 +129,7 @@ fn first_users(path: &Path) -> Result<Option<FirstUsers>, String> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
+    check_private(path)?;
     let mut text = Vec::new();
     let file = std::fs::File::open(path);
     match file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text)) {

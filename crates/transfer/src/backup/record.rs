@@ -62,9 +62,10 @@ pub fn is_late(age_ms: u64, every_ms: u64) -> bool {
     age_ms > every_ms.saturating_mul(2)
 }
 
-/// Shortens a text to one line that anyone may see, by removing URL query strings, which may hold secrets.
+/// Shortens a text to one line that anyone may see, by removing the logins and query strings of URLs.
 #[must_use]
 pub fn for_all_to_read(text: &str) -> String {
+    let text = kvorum_secret::without_credentials(text);
     let words = text.split(|letter: char| letter == ' ' || letter.is_control());
     let words = words.map(|word| match word.contains("://") {
         true => word.split('?').next().unwrap_or_default(),
@@ -76,6 +77,11 @@ pub fn for_all_to_read(text: &str) -> String {
         .chars()
         .take(WHY_CHARS_MAX)
         .collect()
+}
+
+/// Like [`for_all_to_read`], for an error reply. It ends before any quote, which may be the name of a key.
+pub(crate) fn reply_for_all_to_read(reply: &str) -> String {
+    for_all_to_read(reply.split(['\'', '"']).next().unwrap_or(reply).trim_end())
 }
 
 impl Record {
@@ -105,5 +111,11 @@ mod tests {
     fn the_catalog_gets_no_signature_and_no_control_character() {
         let text = "PUT https://a/b?sig=secret failed:\n\x1b[2Jwhy?";
         assert_eq!(for_all_to_read(text), "PUT https://a/b failed:  [2Jwhy?");
+    }
+
+    #[test]
+    fn the_status_gets_no_name_of_a_key() {
+        let reply = "NOGROUP No such key 'patient:7' or consumer group 'g'";
+        assert_eq!(reply_for_all_to_read(reply), "NOGROUP No such key");
     }
 }

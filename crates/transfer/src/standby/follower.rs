@@ -19,7 +19,7 @@ use super::source::{FORCE_BASE, why_outdated};
 use super::{Status, password};
 use crate::backup::Folder;
 use crate::backup::location::Location;
-use crate::backup::record::for_all_to_read;
+use crate::backup::record::{for_all_to_read, reply_for_all_to_read};
 use crate::error::{Error, Result, failed};
 use crate::journal::archive::Archive;
 use crate::journal::batch::{Batch, Definitions, Header};
@@ -180,7 +180,7 @@ impl Follower {
             status.moment_ms = position.map(|at| at.moment_ms.max(status.moment_ms.unwrap_or(0)));
             status.every_ms = position.map_or(0, |at| at.every_ms);
             status.is_source_closed = position.is_some_and(|at| at.is_closed);
-            status.flaw = checkpoint.flaw.as_deref().map(for_all_to_read);
+            status.flaw = checkpoint.flaw.as_deref().map(reply_for_all_to_read);
         });
     }
 

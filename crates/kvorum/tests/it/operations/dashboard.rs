@@ -90,7 +90,7 @@ fn every_page_shows_a_live_cluster_and_a_node_that_dies() {
 }
 
 /// Takes its screenshots. Nothing may be cut off at the side.
-fn look_at(browser: &mut Browser, page: &str) {
+pub(crate) fn look_at(browser: &mut Browser, page: &str) {
     for (width, is_dark) in POLLS {
         browser.look(*width, *is_dark);
         // Two frames: one to lay out, one to draw what was measured in it.
@@ -153,12 +153,12 @@ fn a_dead_node_is_shown(browser: &mut Browser, nodes: &mut [Node]) {
 /// Would change the page if it were taken for HTML.
 const MARKUP: &str = "<img/src=x>";
 
-fn go(browser: &mut Browser, page: &str, text: &str) {
+pub(crate) fn go(browser: &mut Browser, page: &str, text: &str) {
     browser.evaluate(&format!("location.hash = {page:?}"));
     browser.wait_for_text(text);
 }
 
-fn click(browser: &mut Browser, label: &str) {
+pub(crate) fn click(browser: &mut Browser, label: &str) {
     browser.wait_for_text(label);
     let all = "[...document.querySelectorAll('main a, main button')]";
     browser.evaluate(&format!(
@@ -166,7 +166,7 @@ fn click(browser: &mut Browser, label: &str) {
     ));
 }
 
-fn log_in(browser: &mut Browser, user: &str, password: &str) {
+pub(crate) fn log_in(browser: &mut Browser, user: &str, password: &str) {
     browser.wait_for_text("Log in");
     for (name, value) in [("user", user), ("password", password)] {
         browser.evaluate(&format!(

@@ -1,7 +1,7 @@
 //! What operators type and see: tools, settings, status and the manual's examples.
 
 mod bench;
-mod dashboard;
+pub(crate) mod dashboard;
 mod examples;
 pub(crate) mod health;
 mod insight;

@@ -82,7 +82,7 @@ fn a_node_with_a_password_and_an_http_port_of_its_own_is_found() {
     let node = ["node", "--dir", data, "--listen", &client, "--http", &http];
     let _node = start(&[&node[..], &password].concat());
     wait_for_status(&http, &["no cluster yet"]);
-    succeeds(&["ctl", "init", "--nodes", &http]);
+    succeeds(&[&["ctl", "init", "--nodes", &http][..], &password].concat());
     wait_for_status(&client, &[ALL_WELL]);
     succeeds(&[&["mr", "list", "--cluster", &http][..], &password].concat());
 }

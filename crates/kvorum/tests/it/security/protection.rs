@@ -11,7 +11,6 @@ use crate::clients::libraries::run;
 use crate::kubernetes::network::in_namespaces;
 use crate::requests::routers::Router;
 use crate::security::users::{logged_in, say, status_of, until};
-use crate::support::browser::Browser;
 use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{
     BUILT, Running, TempDir, free_port, kvorum, refused, succeeds, wait_for,
@@ -21,9 +20,9 @@ use crate::support::retry::eventually;
 use crate::topology::cluster::Up;
 use crate::transactions::connect;
 
-const PASSWORD: [(&str, &str); 1] = [("KVORUM_PASSWORD", "word")];
+pub(super) const PASSWORD: [(&str, &str); 1] = [("KVORUM_PASSWORD", "word")];
 /// `default:word`, as HTTP writes it.
-const LOGIN: &str = "ZGVmYXVsdDp3b3Jk";
+pub(super) const LOGIN: &str = "ZGVmYXVsdDp3b3Jk";
 /// What ACL SAVE writes in a Redis without a password.
 const OPEN_DEFAULT: &str = "user default on nopass ~* &* +@all\n";
 
@@ -106,7 +105,7 @@ fn another_host_never_gets_in_without_a_password() {
             child: node.spawn().expect("started"),
         };
         wait_for("a cluster", || {
-            run(&mut kvorum(&["ctl", "init", "--nodes=127.0.0.1:7201"])).ok()
+            run(&mut kvorum(&["ctl", "init", "--nodes=127.0.0.1:7201"]).envs(PASSWORD)).ok()
         });
         let admin = &mut logged_in(7151, "word");
         assert!(from_there("FLUSHALL").starts_with("NOAUTH"));
@@ -177,7 +176,7 @@ fn up_warns_of_each_protection_that_a_directory_has_lost() {
 }
 
 /// An ordered cluster with a password and a range that begins at `patient:7`, and its HTTP port.
-fn with_private_bound(dir: &TempDir) -> (Up, u16) {
+pub(super) fn with_private_bound(dir: &TempDir) -> (Up, u16) {
     let port = free_port(1);
     let up = Up::launch_in(
         &PASSWORD,
@@ -206,10 +205,16 @@ fn first_event(port: u16, login: &str) -> String {
 fn the_bounds_of_ranges_need_a_login() {
     let dir = TempDir::new();
     let (_up, http) = with_private_bound(&dir);
+    let admin = &mut logged_in(http - 50, "word");
+    assert_eq!(
+        say(admin, "ACL SETUSER eye on >see ~shop:* +info +@read"),
+        "OK"
+    );
     let shows =
         |page: &str| page.contains("patient") || page.contains(&kvorum_secret::to_hex(b"patient"));
-    // The second login is `default:guess`.
-    for (login, may_see) in [("", false), ("ZGVmYXVsdDpndWVzcw==", false), (LOGIN, true)] {
+    // The logins are `default:guess` and `eye:see`.
+    let (guess, eye) = ("ZGVmYXVsdDpndWVzcw==", "ZXllOnNlZQ==");
+    for (login, may_see) in [("", false), (guess, false), (eye, false), (LOGIN, true)] {
         let page = |path| status_of(http, path, login);
         for page in [
             page("/api/v1/status"),
@@ -227,7 +232,6 @@ fn the_bounds_of_ranges_need_a_login() {
         ] {
             assert!(!shows(&page(path)), "{path}");
         }
-        assert_eq!(&page("/login")[9..12], if may_see { "303" } else { "401" });
     }
     let cluster = format!("--cluster=127.0.0.1:{http}");
     assert!(!shows(&succeeds(&["ctl", &cluster, "status"])));
@@ -235,18 +239,4 @@ fn the_bounds_of_ranges_need_a_login() {
     let order = ["ctl", &cluster, "ranges", "move", "patient:8", "1"];
     assert!(refused(&order).contains("KVORUM_PASSWORD"));
     run(kvorum(&order).envs(PASSWORD)).expect("moved");
-}
-
-#[test]
-#[ignore = "needs Chromium"]
-fn the_dashboard_shows_bounds_after_a_login() {
-    let dir = TempDir::new();
-    let (_up, http) = with_private_bound(&dir);
-    let mut browser = Browser::start(&dir);
-    let slots = format!("http://127.0.0.1:{http}/#slots");
-    browser.open(&slots);
-    browser.wait_for_text("Log in to see them");
-    browser.open(&format!("http://default:word@127.0.0.1:{http}/login"));
-    browser.open(&slots);
-    browser.wait_for_text("patient:7");
 }

@@ -256,9 +256,9 @@ fn a_file_of_redis_gives_users_who_may_read_over_http() {
     let (eye, guess, app) = ("ZXllOnNlZQ==", "ZXllOnJ1bg==", "YXBwOnJ1bg==");
     for http in nodes.iter().map(|node| node.port + 200) {
         wait_for("a refusal", || {
-            status_of(http, "/", "").find("401 Unauthorized")
+            status_of(http, "/metrics", "").find("401 Unauthorized")
         });
-        for path in ["/", "/metrics", "/api/v1/status", "/api/v1/overview"] {
+        for path in ["/metrics", "/api/v1/status", "/api/v1/overview"] {
             for (login, status) in [(eye, "200"), (guess, "401"), (app, "401"), ("", "401")] {
                 assert_eq!(
                     &status_of(http, path, login)[9..12],

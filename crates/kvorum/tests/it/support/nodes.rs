@@ -80,6 +80,18 @@ impl Node {
         file.display().to_string()
     }
 
+    /// The flags with which `ctl` logs in with the password that it was given, if any.
+    fn login(&self) -> Vec<&str> {
+        let mut words = self.arguments.iter().flat_map(|word| word.splitn(2, '='));
+        let of_flag = words
+            .find(|word| *word == "--password")
+            .and_then(|_| words.next());
+        let mut variables = self.environment.iter();
+        let of_variable = variables.find(|(name, _)| name == "KVORUM_PASSWORD");
+        let password = of_flag.or(of_variable.map(|(_, value)| &**value));
+        password.map_or(Vec::new(), |password| vec!["--password", password])
+    }
+
     /// SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.running = None;
@@ -217,7 +229,8 @@ pub(crate) fn cluster_of(
     let nodes: Vec<Node> = (0..count).map(start).collect();
     let all: Vec<String> = nodes.iter().map(Node::http).collect();
     let (all, shards) = (all.join(","), shards.to_string());
-    succeeds(&["ctl", "init", "--nodes", &all, "--shards", &shards]);
+    let init = ["ctl", "init", "--nodes", &all, "--shards", &shards];
+    succeeds(&[&init[..], &nodes[0].login()].concat());
     for node in &nodes {
         node.wait_until_ready();
     }

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 /// How long anything may take before the test fails.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// A directory below the system's temporary one, removed when dropped.
+/// A directory below the system's temporary one, removed when dropped. Only its owner can enter it, so it may
+/// hold secrets.
 pub(crate) struct TempDir(PathBuf);
 
 impl TempDir {
@@ -19,7 +20,7 @@ impl TempDir {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let path =
             std::env::temp_dir().join(format!("kvorum-process-{}-{number}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("a temporary directory");
+        kvorum_server::disk::make_dir(&path).expect("a temporary directory");
         Self(path)
     }
 

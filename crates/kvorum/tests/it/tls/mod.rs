@@ -114,7 +114,7 @@ fn fetch(tls: &Tls, port: u16, path: &str) -> std::io::Result<String> {
     let socket = TcpStream::connect(("127.0.0.1", port))?;
     socket.set_read_timeout(Some(TIMEOUT))?;
     let mut stream = tls.dial_blocking(socket, &format!("127.0.0.1:{port}"))?;
-    let request = format!("GET {path} HTTP/1.1\r\nhost: db:1\r\nconnection: close\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nhost: localhost:1\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).map(|_| answer)
@@ -190,7 +190,7 @@ fn real_clients_use_every_port_and_plain_ones_are_told_what_to_do() {
         let answer = |path| fetch(plain, http, path).expect("an answer");
         assert_says(&answer("/healthz"), &["200 OK"]);
         assert_says(&answer("/metrics"), &["403", PLAIN_REFUSAL]);
-        assert_says(&answer("/"), &["307", "location: https://db:1/"]);
+        assert_says(&answer("/"), &["307", "location: https://localhost:1/"]);
     }
 
     assert_eq!(ask(&tls, router, &["SET", "kept", "1"]), ok());

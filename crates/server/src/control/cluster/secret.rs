@@ -4,6 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use kvorum_secret::Secret;
+use kvorum_secret::files::check_private;
 use serde::{Deserialize, Serialize};
 
 use crate::control::cluster::Failure;
@@ -88,12 +89,15 @@ impl Shared {
         let sent = order.secret.as_deref().and_then(Secret::from_hex);
         let read = files.iter().filter_map(|file| Secret::read(file).ok());
         let mut known = present.accepted().cloned().chain(sent).chain(read);
-        known.find(|secret| fingerprint(secret) == order.fingerprint).ok_or_else(|| {
-            format!(
+        known
+            .find(|secret| fingerprint(secret) == order.fingerprint)
+            .ok_or_else(|| {
+                let refusal = files.iter().find_map(|file| check_private(file).err());
+                refusal.unwrap_or_else(|| format!(
                 "ctl does not send a secret without TLS: copy the new secret to {} on this node's \
                  machine",
                 files[0].display()
-            )
-        })
+            ))
+            })
     }
 }

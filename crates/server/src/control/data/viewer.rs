@@ -14,7 +14,6 @@ use tokio::sync::oneshot;
 
 use super::{Refusal, escaped, unavailable};
 use crate::control::Shared;
-use crate::control::http::is_direct;
 use crate::credentials::{self, CHALLENGE};
 use crate::mail::Mail;
 use crate::sockets::internal::Pipeline;
@@ -58,13 +57,9 @@ impl FromRequestParts<Arc<Shared>> for Viewer {
         let users = credentials::users().ok_or_else(|| unavailable(NOT_RUNNING).into_response())?;
         let (user, password) = credentials::login_of(&parts.headers);
         let user = (!credentials::proves_secret(&parts.headers, parts.uri.path())).then_some(user);
-        // Admit a user without a password only if the request is local and passes `is_direct`. Otherwise a
-        // remote web page could look local, through DNS rebinding.
-        let is_local =
-            from.ip().to_canonical().is_loopback() && is_direct(&parts.uri, &parts.headers);
         match &user {
             Some(user) if !users.admits(user, &password) => Err(demand_login(parts, NEEDS_LOGIN)),
-            Some(user) if users.admits(user, b"") && !is_local => {
+            Some(user) if credentials::lacks_password(parts, &users, user) => {
                 Err(demand_login(parts, NEEDS_PASSWORD))
             }
             _ => Ok(Self {
@@ -77,18 +72,17 @@ impl FromRequestParts<Arc<Shared>> for Viewer {
     }
 }
 
-/// Returns the response that demands a login. The dashboard gets no HTTP challenge: it has its own form, and
-/// the browser would open a second one.
-fn demand_login(parts: &Parts, reason: &'static str) -> Response {
-    match parts.headers.contains_key("x-requested-with") {
-        true => (StatusCode::FORBIDDEN, reason).into_response(),
-        false => (
-            StatusCode::UNAUTHORIZED,
-            CHALLENGE,
-            [reason, FOR_TOOLS].concat(),
-        )
-            .into_response(),
-    }
+fn demand_login(parts: &Parts, reason: &str) -> Response {
+    let advice = match credentials::is_browser(&parts.headers) {
+        true => "",
+        false => FOR_TOOLS,
+    };
+    (
+        StatusCode::UNAUTHORIZED,
+        CHALLENGE,
+        [reason, advice].concat(),
+    )
+        .into_response()
 }
 
 impl Viewer {

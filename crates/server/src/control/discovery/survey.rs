@@ -453,6 +453,12 @@ pub fn connector(named: &[String], login: Login) -> Connector {
     Connector::new(login, move || Ok(Survey::take_answered(&named)?.topology()))
 }
 
+/// Returns the id of the cluster that answers at the `named` addresses, or at the default ones.
+#[must_use]
+pub fn cluster_at(named: &[String]) -> Option<String> {
+    query_named(named).iter().find_map(Answer::cluster).cloned()
+}
+
 fn query_named(named: &[String]) -> Vec<Answer> {
     match named {
         [] => query_until_found(&DEFAULT_NODES),

@@ -1,7 +1,7 @@
 //! The read-only HTTP API of the cluster, served by every node.
 //! `docs/reference/http-api.md` describes it.
 //!
-//! These routes change nothing, and an anonymous caller sees no key, value or secret, so they need a login
+//! These routes change nothing, and an untrusted caller sees no key, value or secret, so they need a login
 //! only with `--http-login`. No response allows cross-origin reads, so browsers block other sites, unless a
 //! site's own name resolves to this node (DNS rebinding). A node cannot tell such a name from the names that
 //! operators and proxies use.

@@ -1,4 +1,4 @@
-//! Authorisation of orders over HTTP: the caller must be local, or know the cluster's secret.
+//! Authorisation of orders over HTTP: the caller must know the cluster's secret, or be a local administrator.
 //!
 //! The secret itself never travels. A request from elsewhere carries a proof over its path, its body and
 //! the time:
@@ -10,13 +10,15 @@
 //! A proof is valid for five minutes, during which an eavesdropper could replay it. So every order is
 //! idempotent, or has an issuer and is executed once.
 //!
-//! A local request needs no proof, but only if it is *direct*: sent to an address, by no web page and through
-//! no proxy (`is_direct` in `mod.rs`). Otherwise it may have come from anywhere. A wrong proof counts as none
-//! for local requests too, or any text in that header would admit an indirect request.
+//! A local request needs no proof if its user has all permissions. Without a login that user is `default`, so
+//! a cluster without a password obeys every local process. The request must also be *direct*: sent to an
+//! address, by no web page and through no proxy (`is_direct` in `mod.rs`). Otherwise it may have come from
+//! anywhere. A wrong proof counts as none, or any text in that header would admit a request.
 
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use axum::http::StatusCode;
 use kvorum_client::credentials::PROOF_LABEL;
 use kvorum_secret::{MAC_LEN, from_hex};
 
@@ -27,25 +29,43 @@ pub use kvorum_client::credentials::PROOF_HEADER;
 /// The maximum difference between this node's clock and the timestamp in a request signed with the secret.
 const PROOF_AGE_MS: u64 = 300_000;
 
-/// Checks that a request may use the admin API. It must prove knowledge of the secret, or be local and
-/// `is_direct`: sent to an IP address, not by a web page, and not through a proxy.
-pub fn authorise(
-    from: IpAddr,
-    is_direct: bool,
+const NEEDS_ADMIN: &str = "this cluster has a password, so a change needs the cluster's secret or the login \
+    of a user with all permissions. Set KVORUM_PASSWORD (and KVORUM_USER), or give --secret-file, or give ctl \
+    the data directory with --dir";
+
+/// The sender of an admin request, apart from its proof of the secret.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sender {
+    pub(super) from: IpAddr,
+    /// True if the request was sent to an IP address, not by a web page, and not through a proxy.
+    pub(super) is_direct: bool,
+    /// True if the request's user has `~* +@all`, and its password is right.
+    pub(super) is_admin: bool,
+}
+
+/// Checks that a request may use the admin API. A refusal has the status 401 if a login would help.
+pub(super) fn authorise(
+    sender: Sender,
     secrets: Option<&Secrets>,
     proof: Option<&str>,
     path: &str,
     body: &[u8],
-) -> Result<(), String> {
-    let is_near = from.to_canonical().is_loopback();
-    match check(secrets, proof, path, body) {
-        Err(_) if is_near && is_direct => Ok(()),
-        Err(_) if is_near && proof.is_none() => Err(
+) -> Result<(), (StatusCode, String)> {
+    let Err(error) = check(secrets, proof, path, body) else {
+        return Ok(());
+    };
+    let is_near = sender.from.to_canonical().is_loopback();
+    match (is_near && sender.is_direct, proof) {
+        (true, _) if sender.is_admin => Ok(()),
+        (true, None) => Err((StatusCode::UNAUTHORIZED, NEEDS_ADMIN.to_owned())),
+        (true, Some(_)) => Err((StatusCode::UNAUTHORIZED, format!("{NEEDS_ADMIN}. Here {error}"))),
+        (false, None) if is_near => Err((
+            StatusCode::FORBIDDEN,
             "without the cluster's secret, this node accepts admin requests only at its IP address \
              (127.0.0.1), and not from a web page or through a proxy"
                 .to_owned(),
-        ),
-        checked => checked,
+        )),
+        (false, _) => Err((StatusCode::FORBIDDEN, error)),
     }
 }
 
@@ -79,7 +99,7 @@ fn check_at(
         .accepted()
         .any(|secret| secret.verify(PROOF_LABEL, &proved, &mac))
     {
-        return Err(crate::control::client::OTHER_SECRET.to_owned());
+        return Err("the secret is not this cluster's".to_owned());
     }
     if now_ms.abs_diff(ms) > PROOF_AGE_MS {
         return Err(
@@ -112,36 +132,33 @@ mod tests {
     const FAR: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9));
     const NEAR: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-    #[test]
-    fn this_machine_needs_no_proof_if_it_asks_itself() {
-        let mapped = IpAddr::V6(Ipv4Addr::LOCALHOST.to_ipv6_mapped());
-        for near in [NEAR, IpAddr::V6(Ipv6Addr::LOCALHOST), mapped] {
-            authorise(near, true, None, None, "/p", b"").expect("allowed");
-            authorise(near, false, None, None, "/p", b"").expect_err("a web page, or a proxy");
-        }
-        authorise(FAR, true, None, None, "/p", b"").expect_err("another machine");
+    /// Returns the status of the refusal, if there is one.
+    fn refusal(from: IpAddr, is_direct: bool, is_admin: bool, proof: Option<&str>) -> Option<u16> {
+        let sender = Sender {
+            from,
+            is_direct,
+            is_admin,
+        };
+        let secrets = only(&Secret::new([7; 32]));
+        let refused = authorise(sender, Some(&secrets), proof, "/p", b"").err();
+        refused.map(|(status, _)| status.as_u16())
     }
 
     #[test]
-    fn a_wrong_proof_is_as_good_as_none() {
-        let (secret, other) = (Secret::new([7; 32]), Secret::new([8; 32]));
-        let (right, wrong) = (prove(&secret, "/p", b""), prove(&other, "/p", b""));
-        let ask = |from, is_direct, proof: &str| {
-            authorise(
-                from,
-                is_direct,
-                Some(&only(&secret)),
-                Some(proof),
-                "/p",
-                b"",
-            )
-        };
-        ask(NEAR, false, &right).expect("it is proved");
-        ask(FAR, false, &right).expect("it is proved");
-        for wrong in [&wrong, "x", ""] {
-            ask(NEAR, false, wrong).expect_err("nothing is proved");
-            ask(FAR, true, wrong).expect_err("nothing is proved");
-            ask(NEAR, true, wrong).expect("it needs none");
+    fn only_a_direct_local_administrator_needs_no_proof() {
+        let mapped = IpAddr::V6(Ipv4Addr::LOCALHOST.to_ipv6_mapped());
+        let wrong = prove(&Secret::new([8; 32]), "/p", b"");
+        for proof in [None, Some(&*wrong), Some("x"), Some("")] {
+            for near in [NEAR, IpAddr::V6(Ipv6Addr::LOCALHOST), mapped] {
+                assert_eq!(refusal(near, true, true, proof), None);
+                assert_eq!(refusal(near, true, false, proof), Some(401));
+                assert_eq!(refusal(near, false, true, proof), Some(403));
+            }
+            assert_eq!(refusal(FAR, true, true, proof), Some(403));
+        }
+        let right = prove(&Secret::new([7; 32]), "/p", b"");
+        for from in [NEAR, FAR] {
+            assert_eq!(refusal(from, false, false, Some(&right)), None);
         }
     }
 

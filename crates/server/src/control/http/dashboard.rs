@@ -54,6 +54,10 @@ pub(crate) fn routes() -> Router<Arc<Shared>> {
     })
 }
 
+pub(crate) fn serves(path: &str) -> bool {
+    FILES.iter().any(|file| file.path == path)
+}
+
 impl Embedded {
     /// Serves the file, or 304 if the browser's copy is current. Browsers must revalidate their copy each
     /// time, since an upgrade may change the file.

@@ -1,5 +1,8 @@
 //! MapReduce jobs over HTTP. This crate does not know the format of their records in the store, so the code
 //! that starts the node passes in a function that reads them.
+//!
+//! The records are keys, and their commands, paths, counters and logs may quote secrets and data. So they are
+//! shown only to callers who may read every key.
 
 use std::sync::Arc;
 
@@ -8,10 +11,9 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use serde_json::Value;
 
 use super::blocking::{BUSY, Permits};
-use crate::credentials::Caller;
+use crate::credentials::{CHALLENGE, Caller};
 
 /// Reads all MapReduce jobs, or the named one, as JSON: `None` for an unknown name, an error if the cluster
 /// does not answer. The function runs on a separate thread and may block.
@@ -20,6 +22,9 @@ pub type ReadJobs = dyn Fn(Option<&str>) -> Result<Option<String>, String> + Sen
 /// The maximum number of pending HTTP requests about MapReduce jobs. They run one at a time, and each takes a
 /// second if the cluster is down.
 const QUESTIONS_MAX: usize = 8;
+
+const NEEDS_READER: &str = "Jobs need the login of a user who may read all keys. Without a password, they \
+    are shown only on the node's own machine, at 127.0.0.1 or localhost.\n";
 
 /// The callback that answers HTTP requests about MapReduce jobs, and the limit on pending requests.
 #[derive(Clone)]
@@ -45,14 +50,13 @@ async fn one(State(reader): State<JobReader>, Path(job): Path<String>, caller: C
 }
 
 async fn answer(reader: JobReader, job: Option<String>, caller: Caller) -> Response {
+    if caller == Caller::Untrusted {
+        return (StatusCode::UNAUTHORIZED, CHALLENGE, NEEDS_READER).into_response();
+    }
     let read = move || (reader.read)(job.as_deref());
     let (status, reason) = match reader.permits.run(read).await {
         Some(Ok(Some(json))) => {
             let kind = [(header::CONTENT_TYPE, "application/json")];
-            let json = match caller {
-                Caller::Trusted => json,
-                Caller::Anonymous => redacted(&json),
-            };
             return (kind, json).into_response();
         }
         Some(Ok(None)) => (StatusCode::NOT_FOUND, "there is no such job\n".to_owned()),
@@ -62,52 +66,11 @@ async fn answer(reader: JobReader, job: Option<String>, caller: Caller) -> Respo
     (status, reason).into_response()
 }
 
-/// Removes the errors and logs from the JSON of one or more jobs, since they may quote keys and values.
-fn redacted(json: &str) -> String {
-    let redact = |text: Option<&mut Value>| {
-        if let Some(text) = text {
-            *text = "redacted: log in at /login to see this text".into();
-        }
-    };
-    let mut page: Value = serde_json::from_str(json).unwrap_or_default();
-    let jobs = match &mut page {
-        Value::Array(jobs) => &mut jobs[..],
-        job => std::slice::from_mut(job),
-    };
-    for job in jobs {
-        redact(job.pointer_mut("/end/reason"));
-        for log in job
-            .get_mut("logs")
-            .and_then(Value::as_array_mut)
-            .into_iter()
-            .flatten()
-        {
-            redact(log.get_mut("text"));
-        }
-    }
-    page.to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::sync::Mutex;
     use std::sync::mpsc::channel;
-
-    #[test]
-    fn errors_and_logs_are_redacted() {
-        for page in [
-            include_str!("../../../../../docs/api/job.json"),
-            include_str!("../../../../../docs/api/jobs.json"),
-        ] {
-            let shown = redacted(page);
-            assert!(
-                page.contains("books/") && !shown.contains("books/"),
-                "{shown}"
-            );
-            assert!(shown.contains(r#""maps":64"#), "{shown}");
-        }
-    }
 
     /// Reading the jobs blocks until the test releases it. Clients disconnect and retry meanwhile.
     #[test]

@@ -34,14 +34,14 @@ use crate::control::membership::announce::{self, Announcement};
 use crate::control::membership::init::{Commit, Prepare};
 use crate::control::membership::join::Join;
 use crate::control::status::vitals;
-use crate::credentials::{CHALLENGE, Caller, login_page, proves_secret};
+use crate::credentials::{CHALLENGE, Caller, login_of, proves_secret, users};
 use crate::identity::{Plan, split_address};
 use crate::logs::Logs;
 use crate::metrics::{self, Kind, Page};
 use crate::signals::Signals;
 use crate::sockets::accept::Bound;
 use crate::web;
-use auth::{PROOF_HEADER, authorise};
+use auth::{PROOF_HEADER, Sender, authorise};
 use jobs::ReadJobs;
 
 /// The time without a published status after which the event loop counts as stuck.
@@ -70,7 +70,6 @@ fn router(shared: Arc<Shared>) -> Router {
     Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
-        .route("/login", get(login_page))
         .route("/metrics", get(metrics))
         .route(STATUS_PATH, get(status))
         .route("/api/v1/cluster", get(cluster))
@@ -199,7 +198,7 @@ async fn status(State(shared): App, caller: Caller, headers: HeaderMap) -> Respo
             .for_each(|hot| hot.name = None);
     }
     let mut challenge = None;
-    if caller == Caller::Anonymous {
+    if caller == Caller::Untrusted {
         for range in process
             .status
             .iter_mut()
@@ -333,8 +332,14 @@ async fn change_secret(
     answer(shared.change_secret(&what).await)
 }
 
-async fn init_state(State(shared): App) -> Response {
-    axum::Json(shared.init_state()).into_response()
+async fn init_state(State(shared): App, caller: Caller) -> Response {
+    let state = shared.init_state();
+    // The plan has its secret parts until it is committed, so that an interrupted `ctl init` can resume.
+    if state.state == "prepared" && caller == Caller::Untrusted {
+        let reason = "this node is half initialised: give --secret-file, or set KVORUM_PASSWORD\n";
+        return (StatusCode::UNAUTHORIZED, CHALLENGE, reason).into_response();
+    }
+    axum::Json(state).into_response()
 }
 
 async fn prepare(State(shared): App, Admitted { what, .. }: Admitted<Prepare>) -> Response {
@@ -385,8 +390,11 @@ impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Admitted<T> {
         let body = Bytes::from_request(Request::from_parts(parts, body), shared)
             .await
             .map_err(IntoResponse::into_response)?;
-        let what = admit(shared, from.ip(), &uri, &headers, &body)
-            .map_err(|(status, reason)| text(status, reason))?;
+        let what =
+            admit(shared, from.ip(), &uri, &headers, &body).map_err(|(status, reason)| {
+                let challenge = (status == StatusCode::UNAUTHORIZED).then_some(CHALLENGE);
+                (status, challenge, reason).into_response()
+            })?;
         Ok(Self {
             from: from.ip(),
             what,
@@ -432,10 +440,14 @@ fn admit<T: DeserializeOwned>(
     let proof = headers
         .get(PROOF_HEADER)
         .and_then(|value| value.to_str().ok());
-    let is_direct = is_direct(uri, headers);
-    if let Err(reason) = authorise(from, is_direct, secrets.as_deref(), proof, uri.path(), body) {
-        return Err((StatusCode::FORBIDDEN, format!("{reason}\n")));
-    }
+    let (user, password) = login_of(headers);
+    let sender = Sender {
+        from,
+        is_direct: is_direct(uri, headers),
+        is_admin: users().is_some_and(|users| users.may_administer(&user, &password)),
+    };
+    authorise(sender, secrets.as_deref(), proof, uri.path(), body)
+        .map_err(|(status, reason)| (status, format!("{reason}\n")))?;
     serde_json::from_slice(body).map_err(|error| {
         let reason = format!("the request is not understood: {error}\n");
         (StatusCode::BAD_REQUEST, reason)
@@ -445,7 +457,7 @@ fn admit<T: DeserializeOwned>(
 /// Returns true if a request names an IP address or `localhost` as its host, and comes from neither a web
 /// page nor a proxy. Only then is a local caller trusted: a page whose owner points its name at this machine
 /// (DNS rebinding), or a local proxy, makes any caller look local.
-pub(super) fn is_direct(uri: &Uri, headers: &HeaderMap) -> bool {
+pub(crate) fn is_direct(uri: &Uri, headers: &HeaderMap) -> bool {
     let named = headers.get(header::HOST).map(|host| host.to_str());
     let host = match (named, uri.host()) {
         (Some(Ok(host)), _) | (None, Some(host)) => host,

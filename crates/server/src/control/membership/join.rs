@@ -51,6 +51,9 @@ pub struct Join {
     pub memory: u64,
     /// True if the node has no secret yet, and wants the cluster's.
     pub needs_secret: bool,
+    /// True if the node would serve clients that have not logged in.
+    #[serde(default)]
+    pub is_open: bool,
     /// The highest level (feature version) that the node's binary can apply.
     #[serde(default = "crate::identity::level_first")]
     pub level_max: u32,
@@ -78,6 +81,11 @@ impl Shared {
         if join.needs_secret && !from.to_canonical().is_loopback() {
             let reason =
                 "the secret never leaves this machine: start the new node with --secret-file";
+            return Err(reason.to_owned().into());
+        }
+        if join.is_open && !is_open() {
+            let reason = "this cluster has a password, and the new node would serve its keys without one: \
+                start the new node with the cluster's KVORUM_PASSWORD or --aclfile";
             return Err(reason.to_owned().into());
         }
         let is_too_old = self.published().is_some_and(|(_, status)| {
@@ -131,6 +139,7 @@ impl Shared {
             addresses: self.settings.advertised.clone(),
             memory: self.settings.max_memory.unwrap_or(0),
             needs_secret: self.settings.secret.is_none(),
+            is_open: is_open(),
             level_max: kvorum_node::LEVEL_MAX.into(),
         };
         let mut said = String::new();
@@ -209,6 +218,11 @@ impl Shared {
     fn forget_number(&self) {
         let _ = std::fs::remove_file(self.dir.join(NUMBER_FILE));
     }
+}
+
+/// Returns true if this node serves clients that have not logged in.
+fn is_open() -> bool {
+    crate::credentials::users().is_none_or(|users| users.is_default_open())
 }
 
 /// Refuses to start if all `--join` nodes that answer belong to another cluster than this data directory

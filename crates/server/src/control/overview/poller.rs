@@ -74,7 +74,7 @@ impl CachedOverview {
 
     pub(crate) fn json(&self, caller: Caller) -> &str {
         match (caller, &self.redacted_json) {
-            (Caller::Anonymous, Some(redacted)) => redacted,
+            (Caller::Untrusted, Some(redacted)) => redacted,
             _ => &self.json,
         }
     }

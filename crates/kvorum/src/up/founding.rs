@@ -1,0 +1,59 @@
+//! The secret with which `kvorum up` creates a cluster.
+//!
+//! A new node that has a password obeys only an operator who knows that password or the node's secret. The
+//! password may come from a variable, a configuration file or an ACL file, so `up` gives its nodes a secret.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Command, FromArgMatches};
+use kvorum_secret::Secret;
+use kvorum_server::config::NodeOptions;
+use kvorum_server::credentials;
+use kvorum_server::disk::replace_file;
+use kvorum_server::identity::{Manifest, State};
+use kvorum_server::secrets::Secrets;
+
+use crate::directory::newest_secrets;
+
+/// A secret, in a file that exists until the cluster is created. The nodes then keep it in their directories.
+pub(super) struct FoundingSecret {
+    pub(super) secret: Secret,
+    pub(super) file: PathBuf,
+}
+
+impl FoundingSecret {
+    /// Writes the secret into `dir`, unless all `nodes` are members already. Either way this process uses the
+    /// cluster's secret from now on, since the nodes may have `--http-login`.
+    pub(super) fn write(dir: &Path, nodes: &[PathBuf]) -> Result<Option<Self>, String> {
+        let earlier = newest_secrets(nodes.iter().map(|node| &**node)).ok();
+        let state = |node: &PathBuf| Some(Manifest::load(node).ok()??.state);
+        if nodes.iter().all(|node| state(node) == Some(State::Started)) {
+            earlier.into_iter().for_each(credentials::set_secrets);
+            return Ok(None);
+        }
+        let secret = configured()?.or(earlier.map(|secrets| secrets.current));
+        let (secret, file) = (
+            secret.unwrap_or_else(Secret::draw),
+            dir.join("founding.secret"),
+        );
+        replace_file(&file, secret.to_hex().as_bytes())
+            .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+        credentials::set_secrets(Secrets::new(secret.clone(), None));
+        Ok(Some(Self { secret, file }))
+    }
+}
+
+impl Drop for FoundingSecret {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.file);
+    }
+}
+
+/// Returns the secret that the nodes would find through the environment, which they inherit.
+fn configured() -> Result<Option<Secret>, String> {
+    let matches = NodeOptions::augment_args(Command::new("node")).try_get_matches_from(["node"]);
+    // The nodes report a wrong variable themselves.
+    let options = matches.and_then(|matches| NodeOptions::from_arg_matches(&matches));
+    let file = options.unwrap_or_default().with_file()?.secret_file;
+    file.as_deref().map(Secret::read).transpose()
+}
