@@ -80,6 +80,8 @@ impl Logs {
 
 pub(crate) fn write_file(layout: &Layout, attempt: AttemptId, text: &str) -> Result<()> {
     let path = layout.logs().join(attempt.to_string());
+    // Unlike the job's journal, the log is as readable as the output.
+    let text = kvorum_secret::without_credentials(text);
     let written = fs::create_dir_all(layout.logs()).and_then(|()| fs::write(&path, text));
     written.map_err(Error::io(format!("write {}", path.display())))
 }

@@ -40,7 +40,7 @@ fn is_mounted_secret(path: &Path) -> bool {
     path.starts_with("/run/secrets") || is_read_only && device(path) != device(Path::new("/"))
 }
 
-/// Returns a file's name for an error message. Hides a secret or a PEM text that was given in place of a name.
+/// Returns a file's name for an error message. Hides a secret or a PEM text that was given as the name.
 #[must_use]
 pub fn name_of(path: &Path) -> String {
     let name = path.display().to_string();

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Deserializer, Serializer};
 
 /// Formats a path for results and messages. Invalid UTF-8, a tab and a line end become `\xNN`, so names stay
-/// distinct, and stay in their column.
+/// distinct, and stay in their column. The URL of a web server loses its password.
 pub(crate) fn shown(path: &Path) -> String {
     let mut text = String::new();
     for chunk in path.as_os_str().as_bytes().utf8_chunks() {
@@ -17,7 +17,10 @@ pub(crate) fn shown(path: &Path) -> String {
             let _ = write!(text, "\\x{byte:02X}");
         }
     }
-    text
+    match text.starts_with("http") {
+        true => kvorum_secret::without_credentials(&text),
+        false => text,
+    }
 }
 
 /// Returns true if a file of this name is skipped when an input folder or wildcard is expanded.
@@ -51,4 +54,15 @@ pub(crate) fn serialize<S: Serializer>(path: &Path, to: S) -> Result<S::Ok, S::E
 
 pub(crate) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<PathBuf, D::Error> {
     String::deserialize(from).map(|text| decode(&text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_name_an_input_without_its_password() {
+        assert_eq!(shown("https://me:hush@h/f".as_ref()), "https://...@h/f");
+        assert_eq!(shown("s3://b/page?key=1".as_ref()), "s3://b/page?key=1");
+    }
 }

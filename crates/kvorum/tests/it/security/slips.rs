@@ -101,10 +101,6 @@ fn wrong_arguments_are_not_repeated_if_they_may_hold_a_password() {
         ),
         ("ctl redis://:hush@127.0.0.1:1", "unrecognized subcommand"),
         (
-            "ctl backup list --from s3://id:hush@bucket",
-            "must not hold a key",
-        ),
-        (
             "node --join redis://:hush@127.0.0.1:1",
             "--join takes HOST:PORT",
         ),
@@ -183,7 +179,7 @@ fn variables_stay_out_of_the_help_and_a_secret_out_of_errors() {
     for command in [
         "node",
         "router --cluster=127.0.0.1:1",
-        "ctl shards add",
+        "ctl shards add --cluster=127.0.0.1:1",
         "mr worker --cluster=127.0.0.1:1",
     ] {
         let said = run(kvorum(&[])

@@ -29,9 +29,9 @@ pub use kvorum_client::credentials::PROOF_HEADER;
 /// The maximum difference between this node's clock and the timestamp in a request signed with the secret.
 const PROOF_AGE_MS: u64 = 300_000;
 
-const NEEDS_ADMIN: &str = "this cluster has a password, so a change needs the cluster's secret or the login \
-    of a user with all permissions. Set KVORUM_PASSWORD (and KVORUM_USER), or give --secret-file, or give ctl \
-    the data directory with --dir";
+const NEEDS_ADMIN: &str = "this cluster has a password, so a change needs the cluster's secret or the \
+    login of a user with all permissions. Set KVORUM_PASSWORD (and KVORUM_USER), or give --secret-file, or \
+    give ctl the data directory with --dir";
 
 /// The sender of an admin request, apart from its proof of the secret.
 #[derive(Clone, Copy, Debug)]
