@@ -22,6 +22,10 @@ const STRINGS: u8 = 13;
 /// The length of the key names and values that only make a request large.
 const FILLER_BYTES: usize = 500;
 
+/// The number of writes with an unknown outcome after which a history gets only reads. The search for an
+/// order is exponential in it.
+const DOUBTS_MAX: usize = 12;
+
 const SET_ALL: &str = "for _,k in ipairs(KEYS) do redis.call('HSET',k,'n',ARGV[1]) end return 0";
 
 /// The requests on the strings and on the hashes.
@@ -29,6 +33,11 @@ const SET_ALL: &str = "for _,k in ipairs(KEYS) do redis.call('HSET',k,'n',ARGV[1
 pub(super) struct Histories {
     all: [History<Input, Output>; 2],
     has_index: bool,
+    /// For each history, the number of writes with an unknown outcome.
+    doubts: [usize; 2],
+    /// True from such a write until the next reply. Clients only read meanwhile, or one outage would use up
+    /// [`DOUBTS_MAX`].
+    is_failing: bool,
 }
 
 /// Converts a request's reply; `None` if it makes no sense.
@@ -133,11 +142,19 @@ impl Spanner {
         self.direct.prng.borrow_mut().shuffle(&mut keys);
         let (from, to) = (keys[0], keys[1]);
         keys.truncate(1 + self.below(3) as usize);
-        let number = &mut self.cluster.spans.borrow_mut().number;
+        let spans = &mut *self.cluster.spans.borrow_mut();
+        let (number, histories) = (&mut spans.number, &spans.databases);
         *number += 1;
+        let may_write =
+            !histories.is_failing && histories.doubts[usize::from(are_hashes)] < DOUBTS_MAX;
+        let kind = if may_write {
+            self.below(20)
+        } else {
+            11 + self.below(9)
+        };
         let (named, len) = (names(&keys, " "), keys.len());
         let read = |line: &str, parser: Parser| (Input::Read, line.to_owned(), parser);
-        match (self.below(20), are_hashes) {
+        match (kind, are_hashes) {
             (0..5, true) => {
                 let line = format!("EVAL SET_ALL {len} {named} {number}");
                 (Input::Set(keys, *number), line, is_ok)
@@ -188,6 +205,7 @@ impl Spanner {
         if args[0] == b"EVAL" {
             args[1] = SET_ALL.into();
         }
+        let is_write = input != Input::Read;
         let id = cluster.spans.borrow_mut().databases.all[history].called(
             self.direct.number,
             input,
@@ -207,11 +225,16 @@ impl Spanner {
             Fate::NotRun | Fate::Refused => Outcome::Refused,
             Fate::Unknown => Outcome::Unknown,
         };
-        cluster.spans.borrow_mut().databases.all[history].returned(
-            id,
-            outcome,
-            cluster.world.now(),
-        );
+        let histories = &mut cluster.spans.borrow_mut().databases;
+        match outcome {
+            Outcome::Done(_) => histories.is_failing = false,
+            Outcome::Unknown if is_write => {
+                histories.is_failing = true;
+                histories.doubts[history] += 1;
+            }
+            Outcome::Unknown | Outcome::Refused => {}
+        }
+        histories.all[history].returned(id, outcome, cluster.world.now());
     }
 
     pub(super) fn judge_databases(&self, histories: &Histories) {
