@@ -4,7 +4,7 @@ A release writes a log with commands whose results could depend on the processor
 with the other processor's program, replay their logs, and apply the same commands once more. All replicas of each
 shard must have the same hash both times. With --data, the same is done with archives of data directories.
 
-    deploy/build-arm && bench/replay target/debug/kvorum target/arm/kvorum target/tools/bin/kvorum-0.5.0
+    deploy/build-arm && bench/replay target/debug/kvorum target/arm/kvorum target/tools/bin/kvorum-0.6.0
 """
 
 import json

@@ -103,6 +103,14 @@ const NEW_IN_0_5_0: &[Case] = &[
         "1 person:2",
     ],
 ];
+const NEW_IN_0_6_0: &[Case] = &[
+    [
+        "FT.CREATE words PREFIX 1 word: SCHEMA t TEXT;FT.SYNUPDATE words g boy child",
+        "FT.SYNDUMP words",
+        "boy g child g",
+    ],
+    ["FT.DICTADD names ann", "FT.DICTDUMP names", "ann"],
+];
 
 /// The program of a release, in the directory that `.ci/tools` fills.
 pub(crate) fn released(version: &str) -> PathBuf {
@@ -219,6 +227,20 @@ fn a_directory_of_0_5_0_opens_and_its_backup_restores() {
         NEW_IN_0_5_0,
     ];
     assert_opens_and_restores("0.5.0", &cases.concat());
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn a_directory_of_0_6_0_opens_and_its_backup_restores() {
+    let cases = [
+        OF_0_1_0,
+        NEW_IN_0_2_0,
+        NEW_IN_0_3_0,
+        NEW_IN_0_4_0,
+        NEW_IN_0_5_0,
+        NEW_IN_0_6_0,
+    ];
+    assert_opens_and_restores("0.6.0", &cases.concat());
 }
 
 fn assert_opens_and_restores(version: &str, cases: &[Case]) {

@@ -71,6 +71,12 @@ fn take_snapshots(nodes: &[Node]) {
 
 #[test]
 #[ignore = "needs the released programs"]
+fn a_held_upgrade_of_0_6_0_is_undone_under_load() {
+    undo_held_upgrade("0.6.0", 6);
+}
+
+#[test]
+#[ignore = "needs the released programs"]
 fn a_held_upgrade_of_0_5_0_is_undone_under_load() {
     undo_held_upgrade("0.5.0", 5);
 }
@@ -128,6 +134,12 @@ fn undo_held_upgrade(release: &str, level: u32) {
         &["ctl", "backup", "verify", "--from", backups],
     ))
     .expect("a readable backup");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn an_order_holds_an_upgrade_of_0_6_0_until_it_is_finished() {
+    hold_by_order("0.6.0", 6);
 }
 
 #[test]

@@ -274,6 +274,12 @@ fn assert_last_node_runs(nodes: &[Node], release: &str) {
 
 #[test]
 #[ignore = "needs the released programs"]
+fn nodes_of_0_6_0_are_upgraded_one_by_one_under_load() {
+    upgrade_under_load("0.6.0", "connection");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
 fn nodes_of_0_5_0_are_upgraded_one_by_one_under_load() {
     upgrade_under_load("0.5.0", "connection");
 }

@@ -93,6 +93,12 @@ fn a_pause_lasts_through_a_restart_and_a_promotion() {
 
 #[test]
 #[ignore = "needs the released programs"]
+fn a_standby_of_0_6_0_follows_obeys_a_pause_and_is_upgraded() {
+    follow_pause_and_upgrade("0.6.0", 6);
+}
+
+#[test]
+#[ignore = "needs the released programs"]
 fn a_standby_of_0_5_0_follows_obeys_a_pause_and_is_upgraded() {
     follow_pause_and_upgrade("0.5.0", 5);
 }
