@@ -33,6 +33,8 @@ pub(crate) struct Env {
     pub(crate) staleness: Staleness,
     /// True while the cluster is closed to clients, as while a backup is restored. They then get `LOADING`.
     pub(crate) is_loading: bool,
+    /// True while an import follows a Redis. Clients' writes then get `READONLY`.
+    pub(crate) is_following: bool,
     pub(crate) ranges: Arc<RangeTable>,
     /// True if the cluster is known not to support bursts (batches of pipelined commands) yet.
     pub(crate) is_upgrading: bool,

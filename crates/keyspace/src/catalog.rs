@@ -61,6 +61,11 @@ pub const CLOSED_ROW: &[u8] = b"bclosed";
 pub const STANDBY_ROW: &[u8] = b"bstandby";
 /// While this row exists, a backup is being restored. Its value names the backup.
 pub const RESTORING_ROW: &[u8] = b"srestoring";
+/// While this row exists, an import follows a Redis, and front ends refuse clients' writes. Its value is the
+/// pattern of the followed keys, which is always `*`.
+pub const FOLLOWING_ROW: &[u8] = b"bfollowing";
+/// Connections with this name may write despite [`FOLLOWING_ROW`], with the rights of [`RESTORER`].
+pub const IMPORTER: &str = "kvorum-import";
 /// Connections with this name may use keys during a restore, if they have the cluster secret or `~* +@all`.
 pub const RESTORER: &str = "kvorum-restore";
 /// The client name of the connection that copies changes into a standby cluster. It has the rights of

@@ -95,16 +95,12 @@ pub(crate) struct Options {
     /// process, divided by the number of nodes]
     #[arg(long, env = "KVORUM_THREADS", value_name = "N")]
     threads: Option<u16>,
-    /// Write a backup every hour to this folder, or to s3://BUCKET/FOLDER
+    /// Write a backup every hour to this folder, or to s3://BUCKET/FOLDER [default: as at the last start]
     #[arg(long, env = "KVORUM_BACKUP_TO", value_name = "FOLDER|URL")]
     backup_to: Option<String>,
-    /// Also keep a journal of all changes beside the backups, written at this interval, such as 1s
-    #[arg(
-        long,
-        env = "KVORUM_JOURNAL_EVERY",
-        value_name = "TIME",
-        requires = "backup_to"
-    )]
+    /// Also keep a journal of all changes beside the backups, written at this interval, such as 1s [default: as
+    /// at the last start]
+    #[arg(long, env = "KVORUM_JOURNAL_EVERY", value_name = "TIME")]
     journal_every: Option<Interval>,
     /// Do not enable a new version's features until `kvorum ctl upgrade finish`, so that the old version can
     /// still run this cluster
@@ -215,8 +211,9 @@ struct Node {
     restart_at: Option<Instant>,
 }
 
-pub(crate) fn run(options: Options) -> Result<(), String> {
+pub(crate) fn run(mut options: Options) -> Result<(), String> {
     check(&options)?;
+    protection::keep(&mut options)?;
     crate::runtime()?.block_on(async {
         let mut cluster = Cluster::new(options)?;
         let result = tokio::select! {
@@ -394,7 +391,7 @@ impl Cluster {
                 all.join(", ")
             );
         }
-        protection::check(&self.options.dir, self.options.tls, &client).await?;
+        protection::record(&self.options)?;
         println!("ready");
         let mut client = match self.options.router_port {
             0 => format!("redis-cli -c -p {}", split_address(&client)?.1),

@@ -11,7 +11,8 @@ use crate::error::{Result, failed};
 pub struct Address {
     pub(crate) server: String,
     pub(crate) login: Login,
-    pub(crate) database: u32,
+    /// The database that the URL names. Without one, an import covers all databases.
+    pub(crate) database: Option<u32>,
     pub is_encrypted: bool,
 }
 
@@ -19,8 +20,8 @@ impl Address {
     /// Fails if the URL names a single database, since `flag` applies to all databases.
     pub(crate) fn refuse_database(&self, flag: &str) -> Result<()> {
         match self.database {
-            0 => Ok(()),
-            named => Err(failed!(
+            None | Some(0) => Ok(()),
+            Some(named) => Err(failed!(
                 "{flag} copies all databases: remove /{named} from the URL"
             )),
         }
@@ -42,7 +43,7 @@ impl FromStr for Address {
         let has_port = server
             .rsplit_once(':')
             .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-        let database = if database.is_empty() { "0" } else { database };
+        let database = (!database.is_empty()).then(|| database.parse());
         if !is_server(server) {
             return Err(FORM.into());
         }
@@ -57,7 +58,7 @@ impl FromStr for Address {
                 format!("{server}:6379")
             },
             login: login_of(login.map(unescaped).collect::<Option<_>>().ok_or(FORM)?),
-            database: database.parse().map_err(|_| FORM)?,
+            database: database.transpose().map_err(|_| FORM)?,
             is_encrypted,
         })
     }
@@ -103,7 +104,7 @@ fn unescaped(text: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn address(server: &str, login: &[&str], database: u32) -> Address {
+    fn address(server: &str, login: &[&str], database: Option<u32>) -> Address {
         Address {
             server: server.to_owned(),
             login: login_of(login.iter().map(|&word| word.to_owned()).collect()),
@@ -115,17 +116,20 @@ mod tests {
     #[test]
     fn addresses_are_read() {
         let cases = [
-            ("redis://old:6380", address("old:6380", &[], 0)),
-            ("valkey://old/3", address("old:6379", &[], 3)),
-            ("redis://p%40ss@old:1/0", address("old:1", &["p@ss"], 0)),
-            ("redis://:pass@old:1", address("old:1", &["pass"], 0)),
+            ("redis://old:6380", address("old:6380", &[], None)),
+            ("valkey://old/3", address("old:6379", &[], Some(3))),
+            (
+                "redis://p%40ss@old:1/0",
+                address("old:1", &["p@ss"], Some(0)),
+            ),
+            ("redis://:pass@old:1", address("old:1", &["pass"], None)),
             (
                 "redis://me:pass@[::1]",
-                address("[::1]:6379", &["me", "pass"], 0),
+                address("[::1]:6379", &["me", "pass"], None),
             ),
             (
                 "redis://me:pass@[::1]:7",
-                address("[::1]:7", &["me", "pass"], 0),
+                address("[::1]:7", &["me", "pass"], None),
             ),
         ];
         for (text, wanted) in cases {

@@ -60,9 +60,9 @@ pub enum Error {
     /// The source's replication stream cannot be resumed, for this reason, so a full resync is needed.
     #[error("{0}")]
     NeedsSnapshot(String),
-    /// Another importer or a client has changed the replication position that is stored in the cluster.
+    /// Another command has changed the replication position that is stored in the cluster.
     #[error(
-        "another 'ctl import --follow' has taken over, or a client has removed the position from the cluster"
+        "another 'ctl import --follow' has taken over, or 'ctl import --detach' has ended the import"
     )]
     TakenOver,
     /// A batch of a journal is missing or damaged, so reading it again will not help.

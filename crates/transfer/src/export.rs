@@ -1,6 +1,7 @@
 //! Writes the keys and the libraries of a cluster into an RDB file.
 //!
-//! It reads point-in-time views ([`crate::moment`]). If it cannot get those, it reads one key after another.
+//! It reads point-in-time views ([`crate::moment`]). If it cannot get those, it fails, unless the operator
+//! allows it to read one key after another.
 //!
 //! The file gets its name only when it is complete and on the disk, so an earlier export stays until then.
 
@@ -19,7 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::Connector;
 pub use crate::dump::Server;
 use crate::dump::{Dump, temporary, unwritten};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, failed};
 use crate::indexes;
 use crate::libraries::Libraries;
 use crate::modules::Modules;
@@ -41,6 +42,10 @@ pub struct Options {
     pub server: Server,
     /// The modules, such as RedisJSON, of the server that will load the file.
     pub modules: Modules,
+    /// True to read one key after another if no point-in-time snapshot can be taken.
+    pub allows_inconsistent: bool,
+    /// True to drop the parts of values that the server cannot hold.
+    pub accepts_loss: bool,
 }
 
 #[derive(Serialize)]
@@ -63,6 +68,30 @@ pub struct Report {
     pub module_keys: Named,
     /// A second output file, with the commands that create the cluster's search indexes, if it has any.
     pub search_file: Option<PathBuf>,
+    /// True if search indexes were not exported. An earlier export's second file then stays as it is.
+    pub skips_indexes: bool,
+}
+
+/// The text that follows the number of [`Report::endless`].
+pub const ENDLESS: &str =
+    "hashes lose the expiry times of their fields, which need --for redis-7.4 or valkey-9";
+/// The text that follows the number of [`Report::simplified`].
+pub const SIMPLIFIED: &str =
+    "streams lose the state of XADD IDMP and XNACK, which needs --for redis-8.8";
+
+impl Report {
+    /// Fails if the file lacks parts of values.
+    fn refuse_losses(&self) -> Result<()> {
+        match self.endless.is_empty() && self.simplified.is_empty() {
+            true => Ok(()),
+            false => Err(failed!(
+                "no file was written, since data would be lost:\n{}{}Name such a server, or add \
+                 --i-accept-loss",
+                self.endless.listed(ENDLESS),
+                self.simplified.listed(SIMPLIFIED)
+            )),
+        }
+    }
 }
 
 /// Writes the file. SIGINT and SIGTERM remove the unfinished file, and end the process.
@@ -78,19 +107,30 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Report> {
     for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
         runtime.spawn(remove_at(kind, unfinished.clone()));
     }
-    let report =
-        write(&mut Cluster { runtime, target }, connector, &file, options).and_then(|report| {
-            publish(&file, &unfinished, &path).map_err(unwritten(&path))?;
-            Ok(report)
-        });
-    // Report the first failure, not that of the cleanup.
-    let mut report = report.inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
-    let catalog = match options.pattern.is_none() && report.no_moment.is_none() {
-        true => Nodes::find(runtime, connector)?.0.put_rows(&[])?,
-        false => Catalog::default(),
+    let complete = |report: Report| {
+        if !options.accepts_loss {
+            report.refuse_losses()?;
+        }
+        let catalog =
+            match Nodes::find(runtime, connector).and_then(|mut found| found.0.put_rows(&[])) {
+                _ if options.pattern.is_some() => None,
+                Err(_) if report.no_moment.is_some() => None,
+                catalog => Some(catalog?),
+            };
+        publish(&file, &unfinished, &path).map_err(unwritten(&path))?;
+        let search_file = catalog
+            .as_ref()
+            .map(|catalog| write_search(catalog, &options.to));
+        Ok(Report {
+            search_file: search_file.transpose()?.flatten(),
+            skips_indexes: catalog.is_none(),
+            ..report
+        })
     };
-    report.search_file = write_search(&catalog, &options.to)?;
-    Ok(report)
+    write(&mut Cluster { runtime, target }, connector, &file, options)
+        .and_then(complete)
+        // Report the first failure, not that of the cleanup.
+        .inspect_err(|_| drop(fs::remove_file(&unfinished)))
 }
 
 /// Parses a server's name and version, such as `redis-7.4`, into the features that this server supports.
@@ -129,7 +169,7 @@ async fn remove_at(kind: SignalKind, unfinished: PathBuf) {
     }
 }
 
-/// Writes a point-in-time snapshot if possible, and otherwise one key after another.
+/// Writes a point-in-time snapshot if possible, and otherwise, if allowed, one key after another.
 fn write(
     cluster: &mut Cluster<'_>,
     connector: &Connector,
@@ -152,6 +192,13 @@ fn write(
         }
         Err(why) => why,
     };
+    if !options.allows_inconsistent {
+        return Err(failed!(
+            "no file was written, since no consistent snapshot can be taken: {why}. That needs a connection \
+             to each node, as a user with ~* +@all. If no client writes, add --allow-inconsistent to read \
+             one key after another, without search indexes"
+        ));
+    }
     let report = write_from(cluster, None, file, options, began)?;
     Ok(Report {
         no_moment: Some(why.to_string()),
@@ -205,6 +252,7 @@ fn write_from(
         libraries: libraries.sources().count(),
         no_moment: None,
         search_file: None,
+        skips_indexes: false,
         changed: std::mem::take(&mut dump.changed),
         unportable: std::mem::take(&mut dump.unportable),
         endless: std::mem::take(&mut dump.endless),

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kvorum_base::words::counted;
-use kvorum_client::Login;
+use kvorum_client::{Link, Login, Runtime};
 use kvorum_kv::types::ValueType;
 use kvorum_rdb::Kind;
 use tokio::time::sleep;
@@ -50,10 +50,33 @@ pub struct Options {
     pub no_verify: bool,
     /// With `replace`: keys that the source does not have are removed.
     pub prune: bool,
-    /// All databases of a running server are copied, and keep their numbers.
+    /// With `prune`: a database of the cluster is emptied if a running server has no keys there.
     pub all_databases: bool,
     /// The EF_RUNTIME of vector indexes.
     pub ef_runtime: Vec<EfRuntime>,
+}
+
+/// Runs an import, and adds the keys that the cluster has evicted meanwhile to its report. A comparison would
+/// miss a key that is evicted after it was compared.
+pub fn counting_evictions(
+    options: &Options,
+    run: impl FnOnce() -> Result<Report>,
+) -> Result<Report> {
+    let runtime = Runtime::new()?;
+    let count = |address: &String| {
+        let info = runtime.block_on(async {
+            let mut link = Link::connect(address, &options.login).await?;
+            link.query(&[b"INFO", b"stats"]).await
+        });
+        let info = String::from_utf8(info.ok()?).ok()?;
+        let mut lines = info.lines();
+        lines.find_map(|line| line.strip_prefix("evicted_keys:")?.parse::<u64>().ok())
+    };
+    let before = Vec::from_iter(options.to.iter().map(|address| (address, count(address))));
+    let mut report = run()?;
+    let more = |(address, before): (_, Option<u64>)| count(address)?.checked_sub(before?);
+    report.evicted = before.into_iter().filter_map(more).max().unwrap_or(0);
+    Ok(report)
 }
 
 /// What one pass over the source's keys does with each key.

@@ -26,6 +26,8 @@ use crate::streams::{Argv, texts};
 pub(crate) const IN_FILES: &str = "modules have search indexes, which are not read from files: run FT.CREATE \
     again, or import from the running server";
 const NOT_COPIED: &str = "search indexes are not copied";
+const UNLISTED: &str = "servers refuse FT._LIST, so their search indexes are not copied";
+const NO_SYNONYMS: &str = "search indexes are copied without synonyms, since FT.SYNDUMP is refused";
 
 /// The search indexes of a server, by name.
 #[derive(Default)]
@@ -41,17 +43,17 @@ impl Indexes {
     pub(crate) async fn add(&mut self, source: &mut Source, report: &mut Report) -> Result<()> {
         let listed = source.reply_to(&[b"FT._LIST"]).await?;
         if listed.starts_with(b"-NOPERM") {
-            notice(&format!("warning: {NOT_COPIED}: {}", reply_text(&listed)));
+            let info = source.reply_to(&[b"INFO", b"search"]).await?;
+            if !String::from_utf8_lossy(&info).contains("number_of_indexes:0") {
+                report.leave_out_once(UNLISTED, reply_text(&listed));
+            }
         }
         for name in texts(&listed) {
             match Definition::args_of_info(&source.reply_to(&[b"FT.INFO", &name]).await?) {
                 Ok(args) => {
                     let dump = source.reply_to(&[b"FT.SYNDUMP", &name]).await?;
                     if dump.starts_with(b"-NOPERM") {
-                        notice(&format!(
-                            "warning: synonyms are not copied: {}",
-                            reply_text(&dump)
-                        ));
+                        report.leave_out_once(NO_SYNONYMS, name_of(&name));
                     }
                     self.synonyms
                         .insert(name.clone(), groups_in(&dump).unwrap_or_default());

@@ -6,10 +6,11 @@ use std::time::Instant;
 
 use kvorum_base::name::DATABASES;
 use kvorum_client::Runtime;
+use kvorum_kv::catalog::IMPORTER;
 use kvorum_tls::Tls;
 
 use crate::address::Address;
-use crate::error::Result;
+use crate::error::{Result, failed};
 use crate::extra;
 use crate::file::known_database;
 use crate::import::{Import, Options};
@@ -38,6 +39,8 @@ struct Live<'a> {
     sources: Vec<Source>,
     /// The databases with keys to copy.
     pairs: Vec<Pair>,
+    /// The databases of the cluster that the import covers.
+    databases: Range<u8>,
     libraries: Libraries,
     indexes: Indexes,
     import: Import,
@@ -47,12 +50,8 @@ struct Live<'a> {
 pub fn import(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
     let runtime = &Runtime::new()?;
     let mut live = runtime.block_on(Live::connect(runtime, from, tls, options))?;
-    if options.prune && runtime.block_on(live.is_source_empty())? {
-        let cluster = &mut Cluster {
-            runtime,
-            target: &mut live.import.target,
-        };
-        extra::refuse_any(cluster, databases_of(options))?;
+    if options.prune {
+        live.check_prune()?;
     }
     runtime.block_on(live.copy())?;
     if options.replace {
@@ -75,11 +74,6 @@ pub fn compare(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
     Ok(live.import.report)
 }
 
-/// Returns the databases of the cluster that an import covers.
-fn databases_of(options: &Options) -> Range<u8> {
-    0..if options.all_databases { DATABASES } else { 1 }
-}
-
 impl<'a> Live<'a> {
     async fn connect(
         runtime: &'a Runtime,
@@ -91,7 +85,13 @@ impl<'a> Live<'a> {
             from.refuse_database("--all-databases")?;
         }
         let mut sources = Source::all(from, tls).await?;
-        let target = Target::connect(&options.to, &options.login).await?;
+        let mut target = Target::connect(&options.to, &options.login).await?;
+        let is_whole = options.all_databases || from.database.is_none();
+        if is_whole && options.prune && options.pattern.is_none() {
+            // Making the cluster equal to the source is how an operator repairs a `--follow`.
+            target.call(IMPORTER);
+        }
+        let first = from.database.unwrap_or(0);
         let (mut report, mut libraries, mut others) =
             (Report::default(), Libraries::default(), BTreeSet::new());
         let mut indexes = Indexes::default();
@@ -100,17 +100,14 @@ impl<'a> Live<'a> {
             if options.pattern.is_none() {
                 source.add_libraries(&mut libraries, &mut report).await?;
             }
-            if options.pattern.is_none() && from.database == 0 {
+            if options.pattern.is_none() && first == 0 {
                 indexes.add(source, &mut report).await?;
             }
         }
-        let mut pairs = vec![Pair {
-            from: from.database,
-            to: 0,
-        }];
+        let mut pairs = vec![Pair { from: first, to: 0 }];
         for other in others {
             match known_database(other.into()) {
-                _ if !options.all_databases => drop(report.other_databases.insert(other)),
+                _ if !is_whole => drop(report.other_databases.insert(other)),
                 Some(to) => pairs.push(Pair { from: other, to }),
                 None => report.leave_out(HIGH_DATABASES, other.to_string()),
             }
@@ -121,10 +118,36 @@ impl<'a> Live<'a> {
             options,
             sources,
             pairs,
+            databases: 0..if is_whole { DATABASES } else { 1 },
             libraries,
             indexes,
             import,
         })
+    }
+
+    /// Fails if `--prune` would empty the cluster, or one of its databases that the operator may not mean.
+    fn check_prune(&mut self) -> Result<()> {
+        let runtime = self.runtime;
+        let is_empty = runtime.block_on(self.is_source_empty())?;
+        let target = &mut self.import.target;
+        let cluster = &mut Cluster { runtime, target };
+        if is_empty {
+            return extra::refuse_any(cluster, self.databases.clone());
+        }
+        for database in self
+            .databases
+            .clone()
+            .filter(|_| !self.options.all_databases)
+        {
+            cluster.target.select(database);
+            if self.pairs.iter().all(|pair| pair.to != database) && cluster.count()? > 0 {
+                return Err(failed!(
+                    "the source has no keys in database {database}, so --prune would empty it in the cluster. \
+                     Nothing was changed. Add --all-databases to allow that, or name one database in the URL"
+                ));
+            }
+        }
+        Ok(())
     }
 
     async fn is_source_empty(&mut self) -> Result<bool> {
@@ -208,6 +231,7 @@ impl<'a> Live<'a> {
             options,
             sources,
             pairs,
+            databases,
             import,
             ..
         } = self;
@@ -218,7 +242,7 @@ impl<'a> Live<'a> {
         let pattern = options.pattern.as_deref();
         extra::find(
             cluster,
-            databases_of(options),
+            databases.clone(),
             pattern,
             prunes,
             &mut import.report,

@@ -13,7 +13,7 @@ use crate::filters::{Chunks, SCANDUMP};
 use crate::plain::{PlainType, elements_of};
 use crate::source::{NO_END, NO_KEY, PART_BYTES, PART_ELEMENTS_MAX, walked};
 use crate::store::{Store, number, parsed};
-use crate::streams::{Pending, lists, retention_in, text_in, texts};
+use crate::streams::{Pending, has_requests, lists, retention_in, text_in, texts, visit_requests};
 use crate::units::now_ms;
 
 const PENDING_AT_ONCE: &[u8] = b"1000";
@@ -192,7 +192,11 @@ impl<S: Store> Reading<'_, S> {
         groups
             .iter()
             .try_for_each(|group| self.group(group, counters, visit))?;
-        retention_in(&info).map_or(Ok(()), visit)
+        retention_in(&info).map_or(Ok(()), &mut *visit)?;
+        if has_requests(&info) && !visit_requests(&self.query(&[b"DUMP", self.key])?, visit)? {
+            return Err(Error::Replaced);
+        }
+        Ok(())
     }
 
     fn group(&mut self, group: &[u8], counters: Counters, visit: Visit<'_>) -> Result<()> {

@@ -81,6 +81,8 @@ pub struct Report {
     /// Keys that only the target has, and how many such keys were removed.
     pub(crate) extra: Named,
     pub(crate) removed: u64,
+    /// The number of keys that the cluster evicted during the import, if that was counted.
+    pub(crate) evicted: u64,
     /// True if nothing was copied, only compared, so that every difference is a failure.
     #[serde(skip)]
     pub(crate) is_comparison: bool,
@@ -187,6 +189,11 @@ impl Report {
                 "are not the same as at the source: --replace copies them again",
             ),
             (
+                self.evicted as usize,
+                true,
+                "were evicted meanwhile: raise maxmemory, or accept that with --allow-eviction",
+            ),
+            (
                 self.extra.count,
                 self.is_comparison,
                 "are only in the cluster",
@@ -247,7 +254,7 @@ impl fmt::Display for Report {
             ended => writeln!(f, "{ended} keys had already expired")?,
         }
         if let Some(compared) = self.compared {
-            let all = if self.different.is_empty() && self.extra.count == 0 {
+            let all = if self.different.is_empty() && self.extra.count == 0 && self.evicted == 0 {
                 ": all are the same"
             } else {
                 ""
@@ -281,7 +288,7 @@ impl Report {
         for database in &self.other_databases {
             writeln!(
                 f,
-                "database {database} has keys too, which are left out: add --all-databases"
+                "database {database} has keys too, which are left out: the URL names one database"
             )?;
         }
         let refused = self

@@ -161,7 +161,7 @@ impl Source {
             has_expiretime: false,
             has_field_expiries: false,
         };
-        source.select(address.database).await?;
+        source.select(address.database.unwrap_or(0)).await?;
         let mut request = Vec::new();
         put_args(&mut request, &[b"PEXPIRETIME", b"kvorum"]);
         fields::put_expiry_query(b"kvorum", &[b"field", b""], &mut request);

@@ -10,9 +10,7 @@ use kvorum_resp::answer::Elements;
 
 use crate::error::{Error, Result};
 use crate::file::builder::Builder;
-use crate::parts::{id_in, number_in};
-use crate::progress::notice;
-use crate::report::name_of;
+use crate::parts::{Visit, id_in, number_in};
 use crate::source::{ARGS_MAX, Source};
 use crate::store::{number, parsed};
 use crate::target::{Put, Target, is_too_long};
@@ -24,6 +22,8 @@ const STEP_BYTES: usize = 1 << 20;
 const STEPS_MAX: usize = 1000;
 /// The largest stream whose DUMP is requested. The source serves no other client meanwhile.
 const DUMPED_BYTES_MAX: u64 = 64 << 20;
+const NO_REQUESTS: &str = "its ids of XADD IDMP cannot be read, since it is too large for DUMP or that is \
+    refused. Use --follow or an RDB file, or stop its producers until the ids have expired";
 
 pub(crate) type Argv = Vec<Vec<u8>>;
 
@@ -170,8 +170,15 @@ pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u
         making.add_all(commands.take()).await?;
     }
     retention_in(&info).map_or(Ok(()), |part| builder.put(part))?;
-    if number_in(&info, b"iids-tracked") > Some(0) {
-        put_requests(source, key, &mut builder).await?;
+    if has_requests(&info) {
+        let bytes = number(&source.reply_to(&[b"MEMORY", b"USAGE", key]).await?);
+        let dump = match bytes {
+            Ok(..=DUMPED_BYTES_MAX) => source.reply_to(&[b"DUMP", key]).await?,
+            _ => Vec::new(),
+        };
+        if !visit_requests(&dump, &mut |part| builder.put(part))? {
+            making.refused = Some(NO_REQUESTS.into());
+        }
     }
     builder.finish()?;
     making.add_all(commands.take()).await?;
@@ -189,28 +196,23 @@ pub(crate) fn retention_in(info: &[u8]) -> Option<Part<'static>> {
     }
 }
 
-/// Copies the request ids by which a stream deduplicates `XADD IDMP`. Only its DUMP payload has them.
-async fn put_requests(source: &mut Source, key: &[u8], builder: &mut Builder<'_>) -> Result<()> {
-    let bytes = number(&source.reply_to(&[b"MEMORY", b"USAGE", key]).await?);
-    let reply = match bytes {
-        Ok(..=DUMPED_BYTES_MAX) => source.reply_to(&[b"DUMP", key]).await?,
-        _ => Vec::new(),
-    };
-    let payload = reply
-        .starts_with(b"$")
-        .then(|| Elements::new(&reply).text());
+/// Returns true if a reply to XINFO STREAM shows that the stream remembers request ids of `XADD IDMP`.
+pub(crate) fn has_requests(info: &[u8]) -> bool {
+    number_in(info, b"iids-tracked") > Some(0)
+}
+
+/// Passes on the request ids of `XADD IDMP` in a reply to DUMP; no other command reveals them. Returns false
+/// if the reply is no payload.
+pub(crate) fn visit_requests(dump: &[u8], visit: Visit<'_>) -> Result<bool> {
+    let payload = dump.starts_with(b"$").then(|| Elements::new(dump).text());
     let Some(Ok((encoding, value))) = payload.flatten().map(open_payload) else {
-        notice(&format!(
-            "warning: the stream {} is copied without the ids that XADD IDMP remembers, since it is too \
-             large for DUMP or that is refused: use --follow or an RDB file to keep them",
-            name_of(key)
-        ));
-        return Ok(());
+        return Ok(false);
     };
-    read_value(value, encoding, |part| match part {
-        Part::Request(..) => builder.put(part),
+    let read = read_value(value, encoding, |part| match part {
+        Part::Request(..) => visit(part),
         _ => Ok(()),
-    })
+    });
+    read.map(|()| true)
 }
 
 struct Group {

@@ -55,7 +55,12 @@ pub fn of_server(from: &Address, tls: &Tls, pattern: Option<&str>) -> Result<Sur
             // Reading must not change which keys the server evicts next. Old servers lack this command.
             source.reply_to(&[b"CLIENT", b"NO-TOUCH", b"ON"]).await?;
             Indexes::default().add(source, &mut report).await?;
-            for database in [vec![from.database], source.facts().await?.other_databases].concat() {
+            for database in [
+                vec![from.database.unwrap_or(0)],
+                source.facts().await?.other_databases,
+            ]
+            .concat()
+            {
                 source.select(database).await?;
                 survey
                     .add_keys(Reader::all(source, pattern), database, &mut progress)

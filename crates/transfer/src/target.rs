@@ -476,7 +476,7 @@ fn outcome(reply: &[u8]) -> Result<Put> {
 
 /// Classifies an error reply: it refuses only this value, or it ends the whole import.
 fn refusal(text: String) -> Result<Put> {
-    let is_general = ["MISCONF", "NOAUTH", "SESSIONLIMIT"];
+    let is_general = ["MISCONF", "NOAUTH", "READONLY", "SESSIONLIMIT"];
     match is_general.iter().any(|arg| text.starts_with(arg)) {
         _ if text.starts_with("OOM") => Err(Error::OutOfMemory(text)),
         true => Err(failed!("the target refuses to write: {text}")),

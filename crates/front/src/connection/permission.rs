@@ -2,7 +2,7 @@
 //! of its user are checked by [`crate::acl`].
 
 use kvorum_base::ConnId;
-use kvorum_kv::catalog::STANDBY_WRITER;
+use kvorum_kv::catalog::{IMPORTER, STANDBY_WRITER};
 use kvorum_kv::ranges::{self, is_among};
 use kvorum_kv::spec::{AllKeys, Group};
 use kvorum_kv::{Keys, NodeCommand, Run, Spec, standby};
@@ -83,6 +83,14 @@ impl Client {
         let is_refused =
             catalog.is_standby() || spec.group == Group::Search || standby::is_refused(spec, None);
         is_refused.then_some(standby::CLOSED.as_bytes())
+    }
+
+    /// Returns true if the client may not write while an import follows a Redis. Other front ends have checked
+    /// their own clients, and a closed cluster has its own rule.
+    #[cold]
+    pub(crate) fn is_read_only(&self, env: &Env) -> bool {
+        let is_importer = self.profile.name == IMPORTER.as_bytes() && self.is_admin();
+        !(is_importer || self.is_link() || env.catalog.is_closed())
     }
 
     /// Returns the error for a cluster client's command on a database that is sharded by range, not by hash.

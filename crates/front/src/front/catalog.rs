@@ -56,7 +56,13 @@ impl Front {
             self.cx.env.is_loading =
                 catalog.is_closed() || catalog.rows().contains_key(RESTORING_ROW);
         }
-        if has_other_users || has_other_settings || differs(INDEX_ROW) || differs(DICTIONARY_ROW) {
+        let has_other_import = self.follow_import();
+        if has_other_users
+            || has_other_settings
+            || has_other_import
+            || differs(INDEX_ROW)
+            || differs(DICTIONARY_ROW)
+        {
             links::announce_catalog(&mut self.cx);
         }
     }
@@ -111,7 +117,7 @@ impl Front {
     }
 
     /// Closes a connection that has lost its permissions. Its messages stop at once, while its output drains.
-    fn expel(&mut self, conn: ConnId) {
+    pub(super) fn expel(&mut self, conn: ConnId) {
         self.pubsub.stop_listening(&mut self.cx, conn);
         self.monitors.end(conn);
         self.blocking.kill(&mut self.cx, conn);

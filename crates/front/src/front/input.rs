@@ -6,7 +6,7 @@ use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::spec::{Flags, Group};
 use kvorum_resp::{ArgsBuf, Request, is_before};
 
-use super::Front;
+use super::{Front, following};
 use crate::backend::local::Groups;
 use crate::backend::remote::texts::{self, SHORT};
 use crate::connection::held::Held;
@@ -179,6 +179,9 @@ impl Front {
             && let Some(text) = client.refusal_while_loading(env, spec)
         {
             return self.cx.clients.refuse(request_id, args, text);
+        }
+        if env.is_following && following::is_write(spec) && client.is_read_only(env) {
+            return (self.cx.clients).refuse(request_id, args, following::READONLY.as_bytes());
         }
         let mode = client.mode_for(env, spec);
         if mode != PortMode::Redis

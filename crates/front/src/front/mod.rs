@@ -22,6 +22,7 @@
 //! - [`outcomes`]: the way back.
 
 mod catalog;
+mod following;
 mod input;
 mod link;
 mod local;

@@ -65,7 +65,7 @@ struct Writing {
     /// Like --keep, and in addition to it: keep the last backup of each of the last N weeks
     #[arg(long, value_name = "N")]
     keep_weekly: Option<NonZeroUsize>,
-    /// Write to a folder that holds another cluster's scheduled backups or journal. Use this only if that
+    /// Write to a folder that holds another cluster's backups or journal. Use this only if that
     /// cluster is gone for good: a restore from the folder then gives this cluster's data
     #[arg(long)]
     take_over: bool,

@@ -64,6 +64,13 @@ pub(super) struct Options {
     /// Skip JSON documents and Bloom filters unless --with-modules names their module
     #[arg(long)]
     skip_module_keys: bool,
+    /// If no consistent snapshot can be taken, read each key at a different time, and leave out search
+    /// indexes. While clients write, the file can then hold half of a transaction
+    #[arg(long, conflicts_with = "serve")]
+    allow_inconsistent: bool,
+    /// Drop the TTLs of hash fields, and the state of XADD IDMP and XNACK, if the server of --for lacks them
+    #[arg(long)]
+    i_accept_loss: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -126,6 +133,7 @@ fn serve(named: &[String], address: &str, options: &Options) -> Result<(), Strin
         pattern: options.pattern.clone(),
         server: options.server.unwrap_or_default(),
         modules: options.modules(),
+        accepts_loss: options.i_accept_loss,
     };
     let logs_in =
         options.login.login() != Login::Anonymous || kvorum_tls::of_process().has_certificate();
@@ -159,6 +167,8 @@ fn write(
         pattern: options.pattern.clone(),
         server: options.server.unwrap_or_default(),
         modules: options.modules(),
+        allows_inconsistent: options.allow_inconsistent,
+        accepts_loss: options.i_accept_loss,
     };
     let report = export::run(&connector, &order)?;
     if options.json {
@@ -184,19 +194,19 @@ fn write(
     if let Some(path) = report.search_file.as_deref().map(Path::display) {
         println!("wrote the search indexes to {path}: pass that file to `redis-cli --pipe`");
     }
+    if report.skips_indexes && path.with_added_extension("search").exists() {
+        println!("search indexes are not exported: {text}.search is that of an earlier export");
+    }
     let unportable = match order.server.dialect {
         Dialect::Padded => {
             "streams need --for if Redis 8.8, Valkey 9.1 or a later server loads the file"
         }
         Dialect::Tight => "streams cannot be read by servers before Redis 8.8 and Valkey 9.1",
     };
-    let endless =
-        "hashes lose the expiry times of their fields, which came with Redis 7.4 and Valkey 9";
     let changed = "keys were changed while being read in parts";
     print!("{}", report.changed.listed(changed));
-    print!("{}", report.endless.listed(endless));
-    let simplified = "streams lose the state of XADD IDMP and XNACK, which needs --for redis-8.8";
-    print!("{}", report.simplified.listed(simplified));
+    print!("{}", report.endless.listed(export::ENDLESS));
+    print!("{}", report.simplified.listed(export::SIMPLIFIED));
     print!("{}", report.unportable.listed(unportable));
     let module_keys = match options.skip_module_keys {
         true => "keys are left out for needing the module for JSON or Bloom filters",

@@ -42,14 +42,16 @@ impl FromStr for Origin {
 #[derive(Args)]
 pub(super) struct Options {
     /// An RDB file, an AOF file or folder, or a running Redis or Valkey (for a cluster, any node):
-    /// redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS
+    /// redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS. All databases keep their
+    /// numbers. With /DATABASE, only that one is copied, into database 0
     #[arg(
         long,
         value_name = "PATH|URL",
         env = "KVORUM_IMPORT_FROM",
-        hide_env_values = true
+        hide_env_values = true,
+        required_unless_present = "detach"
     )]
-    from: Origin,
+    from: Option<Origin>,
     /// With rediss://: trust the certificate authorities in this file (PEM) [default: the system's]
     #[arg(long, value_name = "FILE")]
     from_tls_ca: Option<PathBuf>,
@@ -78,8 +80,7 @@ pub(super) struct Options {
     /// With --replace: remove the keys that the source does not have [default: list them]
     #[arg(long, requires = "replace")]
     prune: bool,
-    /// Copy all databases of a running server and keep their numbers [default: copy the URL's
-    /// database into database 0]
+    /// With --prune: also empty the databases in which a running server has no keys
     #[arg(long)]
     all_databases: bool,
     /// Only check a running server, without a cluster: list the commands and data that kvorum would refuse,
@@ -90,19 +91,27 @@ pub(super) struct Options {
     #[arg(long, conflicts_with_all = ["replace", "skip", "no_verify"])]
     compare: bool,
     /// Act as a replica of a running server: copy all its databases into an empty cluster, then apply
-    /// its writes and show the lag. Run the same command to resume
+    /// its writes and show the lag. The cluster refuses clients' writes until --finish or --detach. Run the
+    /// same command to resume
     #[arg(long, conflicts_with_all = ["pattern", "skip", "compare"])]
     follow: bool,
     /// With --follow, after the source's writers have stopped: catch up, compare both sides, and end the
     /// migration
     #[arg(long, requires = "follow")]
     finish: bool,
+    /// End a --follow without its source and without a comparison: the cluster keeps its keys, and takes
+    /// clients' writes again
+    #[arg(long, conflicts_with_all = ["follow", "check", "compare", "replace", "skip", "pattern"])]
+    detach: bool,
     /// Keep existing keys and libraries unchanged
     #[arg(long)]
     skip: bool,
     /// Succeed even if the source has data that kvorum does not support, such as time series
     #[arg(long)]
     ignore_unsupported: bool,
+    /// Succeed even if the cluster evicts keys during the import, as a full cache does
+    #[arg(long)]
+    allow_eviction: bool,
     /// EF_RUNTIME for imported HNSW vector fields, since Redis does not report it. INDEX=N sets it for one
     /// search index, and N for all fields that would get the default. You can repeat this flag [default: 10]
     #[arg(long, value_name = "[INDEX=]N", conflicts_with_all = ["check", "compare", "pattern"])]
@@ -116,8 +125,18 @@ pub(super) struct Options {
 }
 
 pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
+    let named = if options.to.is_empty() {
+        cluster
+    } else {
+        &options.to
+    };
+    let Some(from) = options.from.as_ref().filter(|_| !options.detach) else {
+        follow::detach(&connector_of(named, &options.login))?;
+        println!("the cluster follows no source, and takes writes. Its keys were not compared");
+        return Ok(());
+    };
     if options.check {
-        return check(options);
+        return check(from, options);
     }
     options.login.use_for_http();
     let order = import::Options {
@@ -131,18 +150,22 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         all_databases: options.all_databases,
         ef_runtime: options.ef_runtime.clone(),
     };
-    let report = match &options.from {
-        Origin::Server(from) if options.follow => follow(cluster, from, options, order)?,
+    let copy = |run: &dyn Fn() -> kvorum_transfer::Result<Report>| match options.allow_eviction {
+        true => run(),
+        false => import::counting_evictions(&order, run),
+    };
+    let report = match from {
+        Origin::Server(from) if options.follow => follow(named, from, options, order)?,
         Origin::Server(from) if options.compare => {
             live::compare(from, &source_tls(from, options)?, &order)?
         }
-        Origin::Server(from) => live::import(from, &source_tls(from, options)?, &order)?,
+        Origin::Server(from) => copy(&|| live::import(from, &source_tls(from, options)?, &order))?,
         Origin::File(_) if options.compare || options.follow || !options.ef_runtime.is_empty() => {
             return Err(
                 "--follow, --compare and --ef-runtime need a running server: give --from redis://HOST".into(),
             );
         }
-        Origin::File(path) => file::import(path, &order)?,
+        Origin::File(path) => copy(&|| file::import(path, &order))?,
     };
     if options.json {
         let text = serde_json::to_string(&report).map_err(|error| error.to_string())?;
@@ -157,8 +180,8 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
     complaint.map_or(Ok(()), Err)
 }
 
-fn check(options: &Options) -> Result<(), String> {
-    let Origin::Server(from) = &options.from else {
+fn check(from: &Origin, options: &Options) -> Result<(), String> {
+    let Origin::Server(from) = from else {
         return Err("--check needs a running server: give --from redis://HOST".into());
     };
     let survey = survey::of_server(
@@ -177,16 +200,11 @@ fn check(options: &Options) -> Result<(), String> {
 }
 
 fn follow(
-    cluster: &[String],
+    named: &[String],
     from: &Address,
     options: &Options,
     order: import::Options,
 ) -> Result<Report, String> {
-    let named = if options.to.is_empty() {
-        cluster
-    } else {
-        &options.to
-    };
     let order = follow::Order {
         from: from.clone(),
         tls: source_tls(from, options)?,

@@ -180,8 +180,8 @@ enum Command {
     /// Write the keys of the cluster into an RDB file
     ///
     /// The export writes all databases with their expiry times as RDB version 10, which Redis 7.0,
-    /// Valkey and their successors load. If this machine reaches the nodes, the file is a
-    /// point-in-time snapshot. Otherwise the export reads each key at a different time.
+    /// Valkey and their successors load. The file is a point-in-time snapshot, for which this machine
+    /// must reach the nodes.
     ///
     /// With --serve, a Redis or Valkey attaches as a replica instead, and gets the changes of each second.
     Export(export::Options),

@@ -12,7 +12,7 @@ use kvorum_server::control::health::Facts;
 use kvorum_server::control::journal::Journal;
 use kvorum_server::control::standby::Standby;
 use kvorum_transfer::backup::time_of;
-use kvorum_transfer::standby::{self, Options, Ordered, Promoted};
+use kvorum_transfer::standby::{self, Options, Ordered, Promoted, Promotion};
 use serde_json::json;
 
 use super::headline::facts;
@@ -66,12 +66,16 @@ pub(super) enum Command {
         #[command(flatten)]
         login: LoginFlags,
     },
-    /// Open a standby to clients, with the latest state that the journal gives it. The source may be gone
+    /// Open a standby to clients, with the latest state that the journal gives it. The source must be
+    /// closed or gone
     Promote {
         /// Promote only if nothing is lost: the source must be closed, and the standby must have all its
         /// writes and enough memory for them
         #[arg(long)]
         planned: bool,
+        /// Promote even if the source's journal still advances. Both clusters then take writes
+        #[arg(long, conflicts_with = "planned")]
+        allow_split_brain: bool,
         #[command(flatten)]
         login: LoginFlags,
         /// Print the result as JSON
@@ -81,7 +85,17 @@ pub(super) enum Command {
     /// Run at the source for a planned switchover: refuse clients, and write the last changes to the journal
     Close(LoginFlags),
     /// Reopen a closed source, or a standby whose first copy is incomplete. The incomplete copy is deleted
-    Cancel(LoginFlags),
+    Cancel {
+        /// At a closed source: a node of a standby, to check that it was not promoted. Repeat the flag for
+        /// each standby
+        #[arg(long, value_name = "HOST:PORT")]
+        standby: Vec<String>,
+        /// Reopen without that check. If a standby was promoted, both clusters then take writes
+        #[arg(long, conflicts_with = "standby")]
+        allow_split_brain: bool,
+        #[command(flatten)]
+        login: LoginFlags,
+    },
 }
 
 pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
@@ -125,24 +139,62 @@ pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
         }
         Command::Promote {
             planned,
+            allow_split_brain,
             login,
             json,
         } => {
-            let follower = || poll(cluster, |facts| Some(facts.standby()?.follower.clone()));
-            let (connector, shortage) = (connector_of(cluster, login), || find_shortage(cluster));
-            match standby::promote(&connector, *planned, &follower, &shortage)? {
-                promoted if *json => println!("{}", json!(promoted)),
-                Some(promoted) => print_outcome(&promoted),
-                None => println!("promoted: the cluster serves clients"),
-            }
+            let promotion = match (planned, allow_split_brain) {
+                (true, _) => Promotion::Planned,
+                (_, true) => Promotion::Forced,
+                _ => Promotion::Unplanned,
+            };
+            promote(cluster, login, promotion, *json)?;
         }
         Command::Close(login) => {
             await_last_mark(cluster, &standby::close(&connector_of(cluster, login))?)?;
         }
-        Command::Cancel(login) => match standby::cancel(&connector_of(cluster, login))? {
-            true => println!("the cluster serves clients, with the keys that it had"),
-            false => println!("the cluster serves clients, and has no keys"),
-        },
+        Command::Cancel {
+            standby,
+            allow_split_brain,
+            login,
+        } => cancel(cluster, login, standby, *allow_split_brain)?,
+    }
+    Ok(())
+}
+
+fn promote(
+    cluster: &[String],
+    login: &LoginFlags,
+    promotion: Promotion,
+    as_json: bool,
+) -> Result<(), String> {
+    let follower = || poll(cluster, |facts| Some(facts.standby()?.follower.clone()));
+    let (connector, shortage) = (connector_of(cluster, login), || find_shortage(cluster));
+    let promoted = standby::promote(&connector, promotion, &follower, &shortage)?;
+    match &promoted {
+        _ if as_json => println!("{}", json!(promoted)),
+        Some(promoted) => print_outcome(promoted),
+        None => println!("promoted: the cluster serves clients"),
+    }
+    match promoted.and_then(|promoted| promoted.flaw) {
+        Some(why) => Err(format!(
+            "the cluster is promoted, but its data may differ, since a command of the journal failed: {}",
+            printable(why)
+        )),
+        None => Ok(()),
+    }
+}
+
+fn cancel(
+    cluster: &[String],
+    login: &LoginFlags,
+    standbys: &[String],
+    is_forced: bool,
+) -> Result<(), String> {
+    let standbys = Vec::from_iter(standbys.chunks(1).map(|node| connector_of(node, login)));
+    match standby::cancel(&connector_of(cluster, login), &standbys, is_forced)? {
+        true => println!("the cluster serves clients, with the keys that it had"),
+        false => println!("the cluster serves clients, and has no keys"),
     }
     Ok(())
 }
@@ -344,12 +396,6 @@ fn print_outcome(promoted: &Promoted) {
         eprintln!(
             "warning: the cluster now evicts keys or refuses writes: {shortage}. Raise the limit with \
              CONFIG SET maxmemory"
-        );
-    }
-    if let Some(why) = &promoted.flaw {
-        eprintln!(
-            "warning: the data may differ, since a command of the journal failed: {}",
-            printable(why)
         );
     }
 }

@@ -1,53 +1,111 @@
-//! Warnings for a directory that starts with less protection than it once had.
+//! Keeps a directory from starting with less protection than it had.
 //!
-//! TLS and the password are settings of each start, not of the data, so it is easy to leave them out. The
-//! certificates show that a directory ran with TLS, and an empty file that it ran with a password.
+//! TLS, the password and the backup location are settings of each start, not of the data, so it is easy to
+//! leave them out. A file remembers the backup settings. The password is not stored, so a start without it is
+//! refused, as is one without TLS.
 
-use std::path::Path;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use kvorum_client::{Link, Login};
+use kvorum_server::config::{Interval, NodeOptions};
 use kvorum_server::disk::replace_file;
+use serde::{Deserialize, Serialize};
 
+use super::Options;
 use super::certificates::Certificates;
 
+/// An empty file that shows that the directory ran with a password.
 const PASSWORD_MARKER: &str = "ran-with-password";
+const BACKUPS_FILE: &str = "backups.json";
 
-/// Warns if the cluster ran with TLS or a password before, and now does not. `address` is a client port.
-pub(super) async fn check(dir: &Path, has_tls: bool, address: &str) -> Result<(), String> {
-    let (marker, name) = (dir.join(PASSWORD_MARKER), dir.display());
-    let is_open = is_open(address).await;
-    if !has_tls && Certificates::of(dir).exist() {
-        // Also warn here of a missing password. The check below needs a marker file, which release 0.2.0 did
-        // not write.
-        let login = if is_open == Some(true) {
-            ", and clients need no password"
-        } else {
-            ""
-        };
-        eprintln!(
-            "kvorum: warning: {name} ran with TLS before and now runs WITHOUT TLS: connections are not \
-             encrypted{login}. Start it with --tls, or remove {} to end this warning",
-            dir.join("tls").display()
-        );
-    }
-    match (is_open, marker.exists()) {
-        (Some(true), true) => eprintln!(
-            "kvorum: warning: {name} ran with a password before and now runs WITHOUT A PASSWORD: every \
-             user of this machine can read and change all data. Set KVORUM_PASSWORD, or remove {} to end \
-             this warning",
-            marker.display()
-        ),
-        (Some(false), false) => replace_file(&marker, b"")
-            .map_err(|error| format!("cannot write {}: {error}", marker.display()))?,
-        _ => {}
-    }
-    Ok(())
+/// The backup settings of the last start.
+#[derive(Serialize, Deserialize)]
+struct Backups {
+    to: String,
+    journal_every_ms: Option<u64>,
 }
 
-/// Returns whether the node at `address` serves a client that has not logged in; `None` if it does not
-/// answer. The node must be asked, since its password may come from a variable, a file or the stored users.
-async fn is_open(address: &str) -> Option<bool> {
-    let mut link = Link::connect(address, &Login::default()).await.ok()?;
-    let reply = link.query(&[b"PING"]).await.ok()?;
-    Some(!reply.starts_with(b"-NOAUTH"))
+/// Completes the options with the earlier backup settings. Fails if TLS or the password is missing.
+pub(super) fn keep(options: &mut Options) -> Result<(), String> {
+    let (dir, marker) = (&options.dir, options.dir.join(PASSWORD_MARKER));
+    if !options.tls && Certificates::of(dir).exist() {
+        return Err(format!(
+            "{} ran with TLS: start it with --tls. To run it without encryption, remove {}",
+            dir.display(),
+            dir.join("tls").display()
+        ));
+    } else if marker.exists() && !has_password() {
+        return Err(format!(
+            "{} ran with a password: set KVORUM_PASSWORD. To run it without that password, remove {}",
+            dir.display(),
+            marker.display()
+        ));
+    }
+    let path = dir.join(BACKUPS_FILE);
+    if let Some(earlier) = read_backups(&path)? {
+        let every = earlier.journal_every_ms.map(Duration::from_millis);
+        let lacks_journal = options.journal_every.is_none() && every.is_some();
+        if options.backup_to.is_none() || lacks_journal {
+            println!(
+                "keeping the backup settings in {}; remove that file to end them",
+                path.display()
+            );
+        }
+        options.backup_to.get_or_insert(earlier.to);
+        options.journal_every = options.journal_every.or(every.map(Interval));
+    }
+    match options.journal_every.is_some() && options.backup_to.is_none() {
+        true => Err("--journal-every needs --backup-to".to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// Records the protection of a cluster that has started, for [`keep`].
+pub(super) fn record(options: &Options) -> Result<(), String> {
+    let write = |name, content: &[u8]| {
+        let path = options.dir.join(name);
+        replace_file(&path, content)
+            .map_err(|error| format!("cannot write {}: {error}", path.display()))
+    };
+    if has_password() {
+        write(PASSWORD_MARKER, b"")?;
+    }
+    let Some(to) = &options.backup_to else {
+        return Ok(());
+    };
+    // The next start may have another working directory.
+    let folder = std::path::absolute(to).ok().filter(|_| !to.contains("://"));
+    let backups = Backups {
+        to: folder.map_or(to.clone(), |folder| folder.display().to_string()),
+        journal_every_ms: (options.journal_every).map(|every| every.0.as_millis() as u64),
+    };
+    write(
+        BACKUPS_FILE,
+        serde_json::json!(backups).to_string().as_bytes(),
+    )
+}
+
+fn read_backups(path: &Path) -> Result<Option<Backups>, String> {
+    let read = std::fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+    match read {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => {
+            (read.map(Some)).map_err(|error| format!("cannot read {}: {error}", path.display()))
+        }
+    }
+}
+
+/// Returns true if the nodes get a password: from this process's environment, or from the file that it names.
+fn has_password() -> bool {
+    let from_file = || {
+        let options = NodeOptions {
+            config: std::env::var_os("KVORUM_CONFIG").map(PathBuf::from),
+            ..NodeOptions::default()
+        };
+        options
+            .settle()
+            .is_ok_and(|settings| settings.password.is_some())
+    };
+    std::env::var_os("KVORUM_PASSWORD").map_or_else(from_file, |password| !password.is_empty())
 }

@@ -5,16 +5,19 @@
 //! successor of a lost cluster, and wrong for a staging copy.
 //!
 //! Both were restored from the location, so only the order of events tells them apart: the lost cluster wrote
-//! nothing after the restore of its successor.
+//! nothing after the restore of its successor. A cluster without a schedule is silent in any case, so its
+//! location changes hands only with the operator's consent.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use super::folder::{Backup, Folder};
+use super::location::Location;
 use super::times::time_of;
-use crate::error::{Result, failed};
+use crate::error::{Error, Result, failed};
 use crate::journal::archive::Archive;
+use crate::journal::history::History;
 use crate::journal::is_late;
 use crate::progress::notice;
 use crate::units::now_ms;
@@ -36,6 +39,8 @@ pub(super) struct Claim<'a> {
     pub(super) cluster: Option<&'a str>,
     /// When the cluster was last restored or promoted, in Unix milliseconds; 0 if never.
     pub(super) restored_ms: u64,
+    /// Where the cluster's data came from.
+    pub(super) history: History,
     /// Whether the operator has said that the other cluster is gone.
     pub(super) is_confirmed: bool,
 }
@@ -53,7 +58,8 @@ impl Folder {
     }
 
     /// Keeps only the backups of the `chosen` cluster. If none is chosen, fails if it is unclear which backup
-    /// a restore to `until_ms` means, because two clusters were writing to this location at once.
+    /// a restore to `until_ms` means: two clusters were writing to this location at once, or the later one
+    /// has not taken it over.
     pub fn choose_cluster(mut self, chosen: Option<&str>, until_ms: Option<u64>) -> Result<Self> {
         let all = Vec::from_iter(self.clusters().into_iter().map(name_of)).join(", ");
         if let Some(chosen) = chosen {
@@ -88,23 +94,25 @@ impl Folder {
         Ok(self)
     }
 
-    /// Finds an earlier cluster that still wrote to this backup location after a newer one took it over. The
-    /// newer cluster is the one that made the backup `last`.
+    /// Finds an earlier cluster that may still own this backup location: the cluster of the backup `last` has
+    /// not taken it over, or the earlier one wrote there afterwards.
     fn writer_beside<'a>(&'a self, last: &'a Backup) -> Option<&'a str> {
         let earlier = || self.backups.range(..=last.name()).map(|(_, backup)| backup);
         let own = earlier()
             .rev()
             .take_while(|one| one.cluster == last.cluster);
+        let has_taken_over = own.clone().any(|one| one.has_taken_over);
         let taken_over_ms = own.last()?.moment_ms;
         let mut others = BTreeSet::from_iter(earlier().map(|backup| backup.cluster.as_deref()));
         others.remove(&last.cluster.as_deref());
         let went_on = |other: &Option<&str>| {
-            (self.activity_of(*other)).is_some_and(|seen| seen.moment_ms > taken_over_ms)
+            !has_taken_over
+                || (self.activity_of(*other)).is_some_and(|seen| seen.moment_ms > taken_over_ms)
         };
         others.into_iter().find(went_on).map(name_of)
     }
 
-    /// Refuses a backup into a location that another cluster still uses for scheduled backups or its journal.
+    /// Refuses a backup into another cluster's location, unless this cluster has replaced that one.
     pub(super) fn check_claim(&self, claim: &Claim<'_>) -> Result<()> {
         let (location, journals) = (&self.location, Archive::clusters(&self.location)?);
         let own_ms = (self.newest_first(claim.cluster).first()).map(|own| own.moment_ms);
@@ -118,17 +126,16 @@ impl Folder {
             };
             let may_succeed = claim.is_confirmed || claim.restored_ms > seen.moment_ms;
             if !may_succeed || !self.await_silence(other, seen)? && !claim.is_confirmed {
-                return Err(failed!(
-                    "{location} belongs to cluster {}, whose nodes last wrote there at {}. Back up to \
-                     another location. Only if that cluster is gone for good, add --take-over: a restore \
-                     then gives this cluster's data instead",
-                    name_of(other),
-                    time_of(seen.moment_ms)
-                ));
+                return Err(belongs_to(location, other, seen.moment_ms));
             }
         }
         if let Some(last) = self.backups.values().next_back() {
-            let other = last.cluster_name();
+            let (id, other) = (last.cluster.as_deref(), last.cluster_name());
+            let is_successor = self.activity_of(id).is_some()
+                && claim.history.takeover_ms(id) > Some(last.moment_ms);
+            if !is_successor && !claim.is_confirmed {
+                return Err(belongs_to(location, id, last.moment_ms));
+            }
             notice(&format!(
                 "warning: the last backup in {location} belongs to cluster {other}. From now on a restore \
                  gives this cluster's data, unless it has --of-cluster {other}"
@@ -181,6 +188,15 @@ impl Folder {
             every_ms,
         })
     }
+}
+
+fn belongs_to(location: &Location, cluster: Option<&str>, written_ms: u64) -> Error {
+    failed!(
+        "{location} belongs to cluster {}, which last wrote there at {}. Back up to another location. Only \
+         if that cluster is gone for good, add --take-over: a restore then gives this cluster's data instead",
+        name_of(cluster),
+        time_of(written_ms)
+    )
 }
 
 /// Returns a cluster's id for a message. Backups made by early releases record no id.

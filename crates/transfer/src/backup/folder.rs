@@ -33,6 +33,10 @@ pub struct Backup {
     pub moment_ms: u64,
     #[serde(default)]
     pub cluster: Option<String>,
+    /// True if this cluster has rightly taken the location over from the cluster of the earlier backups: as
+    /// its successor, or by `--take-over`. Each later backup repeats that. Versions before 0.7.0 omit it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_taken_over: bool,
     /// The interval of the schedule that made the backup, if one did.
     #[serde(default)]
     pub every_ms: Option<u64>,

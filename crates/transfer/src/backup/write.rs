@@ -26,6 +26,7 @@ use super::retention::{Retention, peaks_before};
 use crate::dump::{Dump, Server, unwritten};
 use crate::error::{Error, Result, failed};
 use crate::journal::Producer;
+use crate::journal::history::Row;
 use crate::moment::nodes::Nodes;
 use crate::moment::pages::Pages;
 use crate::moment::{Moment, View};
@@ -261,12 +262,18 @@ fn open_location(nodes: &mut Nodes<'_>, topology: &Topology, order: &Order) -> R
     } else if order.every_ms.is_none() && last.is_none_or(|last| last.cluster != topology.cluster) {
         // Release the lock: the check below waits to see if another cluster makes a backup, which needs it.
         folder.unlock();
+        let catalog = nodes.put_rows(&[])?;
         folder.check_claim(&Claim {
             cluster: topology.cluster.as_deref(),
-            restored_ms: nodes.put_rows(&[])?.first_session() * MS_PER_SESSION,
+            restored_ms: catalog.first_session() * MS_PER_SESSION,
+            history: Row::of(&catalog).history,
             is_confirmed: order.takes_over,
         })?;
-        return Folder::for_writing(&order.to);
+        let locked = Folder::for_writing(&order.to)?;
+        if locked.backups.keys().next_back() != folder.backups.keys().next_back() {
+            return Err("another backup was written there meanwhile: try again".into());
+        }
+        return Ok(locked);
     }
     Ok(folder)
 }
@@ -318,6 +325,10 @@ fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &O
             .clock_ms
             .max(last.map_or(0, |last| last.moment_ms + 1)),
         cluster: topology.cluster.clone(),
+        // Another cluster's last backup shows that this cluster's claim to the location has passed its check.
+        has_taken_over: last.is_some_and(|last| {
+            last.has_taken_over || last.cluster != topology.cluster || order.takes_over
+        }),
         every_ms: order.every_ms,
         missing: missing.runs().collect(),
         uncertain: moment.uncertain.runs().collect(),

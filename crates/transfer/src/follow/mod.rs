@@ -12,6 +12,8 @@
 //! Where the stream is not enough there are two repairs. A single key is copied again (`stale`). For anything
 //! larger, such as SWAPDB or a lost backlog, the importer starts over with a snapshot (`start`).
 //!
+//! That would erase clients' writes, so the cluster refuses them until the import has ended (`guard`).
+//!
 //! Keys get their true expiry times immediately. Postponing these until the end would need no repairs, but a
 //! cluster whose importer was merely stopped would keep its keys for ever.
 
@@ -20,6 +22,7 @@ mod commit;
 mod feed;
 mod field_expiry;
 mod follower;
+mod guard;
 mod parser;
 mod position;
 mod psync;
@@ -31,11 +34,13 @@ mod upstream;
 use std::time::{Duration, Instant};
 
 use kvorum_client::Runtime;
+use kvorum_kv::catalog::IMPORTER;
 use kvorum_tls::Tls;
 use serde::Serialize;
 
 use self::follower::{Follower, Knowledge};
-use self::position::Ledger;
+pub use self::guard::detach;
+use self::position::{Ledger, POSITION_KEY};
 use self::upstream::Upstream;
 use crate::address::Address;
 use crate::error::{Error, Result};
@@ -90,7 +95,7 @@ pub fn run(
     order.options.all_databases = true;
     let runtime = &Runtime::new()?;
     // Connect once without retries, so that a wrong address fails at once. Later outages are waited out.
-    let mut upstreams = runtime.block_on(Upstream::all(&order.from, &order.tls))?;
+    let upstreams = runtime.block_on(Upstream::all(&order.from, &order.tls))?;
     let target = &mut runtime.block_on(Target::connect(&order.options.to, &order.options.login))?;
     if target.is_node {
         let nodes = connector.topology()?.nodes.into_iter();
@@ -98,11 +103,39 @@ pub fn run(
         order.options.to.first().ok_or(NO_PORT)?;
         *target = runtime.block_on(Target::connect(&order.options.to, &order.options.login))?;
     }
+    target.call(IMPORTER);
     let cluster = &mut Cluster { runtime, target };
-    let (mut ledger, mut dead_end) = (Ledger::open(cluster)?, None);
+    let ended = keep_following(cluster, connector, &order, upstreams, tell);
+    // Without a checkpoint, the import has finished or never began, so nothing can resume it.
+    let reopened = Ledger::read(cluster, 0, POSITION_KEY).and_then(|ledger| match ledger.current {
+        None => guard::admit_writes(runtime, connector),
+        Some(_) => Ok(()),
+    });
+    ended.and_then(|report| reopened.map(|()| report))
+}
+
+fn keep_following(
+    cluster: &mut Cluster<'_>,
+    connector: &Connector,
+    order: &Order,
+    mut upstreams: Vec<Upstream>,
+    tell: &mut dyn FnMut(Status),
+) -> Result<Report> {
+    let (runtime, mut ledger, mut dead_end) = (cluster.runtime, Ledger::open(cluster)?, None);
+    if ledger.current.is_some() {
+        guard::refuse_writes(runtime, connector)?;
+    }
     loop {
         let may_resume = ledger.current != dead_end;
-        match follow(cluster, &mut ledger, &order, &upstreams, may_resume, tell) {
+        match follow(
+            cluster,
+            connector,
+            &mut ledger,
+            order,
+            &upstreams,
+            may_resume,
+            tell,
+        ) {
             Err(Error::NeedsSnapshot(why)) => {
                 notice(&format!("{why}: starting over with a new snapshot"));
                 dead_end.clone_from(&ledger.current);
@@ -120,6 +153,7 @@ pub fn run(
 
 fn follow(
     cluster: &mut Cluster<'_>,
+    connector: &Connector,
     ledger: &mut Ledger,
     order: &Order,
     upstreams: &[Upstream],
@@ -132,7 +166,7 @@ fn follow(
             Knowledge::None,
         ),
         _ => (
-            start::load(cluster, ledger, upstreams, order)?,
+            start::load(cluster, connector, ledger, upstreams, order)?,
             Knowledge::All,
         ),
     };

@@ -194,8 +194,8 @@ async fn command(link: &mut Link, command: &str) -> Result<String> {
         true => error,
         false => failed!(
             "{error}\n--follow needs PSYNC and REPLCONF, which hosted services often turn off. The other \
-             way: import without --follow and with --all-databases, stop the writers, and import again \
-             with --replace --prune"
+             way: import without --follow, stop the writers, and import again with --replace --prune \
+             --all-databases"
         ),
     })
 }

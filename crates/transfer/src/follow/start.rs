@@ -9,6 +9,7 @@ use kvorum_client::{Request, Runtime};
 use super::Order;
 use super::feed::Feed;
 use super::field_expiry::FieldExpiries;
+use super::guard::refuse_writes;
 use super::position::{Checkpoint, Ledger, Position, STALE_KEY};
 use super::psync::Receiver;
 use super::stale::Tracker;
@@ -25,12 +26,12 @@ use crate::progress::{Progress, notice};
 use crate::report::Report;
 use crate::store::{Cluster, Store};
 use crate::streams::texts;
-use crate::target::Target;
+use crate::topology::Connector;
 use crate::transaction::Transaction;
 
 /// While an importer loads a snapshot, it checks at this interval whether another importer has taken over,
 /// since nothing else would stop its writes. A new importer waits three intervals before it writes.
-const POLL: Duration = Duration::from_millis(500);
+pub(super) const POLL: Duration = Duration::from_millis(500);
 
 const OLDER_NODES: &str = "a node runs an older version: upgrade all nodes and routers first";
 const OVERWRITE: &str =
@@ -77,6 +78,7 @@ pub(super) fn resume(
 
 pub(super) fn load(
     cluster: &mut Cluster<'_>,
+    connector: &Connector,
     ledger: &mut Ledger,
     upstreams: &[Upstream],
     order: &Order,
@@ -84,29 +86,20 @@ pub(super) fn load(
     let (began, runtime, source) = (Instant::now(), cluster.runtime, &order.from.server);
     let earlier = ledger.current.clone();
     check_overwrite(cluster, earlier.as_ref(), order, None)?;
+    if earlier.is_none() {
+        refuse_writes(runtime, connector)?;
+    }
     notice("waiting for the source's snapshot");
-    let (mut feeds, mut files, mut keys) = (Vec::new(), Vec::new(), 0);
     let (mut libraries, mut report) = (Libraries::default(), Report::default());
-    for upstream in upstreams {
-        let (receiver, snapshot) = Receiver::start(upstream, None)?;
-        let (file, offset) = snapshot.ok_or(Error::Protocol)?;
-        keys += check(&file, &mut libraries, &mut report)
-            .map_err(|error| file.wrong(&error))?
-            .0;
-        let mut reader = file.reader()?;
-        reader.item()?;
-        feeds.push(Feed::new(
-            upstream.clone(),
-            receiver,
-            offset,
-            reader.stream_database(),
-        ));
-        files.push(file);
+    let (feeds, files, keys) = receive(upstreams, &mut libraries, &mut report)?;
+    if earlier.is_none() {
+        // `--detach` or another importer's failure may have admitted clients during the wait.
+        refuse_writes(runtime, connector)?;
     }
     let positions = Vec::from_iter(feeds.iter().map(Feed::position));
     check_overwrite(cluster, earlier.as_ref(), order, Some((&positions, keys)))?;
-    let target = runtime.block_on(Target::connect(&order.options.to, &order.options.login))?;
-    let mut import = Import::new(target, true, report, None);
+    let mut import = Import::new(cluster.target.sibling(0), true, report, None);
+    import.target.select(0);
     let indexes = runtime.block_on(read_indexes(&mut import, upstreams, order))?;
     let mut reset = Transaction::default();
     reset.add(0, &[b"DEL", STALE_KEY]);
@@ -122,14 +115,16 @@ pub(super) fn load(
         std::thread::sleep((3 * POLL).saturating_sub(began.elapsed()));
         cluster.query(Request::new(b"", &[b"FUNCTION", b"FLUSH"]))?;
     }
+    let target = &mut import.target;
     extra::find(
-        cluster,
+        &mut Cluster { runtime, target },
         0..DATABASES,
         None,
         true,
         &mut Report::default(),
-        |_, keys| Ok(keys),
+        |_, keys| ledger.check(cluster).map(|()| keys),
     )?;
+    import.target.select(0);
     runtime.block_on(import.copy_libraries(&libraries, false))?;
     runtime.block_on(import.copy_indexes(&indexes, false))?;
     import.progress = Progress::new("copied", Some(keys));
@@ -139,6 +134,33 @@ pub(super) fn load(
     import.report.seconds = began.elapsed().as_secs_f64();
     notice(import.report.to_string().trim_end());
     Ok((feeds, tracker))
+}
+
+/// Fetches and verifies a snapshot of each source server. Returns the servers' streams, the snapshots, and
+/// their total number of keys.
+fn receive(
+    upstreams: &[Upstream],
+    libraries: &mut Libraries,
+    report: &mut Report,
+) -> Result<(Vec<Feed>, Vec<Opened>, u64)> {
+    let (mut feeds, mut files, mut keys) = (Vec::new(), Vec::new(), 0);
+    for upstream in upstreams {
+        let (receiver, snapshot) = Receiver::start(upstream, None)?;
+        let (file, offset) = snapshot.ok_or(Error::Protocol)?;
+        keys += check(&file, libraries, report)
+            .map_err(|error| file.wrong(&error))?
+            .0;
+        let mut reader = file.reader()?;
+        reader.item()?;
+        feeds.push(Feed::new(
+            upstream.clone(),
+            receiver,
+            offset,
+            reader.stream_database(),
+        ));
+        files.push(file);
+    }
+    Ok((feeds, files, keys))
 }
 
 /// If the source's RDB snapshots contain search indexes, fetches their definitions from the live servers.

@@ -211,12 +211,12 @@ impl Feed<'_> {
                         false => high = middle,
                     }
                 }
-                if low == first {
-                    let begin = time_of(self.archive.batch(first)?.header.moment_ms);
-                    notice(&format!("warning: the journal begins at {begin}"));
+                if low == first && self.archive.batch(first)?.header.previous_ms >= since_ms {
+                    // Retention has removed changes since then. No batch has this parent, so a gap is printed.
+                    self.previous = Some(BatchId::default());
                 }
                 self.since_ms = since_ms;
-                (low, u64::from(low == first))
+                (low, 0)
             }
         };
         Ok(())

@@ -48,8 +48,12 @@ impl History {
     /// Returns true if this cluster took over the data of cluster `id`, and `id` has not itself been promoted
     /// or restored since. `other` is the history of `id`.
     pub(crate) fn has_left_behind(&self, id: Option<&str>, other: &Self) -> bool {
-        let taken_ms = id.and_then(|id| self.ancestors.get(id));
-        taken_ms.is_some_and(|ms| *ms >= other.last_takeover_ms())
+        (self.takeover_ms(id)).is_some_and(|ms| ms >= other.last_takeover_ms())
+    }
+
+    /// Returns when this cluster got the data of cluster `id` by a restore or a promotion, if it did.
+    pub(crate) fn takeover_ms(&self, id: Option<&str>) -> Option<u64> {
+        self.ancestors.get(id?).copied()
     }
 
     fn last_takeover_ms(&self) -> u64 {

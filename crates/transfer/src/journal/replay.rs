@@ -83,6 +83,7 @@ impl<'a> Changes<'a> {
                 "warning: the journal has no marks after backup {}",
                 last.name()
             ));
+            check_age(options, last.moment_ms, base.every_ms.unwrap_or(0), None)?;
             return Ok(None);
         } else if let Some(end) =
             newest.filter(|end| options.at > Some(end.moment_ms + end.every_ms))
@@ -91,9 +92,7 @@ impl<'a> Changes<'a> {
                 "warning: the journal ends at {}",
                 time_of(end.moment_ms)
             ));
-            if options.replace {
-                check_age(options, end.moment_ms, end.every_ms, None)?;
-            }
+            check_age(options, end.moment_ms, end.every_ms, None)?;
         }
         let mut changes = Self {
             base,
@@ -200,7 +199,7 @@ impl<'a> Changes<'a> {
 }
 
 /// Warns if the newest restorable state (at `known_ms`) is over two journal intervals (`every_ms`) older than
-/// the time `--at`. With `--replace`, a much older state is an error. `next_ms` is the first restorable time
+/// the time `--at`. A much older state is an error. `next_ms` is the first restorable time
 /// after `--at`, if any.
 pub(crate) fn check_age(
     options: &Options,
@@ -225,10 +224,10 @@ pub(crate) fn check_age(
         time_of(known_ms),
         time(age_ms)
     );
-    if options.replace && is_late(age_ms, every_ms) {
+    if is_late(age_ms, every_ms) {
         let name = name_of_moment(known_ms);
         return Err(failed!(
-            "{text}. To overwrite keys with the older state, give --at {name}"
+            "{text}. To restore the older state, give --at {name}"
         ));
     }
     notice(&format!("warning: {text}"));

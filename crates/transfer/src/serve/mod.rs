@@ -44,6 +44,8 @@ pub struct Options {
     /// The version of the replicas.
     pub server: Server,
     pub modules: Modules,
+    /// True to drop the parts of values that a replica cannot hold.
+    pub accepts_loss: bool,
 }
 
 /// Serves Redis replicas until one turns out unable to apply the cluster's writes. The caller then ends the

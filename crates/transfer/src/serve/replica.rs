@@ -51,6 +51,7 @@ struct Replica<'a> {
     pattern: Option<&'a str>,
     server: Server,
     modules: &'a Modules,
+    accepts_loss: bool,
     confirmations: &'a Mutex<Confirmations>,
     /// The replication offset: the bytes of the stream so far.
     offset: u64,
@@ -90,6 +91,7 @@ pub(super) fn feed(
         pattern: options.pattern.as_deref(),
         server: wish.server,
         modules: &options.modules,
+        accepts_loss: options.accepts_loss,
         confirmations: &Mutex::default(),
         offset: 0,
         database: None,
@@ -187,10 +189,10 @@ impl Replica<'_> {
             return Err("servers store some of these streams differently: name the replica's version, such as \
                 --for redis-8.8".into());
         } else if !dump.endless.is_empty() {
-            self.omit(ENDLESS);
+            self.lose(ENDLESS)?;
         }
         if !dump.simplified.is_empty() {
-            self.omit(SIMPLIFIED);
+            self.lose(SIMPLIFIED)?;
         }
         match dump.module_keys.first() {
             Some(_) if self.modules.skips_others => self.omit(MODULE_KEYS),
@@ -391,12 +393,12 @@ impl Replica<'_> {
                 self.rewritten.insert((database, key.to_vec()));
             }
             None if args[0] == b"HPEXPIREAT" && version()? == Version::Common => {
-                self.omit(ENDLESS);
+                self.lose(ENDLESS)?;
             }
             None if is(args[0], &["XNACK", "XCFGSET", "XIDMPRECORD"])
                 && !self.server.has_extended_streams =>
             {
-                self.omit(SIMPLIFIED);
+                self.lose(SIMPLIFIED)?;
                 // Emulate XNACK as the RDB export does: give the entry to a consumer with an empty name.
                 if let [b"XNACK", _, group, _, _, _, id, _, times, _] = *args {
                     let command = claim([key, group, b""], id, 0, times);
@@ -424,6 +426,18 @@ impl Replica<'_> {
             self.queue(&[b"SELECT", database.to_string().as_bytes()])?;
         }
         self.queue(args)
+    }
+
+    /// Leaves out a part of a value that the replica cannot hold, or fails unless the operator accepts that.
+    fn lose(&mut self, loss: &'static str) -> Result<()> {
+        if !self.accepts_loss {
+            return Err(Error::UnfitReplica(format!(
+                "the replica would lose {loss}. It gets no further writes. Run the command again for a \
+                 newer server, or with --i-accept-loss"
+            )));
+        }
+        self.omit(loss);
+        Ok(())
     }
 
     fn omit(&mut self, omission: &'static str) {

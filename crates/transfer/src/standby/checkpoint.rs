@@ -18,7 +18,7 @@ pub(super) const DEFINITIONS_KEY: &[u8] = b"kvorum-import:{standby}:definitions"
 pub(super) struct Checkpoint {
     /// A random number that makes each checkpoint unique.
     pub(super) stamp: u64,
-    /// A random id of the operator's last `ctl standby follow` or `resume` command.
+    /// A random id of the operator's last `ctl standby follow` or `resume`, or `cancel` at the source.
     pub(super) order: u32,
     /// The backup location that has the source's journal. `source` is the id of the source cluster.
     pub(super) from: String,

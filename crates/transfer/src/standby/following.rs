@@ -13,9 +13,12 @@ use kvorum_kv::ranges::is_among;
 
 use super::checkpoint::{Checkpoint, own_database};
 use super::copy::Access;
+use super::fence::stop_promotion;
 use super::losses::{Loss, Side, choices};
 use super::source::{await_current, check_whole};
-use super::switch::{NO_STANDBY, fit_catalog, load_functions, open, opening_database, take_over};
+use super::switch::{
+    NO_STANDBY, close, fit_catalog, load_functions, open, opening_database, take_over,
+};
 use crate::backup::location::Location;
 use crate::backup::restore::{count_keys, end_sessions, has_keys};
 use crate::backup::{Backup, Folder};
@@ -36,6 +39,16 @@ const HAS_KEYS: &str =
 const OTHER_SOURCE: &str =
     "this standby has a copy of another cluster. Add --replace to delete that copy";
 const UNFINISHED: &str = "'kvorum ctl standby follow' has not ended: run it again first";
+const MAY_BE_PROMOTED: &str = "nothing was done: if a standby was promoted meanwhile, two clusters would \
+    take writes. Name each standby with --standby HOST:PORT, so that it can be asked. If there is none, or \
+    you keep all clients away from it, add --allow-split-brain";
+const SERVED_ELSEWHERE: &str = "nothing was done: another cluster may have taken over this cluster's keys, \
+    and then both would take writes. If none has, or you keep all clients away from it, add \
+    --allow-split-brain";
+/// The value of the row that closes a cluster, while `cancel` ends its time as a standby.
+const CANCELLING: &[u8] = b"cancelling";
+/// The value of the row that closes a cluster, when it becomes a standby.
+const FOLLOWING: &[u8] = b"standby";
 
 /// The message shown if kvorum 0.5.0 paused the standby to avoid data loss. It lists the operator's choices.
 pub(super) const RECOVERED: &str = "the source was recovered from a lost majority, so the standby may have \
@@ -237,11 +250,16 @@ pub fn resume(connector: &Connector, accepts_loss: bool) -> Result<Ordered> {
 /// Reopens a cluster to clients. It is either a source that was closed for a switchover, or a standby whose
 /// first copy is incomplete. Such a standby keeps its old keys if the copy has not begun, and is emptied
 /// otherwise. Returns true if the cluster has keys.
-pub fn cancel(connector: &Connector) -> Result<bool> {
+///
+/// Unless `is_forced`, it fails if another cluster may serve the same keys. A source asks its `standbys`.
+pub fn cancel(connector: &Connector, standbys: &[Connector], is_forced: bool) -> Result<bool> {
     let runtime = Runtime::new()?;
-    let (mut nodes, _) = Nodes::find(&runtime, connector)?;
+    let (mut nodes, topology) = Nodes::find(&runtime, connector)?;
     nodes.call(STANDBY_WRITER);
     let catalog = nodes.put_rows(&[])?;
+    // Only a cluster that has written a journal can have a standby.
+    let has_journal = Row::of(&catalog).stamp_ms > 0;
+    let is_source = |row: &[u8]| ![CANCELLING, FOLLOWING].contains(&row);
     if let Some(database) = own_database(&catalog).or(opening_database(&catalog)) {
         let mut access = Access::connect(&runtime, connector)?;
         take_over(&mut access, database, &|_| Ok(()), |mut copy| {
@@ -251,6 +269,11 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             if found.reachable().is_some() {
                 let advice = "the standby has a whole copy: 'kvorum ctl standby promote' opens it";
                 return Err(advice.into());
+            } else if found.has_old_keys
+                && (has_journal || found.old_source.is_some())
+                && !is_forced
+            {
+                return Err(SERVED_ELSEWHERE.into());
             }
             copy.update(|next| next.is_resting = true)?;
             if !found.has_old_keys {
@@ -265,9 +288,24 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             copy.end()
         })?;
         // Keep the cluster closed. Avoid the value `opening`, which marks an interrupted promotion.
-        let rows = [(CLOSED_ROW, &b"cancelling"[..]), (STANDBY_ROW, b"")];
+        let rows = [(CLOSED_ROW, CANCELLING), (STANDBY_ROW, b"")];
         let catalog = nodes.put_rows(&[])?;
         nodes.set_rows(&catalog, &rows)?;
+    } else if !is_forced && (catalog.rows().get(CLOSED_ROW)).is_some_and(|row| is_source(row)) {
+        if standbys.is_empty() && has_journal {
+            return Err(MAY_BE_PROMOTED.into());
+        }
+        let id = topology.cluster.as_deref();
+        let ask = || standbys.iter().try_for_each(|one| stop_promotion(one, id));
+        let refusal = |why| {
+            failed!(
+                "the cluster stays closed: {why}. To open it all the same, add --allow-split-brain"
+            )
+        };
+        ask().map_err(refusal)?;
+        open(&mut nodes)?;
+        ask().or_else(|why| close(connector).and(Err(refusal(why))))?;
+        return has_keys(&mut nodes);
     }
     open(&mut nodes)?;
     has_keys(&mut nodes)
@@ -313,7 +351,7 @@ fn become_standby(
         })?;
     }
     let rows = [
-        (CLOSED_ROW, &b"standby"[..]),
+        (CLOSED_ROW, FOLLOWING),
         (STANDBY_ROW, &database.to_string().into_bytes()),
     ];
     if !catalog.is_closed() {

@@ -16,6 +16,7 @@
 
 mod checkpoint;
 mod copy;
+mod fence;
 mod follower;
 mod following;
 mod losses;
@@ -28,7 +29,7 @@ use serde::{Deserialize, Serialize};
 pub use follower::Follower;
 pub use following::{Options, Ordered, cancel, follow, pause, resume};
 pub use source::test_location;
-pub use switch::{Promoted, close, promote};
+pub use switch::{Promoted, Promotion, close, promote};
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]

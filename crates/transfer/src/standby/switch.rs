@@ -2,7 +2,8 @@
 //!
 //! Each can be run again after an interruption. A promotion needs neither the source nor its journal:
 //!
-//! 1. `ctl` lets the follower read what it can, and then takes the checkpoint over.
+//! 1. `ctl` lets the follower read what it can, and checks that the source [takes no writes](super::fence).
+//!    Then it takes the checkpoint over.
 //! 2. It applies a batch that is completely staged, loads the functions, and ends all sessions.
 //! 3. Expiry resumes in all shards, while they are still closed. No loan sees the two rules mixed.
 //! 4. The checkpoint is removed, and the shards open.
@@ -19,6 +20,7 @@ use serde::Serialize;
 use super::Status;
 use super::checkpoint::{Checkpoint, own_database};
 use super::copy::{Access, DataCopy, Observer};
+use super::fence::Watch;
 use crate::backup::restore::{SPREAD, end_sessions};
 use crate::error::{Error, Result, failed};
 use crate::journal::history::note_takeover;
@@ -53,6 +55,20 @@ const FLAWED: &str = "a command of the journal has failed here, so the standby w
     'kvorum ctl standby status'. Run 'cancel' at the source and 'follow --replace' here, or promote \
     without --planned";
 
+const CHANGED: &str = "another command has changed the standby or reopened its source meanwhile, so the \
+    standby was not promoted. See 'kvorum ctl standby status' at both clusters";
+
+/// What a promotion requires of the source.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Promotion {
+    /// The source is closed, and the standby has all its writes.
+    Planned,
+    /// The source is closed or silent.
+    Unplanned,
+    /// The source may still take writes.
+    Forced,
+}
+
 #[derive(Serialize)]
 pub struct Promoted {
     /// The time of the source's state that the promoted cluster now holds, in Unix milliseconds.
@@ -81,12 +97,12 @@ pub fn close(connector: &Connector) -> Result<String> {
         .map(|()| row)
 }
 
-/// Promotes a standby: opens it to clients with the newest data available. With `is_planned`, fails rather
-/// than lose a write. `look` fetches the standby's status, and `find_shortage` checks the nodes' memory.
-/// Returns `None` if it only completed an interrupted promotion.
+/// Promotes a standby: opens it to clients with the newest data available. `look` fetches the standby's
+/// status, and `find_shortage` checks the nodes' memory. Returns `None` if it only completed an interrupted
+/// promotion.
 pub fn promote(
     connector: &Connector,
-    is_planned: bool,
+    promotion: Promotion,
     look: &dyn Fn() -> Option<Status>,
     find_shortage: &dyn Fn() -> Result<Option<String>, String>,
 ) -> Result<Option<Promoted>> {
@@ -104,7 +120,8 @@ pub fn promote(
         return Err(NO_STANDBY.into());
     };
     let found = access.open(database, &|_| Ok(()))?.checkpoint();
-    found.reachable().ok_or(NO_BASE)?;
+    let every_ms = found.reachable().ok_or(NO_BASE)?.every_ms;
+    let is_planned = promotion == Promotion::Planned;
     if found.is_paused && is_planned {
         return Err(PAUSED.into());
     } else if found.is_resting && !found.is_paused {
@@ -113,10 +130,14 @@ pub fn promote(
             copy.update(|next| next.is_resting = next.is_paused)
         })?;
     }
+    let watch = (promotion == Promotion::Unplanned).then(|| Watch::start(&found, every_ms));
     let (status, has_all) = match found.is_paused {
         true => (Status::default(), false),
         false => await_follower(look),
     };
+    if let Some(watch) = watch.filter(|_| !has_all) {
+        watch.refuse_open_source(look)?;
+    }
     let told = RefCell::new(Instant::now());
     let observer = |now: &Checkpoint| {
         if let Some(work) = now.work.filter(|_| is_due(&mut told.borrow_mut())) {
@@ -128,6 +149,9 @@ pub fn promote(
         Ok(())
     };
     let promoted = take_over(&mut access, database, &observer, |mut copy| {
+        if copy.checkpoint().order != found.order {
+            return Err(CHANGED.into());
+        }
         let promoted = take_copy(&mut copy, is_planned, has_all, find_shortage)?;
         Ok(Promoted {
             moment_ms: promoted.moment_ms.max(status.moment_ms.unwrap_or(0)),

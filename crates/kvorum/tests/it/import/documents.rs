@@ -108,7 +108,7 @@ fn a_standby_a_restore_and_every_import_end_equal() {
     run(&nodes, &EDITS);
     let moment_ms = next_mark(&nodes);
     wait_for_mark(&copy, moment_ms);
-    orders(&copy, &["standby", "promote"]);
+    orders(&copy, &["standby", "promote", "--allow-split-brain"]);
     let wanted = payloads(&nodes);
     let compare = |way: &str| {
         assert!(payloads(&copy) == wanted && wanted.len() >= 7, "{way}");
@@ -170,7 +170,7 @@ fn indexes_come_back_after_a_restart_a_promotion_a_restore_and_an_import() {
         say(client, "FLUSHALL");
         assert_eq!(as_json(say(client, "FT._LIST")), json!([]));
     };
-    orders(&copy, &["standby", "promote"]);
+    orders(&copy, &["standby", "promote", "--allow-split-brain"]);
     check(&copy);
     orders(
         &copy,

@@ -136,6 +136,7 @@ fn exported(from: &str) -> Contents {
         "export",
         "--for",
         "redis-7.2",
+        "--i-accept-loss",
         "--from",
         from,
         "--to",
@@ -349,7 +350,9 @@ fn deadlines_of_fields_and_libraries_go_to_redis_and_valkey_and_come_back() {
         let path = dir.path().join("dump.rdb");
         let export = ["ctl", "export", "--from", &address, "--to", text(&path)];
         assert!(refused(&export).contains("such as --for redis-7.4"));
-        let said = succeeds(&[&export[..], &["--for", "valkey-8"]].concat());
+        let older = [&export[..], &["--for", "valkey-8"]].concat();
+        assert!(refused(&older).contains("2 hashes lose the expiry") && !path.exists());
+        let said = succeeds(&[&older[..], &["--i-accept-loss"]].concat());
         assert!(said.contains("2 hashes lose the expiry"), "{said}");
         succeeds(&[&export[..], &["--for", server]].concat());
         let _server = start_server(&dir, binary, port, &["--dir", text(dir.path())]);

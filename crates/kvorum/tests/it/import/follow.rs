@@ -9,15 +9,17 @@ use std::time::{Duration, Instant};
 use kvorum_base::Prng;
 use redis::{cmd, pipe};
 
-use super::backups::{fill_collections, one_node};
+use super::backups::{back_up, fill_collections, is_refused, one_node, restore};
 use super::files::{ask, everything, load_library};
 use super::sources::script;
 use super::{assert_same, connect, fill};
 use crate::differential::{REDIS_8, VALKEY_9, start_redis, start_server};
+use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster_of, primary, signal};
 use crate::support::process::{Running, TempDir, free_port, kvorum, refused, succeeds, wait_for};
 use crate::support::resp::Reply;
 use crate::support::retry::eventually_idempotent;
+use crate::topology::moves::orders;
 use crate::transactions::{connect as plain, say};
 
 pub(super) const SOURCE_FLAGS: [&str; 4] = [
@@ -438,16 +440,74 @@ fn a_move_ends_only_when_both_sides_are_equal_and_quiet() {
     let (mut importer, target) = (Importer::start(&dir, port, &nodes), nodes[0].redis_port());
     importer.assert_ends_with("import without --follow");
     assert_eq!(say(&mut plain(target), "DBSIZE"), "0");
+    assert_eq!(say(&mut plain(target), "DEL a"), "0");
 
     importer = importer.restart(|| script(port, "ACL SETUSER default +psync"));
     importer.wait_for_lag_0();
-    script(target, "SET a 2");
+    script(target, "CLIENT SETNAME kvorum-import; SET a 2");
     let finish = importer.with(&["--finish"]);
     assert!(refused(&finish).contains("1 key is not the same"));
+    let source = format!("redis://127.0.0.1:{port}");
+    let import = ["import", "--from", &source, "--replace"];
+    assert!(is_refused(&nodes, &import).contains("READONLY"));
+    orders(&nodes, &[&import[..], &["--prune"]].concat());
     let said = under_load(port, |_| refused(&finish));
     assert!(said.contains("clients still write"), "{said}");
-    script(port, "SET a 3");
     succeeds(&finish);
+    assert_eq!(say(&mut plain(target), "SET a 4"), "OK");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn clients_cannot_write_until_the_import_has_ended() {
+    let (dir, port) = (TempDir::new(), free_port(1));
+    let (source, nodes) = (start_redis(&dir, port, &SOURCE_FLAGS), one_node(&dir, 3));
+    let router = Router::start(&dir, &nodes, &[]);
+    script(port, "SET a 1; RPUSH jobs first");
+    let [mut worker, mut queued] = [(); 2].map(|()| plain(router.port));
+    worker.send(&["BLPOP", "jobs", "0"]).expect("sent");
+    say(&mut queued, "MULTI");
+    assert_eq!(say(&mut queued, "SET a 2"), "QUEUED");
+    wait_for_info(router.port, "INFO clients", "blocked_clients:1");
+
+    let mut importer = Importer::start(&dir, port, &nodes);
+    importer.wait_for_lag_0();
+    assert!(worker.reply().is_err());
+    assert!(say(&mut queued, "EXEC").starts_with("EXECABORT"));
+    let assert_read_only = || {
+        for port in [router.port, nodes[0].redis_port(), nodes[0].port] {
+            let client = &mut plain(port);
+            for line in [
+                "SET a 2",
+                "BLPOP jobs 0",
+                "EVAL redis.call('DEL','a') 0",
+                "KVORUM.EXEC 0 1 2 INCR a",
+                "FLUSHALL",
+                "FLUSHDB",
+                "FUNCTION FLUSH",
+                "FT.CREATE i SCHEMA t TEXT",
+            ] {
+                let reply = say(client, line);
+                assert!(
+                    reply.starts_with("READONLY") && reply.contains("--detach"),
+                    "{port}, {line}: {reply}"
+                );
+            }
+            assert_eq!([say(client, "GET a"), say(client, "LLEN jobs")], ["1", "1"]);
+        }
+    };
+    assert_read_only();
+    let (folder, other_dir) = (dir.path().join("backups"), TempDir::new());
+    back_up(&nodes, &folder, &[]);
+    let restored = one_node(&other_dir, 1);
+    restore(&restored, &folder, &[]);
+    assert_eq!(say(&mut plain(restored[0].redis_port()), "INCR a"), "2");
+
+    drop((importer.running, source));
+    assert_read_only();
+    orders(&nodes, &["import", "--detach"]);
+    let client = &mut plain(router.port);
+    assert_eq!([say(client, "INCR a"), say(client, "DBSIZE")], ["2", "2"]);
 }
 
 #[test]

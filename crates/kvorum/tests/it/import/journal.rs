@@ -365,6 +365,7 @@ fn retention_cuts_the_journal_at_a_base_that_it_keeps() {
             .count(),
         1
     );
+    assert_eq!(changes(folder, &["--since", "2020-01-01"])[0]["gap"], true);
     let other = one_node(&other_dir, 1);
     restore(&other, folder, &[]);
     assert!(whole_transfers(other[0].redis_port()) >= acknowledged);

@@ -6,6 +6,7 @@ mod backups_interrupted;
 mod backups_scheduled;
 mod bad_stores;
 mod documents;
+mod exit_codes;
 mod files;
 mod follow;
 pub(crate) mod journal;

@@ -107,7 +107,11 @@ fn create_indexes(port: u16) {
     const GRAPH: &str = "VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
     script(
         port,
-        &format!("FT.CREATE a SCHEMA u {GRAPH} t TAG v {GRAPH}; FT.CREATE b SCHEMA v {GRAPH}"),
+        // Under the importer's name, since a cluster that follows a source refuses other clients.
+        &format!(
+            "CLIENT SETNAME kvorum-import; FT.CREATE a SCHEMA u {GRAPH} t TAG v {GRAPH}; \
+             FT.CREATE b SCHEMA v {GRAPH}"
+        ),
     );
 }
 

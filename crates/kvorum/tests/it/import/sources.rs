@@ -52,14 +52,14 @@ fn all_databases_come_over_in_one_run() {
         stage.redis_port,
         "SET k 0; SELECT 3; RPUSH k 3; SELECT 15; XADD k 1-1 f v",
     );
-    assert_eq!(stage.import(&["--all-databases"])["compared"], 3);
+    assert_eq!(stage.import(&[])["compared"], 3);
     stage.assert_equal();
-    stage.import(&["--all-databases", "--compare"]);
+    stage.import(&["--compare"]);
     script(
         stage.redis_port,
         "SELECT 3; RPUSH k 4; SELECT 15; DEL k; SELECT 17; SET k 17",
     );
-    let said = stage.is_refused(&["--all-databases", "--compare"]);
+    let said = stage.is_refused(&["--compare"]);
     for wanted in [
         "1 key is not the same",
         "1 key is only in the cluster",
@@ -67,6 +67,8 @@ fn all_databases_come_over_in_one_run() {
     ] {
         assert!(said.contains(wanted), "{said}");
     }
+    let said = stage.is_refused(&["--replace", "--prune"]);
+    assert!(said.contains("no keys in database 15"), "{said}");
     stage.import(&[
         "--all-databases",
         "--replace",

@@ -4,6 +4,7 @@ mod failback;
 mod fitness;
 mod history;
 mod pauses;
+mod split_brain;
 
 use std::fs;
 use std::path::Path;
@@ -132,7 +133,7 @@ fn a_planned_switch_after_failovers_and_moves_loses_nothing() {
         );
     });
     assert!(whole_transfers(standby[1].redis_port()) >= acknowledged.max(10));
-    orders(&nodes, &["standby", "cancel"]);
+    orders(&nodes, &["standby", "cancel", "--allow-split-brain"]);
     assert_same(&everything(ports[0]), &everything(standby[2].redis_port()));
 }
 
@@ -234,7 +235,7 @@ fn all_types_and_definitions_survive_expiry_a_full_memory_and_a_gap() {
     assert!(status(&standby)["standby"]["flaw"].is_null());
     script(other_port, "CONFIG SET maxmemory 0");
     assert!(is_refused(&standby, &["standby", "cancel"]).contains("has a whole copy"));
-    orders(&standby, &["standby", "promote"]);
+    orders(&standby, &["standby", "promote", "--allow-split-brain"]);
     assert_same(&everything(port), &everything(other_port));
     let client = &mut plain(other_port);
     assert_eq!(say(client, "ACL USERS"), "app default");

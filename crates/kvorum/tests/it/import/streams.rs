@@ -11,7 +11,7 @@ use super::follow::{Importer, SOURCE_FLAGS};
 use super::replicas::{serve, wait_until_said};
 use super::sources::script;
 use crate::differential::{REDIS_8, start_redis, start_server};
-use crate::support::process::{TempDir, free_port, succeeds, wait_for};
+use crate::support::process::{TempDir, free_port, refused, succeeds, wait_for};
 use crate::topology::moves::orders;
 
 /// Makes the stream `#`. One request is repeated, one is pushed out, and the entry of one is trimmed.
@@ -86,6 +86,7 @@ fn the_streams_of_redis_8_8_come_over() {
     fill(source, "late");
     importer.wait_for_lag_0();
     drop(importer);
+    orders(&nodes, &["import", "--detach"]);
     script(source, "SAVE");
     let aof = dir.path().join("copy.aof");
     fs::copy(
@@ -109,6 +110,11 @@ fn the_streams_of_redis_8_8_come_over() {
     // No command tells the order of the releases, which is the last thing that the probe sees.
     let (seen, retry) = probe(port, "late");
     assert_eq!((&seen[..5], &retry), (&wanted[1].0[..5], &wanted[1].1));
+
+    script(port, "FLUSHALL");
+    script(source, "ACL SETUSER default -dump");
+    let said = refused(&["ctl", "import", "--from", &from, "--to", &to]);
+    assert!(said.contains("4 keys were refused"), "{said}");
 }
 
 #[test]
@@ -130,7 +136,9 @@ fn such_streams_survive_a_backup_and_go_back_to_redis() {
         (&new_dir, "redis-8.8", false),
     ] {
         let file = dir.path().join("dump.rdb");
-        let said = orders(&nodes, &["export", "--for", server, "--to", text(&file)]);
+        let export = ["export", "--for", server, "--to", text(&file)];
+        let consent = &["--i-accept-loss"][..usize::from(is_simplified)];
+        let said = orders(&nodes, &[&export, consent].concat());
         assert_eq!(said.contains("XNACK"), is_simplified, "{said}");
     }
     let flags = |dir| ["--dir", text(dir), "--propagation-error-behavior", "panic"];
@@ -149,7 +157,7 @@ fn such_streams_survive_a_backup_and_go_back_to_redis() {
 
     let _serving =
         [(&old_dir, old, "redis-7.2"), (&new_dir, new, "redis-8.8")].map(|(dir, port, server)| {
-            let (serving, primary) = serve(dir, &nodes, &["--for", server]);
+            let (serving, primary) = serve(dir, &nodes, &["--for", server, "--i-accept-loss"]);
             script(port, &format!("REPLICAOF 127.0.0.1 {primary}"));
             wait_until_said(dir, "and follows");
             serving

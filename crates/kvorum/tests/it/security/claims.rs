@@ -9,7 +9,7 @@ use crate::releases::data::released;
 use crate::support::nodes::{Node, cluster, cluster_of};
 use crate::support::process::{BUILT, TempDir, command_for};
 use crate::support::resp::Client;
-use crate::topology::moves::ctl;
+use crate::topology::moves::{ctl, orders};
 use crate::transactions::{self, connect};
 
 const NAMES: [&str; 2] = ["kvorum-restore", "kvorum-standby"];
@@ -108,7 +108,8 @@ fn copy_as_operator(binary: &Path) {
     order(&standby, &["upgrade", "status"]);
     order(&original, &["standby", "close"]);
     order(&standby, &["standby", "promote", "--planned"]);
-    order(&original, &["standby", "cancel"]);
+    let cancel = "standby cancel --allow-split-brain --user=operator --password=pass";
+    orders(&original, &Vec::from_iter(cancel.split(' ')));
     for nodes in [&original, &standby, &restored] {
         let client = &mut logged_in(nodes[0].redis_port(), "app pass");
         assert_eq!(say(client, "STRLEN large"), (2 << 20).to_string());

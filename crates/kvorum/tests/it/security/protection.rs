@@ -154,25 +154,50 @@ fn data_and_backups_are_for_their_owner_alone() {
 }
 
 #[test]
-fn up_warns_of_each_protection_that_a_directory_has_lost() {
+fn up_refuses_to_drop_the_password_or_tls() {
     let (dir, port) = (TempDir::new(), free_port(1));
-    for (has_tls, has_password, warned) in [
-        (false, false, [false, false]),
-        (true, true, [false, false]),
-        (false, false, [true, true]),
-        (true, false, [false, true]),
-        (false, true, [true, false]),
-    ] {
-        let flags = &["--router-port=0", "--tls"][..=usize::from(has_tls)];
-        let up = Up::launch_in(&PASSWORD[..usize::from(has_password)], &dir, port, 1, flags);
-        let said = up.said();
-        assert_eq!(
-            ["WITHOUT TLS", "WITHOUT A PASSWORD"].map(|text| said.contains(text)),
-            warned,
-            "{said}"
-        );
-        up.interrupt();
-    }
+    let (data, flags) = (dir.path().join("data"), ["--router-port=0", "--tls"]);
+    Up::launch_in(&PASSWORD, &dir, port, 1, &flags).interrupt();
+    let (dir_flag, port_flag) = (
+        format!("--dir={}", data.display()),
+        format!("--port={port}"),
+    );
+    let again = ["up", "--nodes=1", &dir_flag, &port_flag];
+    let said = run(kvorum(&again).envs(PASSWORD)).expect_err("refused");
+    assert!(said.contains("start it with --tls"), "{said}");
+    assert!(refused(&[&again[..], &flags].concat()).contains("set KVORUM_PASSWORD"));
+
+    fs::remove_dir_all(data.join("tls")).expect("removed");
+    fs::remove_file(data.join("ran-with-password")).expect("removed");
+    let _up = Up::launch(&dir, port, 1, &flags[..1]);
+    assert_eq!(say(&mut connect(port + 151), "PING"), "PONG");
+}
+
+#[test]
+#[ignore = "takes long"]
+fn up_keeps_the_backup_location_and_the_journal() {
+    let (dir, port) = (TempDir::new(), free_port(1));
+    let flags = [
+        "--router-port=0",
+        "--backup-to=backups",
+        "--journal-every=1s",
+    ];
+    // The first start has another working directory.
+    let mut first = kvorum(&[]);
+    let first = Up::launch_binary(first.current_dir(dir.path()), &dir, port, 1, &flags);
+    first.interrupt();
+    let _up = Up::launch(&dir, port, 1, &flags[..1]);
+    let folder = format!("--from={}", dir.path().join("backups").display());
+    wait_for("a later write in the journal", || {
+        let count = eventually(port + 151, &["INCR", "later"]);
+        let changes = run(&mut kvorum(&[
+            "ctl",
+            "changes",
+            "--since=2020-01-01",
+            &folder,
+        ]));
+        changes.ok()?.contains("later").then_some(count)
+    });
 }
 
 /// An ordered cluster with a password and a range that begins at `patient:7`, and its HTTP port.

@@ -198,7 +198,7 @@ fn each_place_has_its_own_key_and_endpoint() {
 
     let mut shown = refusals(shell, &at_source, [&east, &west]);
     shown += &shell(&format!("{at_standby} standby status --json")).unwrap();
-    shell(&format!("{at_standby} standby promote")).unwrap();
+    shell(&format!("{at_standby} standby promote --allow-split-brain")).unwrap();
     assert_eq!(
         say(&mut connect(standby[0].redis_port()), "MGET a b c d"),
         "1 2 3 4"

@@ -147,7 +147,7 @@ fn after_a_flush_the_last_mark_is_advised_and_brings_the_indexes_back() {
 
 #[test]
 #[ignore = "takes long"]
-fn a_time_in_an_outage_gets_a_warning_and_an_idle_time_gets_none() {
+fn a_time_in_an_outage_is_refused_and_an_idle_time_is_not() {
     let dir = TempDir::new();
     let (disk, link) = (dir.path().join("disk"), dir.path().join("link"));
     let mount = |target: &Path| {
@@ -182,7 +182,8 @@ fn a_time_in_an_outage_gets_a_warning_and_an_idle_time_gets_none() {
 
     let refusal = overwrite(folder);
     assert_eq!(say(client, "GETDEL a"), "during");
-    let said = warnings(&nodes, folder, &at(&within));
+    let restore = ["restore", "--from", text(folder)];
+    let said = is_refused(&nodes, &[&restore[..], &at(&within)].concat());
     assert!(said.contains("--at lies in an outage"), "{said}");
     for (time, value) in [
         (name_after(&said, "after the outage, give --at "), "during"),

@@ -137,7 +137,7 @@ fn synonyms_and_dictionaries_reach_the_journal_and_a_standby() {
     let standby = &standby_of(&third, 1, folder);
     run(nodes, WRITES);
     wait_for_mark(standby, next_mark(nodes));
-    orders(standby, &["standby", "promote"]);
+    orders(standby, &["standby", "promote", "--allow-split-brain"]);
     run(standby, READS);
     let target = &one_node(&other, 2);
     restore(target, folder, &[]);

@@ -63,7 +63,7 @@ fn the_source_replaces_a_lost_batch_or_base_and_an_operator_a_damaged_one() {
         wait_for_mark(&standby, next_mark(&nodes));
     }
     assert!(is_refused(&standby, &["backup", "base"]).contains("writes no journal"));
-    orders(&standby, &["standby", "promote"]);
+    orders(&standby, &["standby", "promote", "--allow-split-brain"]);
     assert_eq!(say(&mut connect(standby[0].redis_port()), "GET count"), "2");
 
     let base = last_base(&nodes[0]);

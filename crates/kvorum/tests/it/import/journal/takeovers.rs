@@ -72,7 +72,7 @@ fn staging_cannot_take_the_place_of_a_live_journal_but_a_successor_can() {
         restored_owner(&other, folder, &["--of-cluster", &id]),
         "production"
     );
-    back_up(&nodes, folder, &[]);
+    back_up(&nodes, folder, &["--take-over"]);
 
     let (out, log) = (dir.path().join("feed"), dir.path().join("feed.log"));
     let mut command = kvorum(&["ctl", "changes", "--follow", "--from", text(folder)]);
@@ -96,5 +96,37 @@ fn staging_cannot_take_the_place_of_a_live_journal_but_a_successor_can() {
     back_up(&other, folder, &[]);
     assert!(!wait_for("the feed's end", || feed.child.try_wait().unwrap()).success());
     assert!(has(&log, &format!("cluster {other_id} has taken over")));
+    assert_eq!(restored_owner(&other, folder, &[]), "successor");
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_folder_of_manual_backups_changes_hands_only_with_consent() {
+    let (dir, other_dir) = (TempDir::new(), TempDir::new());
+    let (folder, own) = (&dir.path().join("backups"), &dir.path().join("own"));
+    let (nodes, other) = (one_node(&dir, 1), one_node(&other_dir, 1));
+    script(nodes[0].redis_port(), "SET owner production");
+    back_up(&nodes, folder, &[]);
+    let assert_refused = || {
+        let said = is_refused(&other, &["backup", "--to", text(folder)]);
+        assert!(
+            said.contains(&format!("belongs to cluster {}", id_of(&nodes))),
+            "{said}"
+        );
+    };
+    assert_refused();
+    assert_eq!(restored_owner(&other, folder, &[]), "production");
+    assert_refused();
+
+    // An older `ctl` writes such a backup all the same.
+    script(other[0].redis_port(), "SET owner test");
+    let stray = back_up(&other, own, &[]);
+    fs::rename(own.join(name(&stray)), folder.join(name(&stray))).unwrap();
+    script(other[0].redis_port(), "FLUSHALL");
+    assert!(is_refused(&other, &["restore", "--from", text(folder)]).contains("--of-cluster"));
+
+    script(other[0].redis_port(), "SET owner successor");
+    back_up(&other, folder, &["--take-over"]);
+    back_up(&other, folder, &["--full", "--keep", "1"]);
     assert_eq!(restored_owner(&other, folder, &[]), "successor");
 }

@@ -157,6 +157,23 @@ fn a_replica_that_drops_or_misplaces_writes_stops_the_export() {
     }
 }
 
+#[test]
+#[ignore = "needs Redis"]
+fn a_replica_that_would_lose_a_part_of_a_value_stops_the_export() {
+    let dir = TempDir::new();
+    let nodes = one_node(&dir, 2);
+    let start = || Pair::start(&nodes, &["--for", "redis-7.2"], REDIS_72, &[]);
+    for line in ["XADD s IDMP p i * f v", "HSETEX h EX 900 FIELDS 1 f v"] {
+        script(nodes[0].redis_port(), "FLUSHALL");
+        let mut early = start().following();
+        script(nodes[0].redis_port(), line);
+        early.assert_fails_with("--i-accept-loss");
+        let mut late = start();
+        late.assert_fails_with("--i-accept-loss");
+        assert_eq!([early.keys(), late.keys()], ["", "own"]);
+    }
+}
+
 /// No server of the tests has the modules, so this reads the stream itself.
 #[test]
 fn a_replica_with_modules_gets_their_commands_and_no_path_with_an_escape() {

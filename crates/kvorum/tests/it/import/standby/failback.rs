@@ -73,7 +73,7 @@ fn a_fail_back_waits_for_the_base_of_the_promoted_cluster() {
     // While another writer seems to be at work, west makes no base.
     let lock = File::open(west_place.join("lock")).unwrap();
     lock.lock().unwrap();
-    orders(&west, &["standby", "promote"]);
+    orders(&west, &["standby", "promote", "--allow-split-brain"]);
     wait_for_log(&west[0], "the standby was promoted");
     for marker in markers() {
         fs::remove_file(marker).unwrap();
@@ -156,7 +156,8 @@ fn keys_outlast_a_stopped_or_damaged_journal_and_an_interrupted_command() {
     // A whole copy outlasts a failed replacement too, with its functions.
     flip(&file);
     interrupt_at_failure();
-    orders(&other, &["standby", "cancel"]);
+    assert_has(&is_refused(&other, &["standby", "cancel"]), "both would");
+    orders(&other, &["standby", "cancel", "--allow-split-brain"]);
     assert_has(&answer(&other[0], "FUNCTION LIST"), "library_name");
     assert_eq!(answer(&other[0], "KEYS *"), "theirs");
     assert_eq!(answer(&other[0], "GET theirs"), "3");

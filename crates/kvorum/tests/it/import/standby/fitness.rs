@@ -99,7 +99,7 @@ fn probes_logs_and_health_tell_what_a_standby_can_do() {
     }
     orders(&standby, &["standby", "promote", "--planned"]);
     wait_for_log(&standby[0], "the standby was promoted");
-    orders(&nodes, &["standby", "cancel"]);
+    orders(&nodes, &["standby", "cancel", "--allow-split-brain"]);
     wait_for_log(&nodes[0], "the cluster is open to clients");
     for http in [&nodes[0].http(), &standby[0].http(), &router_http] {
         wait_for_probe(http, "/readyz", true);
@@ -124,8 +124,9 @@ fn the_password_of_the_source_holds_at_its_standbys() {
     assert_has(&answer(&open[0], "ACL USERS"), "NOAUTH");
     assert!(admits(&open, "old") && admits(&other, "old") && admits(&other, "own"));
 
+    let promote = ["standby", "promote", "--allow-split-brain", "--password"];
     // With the same setting on both sides, the setting stays in charge.
-    orders(&alike, &["standby", "promote", "--password", "old"]);
+    orders(&alike, &[&promote[..], &["old"]].concat());
     restart_with(&mut alike[0], &["--password", "later"]);
     assert!(admits(&alike, "later") && !admits(&alike, "old"));
 
@@ -135,7 +136,7 @@ fn the_password_of_the_source_holds_at_its_standbys() {
         &[&journal[..], &["--password", "new"]].concat(),
     );
     wait_for_mark(&open, next_mark(&nodes));
-    orders(&open, &["standby", "promote", "--password", "new"]);
+    orders(&open, &[&promote[..], &["new"]].concat());
     assert_has(&answer(&open[0], "GET a"), "NOAUTH");
     assert!(admits(&open, "new") && !admits(&open, "old"));
 }

@@ -35,7 +35,7 @@ fn replace(place: &Path) -> Vec<&str> {
 }
 
 fn keys_after_promotion(nodes: &[Node]) -> String {
-    orders(nodes, &["standby", "promote"]);
+    orders(nodes, &["standby", "promote", "--allow-split-brain"]);
     answer(&nodes[0], "DBSIZE")
 }
 

@@ -50,11 +50,11 @@ fn a_standby_with_more_writes_than_its_recovered_source_stops_and_asks() {
             assert_has(&is_refused(standby, args), "resume --i-accept-loss");
         }
     }
-    orders(&keeping, &["standby", "promote"]);
+    orders(&keeping, &["standby", "promote", "--allow-split-brain"]);
     assert_eq!(answer(&keeping[0], "KEYS *"), "lost");
     orders(&yielding, &["standby", "resume", "--i-accept-loss"]);
     wait_for_mark(&yielding, next_mark(&nodes));
-    orders(&yielding, &["standby", "promote"]);
+    orders(&yielding, &["standby", "promote", "--allow-split-brain"]);
     assert_eq!(answer(&yielding[0], "KEYS *"), "after");
 }
 
@@ -154,6 +154,7 @@ fn follow_pause_and_upgrade(release: &str, level: u32) {
     standby[0].restart();
     answer(&nodes[0], "INCR count");
     wait_for_mark(&standby, next_mark(&nodes));
+    drop(nodes);
     orders(&standby, &["standby", "promote"]);
     assert_eq!(answer(&standby[0], "GET count"), "2");
 }
