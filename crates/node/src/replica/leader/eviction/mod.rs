@@ -6,7 +6,7 @@
 //! - [`crate::eviction`]: policies and the use of keys; [`usage_transfer`]: how a node learns of earlier
 //!   uses;
 //! - [`pressure`]: how full the nodes are, and when writes wait; [`victims`]: which keys to evict;
-//! - [`idle`]: rough idle times while no policy evicts.
+//! - [`idle`]: idle times while no policy evicts.
 //!
 //! Every replica sees the writes. A replica that serves reads reports them to the others once a tick, so keys
 //! that are read at a follower are not evicted, and a new primary does not evict blindly.
@@ -153,9 +153,10 @@ impl Evictor {
         if !eviction.is_on() {
             let times = &mut self.idle_times;
             times.follow_slots(state.served(), env.now_tick);
-            writes
-                .iter()
-                .for_each(|hash| times.touch(*hash, env.now_tick));
+            times.touch(&writes, env.now_tick);
+            if let Some(keyspace) = state.keys() {
+                times.collect(keyspace.table(), env.now_tick);
+            }
             let told = times.note_reads(if counts_reads { &reads } else { &[] }, env.now_tick);
             if !told.is_empty() {
                 for node in raft.membership().nodes.values() {

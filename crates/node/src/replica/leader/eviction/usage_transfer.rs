@@ -85,9 +85,8 @@ impl Evictor {
         now_tick: u64,
     ) {
         if !eviction.is_on() {
-            for (hash, ..) in cells {
-                self.idle_times.touch(*hash, now_tick);
-            }
+            let hashes = Vec::from_iter(cells.iter().map(|(hash, ..)| *hash));
+            self.idle_times.touch(&hashes, now_tick);
         } else if let Some(tick) = &mut self.transfers.awaited_until_tick {
             *tick = now_tick + BRIEFING_TIMEOUT_TICKS;
         }
