@@ -1,8 +1,8 @@
 //! The catalog is the cluster-wide state: libraries of functions, users, settings and indexes. Each is stored
 //! in rows, and the shard manager's group has the authoritative copy.
 //!
-//! That group changes *libraries* itself. A sweep then brings the new catalog to the owners of all slots, and
-//! only then does the client get its reply.
+//! That group changes *libraries* itself. The new catalog is then copied to the owners of all slots
+//! (`admin/installs.rs`), and only then does the client get its reply.
 //!
 //! *Users and settings* are opaque to a group. The front end computes the new rows from its own copy, and the
 //! group writes them by compare-and-swap. If that fails, the answer has the current rows and the front end
@@ -11,6 +11,7 @@
 //! *Search indexes* change in the same way, and then reach the shards as libraries do.
 //!
 //! A node hands the newest catalog that it has received to its front end, which passes it on to routers.
+//! The front end of a one-Redis client also sends its change to all others itself, before it replies.
 
 use kvorum_resp::Replies;
 

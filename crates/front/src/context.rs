@@ -79,7 +79,11 @@ impl Context {
             // The front end parses the replies to these kinds of sub-requests itself, so they stay in RESP2.
             if !matches!(
                 owner,
-                Owner::Sweep | Owner::Search(_) | Owner::InOrder | Owner::Broadcast(_)
+                Owner::Sweep
+                    | Owner::Search(_)
+                    | Owner::InOrder
+                    | Owner::Broadcast(_)
+                    | Owner::Install
             ) {
                 request.version = client.connection.version(request_id.seq);
             }

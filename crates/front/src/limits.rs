@@ -242,6 +242,10 @@ pub const FIRST_USERS_DEADLINE_TICKS: u64 = 200;
 /// to report it to the primaries in a heartbeat.
 pub const SETTING_SPREAD_TICKS: u64 = 20;
 
+/// The ticks between a node's checks for shards that lack a change of the catalog. It repairs them at the
+/// second check that finds the same catalog, since the change's own front end is normally faster.
+pub(crate) const CATALOG_REPAIR_TICKS: u64 = 30;
+
 /// The most entries of ACL LOG, unless `acllog-max-len` is set. The oldest entry is dropped first.
 pub const DENIALS_MAX: usize = 128;
 
@@ -367,6 +371,13 @@ pub(crate) const LED_INDEX_TICKS: u64 = 10;
 /// Ticks that a node waits for its routers to answer a command such as CLIENT LIST. A silent one is left out.
 pub(crate) const RELAY_TICKS_MAX: u64 = BROADCAST_TICKS_MAX / 2;
 
+/// The ticks between the requests by which a front end with a MONITOR client asks all others for their lines.
+pub(crate) const MONITOR_RENEW_TICKS: u64 = 20;
+/// The ticks after the last such request for which a front end sends its lines.
+pub(crate) const MONITOR_LEASE_TICKS: u64 = 500;
+/// The most bytes of MONITOR lines that a front end sends in one turn. More are replaced by a notice.
+pub(crate) const MONITOR_BATCH_BYTES_MAX: usize = 16 << 20;
+
 /// Milliseconds between two reports of subscriber counts to a node, if nothing changes.
 pub(crate) const SUBSCRIBER_COUNTS_HEARTBEAT_MS: u64 = 500;
 
@@ -444,6 +455,14 @@ pub const TRACKED_BYTES_MAX: usize = 256 << 20;
 pub const TRACKED_KEY_BYTES: usize = 200;
 /// The overhead of one reader of a tracked key, counted towards [`TRACKED_BYTES_MAX`].
 pub const TRACKED_READER_BYTES: usize = 16;
+/// The memory for the keys that change while scripts of tracking clients run. Beyond it, the keys that those
+/// scripts have read are invalidated although they may not have changed.
+pub(crate) const RECENT_CHANGES_BYTES_MAX: usize = 4 << 20;
+/// The most BY and GET patterns of SORT that are tracked, since each changed key is compared with all of
+/// them. Beyond it the sorted keys are invalidated although they have not changed.
+pub(crate) const TRACKED_PATTERNS_MAX: usize = 256;
+/// The memory for those patterns and their sorted keys, with the same effect.
+pub(crate) const TRACKED_PATTERN_BYTES_MAX: usize = 4 << 20;
 
 /// The most invalidations per event-loop iteration (a few milliseconds of work) when all tracked keys must be
 /// invalidated. That happens after a front end has missed reports of changed keys.

@@ -1,8 +1,6 @@
 //! The core of a router process: a front end without groups.
 
-use kvorum_base::Slot;
-
-use crate::backend::local::{Admission, Groups, Order, Request};
+use crate::backend::local::NoGroups;
 use crate::config::Config;
 use crate::event::{Effect, Event};
 use crate::front::Front;
@@ -11,18 +9,6 @@ use crate::status::Status;
 /// A process without data that presents a cluster as a single Redis.
 #[derive(Debug)]
 pub struct RouterCore(Front);
-
-struct NoGroups;
-
-impl Groups for NoGroups {
-    fn leads(&self, _: Slot) -> bool {
-        false
-    }
-
-    fn submit(&mut self, _: &Request<'_>, _: Option<&mut Order>) -> Admission {
-        unreachable!("a router has no address in the map, and no port for cluster clients")
-    }
-}
 
 impl RouterCore {
     #[must_use]

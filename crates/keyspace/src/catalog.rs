@@ -59,6 +59,9 @@ pub const HISTORY_ROW: &[u8] = b"bhistory";
 pub const CLOSED_ROW: &[u8] = b"bclosed";
 /// While this row exists, the cluster is a standby of another cluster, and no key expires or is evicted.
 pub const STANDBY_ROW: &[u8] = b"bstandby";
+/// While this row exists, some shards may lack a change of the libraries. It names the functions whose calls
+/// must wait.
+pub const SWITCHING_ROW: &[u8] = b"bswitching";
 /// While this row exists, a backup is being restored. Its value names the backup.
 pub const RESTORING_ROW: &[u8] = b"srestoring";
 /// While this row exists, an import follows a Redis, and front ends refuse clients' writes. Its value is the
@@ -135,6 +138,7 @@ pub struct Catalog {
     limits: RequestLimits,
     is_closed: bool,
     is_standby: bool,
+    is_switching: bool,
     has_indexes: bool,
     has_dictionaries: bool,
 }
@@ -155,6 +159,7 @@ impl Catalog {
             limits: RequestLimits::of(&rows),
             is_closed: rows.contains_key(CLOSED_ROW),
             is_standby: rows.contains_key(STANDBY_ROW),
+            is_switching: rows.contains_key(SWITCHING_ROW),
             has_indexes: rows.keys().any(|name| name.starts_with(&[INDEX_ROW])),
             has_dictionaries: rows.keys().any(|name| name.starts_with(&[DICTIONARY_ROW])),
             version,
@@ -202,6 +207,12 @@ impl Catalog {
     #[inline]
     pub fn is_standby(&self) -> bool {
         self.is_standby
+    }
+
+    /// Returns true if the catalog has the [`SWITCHING_ROW`].
+    #[inline]
+    pub fn is_switching(&self) -> bool {
+        self.is_switching
     }
 
     #[inline]

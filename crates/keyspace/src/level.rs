@@ -115,12 +115,12 @@ pub enum Rule {
     ConfirmedMessages,
     /// Scripts get the number of a channel's subscribers from their log entry.
     SubscriberCounts,
-    /// Reads of streams return all entries that the request asks for, within the limit on replies.
+    /// Reads, claims and trimming of streams cover all entries that the request asks for, or fail at a limit.
     WholeStreamReads,
     /// The reply of a tracking client's script names the keys that the script read.
     TrackedScriptReads,
-    /// CLIENT PAUSE and MONITOR cover all nodes and routers.
-    ClusterWideAdmin,
+    /// Calls of a changed function wait until every shard has its new library.
+    AtomicLibraries,
 }
 
 impl Rule {
@@ -172,7 +172,7 @@ impl Rule {
             | Self::SubscriberCounts
             | Self::WholeStreamReads
             | Self::TrackedScriptReads
-            | Self::ClusterWideAdmin => 7,
+            | Self::AtomicLibraries => 7,
         };
         level >= since
     }

@@ -48,7 +48,7 @@ pub mod types;
 pub mod work;
 
 pub use command::admin::catalog::{
-    change_of_catalog, installing, is_of_manager, is_put, is_repeatable, putting,
+    change_of_catalog, ending_switch, installing, is_of_manager, is_put, is_repeatable, putting,
 };
 pub use command::admin::fence::Fence;
 pub use command::admin::flush::is_cluster_flush;
@@ -66,11 +66,13 @@ pub use command::cost::{may_be_long, pace_of};
 pub use command::keys::everywhere::answer_question;
 pub use command::keys::object::{NO_LFU, queries_frequency, queries_usage};
 pub use command::keys::scan::{cursor_in, scan_within};
+pub use command::keys::sort::{key_patterns, pattern_names};
 pub use command::naming::named;
 pub use command::operation::Operation;
-pub use command::permissions::carried::without_permissions;
+pub use command::permissions::carried::{listing_reads, without_permissions};
 pub use command::polls::Poll;
 pub use command::reach::{REFUSAL, finds_keys, is_about_all, meets_all_locks, names_all_keys};
+pub use command::scripting::script::reads::{ScriptRead, split_reads};
 pub use command::scripting::script::{REDIS_VERSION, check_script, digest};
 pub use command::scripting::texts::{texts_of_logged, texts_of_request};
 pub use command::search;

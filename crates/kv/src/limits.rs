@@ -210,16 +210,16 @@ pub const BEGIN_UNITS: u64 = 50_000;
 /// think that the consumer is dead.
 pub(crate) const POLL_UNLOGGED_MS_MAX: u64 = 60_000;
 
-/// The most entries of streams that one request reads or claims: tens of milliseconds of work, and nobody
-/// else is served meanwhile. Nothing is refused, since a client asks again for the rest.
+/// The most entries of streams that one request reads or claims before `Rule::WholeStreamReads`. A blocked
+/// reader is expected to take no more, so for a longer backlog further readers are woken.
 pub(crate) const STREAM_ENTRIES_AT_ONCE: u64 = 10_000;
 
 /// To decide how many blocked clients to wake, only this many of the entries that XNACK released last are
 /// counted, since each costs a lookup. More clients are woken later if the entries stay unclaimed.
 pub(crate) const RELEASED_WAKES_MAX: u64 = 16;
 
-/// The byte limit for stream entries in one reply; the last entry may cross it. A larger reply could not be
-/// cached for retries.
+/// The byte limit for stream entries in one reply before `Rule::WholeStreamReads`. The last entry may cross
+/// it.
 pub(crate) const STREAM_BYTES_AT_ONCE: u64 = VALUE_BYTES_MAX as u64;
 
 /// A stream's consumer cannot be deleted if it has more pending entries than this; the error says what to do.
@@ -252,7 +252,7 @@ pub(crate) const LISTING_UNITS_MAX: u64 = 150_000_000;
 pub(crate) const LISTED_PAGE_KEYS: u64 = 1000;
 
 /// How often one command may check whether a consumer group refers to a stream entry. Each check is a tree
-/// search, and may lead to two changes. An XDELEX or XACKDEL that needs more is refused; trimming just stops.
+/// search, and may lead to two changes. Beyond it a command continues only under the request's work limit.
 pub const REFERENCES_AT_ONCE: u64 = 200_000;
 
 /// The version of the cluster metadata is a timestamp. It may be at most this many ms (a day) ahead of a

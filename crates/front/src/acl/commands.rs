@@ -7,6 +7,7 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::Acl;
+use super::denials::{self, Rows};
 use crate::catalog::Change;
 use crate::context::Context;
 use crate::proof::proof;
@@ -18,13 +19,18 @@ const NO_INTEGER: &str = "ERR value is not an integer or out of range";
 const NO_BITS: &str = "ERR ACL GENPASS argument must be the number of bits for the output password, a \
     positive number up to 4096";
 
+fn is_reset(args: Args<'_>) -> bool {
+    args.len() == 3 && args.get(2).eq_ignore_ascii_case(b"reset")
+}
+
 impl Acl {
-    /// Answers the ACL subcommands that do not modify users.
+    /// Answers the ACL subcommands that do not modify users. `others` has the ACL LOG of the other processes.
     pub(crate) fn answer_acl(
         &mut self,
         cx: &Context,
         call: &Call<'_>,
         command: AclCommand,
+        others: Option<&Rows>,
         replies: &mut Replies<'_>,
     ) {
         let args = call.args;
@@ -52,20 +58,30 @@ impl Acl {
                 Some(_) => replies.error(NO_BITS),
                 None => replies.error(NO_INTEGER),
             },
-            AclCommand::Log if args.keyword(2).as_deref() == Some(b"reset") => {
-                self.denials.clear();
-                replies.ok();
+            AclCommand::Log => {
+                let mut rows = self.run_log(args);
+                rows.extend(others.cloned().unwrap_or_default());
+                match number(10) {
+                    _ if is_reset(args) => replies.ok(),
+                    Some(count) => {
+                        let count = (count.max(0) as usize).min(cx.env.tuning.denials_max());
+                        denials::write_reply(&rows, count, cx.env.wall, replies);
+                    }
+                    None => replies.error(NO_INTEGER),
+                }
             }
-            AclCommand::Log => match number(10) {
-                Some(count) => self
-                    .denials
-                    .reply(count.max(0) as usize, cx.env.wall, replies),
-                None => replies.error(NO_INTEGER),
-            },
             AclCommand::Deluser | AclCommand::Load | AclCommand::Save | AclCommand::Setuser => {
                 unreachable!("{command:?} is not answered at once")
             }
         }
+    }
+
+    /// Runs ACL LOG on the entries of this process, and returns them.
+    pub(crate) fn run_log(&mut self, args: Args<'_>) -> Rows {
+        if is_reset(args) {
+            self.denials.clear();
+        }
+        self.denials.rows()
     }
 
     /// Runs ACL DRYRUN: returns why the user may not send the request, or `None` if it may.

@@ -1,9 +1,14 @@
-//! ACL LOG: what this process has refused to users.
+//! ACL LOG: what this process has refused to users. A one-Redis port merges the entries of all processes.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::UnixMillis;
+use kvorum_base::cursor::{Reader, put_block, put_varint};
 use kvorum_resp::Replies;
+
+/// Encoded entries, each with its count, in the form in which processes exchange them.
+pub(crate) type Rows = BTreeMap<Vec<u8>, u64>;
 
 /// A denial is merged with an equal one of at most this age, among the newest [`ALIKE_ENTRIES`].
 const ALIKE_MS: u64 = 60_000;
@@ -90,28 +95,88 @@ impl Denials {
         self.entries.clear();
     }
 
-    pub(super) fn reply(&self, count: usize, now: UnixMillis, replies: &mut Replies<'_>) {
-        replies.array(count.min(self.entries.len()));
-        for entry in self.entries.iter().take(count) {
-            let context = entry.case.context;
-            replies.map(10);
-            replies.bulk(b"count");
-            replies.integer(entry.count as i64);
-            replies.texts(&["reason", entry.case.reason, "context", context, "object"]);
-            replies.bulk(&entry.case.object);
-            replies.bulk(b"username");
-            replies.bulk(&entry.case.user);
-            replies.bulk(b"age-seconds");
-            replies.double(now.get().saturating_sub(entry.last.get()) as f64 / 1000.0);
-            replies.texts(&["client-info", &entry.client]);
-            for (title, number) in [
-                ("entry-id", entry.id),
-                ("timestamp-created", entry.first.get()),
-                ("timestamp-last-updated", entry.last.get()),
-            ] {
-                replies.bulk(title.as_bytes());
-                replies.integer(number as i64);
+    /// Returns the entries as rows, each with its count.
+    pub(super) fn rows(&self) -> Rows {
+        let rows = self.entries.iter().zip(0..).map(|(entry, position)| {
+            let (case, mut row) = (&entry.case, Vec::new());
+            for number in [entry.last.get(), position, entry.id, entry.first.get()] {
+                put_varint(&mut row, number);
             }
+            let texts = [
+                case.reason.as_bytes(),
+                case.context.as_bytes(),
+                &case.object,
+                &case.user,
+                entry.client.as_bytes(),
+            ];
+            texts.iter().for_each(|text| put_block(&mut row, text));
+            (row, entry.count)
+        });
+        rows.collect()
+    }
+}
+
+/// An entry of any process, decoded from its row.
+struct Listed<'a> {
+    count: u64,
+    last_ms: u64,
+    /// The entry's position in its own process's log, which orders the entries of one millisecond.
+    position: u64,
+    id: u64,
+    first_ms: u64,
+    /// The reason, the context, the object, the user and the client.
+    texts: [&'a [u8]; 5],
+}
+
+impl<'a> Listed<'a> {
+    fn decode(row: &'a [u8], count: u64) -> Option<Self> {
+        let mut reader = Reader::new(row);
+        let mut number = || reader.varint("a number").ok();
+        let (last_ms, position, id, first_ms) = (number()?, number()?, number()?, number()?);
+        let mut text = || reader.block("a text").ok();
+        let texts = [text()?, text()?, text()?, text()?, text()?];
+        Some(Self {
+            count,
+            last_ms,
+            position,
+            id,
+            first_ms,
+            texts,
+        })
+    }
+}
+
+/// Answers ACL LOG with the newest `count` entries among `rows`.
+pub(super) fn write_reply(rows: &Rows, count: usize, now: UnixMillis, replies: &mut Replies<'_>) {
+    let mut entries = Vec::from_iter(
+        rows.iter()
+            .filter_map(|(row, count)| Listed::decode(row, *count)),
+    );
+    entries.sort_by_key(|entry| (Reverse(entry.last_ms), entry.position));
+    entries.truncate(count);
+    replies.array(entries.len());
+    for entry in entries {
+        replies.map(10);
+        replies.bulk(b"count");
+        replies.integer(entry.count as i64);
+        for (title, text) in ["reason", "context", "object", "username"]
+            .iter()
+            .zip(entry.texts)
+        {
+            replies.bulk(title.as_bytes());
+            replies.bulk(text);
+        }
+        replies.bulk(b"age-seconds");
+        replies.double(now.get().saturating_sub(entry.last_ms) as f64 / 1000.0);
+        replies.bulk(b"client-info");
+        replies.bulk(entry.texts[4]);
+        for (title, number) in [
+            ("entry-id", entry.id),
+            ("timestamp-created", entry.first_ms),
+            ("timestamp-last-updated", entry.last_ms),
+        ] {
+            replies.bulk(title.as_bytes());
+            replies.integer(number as i64);
         }
     }
 }

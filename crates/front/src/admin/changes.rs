@@ -1,21 +1,21 @@
 //! Changes of the [`crate::catalog`], from a client's command to its reply: libraries, users, settings and
 //! indexes.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use kvorum_base::ConnId;
 use kvorum_base::name::by_sign;
 use kvorum_kv::catalog::{USER_ROW, rows_of};
 use kvorum_kv::search::DATABASE;
 use kvorum_kv::spec::AllKeys;
-use kvorum_kv::{AclCommand, NodeCommand, Run, SearchCommand};
+use kvorum_kv::{AclCommand, NodeCommand, Rule, Run, SearchCommand};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
 
 use super::config::change_of_settings;
+use super::installs::{Installs, Then};
 use crate::acl::Acl;
 use crate::catalog::Change;
-use crate::connection::Clients;
 use crate::context::{Context, spec_of};
 use crate::event::{Effect, PortMode};
 use crate::fanout::Fanout;
@@ -36,25 +36,40 @@ const OLD_MANAGER: &str =
 /// two requests that store a new cluster's initial ACL users.
 const UNAWAITED_SEQ: u32 = u32::MAX;
 
+/// A committed change that is on its way to the other nodes and routers. Otherwise the client's next
+/// connection could come to one that lacks the new user, setting or index.
+#[derive(Debug)]
+struct Spreading {
+    request_id: RequestId,
+    /// The earliest tick at which the change continues.
+    due_tick: u64,
+    /// True if the shards need the change before `then`.
+    is_of_shards: bool,
+    then: Then,
+}
+
 /// The changes of users, settings and indexes whose clients have no reply yet.
 #[derive(Default, Debug)]
 pub(crate) struct Changes {
     /// The changes sent to the shard manager (the Raft group for metadata), each with the client's request.
     sent: BTreeMap<ConnId, (ArgsBuf, Change)>,
-    /// The committed changes whose reply is delayed so that they reach all nodes, each with its due tick.
-    spreading: VecDeque<(u64, RequestId, Change)>,
+    spreading: Vec<Spreading>,
+    pub(crate) installs: Installs,
 }
 
 impl Changes {
     pub(crate) fn begin(&mut self, cx: &mut Context, acl: &Acl, call: &Call<'_>) -> Ran {
         cx.clients.go_alone(call)?;
-        self.send(
-            cx,
-            acl,
-            call.request_id,
-            call.args.into(),
-            call.deadline_tick,
-        );
+        let (request_id, deadline_tick) = (call.request_id, call.deadline_tick);
+        if !call.spec.is(NodeCommand::Function) {
+            self.send(cx, acl, request_id, call.args.into(), deadline_tick);
+            return Ok(());
+        }
+        let args = kvorum_kv::change_of_catalog(call.args, call.mode != PortMode::Redis);
+        match Rule::AtomicLibraries.holds_at(cx.env.level) {
+            true => self.installs.change_libraries(cx, request_id, args),
+            false => cx.send_to_manager(request_id, &args, deadline_tick),
+        }
         Ok(())
     }
 
@@ -143,6 +158,9 @@ impl Changes {
         if request_id.key() == (NO_CLIENT, UNAWAITED_SEQ) {
             return;
         }
+        if self.installs.has(request_id) {
+            return self.installs.answered(cx, request_id, outcome);
+        }
         if request_id.conn == NO_CLIENT {
             return acl.first_users_answered(cx, sub_request, outcome, was_put);
         }
@@ -163,44 +181,52 @@ impl Changes {
                     false => cx.clients.reply_error(request_id, CONTENDED),
                 }
             }
-            Some((request, change))
-                if !catalog.is_empty() && change.rows.iter().any(|[row, ..]| is_of_shards(row)) =>
-            {
-                let call = sub_request.call(&request).with(spec_of(&request), &request);
-                fanout.install(cx, &call, catalog, &change.reply);
+            Some((request, change)) => {
+                let rows = || change.rows.iter();
+                if rows().any(|[_, before, after]| before != after) {
+                    fanout.announce_catalog(cx, request_id);
+                }
+                let is_of_shards = !catalog.is_empty() && rows().any(|[row, ..]| is_of_shards(row));
+                let waits = !is_of_shards && rows().any(must_spread);
+                self.spreading.push(Spreading {
+                    request_id,
+                    due_tick: cx.env.now_tick + u64::from(waits) * SETTING_SPREAD_TICKS,
+                    is_of_shards,
+                    then: match spec_of(&request).all_keys.filter(|_| is_of_shards) {
+                        Some(_) => Then::Rerun(request),
+                        None => Then::Reply(change.reply),
+                    },
+                });
+                self.go_on(cx, fanout, false);
             }
-            Some((_, change)) if change.rows.iter().any(must_spread) => {
-                let tick = cx.env.now_tick + SETTING_SPREAD_TICKS;
-                self.spreading.push_back((tick, request_id, change));
-            }
-            Some((_, change)) => cx.clients.reply_stored(request_id, &change.reply),
             None if catalog.is_empty() || needs_no_shard(sub_request) => {
                 (cx.clients).reply(request_id, |replies| {
                     Outcome::Done(result).write_reply(replies);
                 });
             }
-            None => fanout.install(cx, &sub_request.call(&sub_request.args), catalog, result),
+            None => (self.installs).install(cx, request_id, Then::Reply(result.to_vec())),
         }
     }
 
-    /// Sends the replies due at `tick`. They were delayed so that their changes reach all nodes first.
-    pub(crate) fn answer_spread(&mut self, clients: &mut Clients, tick: u64) {
-        while let Some((_, asked, change)) = self.spreading.pop_front_if(|(due, ..)| *due <= tick) {
-            clients.reply_stored(asked, &change.reply);
+    /// Continues the changes that have reached the other nodes and routers; all changes if `is_stopping`.
+    pub(crate) fn go_on(&mut self, cx: &mut Context, fanout: &Fanout, is_stopping: bool) {
+        let now_tick = cx.env.now_tick;
+        let has_spread = |change: &mut Spreading| {
+            is_stopping || change.due_tick <= now_tick && !fanout.awaits_answers(change.request_id)
+        };
+        for change in self.spreading.extract_if(.., has_spread) {
+            match change.then {
+                Then::Reply(reply) if !change.is_of_shards => {
+                    cx.clients.reply_stored(change.request_id, &reply)
+                }
+                then => self.installs.install(cx, change.request_id, then),
+            }
         }
     }
 
     pub(crate) fn closed(&mut self, conn: ConnId) {
         self.sent.remove(&conn);
     }
-}
-
-/// Sends a change of the function libraries to the shard manager (the Raft group for metadata).
-pub(crate) fn change_libraries(cx: &mut Context, call: &Call<'_>) -> Ran {
-    cx.clients.go_alone(call)?;
-    let args = kvorum_kv::change_of_catalog(call.args, call.mode != PortMode::Redis);
-    cx.send_to_manager(call.request_id, &args, call.deadline_tick);
-    Ok(())
 }
 
 /// Runs CONFIG SET inside MULTI, where it cannot wait for Raft, and so refuses changes. The exception is

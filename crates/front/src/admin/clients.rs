@@ -6,14 +6,13 @@
 use kvorum_base::ConnId;
 use kvorum_base::name::key_of;
 use kvorum_kv::{NodeCommand as Is, Run, Spec};
-use kvorum_resp::{Args, Replies, store};
+use kvorum_resp::{Args, Replies};
 
-use crate::backend::remote::link::Awaited;
 use crate::blocking::{Blocking, unblock};
 use crate::connection::command;
 use crate::connection::profile::Profile;
 use crate::context::Context;
-use crate::event::{LinkId, PortMode};
+use crate::event::PortMode;
 use crate::fanout::Fanout;
 use crate::fanout::rows::{Rows, needs_routers};
 use crate::limits::SLOW_ENTRIES_SHARED_MAX;
@@ -26,7 +25,7 @@ use crate::users::Users;
 pub(crate) struct ClientCommands<'a> {
     pub(crate) cx: &'a mut Context,
     pub(crate) blocking: &'a mut Blocking,
-    pub(crate) fanout: &'a mut Fanout,
+    pub(crate) fanout: &'a Fanout,
     pub(crate) listeners: &'a Listeners,
     pub(crate) users: &'a Users,
 }
@@ -70,34 +69,11 @@ impl ClientCommands<'_> {
         }
     }
 
-    /// Answers KVORUM.LINK CLIENTS, by which another process runs a command such as CLIENT LIST here.
-    pub(crate) fn answer_front_end(&mut self, call: &Call<'_>) {
-        let command = call.args.skip(3);
-        let rows = self.run_for_other(command);
-        match call.args.get(2) {
-            b"ROUTERS" => self.fanout.relay(self.cx, call.request_id, command, rows),
-            _ => (self.cx.clients).reply(call.request_id, |replies| rows.write_reply(replies)),
-        }
-    }
-
-    /// Answers a command such as CLIENT LIST that a node pushed to this router. `args[0]` is a request id.
-    pub(crate) fn answer_node(&mut self, link: LinkId, args: Args<'_>) {
-        if args.len() > 1 {
-            let rows = store(|replies| self.run_for_other(args.skip(1)).write_reply(replies));
-            let answer: [&[u8]; 4] = [b"KVORUM.LINK", b"ROWS", args.get(0), &rows];
-            let link = self.cx.router.remote.touch(link.index);
-            link.put(answer.into_iter(), Awaited::Nobody, self.cx.env.now_tick);
-        }
-    }
-
     /// Runs a command such as CLIENT LIST for another process. Ignores errors, which that process reports.
-    fn run_for_other(&mut self, command: Args<'_>) -> Rows {
-        match kvorum_kv::find(command) {
-            Ok(spec) if needs_routers(spec).is_some() => self
-                .run_on_clients(None, PortMode::Redis, spec, command)
-                .unwrap_or_default(),
-            _ => Rows::default(),
-        }
+    pub(crate) fn run_for_other(&mut self, spec: &Spec, command: Args<'_>) -> Rows {
+        let rows =
+            needs_routers(spec).map(|_| self.run_on_clients(None, PortMode::Redis, spec, command));
+        rows.and_then(Result::ok).unwrap_or_default()
     }
 
     /// Runs a command on this process's clients; `own` is the client that sent it. `Err` is the error reply.

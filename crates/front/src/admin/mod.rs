@@ -7,3 +7,4 @@ pub(crate) mod changes;
 pub(crate) mod clients;
 pub(crate) mod config;
 pub(crate) mod info;
+pub(crate) mod installs;

@@ -88,6 +88,19 @@ pub struct Order {
     pub reads: Vec<GroupId>,
 }
 
+/// The groups of a router, which has none.
+pub(crate) struct NoGroups;
+
+impl Groups for NoGroups {
+    fn leads(&self, _: Slot) -> bool {
+        false
+    }
+
+    fn submit(&mut self, _: &Request<'_>, _: Option<&mut Order>) -> Admission {
+        unreachable!("a router has no address in the map, and no port for cluster clients")
+    }
+}
+
 /// The Raft groups in this process. The default methods describe a router, which has none.
 pub trait Groups {
     /// Returns true if this process is the primary of the Raft group that serves the slot.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use kvorum_base::texts::KeptTexts;
 use kvorum_kv::catalog::{RESTORER, STANDBY_WRITER};
 use kvorum_kv::{NodeCommand, Run, Spec};
-use kvorum_resp::{Args, ArgsBuf, Connection, OutBuf};
+use kvorum_resp::{Connection, OutBuf};
 
 use super::backlog::Backlog;
 use super::held::Held;
@@ -82,6 +82,8 @@ pub(crate) struct Client {
     pub(crate) database_after_exec: Option<u8>,
     pub(crate) order: Order,
     pub(crate) tracker: Option<Box<Tracker>>,
+    /// The sequence number of the last request that `CLIENT PAUSE WRITE` would hold.
+    pub(super) last_write: Option<u32>,
     /// The requests that cannot run yet, in order. Later input is not parsed meanwhile.
     pub(crate) held: VecDeque<Held>,
     /// The sequence number of a request that must be answered before later input is parsed.
@@ -131,7 +133,7 @@ impl Client {
     }
 
     /// Returns true if the connection comes from another router or node, even one still in its handshake.
-    pub(super) fn is_front_end(&self) -> bool {
+    pub(crate) fn is_front_end(&self) -> bool {
         self.is_link() || self.incarnation.is_some() && self.is_admin()
     }
 
@@ -271,12 +273,6 @@ impl Client {
     pub(crate) fn trust(&mut self, key: Option<[u8; 32]>) {
         (self.link_key, self.restricted) = (key, None);
         self.connection.set_authenticated(true);
-    }
-
-    /// Returns the request with the user's permissions prefixed to each script; `None` if it needs no change.
-    #[inline]
-    pub(crate) fn with_permissions(&self, spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {
-        self.restricted.as_ref()?.permissions.carried_by(spec, args)
     }
 
     /// Returns true for a client (not another front end) at the port that acts as a standalone Redis.

@@ -5,11 +5,11 @@
 //! read must not overtake a write.
 
 use kvorum_base::ConnId;
+use kvorum_kv::Spec;
 use kvorum_kv::spec::Flags;
-use kvorum_kv::{NodeCommand, Run, Spec};
-use kvorum_resp::{Args, ArgsBuf, Replies, is_before};
+use kvorum_resp::{Args, ArgsBuf, is_before};
 
-use super::{Clients, command};
+use super::Clients;
 use crate::env::Env;
 use crate::outcome::RequestRefusal;
 use crate::request::{Call, Cause, Ran, RequestId};
@@ -57,37 +57,6 @@ impl Held {
             | Cause::Keys => return None,
         };
         env.has_passed(self.deadline_tick).then_some(refusal)
-    }
-}
-
-/// The state of CLIENT PAUSE. It affects this process's own clients, but not requests that other front ends
-/// forward, since only this node can serve those.
-#[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Pause {
-    until_tick: u64,
-    holds_reads: bool,
-}
-
-impl Pause {
-    /// Adds a pause. As in Redis, overlapping pauses take the later end and the stricter mode.
-    fn extend(&mut self, now_tick: u64, ticks: u64, holds_reads: bool) {
-        self.holds_reads = holds_reads || self.holds_reads && now_tick < self.until_tick;
-        self.until_tick = self.until_tick.max(now_tick.saturating_add(ticks));
-    }
-
-    #[inline]
-    pub(crate) fn holds(&self, spec: &Spec, now_tick: u64) -> bool {
-        use NodeCommand::{ClientSetname, ClientUnpause, Exec, Function, Link, Search};
-        let writes = match spec.run {
-            Run::Node(Exec | Function) => true,
-            Run::Node(Search(_)) => spec.flags.has(Flags::WRITE),
-            _ => spec.is_write(),
-        };
-        now_tick < self.until_tick
-            // Exempt the commands that another front end needs for connecting, and CLIENT UNPAUSE.
-            && !spec.flags.has(Flags::NO_AUTH)
-            && !matches!(spec.run, Run::Node(ClientSetname | ClientUnpause | Link))
-            && (self.holds_reads || writes)
     }
 }
 
@@ -169,17 +138,5 @@ impl Clients {
                 self.conclude(held.request_id, &RequestRefusal::NO_PRIMARY.into());
             }
         }
-    }
-
-    pub(crate) fn begin_pause(&mut self, env: &Env, args: Args<'_>) -> Result<(), &'static str> {
-        let (ms, holds_reads) = command::pause(args)?;
-        let ticks = ms.div_ceil(env.config.tick_ms);
-        self.pause.extend(env.now_tick, ticks, holds_reads);
-        Ok(())
-    }
-
-    pub(crate) fn end_pause(&mut self, replies: &mut Replies<'_>) {
-        (self.pause, self.retries_held) = (Pause::default(), true);
-        replies.ok();
     }
 }

@@ -15,6 +15,7 @@ pub(crate) mod handshake;
 pub(crate) mod headroom;
 pub(crate) mod held;
 pub(crate) mod large;
+mod pause;
 pub(crate) mod permission;
 pub(crate) mod profile;
 pub(crate) mod replies;
@@ -24,6 +25,7 @@ pub(crate) mod tracking;
 mod tracking_commands;
 mod tracking_options;
 pub(crate) mod transaction;
+mod undeclared;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
@@ -38,7 +40,7 @@ use crate::request::RequestId;
 use crate::settings::output_limits::OutputLimits;
 use crate::statistics::Statistics;
 use client::Client;
-use held::Pause;
+use pause::Pause;
 use profile::Profile;
 use replies::Answered;
 
@@ -73,6 +75,7 @@ pub(crate) struct Clients {
     pub(crate) pause: Pause,
     pub(crate) output_limits: OutputLimits,
     pub(crate) tracked: tracking::Tracked,
+    undeclared: undeclared::Undeclared,
     /// The answered requests of which the other parts of the front end have not been notified yet.
     answered: VecDeque<Answered>,
     /// The bytes of all replies so far.
@@ -98,6 +101,7 @@ impl Clients {
     pub(crate) fn close(&mut self, conn: ConnId) -> Option<Box<Client>> {
         self.get(conn)?;
         self.end_tracking(conn);
+        self.undeclared.closed(conn);
         self.count -= 1;
         self.links.remove(&conn);
         self.set_link_headroom(conn, None);

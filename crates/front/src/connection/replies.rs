@@ -25,6 +25,9 @@ impl Clients {
     /// Answers a request and counts it. `write` is called even if the client is gone.
     #[inline]
     pub(crate) fn reply(&mut self, request_id: RequestId, write: impl FnOnce(&mut Replies<'_>)) {
+        if self.undeclared.lists_reads(request_id) {
+            return self.reply_without_reads(request_id, Box::new(write));
+        }
         let (mut denial, mut code) = (None, None);
         let must_be_small = self.refuses_large_reply(request_id);
         let room = self.room_for(request_id);
@@ -163,6 +166,7 @@ impl Clients {
 
     /// Refuses a request before it runs. This also aborts a transaction that is being queued.
     pub(crate) fn refuse(&mut self, request_id: RequestId, args: Args<'_>, text: &[u8]) {
+        self.undeclared.end(request_id);
         let client = &mut self[request_id.conn];
         if client.awaits == Some(request_id.seq) && client.database_after_exec.take().is_some() {
             client.awaits = None;

@@ -19,15 +19,16 @@
 //! Libraries take a null invalidation for a flush, or ignore it. So after a gap in a feed clients get the
 //! names of their keys, except those with BCAST, whose keys are not known.
 //!
-//! As in Redis, a key is tracked without its database.
+//! As in Redis, a key is tracked without its database. [`super::undeclared`] adds the keys that a request
+//! does not name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::ConnId;
 use kvorum_base::name::key_of;
 use kvorum_kv::loans::Name;
-use kvorum_kv::{Keys, Spec, finds_keys, keys_of};
-use kvorum_resp::{Args, Replies, Version};
+use kvorum_kv::{Keys, Spec, finds_keys, key_patterns, keys_of, names_all_keys};
+use kvorum_resp::{Args, Replies, Version, is_before};
 
 use super::Clients;
 use super::client::Client;
@@ -126,6 +127,10 @@ impl Tracked {
         self.table.len()
     }
 
+    pub(super) fn has(&self, key: &[u8], conn: ConnId) -> bool {
+        self.table.has(key, conn)
+    }
+
     pub(crate) fn has_suspects(&self) -> bool {
         self.table.has_suspects()
     }
@@ -200,7 +205,7 @@ impl Clients {
         &mut self,
         config: &Config,
         request_id: RequestId,
-        spec: &Spec,
+        spec: &'static Spec,
         args: Args<'_>,
     ) {
         let (conn, seq) = request_id.key();
@@ -227,9 +232,10 @@ impl Clients {
             }
         }
         let may_read = spec.is_read() || finds_keys(spec) || is_compound;
-        if may_read
-            && (options.opts_in == tracker.has_exception || !options.opts_in && !options.opts_out)
-        {
+        let is_cached = may_read
+            && (options.opts_in == tracker.has_exception || !options.opts_in && !options.opts_out);
+        let tracks_keys = is_cached && !options.is_broadcast;
+        if is_cached {
             (tracker.is_emptied, tracker.last_read) = (false, Some(seq));
             for key in keys().map(Name::from) {
                 if !config.planted.has(bugs::INVALIDATION_OVERTAKES) {
@@ -242,6 +248,16 @@ impl Clients {
             }
         }
         self[conn].tracker = Some(tracker);
+        if tracks_keys {
+            for pattern in key_patterns(spec, args) {
+                self.track_pattern(conn, key_of(args.get(1)), pattern);
+            }
+            // A session keeps its reply for retries, also from other connections, so it must list nothing.
+            let may_be_script = spec.script.is_some() || spec.keys == Keys::Transaction;
+            if may_be_script && !names_all_keys(spec, args) {
+                self.undeclared.begin(request_id);
+            }
+        }
         if self.tracked.has_suspects() {
             // Invalidate the keys whose changes may have been missed, faster than clients add new keys.
             self.invalidate_suspects(2 * keys().count());
@@ -250,6 +266,32 @@ impl Clients {
         while let Some(key) = self.tracked.table.next_victim(bytes_max) {
             self.invalidate_for_readers(&key, Writer::Other);
         }
+    }
+
+    /// Tracks a key that the script of an unanswered request has read, or invalidates it behind the reply if
+    /// it `is_stale`. Returns true if the key is tracked.
+    pub(super) fn track_found(
+        &mut self,
+        request_id: RequestId,
+        key: &[u8],
+        is_stale: bool,
+    ) -> bool {
+        let (conn, seq) = request_id.key();
+        let Some(tracker) = self.tracker(conn) else {
+            return false;
+        };
+        let (request, key) = (tracker.unanswered.entry(seq).or_default(), Name::from(key));
+        if is_stale {
+            request.changed.insert(key);
+            return false;
+        }
+        let latest = tracker.reading.entry(key.clone()).or_insert(seq);
+        if is_before(*latest, seq) {
+            *latest = seq;
+        }
+        request.read.push(key.clone());
+        self.tracked.table.insert(key, conn);
+        true
     }
 
     /// Resets CLIENT CACHING, which applies to one command only.
@@ -356,6 +398,7 @@ impl Clients {
     pub(crate) fn invalidate(&mut self, mut changes: Vec<(&[u8], Writer)>) {
         for (key, writer) in &changes {
             self.invalidate_for_readers(key, *writer);
+            self.invalidate_undeclared(key);
         }
         if self.tracked.broadcast.is_empty() {
             return;
@@ -382,19 +425,23 @@ impl Clients {
     fn invalidate_for_readers(&mut self, key: &[u8], writer: Writer) -> usize {
         let readers = self.tracked.table.readers_of(key);
         for &conn in &readers {
-            if self
-                .tracker(conn)
-                .is_some_and(|tracker| !tracker.options.is_broadcast)
-            {
-                match self.schedule(conn, key, writer) {
-                    Timing::Now => self.send_invalidation(conn, Some(vec![key])),
-                    Timing::BehindRead => {}
-                    Timing::WithOwnWrite => continue,
-                }
-            }
-            self.tracked.table.remove(key, conn);
+            self.invalidate_for_reader(conn, key, writer);
         }
         readers.len()
+    }
+
+    pub(super) fn invalidate_for_reader(&mut self, conn: ConnId, key: &[u8], writer: Writer) {
+        if self
+            .tracker(conn)
+            .is_some_and(|tracker| !tracker.options.is_broadcast)
+        {
+            match self.schedule(conn, key, writer) {
+                Timing::Now => self.send_invalidation(conn, Some(vec![key])),
+                Timing::BehindRead => {}
+                Timing::WithOwnWrite => return,
+            }
+        }
+        self.tracked.table.remove(key, conn);
     }
 
     /// Decides when a client gets the invalidation for a change, and schedules it unless it is due now.
@@ -452,12 +499,14 @@ impl Clients {
     /// Treats every tracked key as changed. The invalidations begin at the end of this loop iteration.
     pub(crate) fn invalidate_all(&mut self) {
         self.tracked.table.suspect_all();
+        self.undeclared.forget_changes();
         self.send_null(self.tracked.broadcast.clone());
     }
 
     /// Tells all tracking clients to drop their caches, since a database was flushed.
     pub(crate) fn announce_flush(&mut self) {
         self.tracked.table = TrackedKeys::default();
+        self.undeclared.forget_changes();
         self.send_null(self.tracked.clients.clone());
     }
 

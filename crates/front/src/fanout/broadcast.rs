@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::Slot;
+use kvorum_base::{ConnId, Slot};
 use kvorum_kv::command::table;
 use kvorum_kv::spec::{Group, Script};
 use kvorum_kv::{Keys, NodeCommand, Run, ScriptCommand, Spec};
@@ -21,11 +21,11 @@ use super::Fanout;
 use super::rows::{Rows, needs_routers};
 use crate::backend::remote::map::NodeAt;
 use crate::connection::client::Client;
-use crate::context::Context;
+use crate::context::{Context, own_call};
 use crate::info::{field, number, sections};
 use crate::limits::{BROADCAST_SCRIPTS_MAX, BROADCAST_TICKS_MAX};
 use crate::outcome::Outcome;
-use crate::request::{Call, Cause, Ran, RequestId};
+use crate::request::{Call, Cause, NO_CLIENT, Ran, RequestId};
 use crate::router::table::{Owner, SubRequest};
 use crate::scripts::Scripts;
 use crate::settings::OF_NODES;
@@ -39,15 +39,25 @@ const SUMMED: [&str; 5] = [
     "sync_full",
 ];
 
-/// Each node's last values of the [`SUMMED`] lines, so that the sums do not fall while a node is down.
+/// Each other node's values of the [`SUMMED`] lines. They are kept, so that the sums do not fall while a node
+/// is down.
 #[derive(Default, Debug)]
-pub(crate) struct Totals(BTreeMap<String, [u64; SUMMED.len()]>);
+pub(crate) struct Totals(BTreeMap<String, NodeTotals>);
+
+#[derive(Default, Debug)]
+struct NodeTotals {
+    last: [u64; SUMMED.len()],
+    /// The values at the last CONFIG RESETSTAT.
+    baseline: [u64; SUMMED.len()],
+}
 
 impl Totals {
     /// Returns the sums over all nodes. `own` is the INFO text of this process's node.
     pub(crate) fn with(&self, own: &str) -> [u64; SUMMED.len()] {
         std::array::from_fn(|at| {
-            number(own, SUMMED[at]) + self.0.values().map(|node| node[at]).sum::<u64>()
+            let others =
+                (self.0.values()).map(|node| node.last[at].saturating_sub(node.baseline[at]));
+            number(own, SUMMED[at]) + others.sum::<u64>()
         })
     }
 }
@@ -56,6 +66,9 @@ impl Totals {
 pub(crate) struct Findings {
     seq: u32,
     awaited: usize,
+    /// The tick of the request's first broadcast, and the tick from which the broadcast is to be repeated.
+    since_tick: u64,
+    repeat_tick: Option<u64>,
     /// How many keys each database has, if all slots were counted.
     pub(crate) keys: Option<BTreeMap<i64, i64>>,
     /// The `INFO` text from each other node that has answered.
@@ -117,7 +130,7 @@ impl Needs {
             }
             Run::Node(NodeCommand::ConfigResetstat) => {
                 self.totals = true;
-                return;
+                return self.rows.extend([(args_of(args), true)]);
             }
             Run::Node(NodeCommand::Script(ScriptCommand::Flush)) => {
                 self.forgetting |= crate::scripts::check_flush(args).is_ok();
@@ -170,12 +183,7 @@ impl Fanout {
             || matches!(spec.keys, Keys::Wrapped { .. })
             || matches!(
                 spec.run,
-                Run::Node(
-                    NodeCommand::Info
-                        | NodeCommand::Exec
-                        | NodeCommand::ConfigGet
-                        | NodeCommand::ConfigResetstat
-                )
+                Run::Node(NodeCommand::Info | NodeCommand::Exec | NodeCommand::ConfigGet)
             );
         match !may_need || self.has_answers(cx, call, scripts) {
             true => Ok(()),
@@ -185,10 +193,19 @@ impl Fanout {
 
     fn has_answers(&mut self, cx: &mut Context, call: &Call<'_>, scripts: &Scripts) -> bool {
         let RequestId { conn, seq, .. } = call.request_id;
-        match self.findings.get(&conn) {
-            Some(findings) if findings.seq == seq => return findings.awaited == 0,
-            _ => self.findings.remove(&conn),
+        let since_tick = match self
+            .findings
+            .get(&conn)
+            .filter(|findings| findings.seq == seq)
+        {
+            None => cx.env.now_tick,
+            Some(findings) => match findings.repeat_tick {
+                None => return findings.awaited == 0,
+                Some(tick) if cx.env.now_tick < tick => return false,
+                Some(_) => findings.since_tick,
+            },
         };
+        self.findings.remove(&conn);
         let is_known = |script| script != Script::Digest || scripts.has(call.args.get(1));
         if call.args.len() > 1 && call.spec.script.is_some_and(is_known) {
             return true;
@@ -210,14 +227,94 @@ impl Fanout {
             self.count_databases(cx, &call);
         }
         let findings = self.findings.entry(conn).or_default();
-        findings.seq = seq;
-        findings.awaited =
-            (questions.len() + needs.rows.len()) * nodes.len() + usize::from(needs.keys);
+        (findings.seq, findings.since_tick) = (seq, since_tick);
+        let relayed = needs
+            .rows
+            .values()
+            .filter(|needs_routers| **needs_routers && !cx.env.is_router());
+        findings.awaited = (questions.len() + needs.rows.len()) * nodes.len()
+            + usize::from(needs.keys)
+            + relayed.count();
         for (command, needs_routers) in needs.rows {
             let args = command.iter().collect();
             self.request_rows(cx, &call.with(call.spec, &args), needs_routers, &nodes);
         }
         self.findings[&conn].awaited == 0
+    }
+
+    /// Has a client's request broadcast again in the next tick. Returns false instead, if its first broadcast
+    /// is `ticks_max` old.
+    pub(crate) fn repeat_broadcast(&mut self, conn: ConnId, now_tick: u64, ticks_max: u64) -> bool {
+        let findings = self.findings.get_mut(&conn);
+        let findings = findings.filter(|findings| now_tick < findings.since_tick + ticks_max);
+        findings
+            .map(|findings| findings.repeat_tick = Some(now_tick + 1))
+            .is_some()
+    }
+
+    /// Sends this process's catalog to all other nodes and routers, if a one-Redis client has changed it.
+    pub(crate) fn announce_catalog(&mut self, cx: &mut Context, request_id: RequestId) {
+        if !cx
+            .clients
+            .get(request_id.conn)
+            .is_some_and(Client::is_one_redis)
+        {
+            return;
+        }
+        // Every process is to take the catalog, so the slots have no meaning.
+        let mut args: ArgsBuf = kvorum_kv::installing(cx.env.catalog.encoded())
+            .iter()
+            .collect();
+        [b"0"; 2].iter().for_each(|slot| args.push(*slot));
+        let nodes = cx.router.remote.reachable_nodes(cx.env.now_tick);
+        let findings = Findings {
+            seq: request_id.seq,
+            awaited: nodes.len() + usize::from(!cx.env.is_router()),
+            ..Findings::default()
+        };
+        self.findings.insert(request_id.conn, findings);
+        let call = own_call(request_id, &args, cx.env.now_tick + BROADCAST_TICKS_MAX);
+        self.request_rows(cx, &call, true, &nodes);
+    }
+
+    /// Returns true while some process has yet to answer a broadcast for this request.
+    pub(crate) fn awaits_answers(&self, request_id: RequestId) -> bool {
+        let findings = self.findings.get(&request_id.conn);
+        findings.is_some_and(|findings| findings.seq == request_id.seq && findings.awaited > 0)
+    }
+
+    /// Asks all other processes to go on sending their lines for MONITOR.
+    pub(crate) fn renew_monitor(&mut self, cx: &mut Context) {
+        let (args, now_tick) = (["MONITOR"].iter().collect(), cx.env.now_tick);
+        let call = own_call(
+            RequestId::by_nobody(0),
+            &args,
+            now_tick + BROADCAST_TICKS_MAX,
+        );
+        let nodes = cx.router.remote.reachable_nodes(now_tick);
+        self.request_rows(cx, &call, true, &nodes);
+    }
+
+    /// Counts the other nodes' share of the sums in INFO from their last known values on.
+    pub(crate) fn reset_totals(&mut self) {
+        (self.totals.0.values_mut()).for_each(|node| node.baseline = node.last);
+    }
+
+    /// Asks the other nodes for their current counters, to count their share of the sums in INFO from those
+    /// on.
+    pub(crate) fn request_baselines(&self, cx: &mut Context) {
+        let (args, now_tick) = (
+            ["INFO", "server", "stats"].iter().collect(),
+            cx.env.now_tick,
+        );
+        let call = own_call(
+            RequestId::by_nobody(0),
+            &args,
+            now_tick + BROADCAST_TICKS_MAX,
+        );
+        for node in cx.router.remote.reachable_nodes(now_tick) {
+            cx.send(&call, Slot::default(), Owner::Broadcast(node));
+        }
     }
 
     /// Sends a command such as CLIENT LIST to all nodes. One node relays it to the routers: this process if
@@ -239,10 +336,6 @@ impl Fanout {
             cx.send_generated(call, &args, Slot::default(), Owner::Broadcast(*node));
         }
         if needs_routers && !cx.env.is_router() {
-            self.findings
-                .entry(call.request_id.conn)
-                .or_default()
-                .awaited += 1;
             self.relay(cx, call.request_id, call.args, Rows::default());
         }
     }
@@ -267,8 +360,11 @@ impl Fanout {
             let text = String::from_utf8_lossy(elements.text().unwrap_or_default());
             if let Some(name) = field(&text, "run_id").filter(|name| *name != cx.env.config.run_id)
             {
-                let counted = SUMMED.map(|line| number(&text, line));
-                self.totals.0.insert(name.to_owned(), counted);
+                let node = self.totals.0.entry(name.to_owned()).or_default();
+                node.last = SUMMED.map(|line| number(&text, line));
+                if sub_request.request_id.conn == NO_CLIENT {
+                    node.baseline = node.last;
+                }
                 return self.found(cx, sub_request.request_id, |findings| {
                     findings.infos.push(text.into_owned());
                 });

@@ -1,4 +1,4 @@
-//! Collects data on the clients of other processes, for CLIENT, PUBSUB, SLOWLOG and KVORUM.HOTKEYS.
+//! Collects data on the clients of other processes, for CLIENT, PUBSUB, SLOWLOG, ACL LOG and the like.
 //!
 //! Each process runs the command on its own clients, and answers with *rows*. A [broadcast](super::broadcast)
 //! asks the nodes. Nobody dials a router, but each has a link to every node. So one node *relays* the command
@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::ConnId;
-use kvorum_kv::{NodeCommand, Run, Spec};
+use kvorum_kv::{AclCommand, NodeCommand, Run, Spec};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
@@ -48,6 +48,11 @@ pub(crate) fn needs_routers(spec: &Spec) -> Option<bool> {
             NodeCommand::ClientList
             | NodeCommand::ClientKill
             | NodeCommand::ClientUnblock
+            | NodeCommand::ClientPause
+            | NodeCommand::ClientUnpause
+            | NodeCommand::Monitor
+            | NodeCommand::ConfigResetstat
+            | NodeCommand::Acl(AclCommand::Log)
             | NodeCommand::Slow(_)
             | NodeCommand::HotKeys,
         ) => Some(true),
@@ -94,7 +99,7 @@ impl Fanout {
         command: Args<'_>,
         rows: Rows,
     ) {
-        let requester = cx.clients[request_id.conn].incarnation;
+        let requester = (cx.clients.get(request_id.conn)).and_then(|client| client.incarnation);
         let mut links = cx.clients.routers();
         // A router has several links, and an old one may be dead. Use the most recently active one.
         links.sort_by_key(|conn| cx.clients[*conn].profile.active_tick);

@@ -68,13 +68,6 @@ enum Kind {
         keys: Vec<(i64, Vec<u8>)>,
         next: Option<i64>,
     },
-    /// Copies changed metadata (`catalog`) to all shards, and then sends the client `reply`. FLUSHALL and
-    /// FLUSHDB use this to drop the search indexes first; they then go on to flush the keys instead of
-    /// replying.
-    Install {
-        catalog: Vec<u8>,
-        reply: Vec<u8>,
-    },
 }
 
 #[derive(Debug)]
@@ -161,7 +154,6 @@ impl Sweep {
         let database = sign_of(by_sign(args.get(args.len() - 1)).unwrap_or(0));
         let chance = chance.next_u64().to_string();
         let head: &[&[u8]] = match &self.kind {
-            Kind::Install { catalog, .. } => &kvorum_kv::installing(catalog),
             Kind::Count => &[b"COUNT", &database],
             Kind::Databases(_) => &[b"DATABASES"],
             Kind::Flush { .. } if self.spec.all_keys == Some(AllKeys::FlushDatabase) => {
@@ -173,8 +165,7 @@ impl Sweep {
             Kind::Scan { .. } => &[b"SCAN"],
             Kind::Page { args: argv, .. } => &argv.as_args().iter().collect::<Vec<_>>(),
         };
-        let name = (!matches!(self.kind, Kind::Install { .. } | Kind::Page { .. }))
-            .then_some(&b"KVORUM.SLOTS"[..]);
+        let name = (!matches!(self.kind, Kind::Page { .. })).then_some(&b"KVORUM.SLOTS"[..]);
         let mut argv: ArgsBuf = name.iter().chain(head).collect();
         if let Kind::Scan { cursor } = self.kind {
             let slot = slot_of_cursor(cursor);
@@ -227,7 +218,6 @@ impl Sweep {
                     *keys.entry(database).or_default() += result.integer()?;
                 }
             }
-            Kind::Install { .. } => {}
             Kind::Flush { is_begun } => *is_begun = true,
             Kind::Keys => {
                 self.count += result.array()? as u64;
@@ -278,7 +268,6 @@ impl Sweep {
         match &self.kind {
             Kind::Count | Kind::Databases(_) => replies.integer(self.count as i64),
             Kind::Flush { .. } => replies.ok(),
-            Kind::Install { reply, .. } => Outcome::Done(reply).write_reply(replies),
             Kind::Keys => replies.encoded(&keys()),
             Kind::Random { drawn } => replies.bulk_or_null(drawn.as_deref()),
             Kind::Scan { cursor } => {
@@ -327,19 +316,6 @@ impl Fanout {
     /// Counts the keys of all databases, for INFO.
     pub(super) fn count_databases(&mut self, cx: &mut Context, call: &Call<'_>) {
         self.begin_sweep(cx, call, Kind::Databases(BTreeMap::new()), SlotSet::all());
-    }
-
-    /// Copies new metadata (the catalog) to all shards, and then sends the client `reply`.
-    pub(crate) fn install(
-        &mut self,
-        cx: &mut Context,
-        call: &Call<'_>,
-        catalog: &[u8],
-        reply: &[u8],
-    ) {
-        let (catalog, reply) = (catalog.to_vec(), reply.to_vec());
-        let call = call.until(cx.env.deadline_tick());
-        self.begin_sweep(cx, &call, Kind::Install { catalog, reply }, SlotSet::all());
     }
 
     fn begin_sweep(&mut self, cx: &mut Context, call: &Call<'_>, kind: Kind, left: SlotSet) {
@@ -438,9 +414,6 @@ impl Fanout {
                 let keys = std::mem::take(keys);
                 self.found(cx, call.request_id, |findings| findings.keys = Some(keys));
             }
-            (Progress::Valid, Kind::Install { .. }) if sweep.spec.all_keys.is_some() => {
-                cx.run_again(&call.with(sweep.spec, &sweep.args));
-            }
             (Progress::Valid, _) => {
                 (cx.clients).reply(call.request_id, |replies| sweep.reply(replies))
             }
@@ -487,9 +460,7 @@ impl Fanout {
             }
         }
         // Renew the deadline after each reply, since flushing one database may take many requests.
-        if matches!(sweep.kind, Kind::Flush { .. } | Kind::Install { .. })
-            || call.mode != PortMode::Redis
-        {
+        if matches!(sweep.kind, Kind::Flush { .. }) || call.mode != PortMode::Redis {
             call.deadline_tick = cx.env.deadline_tick();
         }
         self.query_next(cx, &call, sweep);
@@ -505,12 +476,6 @@ impl Fanout {
         let (text, reason) = (outcome.value().err().unwrap_or_default(), outcome.reason());
         match sweep.kind {
             Kind::Databases(_) => self.found(cx, call.request_id, |_| {}),
-            Kind::Install { .. } => {
-                let unknown =
-                    b"UNKNOWN some shards may still have the old functions, settings or indexes; repeat the request: ";
-                cx.clients
-                    .reply_error(call.request_id, [unknown, text].concat());
-            }
             Kind::Flush { is_begun: true } if !matches!(outcome, Outcome::Unknown(_)) => {
                 let runs = sweep.left.runs().take(64);
                 let runs: Vec<_> = runs.map(|(from, to)| format!("{from}-{to}")).collect();

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kvorum_base::ConnId;
+use kvorum_base::{ConnId, SlotSet};
 use kvorum_kv::catalog::{
     DICTIONARY_ROW, INDEX_ROW, RESTORING_ROW, SETTING_ROW, USER_ROW, rows_of,
 };
@@ -64,6 +64,14 @@ impl Front {
             || differs(DICTIONARY_ROW)
         {
             links::announce_catalog(&mut self.cx);
+        }
+    }
+
+    /// Completes a change of the catalog whose front end has died. `led` has the catalog and the slots of
+    /// each shard that this node leads. Call it each tick.
+    pub fn repair_catalogs<'a>(&mut self, led: impl Iterator<Item = (&'a Catalog, &'a SlotSet)>) {
+        if self.stopping.is_none() {
+            self.changes.installs.repair(&mut self.cx, led);
         }
     }
 

@@ -162,6 +162,7 @@ impl Front {
             return self.cx.clients.refuse(request_id, args, text.as_bytes());
         }
         client.profile.last_command = spec.name;
+        client.note_if_write(seq, spec);
         // Keys that come from another front end are already qualified with their database.
         let named = match client.is_link() {
             true => Ok(None),
@@ -227,11 +228,10 @@ impl Front {
             // As in Redis, a subscriber that publishes gets its reply before its own message.
             (client.awaits, client.late) = (Some(call.request_id.seq), Some(Box::default()));
         }
-        let with_permissions = client.with_permissions(spec, call.args);
         if client.tracker.is_some() {
             self.cx.clients.track_request(&self.cx.env.config, call);
         }
-        match with_permissions {
+        match (self.cx.clients).with_script_prefix(call.request_id, spec, call.args) {
             Some(args) => self.run_or_hold(&call.with(spec, &args), groups),
             None => self.run_or_hold(call, groups),
         }

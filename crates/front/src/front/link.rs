@@ -39,7 +39,7 @@ impl Front {
             (b"epoch", true) => self.serve_epoch(call, groups),
             (b"scripts", true) => self.reply_scripts(call),
             (b"receipt" | b"copies" | b"feed", true) => return self.submit(call, groups),
-            (b"clients", true) if args.len() > 3 => self.client_commands().answer_front_end(call),
+            (b"clients", true) if args.len() > 3 => self.answer_front_end(call, groups),
             (b"rows", true) if args.len() == 4 => {
                 self.fanout
                     .router_answered(&mut self.cx, request_id.conn, arg, args.get(3));
@@ -58,9 +58,8 @@ impl Front {
                 self.scripts.forget();
                 self.cx.clients.reply_ok(request_id, Ok(()));
             }
-            (b"calls", true) => {
-                self.monitors
-                    .set_link(request_id.conn, arg.eq_ignore_ascii_case(b"on"));
+            (b"monitored", true) => {
+                self.monitors.pass_on(&mut self.cx, request_id.conn, arg);
                 self.cx.clients.reply_ok(request_id, Ok(()));
             }
             (b"headroom", true) => {

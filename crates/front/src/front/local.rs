@@ -105,9 +105,8 @@ impl Front {
                 replies.integer(env.ranges.ordered().into());
             }
             Is::Order => answer_order(env, client, args, replies),
-            Is::Monitor => {
-                self.monitors.begin(conn);
-                replies.ok();
+            Is::Monitor | Is::ClientUnpause | Is::Acl(_) | Is::ConfigResetstat => {
+                self.answer_relayed(call, command, groups, replies);
             }
             Is::ClientId => replies.integer(profile.serial as i64),
             Is::ClientGetname if profile.name.is_empty() => replies.null(),
@@ -126,8 +125,6 @@ impl Front {
             | Is::ClientGetredir
             | Is::ClientTracking
             | Is::ClientTrackinginfo => clients.answer_about_tracking(env, call, command, replies),
-            Is::ClientPause => replies.ok_or_error(clients.begin_pause(env, args)),
-            Is::ClientUnpause => clients.end_pause(replies),
             Is::Latency(command) => clients.statistics.answer(command, args, replies),
             Is::Script(command) => {
                 let findings = self.fanout.findings(conn);
@@ -137,8 +134,6 @@ impl Front {
             Is::Info => replies.verbatim("txt", &self.info(call, groups)),
             Is::ConfigGet => config::get(&self.cx, &self.nodes(conn, groups), call, replies),
             Is::ConfigSet => config_set_queued(&mut self.cx, &self.acl, args, replies),
-            Is::Acl(command) => self.acl.answer_acl(&self.cx, call, command, replies),
-            Is::ConfigResetstat => self.reset_statistics(conn, groups, replies),
             Is::Unwatch => replies.ok(),
             Is::Time => command::reply_time(self.time(groups).get(), replies),
             Is::MemoryStats => info::memory_stats(&self.cx, mode, groups, replies),
@@ -206,7 +201,8 @@ impl Front {
         texts.collect::<Vec<_>>().join("\r\n")
     }
 
-    fn reset_statistics(&mut self, conn: ConnId, groups: &dyn Groups, replies: &mut Replies<'_>) {
+    pub(super) fn reset_statistics(&mut self, conn: ConnId, groups: &dyn Groups) {
+        self.fanout.reset_totals();
         let texts = [PortMode::Primary, PortMode::Redis].map(|mode| {
             let mut text = String::new();
             self.nodes(conn, groups).put("Stats", mode, &mut text);
@@ -215,7 +211,6 @@ impl Front {
         });
         self.cx.clients.statistics.reset(texts);
         self.cx.env.rates.memory_bytes_peak = self.cx.env.process.memory_bytes;
-        replies.ok();
     }
 
     fn nodes<'a>(&'a self, conn: ConnId, groups: &'a dyn Groups) -> Nodes<'a> {
@@ -231,7 +226,7 @@ impl Front {
         ClientCommands {
             cx: &mut self.cx,
             blocking: &mut self.blocking,
-            fanout: &mut self.fanout,
+            fanout: &self.fanout,
             listeners: self.pubsub.listeners(),
             users: self.acl.users(),
         }

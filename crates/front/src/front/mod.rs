@@ -19,7 +19,7 @@
 //! - [`turn`]: for an event; [`node`]: for a call of the node; [`catalog`]: for a new catalog;
 //! - [`input`]: from bytes to a permitted request, which [`run`] hands to a part, or to [`local`],
 //!   [`transaction`] or [`link`];
-//! - [`outcomes`]: the way back.
+//! - [`relayed`]: for a command that all processes run; [`outcomes`]: the way back.
 
 mod catalog;
 mod following;
@@ -28,6 +28,7 @@ mod link;
 mod local;
 mod node;
 mod outcomes;
+mod relayed;
 mod run;
 mod transaction;
 mod turn;

@@ -293,6 +293,7 @@ impl Front {
                 let (acl, fanout) = (&mut self.acl, &mut self.fanout);
                 (self.changes).answered(&mut self.cx, acl, fanout, request, outcome);
             }
+            Owner::Install => self.changes.installs.answered(cx, request_id, outcome),
             Owner::Nobody => _ = cx.clients.resumed.insert(request_id.conn),
         }
     }

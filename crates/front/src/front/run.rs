@@ -15,7 +15,7 @@ use kvorum_kv::{
 use kvorum_resp::{Args, SHARED_BYTES_MIN};
 
 use super::Front;
-use crate::admin::changes::{change_libraries, changes_indexes, flushes_indexes};
+use crate::admin::changes::{changes_indexes, flushes_indexes};
 use crate::backend::local::{Admission, Groups};
 use crate::bugs;
 use crate::event::PortMode;
@@ -107,8 +107,8 @@ impl Front {
             {
                 return Err(Cause::Feeds);
             }
-            Run::Node(NodeCommand::Function) => return change_libraries(&mut self.cx, call),
-            Run::Node(NodeCommand::ConfigSet) => {
+            Run::Node(NodeCommand::ClientPause) => return self.pause(call),
+            Run::Node(NodeCommand::ConfigSet | NodeCommand::Function) => {
                 return self.changes.begin(&mut self.cx, &self.acl, call);
             }
             Run::Node(NodeCommand::Acl(command)) if command.waits() => {

@@ -97,8 +97,8 @@ impl Front {
             (client.awaits, client.database_after_exec) = (Some(call.request_id.seq), database);
         }
         let carry = |args: &ArgsBuf| {
-            self.cx.clients[call.request_id.conn]
-                .with_permissions(Transaction::spec_of(args.as_args()).ok()?, args.as_args())
+            let spec = Transaction::spec_of(args.as_args()).ok()?;
+            (self.cx.clients).with_script_prefix(call.request_id, spec, args.as_args())
         };
         let carried: Vec<_> = queue.queued().iter().map(carry).collect();
         let parts = queue.queued().iter().zip(&carried).zip(&answers);

@@ -117,6 +117,7 @@ impl Front {
                     self.resume(conn, true, groups);
                 }
             }
+            self.changes.go_on(&mut self.cx, &self.fanout, false);
             self.blocking.wake_waiters(&mut self.cx, groups);
             self.blocking.send_shared_tries(&mut self.cx);
             let Context {
@@ -125,7 +126,6 @@ impl Front {
                 router,
                 ..
             } = &mut self.cx;
-            router.remote.wants_calls = self.monitors.has_clients();
             router.remote.headroom =
                 (clients.memory.headroom).filter(|bytes| *bytes < REPORTED_HEADROOM_BYTES_MAX);
             router.send_due(env, clients, groups, |conn, owner| {
@@ -207,13 +207,9 @@ impl Front {
             Received::Catalog(encoded) => self.receive_catalog(encoded),
             Received::Changed(batch) => self.feeds.receive(&mut self.cx, batch),
             Received::Ranges(report) => self.cx.receive_ranges(report),
-            Received::AboutClients(args) => {
-                self.client_commands().answer_node(link, args.as_args());
-            }
-            Received::Called(line) => {
-                self.monitors
-                    .show(&mut self.cx, None, &String::from_utf8_lossy(line));
-            }
+            Received::AboutClients(args) => self.answer_node(link, args.as_args()),
+            Received::Monitored(lines) => self.monitors.receive(&mut self.cx, lines),
+            Received::Paused(pause) => self.cx.clients.pause.join(&self.cx.env, pause),
             Received::Published(arg, rest) => _ = self.pubsub.receive(&mut self.cx, arg, rest),
         }
         self.settle();
@@ -225,6 +221,7 @@ impl Front {
             self.feeds.receive(&mut self.cx, &batch);
         }
         self.cx.clients.end_tracking_turn();
+        self.monitors.flush(&mut self.cx);
         self.pipelines.end_turn();
         self.pubsub.end_turn(&mut self.cx);
         self.cx.clients.flush(&mut self.cx.env.effects);
@@ -253,7 +250,7 @@ impl Front {
             links::announce_ranges(&mut self.cx);
         }
 
-        (self.changes).answer_spread(&mut self.cx.clients, self.cx.env.now_tick);
+        self.changes.go_on(&mut self.cx, &self.fanout, false);
         self.acl.tick_first_users(&mut self.cx);
         self.blocking.tick_waits(&mut self.cx);
         self.pubsub.tick_counts(&self.cx.env);
@@ -261,6 +258,9 @@ impl Front {
         self.sources.tick(&self.cx.env);
         self.feeds.tick(&mut self.cx, self.stopping.is_some());
         self.fanout.tick_relays(&mut self.cx);
+        if self.monitors.tick(&self.cx) && self.stopping.is_none() {
+            self.fanout.renew_monitor(&mut self.cx);
+        }
         self.searches.tick(&mut self.cx);
         self.cx.division.tick(self.cx.env.now_tick);
     }
@@ -320,7 +320,7 @@ impl Front {
 
     /// Fails all requests that are waiting or in flight, since the node is shutting down.
     pub fn give_up_all(&mut self) {
-        self.changes.answer_spread(&mut self.cx.clients, u64::MAX);
+        self.changes.go_on(&mut self.cx, &self.fanout, true);
         self.pubsub.confirm_all(&mut self.cx);
         self.pipelines.give_up_speculations(&mut self.cx);
         self.cx.clients.give_up_held();

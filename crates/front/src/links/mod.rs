@@ -133,6 +133,13 @@ fn brief(cx: &mut Context, conn: ConnId) {
     push_large_values(cx, conn);
     push_level(cx, conn);
     push_members(cx, conn);
+    if let Some((ms, holds_reads)) = cx.clients.pause.of_cluster(&cx.env) {
+        cx.clients.push_on_link(conn, wire::PAUSED, |replies| {
+            replies.array(2);
+            replies.integer(ms.try_into().unwrap_or(i64::MAX));
+            replies.integer(holds_reads.into());
+        });
+    }
 }
 
 fn push_led(cx: &mut Context, conn: ConnId, has_slots: bool) {

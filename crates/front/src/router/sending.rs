@@ -221,7 +221,6 @@ impl Router {
 
     /// Sends the sub-requests that are queued for a link, as far as it has capacity.
     pub(crate) fn pump_link(&mut self, env: &mut Env, index: u32) {
-        let wants_calls = self.remote.wants_calls;
         let via = Via::Link(self.remote.touch(index).id);
         while self.remote[index].has_room()
             && let Some(ticket) = self.remote[index].backlog.pop_front()
@@ -239,7 +238,6 @@ impl Router {
             }
             let headroom = self.remote.headroom;
             let (request, link) = (&self.table[ticket.id], &mut self.remote[index]);
-            link.request_calls(wants_calls, env.now_tick);
             link.report_headroom(headroom, env.now_tick);
             let args = request.args.as_args();
             let argv = match (request.home, request.owner) {

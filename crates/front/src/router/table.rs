@@ -64,6 +64,8 @@ pub(crate) enum Owner {
     InOrder,
     /// A change of cluster metadata, with the node that was last named as the metadata group's primary.
     Manager(Option<NodeAt>),
+    /// A step of copying the changed catalog to the shards.
+    Install,
     /// A query to all nodes; this sub-request goes to the given node.
     Broadcast(NodeAt),
     /// An attempt to run the blocking command (such as BLPOP) of the waiting client with this id.

@@ -19,6 +19,7 @@ use crate::limits::{
     BRIEF_UNITS_MAX, FINDING_UNITS_MIN, HEADROOM_BYTES_MIN, INLINE_REPLY_BYTES_MAX, RECORD_BYTES,
     TRIAL_UNITS_MAX, UNITS_PER_MS, allocation_size, overdraft_of, scratch_min_of,
 };
+use crate::loans::Wants;
 use crate::table::Table;
 
 /// How long a request may run before it is stopped and rolled back.
@@ -188,6 +189,11 @@ impl Guard {
     /// Stops a request that [`Self::is_inline`], to be rerun on another thread.
     pub fn leave_event_loop(&self) {
         self.stop(TakenBack::Long);
+    }
+
+    /// Rolls the running request back, to be run again later, as if it had met a lock.
+    pub fn postpone(&self) {
+        self.stop(TakenBack::Wants(Wants::default()));
     }
 
     #[must_use]

@@ -12,6 +12,7 @@ use kvorum_resp::{Args, Replies};
 use crate::command::admin::flush::is_cluster_flush;
 use crate::command::compound::{burst, session, transaction};
 use crate::command::reach::finds_keys;
+use crate::command::scripting::functions::is_switching;
 use crate::command::{Command, keys_of_applied};
 use crate::limits::{COMMAND_UNITS, UNGUARDED_ARGS_MAX, UNGUARDED_BYTES_MAX};
 use crate::refusal::STOPPED;
@@ -42,6 +43,12 @@ fn cost_at(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Cost {
             true => Cost::Reply,
             false => Cost::Nothing,
         },
+        Cost::References { is_fast } if !keyspace.follows(Rule::WholeStreamReads) => {
+            match is_fast {
+                true => Cost::Nothing,
+                false => Cost::Values,
+            }
+        }
         cost => cost,
     }
 }
@@ -104,7 +111,11 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
                 .saturating_mul(count.max(1))
         }
         Keys::None => {
-            if is_queued || is_cluster_flush(spec) {
+            // FUNCTION LIST and the like need a guard to wait for a change of the libraries.
+            if is_queued
+                || is_cluster_flush(spec)
+                || spec.group == Scripting && is_switching(keyspace)
+            {
                 u64::MAX
             } else {
                 0
@@ -136,7 +147,7 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
             Cost::Reply | Cost::Values | Cost::Search | Cost::Copy | Cost::Payload => {
                 bytes_of(keyspace, spec, args)
             }
-            Cost::Anything => u64::MAX,
+            Cost::References { .. } | Cost::Anything => u64::MAX,
         },
     }
 }

@@ -438,8 +438,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["xadd", "xtrim"],
         "Trimming is one operation, however many entries it removes. `~` removes what Redis would: \
-         100 entries or 4 KiB at a time. With `DELREF` or `ACKED`, trimming stops after 200000 \
-         pending entries, divided by the number of groups.",
+         100 entries or 4 KiB at a time.",
     ),
     (
         &["xcfgset"],
@@ -451,20 +450,18 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["xread", "xreadgroup"],
-        "One request returns at most 10000 entries or 32 MiB; the next request returns more. If memory is \
-         full, a new consumer is refused. With `BLOCK`, `CLAIM` finds an idle entry up to a second \
-         late. A [blocking read over shards](queues.md) has these limits for each shard.",
+        "If memory is full, a new consumer is refused. With `BLOCK`, `CLAIM` finds an idle entry up to a second \
+         late.",
     ),
     (
         &["xclaim", "xautoclaim"],
-        "One request claims at most 32 MiB of entries; `COUNT` is at most 10000. If memory is full, a new \
-         consumer is refused.",
+        "If memory is full, a new consumer is refused.",
     ),
     (
         &["xinfo|stream"],
-        "The radix tree's keys and nodes are those that Redis would have for small entries. `FULL` lists at \
-         most 10000 items of each kind. The fields of Redis 8.8 appear once `IDMP`, `XCFGSET` or `XNACK` \
-         was used on the stream. With over 1000 producers, `iids-tracked` may count expired ids.",
+        "The radix tree's keys and nodes are those that Redis would have for small entries. The fields of Redis \
+         8.8 appear once `IDMP`, `XCFGSET` or `XNACK` was used on the stream. With over 1000 producers, \
+         `iids-tracked` may count expired ids.",
     ),
     (
         &["object|encoding"],
@@ -472,7 +469,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["object|idletime"],
-        "[An estimate](caching.md#idle-times) unless an eviction policy is set. Refused in `MULTI` and \
+        "[Restarts at zero](caching.md#idle-times) when a node starts or slots move. Refused in `MULTI` and \
          scripts.",
     ),
     (
@@ -511,16 +508,18 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "acl|log",
         ],
         "Users belong to the whole cluster and survive restarts; see [Who may \
-         connect](../operate/access.md#users). Changes are refused inside MULTI. ACL LOG covers only the \
-         process that answers. It has a script's denial only if that ends a script outside MULTI.",
+         connect](../operate/access.md#users). Changes are refused inside MULTI. ACL LOG has a script's \
+         denial only if that ends a script outside MULTI.",
     ),
     (
         &["config|resetstat"],
-        "Resets INFO and LATENCY HISTOGRAM of the process that receives it. The metrics are not reset.",
+        "Resets INFO and LATENCY HISTOGRAM at all nodes and routers; for a cluster client, at its node. The \
+         metrics are not reset.",
     ),
     (
         &["client|pause", "client|unpause"],
-        "Affects the clients of this node or router. Requests that routers or other nodes forward continue.",
+        "Covers the clients of all nodes and routers that answer within a second; for a cluster client, those \
+         of its node. Keys still expire, and a node that restarts is no longer paused.",
     ),
     (
         &["slowlog|get"],
@@ -596,8 +595,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["monitor"],
-        "Shows the clients of this node or router. Requests that come through a router have the router's \
-         address.",
+        "Shows the clients of all nodes and routers; the lines of different processes may be out of order. A \
+         cluster client sees the requests that reach its node. Arguments are cut after 1024 bytes.",
     ),
     (
         &["eval", "eval_ro", "evalsha", "evalsha_ro"],

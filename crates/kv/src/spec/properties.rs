@@ -41,6 +41,11 @@ pub(crate) enum Cost {
     /// The reply may repeat a stored value once per argument. Before feature level 6 that is ignored: a read
     /// then costs `Reply`, and a write `Nothing`.
     Repeats,
+    /// The command trims a stream, and checks each pending entry against all groups. Before feature level 7
+    /// it stops early instead, and costs `Nothing` if it `is_fast`, or else `Values`.
+    References {
+        is_fast: bool,
+    },
     Anything,
 }
 

@@ -1,7 +1,7 @@
 //! Libraries of functions: changed at the shard manager, copied to shards, and called there.
 
 use kvorum_base::SlotSet;
-use kvorum_kv::{Delta, Keyspace, change_of_catalog, installing};
+use kvorum_kv::{Delta, Keyspace, change_of_catalog, ending_switch, installing};
 use kvorum_rdb::{Version, seal_payload};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::answer::Elements;
@@ -21,6 +21,9 @@ fn change(manager: &mut Keyspace, args: &[&[u8]], may_come_again: bool) -> Strin
     assert_eq!(elements.array(), Some(2));
     let reply = elements.raw().expect("a reply");
     assert_eq!(elements.text(), Some(manager.catalog().encoded()));
+    if let Some(ending) = ending_switch(manager.catalog()) {
+        request(manager, &ending);
+    }
     String::from_utf8_lossy(reply).trim_end().to_owned()
 }
 
@@ -172,4 +175,26 @@ fn libraries_come_and_go_in_the_payloads_of_redis() {
         let reply = change(&mut manager, &[b"RESTORE", &payload], false);
         assert!(reply.contains(error), "{reply}");
     }
+}
+
+#[test]
+fn only_changed_functions_wait_and_an_earlier_change_cannot_end_their_wait() {
+    let (mut manager, mut endings) = (keyspace_at(9), Vec::new());
+    change(&mut manager, &[b"LOAD", COUNTING], false);
+    for version in [1, 2] {
+        let text =
+            format!("#!lua name=l\nredis.register_function('f', function() return {version} end)");
+        let args: ArgsBuf = ["FUNCTION", "LOAD", "REPLACE", &text].iter().collect();
+        request(&mut manager, &change_of_catalog(args.as_args(), false));
+        endings.push(ending_switch(manager.catalog()).expect("a switch"));
+    }
+    assert_eq!(run(&mut manager, "FCALL count 1 k 5"), "*2\r\n:1\r\n:5\r\n");
+    for ending in &endings {
+        assert_eq!(
+            run(&mut manager, "FCALL F 0"),
+            "-ERR the step is stopped\r\n"
+        );
+        request(&mut manager, ending);
+    }
+    assert_eq!(run(&mut manager, "FCALL F 0"), ":2\r\n");
 }

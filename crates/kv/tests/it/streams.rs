@@ -2,12 +2,14 @@
 
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Prng, SlotSet, UnixMillis};
-use kvorum_kv::{Delta, Keyspace, OUT_OF_MEMORY};
+use kvorum_kv::catalog::RequestLimits;
+use kvorum_kv::{Command, Delta, Keyspace, LEVEL_MAX, Limit, OUT_OF_MEMORY, Pace};
 use kvorum_resp::ArgsBuf;
 
 use crate::support::{
     collection_args, keyspace_at, keyspace_of_level, request, run, send, target, view_and_load,
 };
+use crate::whole::{guarded, logged, set_limits};
 
 const LARGE: u64 = 100_000;
 const KEY: &str = "{tag}x";
@@ -24,7 +26,11 @@ fn told(reply: &str) -> usize {
 }
 
 fn with_entries(count: u64) -> Keyspace {
-    let mut keyspace = keyspace_at(0);
+    with_entries_at(LEVEL_MAX, count)
+}
+
+fn with_entries_at(level: u32, count: u64) -> Keyspace {
+    let mut keyspace = keyspace_of_level(level, 0);
     for number in 1..=count {
         run(&mut keyspace, &format!("XADD {KEY} {number} field value"));
     }
@@ -36,7 +42,7 @@ fn a_large_stream_moves_in_pieces_and_only_changes_follow() {
     let mut source = with_entries(LARGE);
     run(&mut source, &format!("XGROUP CREATE {KEY} g 0"));
     for _ in 0..5 {
-        let read = format!("XREADGROUP GROUP g c STREAMS {KEY} >");
+        let read = format!("XREADGROUP GROUP g c COUNT 10000 STREAMS {KEY} >");
         assert_eq!(told(&run(&mut source, &read)), 10_000);
     }
     source.check();
@@ -92,10 +98,120 @@ fn what_is_trimmed_is_freed_in_steps() {
     keyspace.check();
 }
 
+#[test]
+fn a_request_gets_all_the_entries_that_it_asks_for() {
+    let mut keyspace = with_entries(25_000);
+    run(&mut keyspace, &format!("XGROUP CREATE {KEY} g 0"));
+    let ids = Vec::from_iter((1..=12_000).map(|id| id.to_string())).join(" ");
+    for (line, expected) in [
+        ("XREAD COUNT 12000 STREAMS # 0", 12_000),
+        ("XREAD STREAMS # # 0 0", 50_000),
+        ("XREADGROUP GROUP g c COUNT 12000 STREAMS # >", 12_000),
+        ("XREADGROUP GROUP g c STREAMS # >", 13_000),
+        ("XREADGROUP GROUP g c STREAMS # 0", 25_000),
+        ("XREADGROUP GROUP g d CLAIM 0 STREAMS # >", 25_000),
+        ("XAUTOCLAIM # g c 0 0 COUNT 99999", 25_000),
+        (&format!("XCLAIM # g d 0 {ids}"), 12_000),
+        ("XINFO STREAM # FULL COUNT 12000", 12_000),
+        ("XINFO STREAM # FULL COUNT 0", 25_000),
+    ] {
+        let reply = run(&mut keyspace, &line.replace('#', KEY));
+        assert_eq!(told(&reply), expected, "{line:.40}");
+    }
+    // The last entry is listed as itself, as two last ids, and as pending in its group and its consumer.
+    let full = run(&mut keyspace, &format!("XINFO STREAM {KEY} FULL COUNT 0"));
+    assert_eq!(full.matches("\n25000-0\r").count(), 5);
+    keyspace.check();
+}
+
+#[test]
+fn entries_of_more_than_32_mib_come_in_one_reply() {
+    let mut keyspace = keyspace_at(0);
+    for _ in 0..5 {
+        ask(
+            &mut keyspace,
+            &[b"XADD", b"x", b"*", b"field", &vec![b'v'; 9 << 20]],
+        );
+    }
+    run(&mut keyspace, "XGROUP CREATE x g 0");
+    for line in [
+        "XREAD STREAMS x 0",
+        "XREADGROUP GROUP g c STREAMS x >",
+        "XAUTOCLAIM x g d 0 0",
+    ] {
+        assert_eq!(told(&run(&mut keyspace, line)), 5, "{line}");
+    }
+}
+
+/// Returns a stream with 25,000 entries that are pending in one group, and ten further groups.
+fn with_references(level: u32) -> Keyspace {
+    let mut keyspace = with_entries_at(level, 25_000);
+    run(&mut keyspace, &format!("XGROUP CREATE {KEY} g 0"));
+    while told(&run(
+        &mut keyspace,
+        &format!("XREADGROUP GROUP g c STREAMS {KEY} >"),
+    )) > 0
+    {}
+    for number in 0..10 {
+        run(&mut keyspace, &format!("XGROUP CREATE {KEY} g{number} $"));
+    }
+    keyspace
+}
+
+#[test]
+fn trimming_checks_all_references_under_the_limits_of_its_request() {
+    for (level, line, left) in [
+        (6, "XTRIM # MAXLEN 0 DELREF", 6_818),
+        (LEVEL_MAX, "XTRIM # MAXLEN 0 DELREF", 0),
+        (LEVEL_MAX, "XADD # MAXLEN 1 DELREF * f v", 1),
+        (LEVEL_MAX, "XADD # MINID 99999 ACKED * f v", 25_000),
+    ] {
+        let mut keyspace = with_references(level);
+        if line.contains("ACKED") {
+            run(&mut keyspace, &format!("XACK {KEY} g 24000"));
+        }
+        let args: ArgsBuf = line.replace('#', KEY).split(' ').collect();
+        let has_limits = Command::decode(&logged(&args))
+            .pace(&keyspace, 1_000)
+            .is_some();
+        assert!(has_limits || level == 6, "{line}");
+        guarded(&mut keyspace, &args, Pace::Inline(1_000)).expect("a reply");
+        assert_eq!(
+            run(&mut keyspace, &format!("XLEN {KEY}")),
+            format!(":{left}\r\n"),
+            "{line}"
+        );
+        keyspace.check();
+    }
+}
+
+#[test]
+fn a_request_for_more_entries_than_its_limit_allows_changes_nothing() {
+    let mut keyspace = with_references(LEVEL_MAX);
+    run(&mut keyspace, &format!("XGROUP CREATE {KEY} new 0"));
+    set_limits(&mut keyspace, &[(RequestLimits::WORK, 1)]);
+    let slots = SlotSet::all();
+    let before = keyspace.table().slots_hash(&slots);
+    for line in [
+        "XREADGROUP GROUP new c STREAMS # >",
+        "XREADGROUP GROUP g c STREAMS # 0",
+        "XAUTOCLAIM # g d 0 0 COUNT 99999",
+        "XTRIM # MAXLEN 0 DELREF",
+    ] {
+        let args: ArgsBuf = line.replace('#', KEY).split(' ').collect();
+        assert_eq!(
+            guarded(&mut keyspace, &args, Pace::Inline(1_000)),
+            Err(Limit::Work),
+            "{line}"
+        );
+        assert_eq!(keyspace.table().slots_hash(&slots), before, "{line}");
+    }
+}
+
 /// Whoever reads on is told the rest.
 #[test]
-fn one_request_is_told_so_much() {
-    let mut keyspace = with_entries(25_000);
+fn at_level_6_one_request_is_told_so_much() {
+    let mut keyspace = with_entries_at(6, 25_000);
     let all = run(&mut keyspace, &format!("XREAD STREAMS {KEY} 0"));
     assert_eq!(told(&all), 10_000);
     let rest = run(
@@ -123,8 +239,8 @@ fn one_request_is_told_so_much() {
 
 /// A short request could ask for one long entry very often, and a session keeps its reply.
 #[test]
-fn a_long_entry_that_is_named_often_is_told_a_few_times() {
-    let mut keyspace = keyspace_at(1_000_000);
+fn at_level_6_a_long_entry_that_is_named_often_is_told_a_few_times() {
+    let mut keyspace = keyspace_of_level(6, 1_000_000);
     let long = vec![b'v'; 9 << 20];
     ask(&mut keyspace, &[b"XADD", b"x", b"1", b"f", &long]);
     run(&mut keyspace, "XGROUP CREATE x g 0");

@@ -201,7 +201,7 @@ impl RouterHost {
     }
 
     /// Ends the router's process, and closes its connections to clients and nodes.
-    fn end(&self) {
+    pub fn end(&self) {
         let Some(process) = self.state.borrow_mut().process.take() else {
             return;
         };

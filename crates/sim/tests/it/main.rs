@@ -1,7 +1,9 @@
 //! One binary for all tests of the judge: its own parts, and the labs' scenarios.
 
+mod administration;
 mod all_keys;
 mod balance;
+mod catalog;
 mod distance;
 mod epochs;
 mod flights;

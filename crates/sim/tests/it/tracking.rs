@@ -11,8 +11,18 @@ use kvorum_sim::{bugs, on_seeds};
 use crate::tracking_scenes::{OVER_SHARDS, SCENES};
 
 /// Scenes that go otherwise in Redis.
-const OF_KVORUM: &[&str] = &["> AUTH few secret; CLIENT TRACKING on BCAST | OK | OK
-     ! SET @closed 1; SET @open 1 | invalidate @open"];
+const OF_KVORUM: &[&str] = &[
+    "> AUTH few secret; CLIENT TRACKING on BCAST | OK | OK
+     ! SET @closed 1; SET @open 1 | invalidate @open
+     > CLIENT TRACKING off; CLIENT TRACKING on | OK | OK
+     > EVAL return{redis.pcall('GET',ARGV[1]).err,redis.call('GET',ARGV[2])} 1 @1open @closed @open
+     ERR ACL failure in script: No permissions to access a key 1
+     ! SET @closed 2; SET @open 2 | invalidate @open",
+    "! RPUSH @l 1; SET @w1 x | > CLIENT TRACKING on; SORT_RO @l GET @w* | OK | x
+     ! SET @other 1; SET @w1 y | invalidate @w1 | invalidate @l
+     > EVAL return(redis.call('SORT',ARGV[1],'GET',ARGV[2])) 1 @z @l @w* | y
+     ! SET @w1 z | invalidate @w1 | invalidate @l | ! SET @w1 x; SET @z 1 | invalidate @z",
+];
 
 /// A client of RESP3, and the replies and invalidations that it has yet to read.
 struct Reader {
@@ -146,4 +156,28 @@ fn a_woken_client_gets_its_reply_before_the_invalidation_of_its_own_write() {
         assert_eq!(early_invalidations(options(seed)), []);
     });
     assert_ne!(early_invalidations(with(bugs::OWN_WRITE_TOLD_EARLY)), []);
+}
+
+#[test]
+fn a_change_that_overtakes_the_reply_of_a_function_invalidates_its_undeclared_key() {
+    let library = "#!lua name=l\nredis.register_function('get', function(_, args) \
+        return redis.call('GET', args[1]) end)";
+    on_seeds(20, |seed| {
+        Ring::run(options(seed), async |ring| {
+            let writer = ring.connect(3);
+            let loaded = writer.query_with_args(&["FUNCTION", "LOAD", library]).await;
+            assert_eq!(loaded.args(), "l");
+            let mut reader = Reader::at(ring, Port::Router(0)).await;
+            assert_eq!(reader.session.say("CLIENT TRACKING on").await, "OK");
+            ring.sent_within(100).await;
+            assert_eq!(reader.session.say("FCALL get 1 {b} {a}warm").await, "nil");
+            // The function runs at node 1, and the change is reported by node 3.
+            ring.stall_answers(1, 200);
+            reader.session.tell(&["FCALL get 1 {b} {a}"]);
+            ring.sent_within(100).await;
+            assert_eq!(writer.say("SET {a} new").await, "OK");
+            assert_eq!(reader.next(ring).await, "nil");
+            assert_eq!(reader.next(ring).await, "invalidate {a}");
+        });
+    });
 }

@@ -22,9 +22,18 @@ pub(crate) const SCENES: &[&str] = &[
     "> CLIENT TRACKING on BCAST NOLOOP PREFIX @; SET @a 1 | OK | OK | ! SET @z 1 | invalidate @z",
     "> CLIENT TRACKING on; EVAL_RO return(redis.call('GET',KEYS[1])) 1 @a | OK | nil
      ! EVAL redis.call('SET',ARGV[1],1) 1 @other @a | invalidate @a",
+    "> CLIENT TRACKING on; EVAL_RO return{redis.call('GET',ARGV[1])} 1 @a @b | OK | nil
+     ! SET @other 1; SET @b 1 | invalidate @b | ! SET @b 2; SET @a 1 | invalidate @a
+     > MULTI; EVAL redis.call('SET',ARGV[2],1)return(redis.call('GET',ARGV[1])) 1 @z @b @c; GET @a; EXEC
+     OK | QUEUED | QUEUED | 2 1 | ! SET @c 2; SET @b 3 | invalidate @b",
+    "> CLIENT TRACKING on OPTIN; EVAL_RO return(redis.call('GET',ARGV[1])) 1 @a @b | OK | nil
+     > CLIENT CACHING yes; EVAL return(redis.call('GET',ARGV[1])) 1 @a @c | OK | nil
+     ! MSET @b 1 @c 1 | invalidate @c",
     "> CLIENT TRACKING on; GET @a; CLIENT TRACKING off | OK | nil | OK | ! SET @a 1 | > GET @a | 1",
     "> CLIENT TRACKING on; GET @a | OK | nil | ! FLUSHALL | invalidate nil",
 ];
 
 pub(crate) const OVER_SHARDS: &str = "> CLIENT TRACKING on; MGET {a}@ {c}@ | OK | nil nil
-    ! MSET @ 1 {a}@ 1 | invalidate {a}@ | ! RENAME @ {c}@ | invalidate {c}@";
+    ! MSET @ 1 {a}@ 1 | invalidate {a}@ | ! RENAME @ {c}@ | invalidate {c}@
+    > EVAL return(redis.call('MGET',unpack(ARGV))) 1 @z {a}@ {c}@ | 1 1
+    ! DEL {c}@ | invalidate {c}@ | ! DEL {a}@ | invalidate {a}@";

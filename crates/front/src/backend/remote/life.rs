@@ -32,8 +32,10 @@ pub(crate) enum Received<'a> {
     Changed(&'a [u8]),
     /// A request number, and a command such as CLIENT LIST to run on the clients of this router.
     AboutClients(ArgsBuf),
-    /// A line for MONITOR.
-    Called(&'a [u8]),
+    /// Lines for MONITOR.
+    Monitored(&'a [u8]),
+    /// The remaining milliseconds of a CLIENT PAUSE, and whether reads wait too.
+    Paused((u64, bool)),
     /// A pub/sub message or the confirmation of a subscription: its first element, and the rest.
     Published(&'a [u8], Elements<'a>),
 }
@@ -54,11 +56,7 @@ impl Remote {
 
     /// Sends HELLO and CLIENT SETNAME. `gives_password` adds AUTH, which nodes of the first release need.
     fn introduce(&mut self, env: &Env, index: u32, gives_password: bool) {
-        let name = if env.is_router() {
-            "kvorum-router"
-        } else {
-            "kvorum-node"
-        };
+        let name = wire::LINK_NAMES[usize::from(env.is_router())];
         let link = self.touch(index);
         let version = link.version.number().to_string();
         let mut hello = vec!["HELLO", &version];
@@ -90,7 +88,6 @@ impl Remote {
         };
         args.extend(port.as_ref().map(String::as_bytes));
         let link = self.touch(index);
-        link.pushes_calls = challenge.map(|_| false);
         link.key = provable.map(|(key, _)| key);
         link.challenge = challenge.unwrap_or_default().to_vec();
         let awaited = Awaited::Opening { is_numbered };
@@ -233,14 +230,12 @@ impl Remote {
         elements.array()?;
         Some(match elements.text()? {
             wire::READY => Received::Ready(elements.integer()? as u64),
-            wire::OFFER => {
-                elements.array()?;
-                Received::Offer(elements.integer()? as u64, elements.integer()? as usize)
-            }
+            wire::OFFER => pair(elements).map(|(id, at)| Received::Offer(id, at as usize))?,
             wire::CATALOG => Received::Catalog(elements.text()?),
             wire::RANGES => Received::Ranges(elements.text()?),
             wire::CHANGED => Received::Changed(elements.text()?),
-            wire::CALLED => Received::Called(elements.text()?),
+            wire::MONITORED => Received::Monitored(elements.text()?),
+            wire::PAUSED => pair(elements).map(|(ms, all)| Received::Paused((ms, all == 1)))?,
             wire::OUTCOME => {
                 *self[index].tag.as_mut()? = elements
                     .text()
@@ -314,4 +309,10 @@ impl Remote {
             env.expected_level = expected.fold(env.level, u32::max);
         }
     }
+}
+
+/// Reads an array of two integers.
+fn pair(mut elements: Elements<'_>) -> Option<(u64, u64)> {
+    elements.array()?;
+    Some((elements.integer()? as u64, elements.integer()? as u64))
 }

@@ -113,8 +113,6 @@ pub(crate) struct Link {
     pub(super) offers: u32,
     /// The number of the request that the next reply answers, if the node has already announced it.
     pub(super) number: Option<u32>,
-    /// Whether the node pushes the commands that scripts call, for MONITOR; `None` if it cannot.
-    pub(super) pushes_calls: Option<bool>,
     /// The free memory for replies that was last reported to the node.
     pub(super) reported_headroom: Option<usize>,
     /// The outcome (done, refused or unknown) that the node has announced for its next reply. `None` if the
@@ -218,15 +216,6 @@ impl Link {
 
     pub(crate) fn put_text(&mut self, args: &[&str], awaited: Awaited, now_tick: u64) {
         self.put(args.iter().map(|arg| arg.as_bytes()), awaited, now_tick);
-    }
-
-    /// Turns on or off the node's pushes of the commands that scripts call, for MONITOR.
-    pub(crate) fn request_calls(&mut self, is_wanted: bool, now_tick: u64) {
-        if self.pushes_calls == Some(!is_wanted) {
-            self.pushes_calls = Some(is_wanted);
-            let mode = if is_wanted { "ON" } else { "OFF" };
-            self.put_text(&["KVORUM.LINK", "CALLS", mode], Awaited::Nobody, now_tick);
-        }
     }
 
     /// Reports this process's free memory for replies to the node, if it changed; `None` means plenty.

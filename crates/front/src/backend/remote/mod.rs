@@ -83,8 +83,6 @@ pub(crate) struct Remote {
     pub(crate) was_reached: bool,
     /// True if an ACL change has replaced the password that this process was started with.
     pub(crate) is_password_outdated: bool,
-    /// True while a MONITOR client needs the commands that scripts call.
-    pub(crate) wants_calls: bool,
     /// This process's free memory for replies, if it is so low that the nodes must know it.
     pub(crate) headroom: Option<usize>,
     /// For each host name, the IP address at which a node last reached it, in case DNS is outdated.

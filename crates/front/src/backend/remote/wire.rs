@@ -11,7 +11,7 @@
 //! KVORUM.LINK BURST|READS|TRY ...              -> many commands: see `kvorum_kv::burst`
 //! KVORUM.LINK EPOCH ...                        -> the same, split by shard: see `kvorum_kv::burst::epoch`
 //! KVORUM.LINK AT slot command ...              -> the command, with this slot as its home
-//! KVORUM.LINK CALLS ON|OFF                     -> OK; pushes of what the link's scripts call
+//! KVORUM.LINK MONITORED lines                  -> OK; a router's lines for MONITOR: see `crate::monitor`
 //! KVORUM.LINK TIME                             -> the median of the nodes' clocks in milliseconds, or null
 //! KVORUM.LINK HEADROOM [bytes]                 -> OK; the other end's memory for replies, if it is little
 //! id command ...                               -> the command, with a receipt: see `crate::receipt`
@@ -19,7 +19,7 @@
 //! KVORUM.LINK RECEIPT question                 -> the verdict
 //! KVORUM.LINK COPIES slot group index          -> how many disks have a shard's log: see `fanout/copies.rs`
 //! KVORUM.LINK FEED slot                        -> a position; pushes of changed keys: see `crate::feeds`
-//! KVORUM.LINK CLIENTS NODE|ROUTERS command ... -> rows about clients: see `admin/clients.rs`
+//! KVORUM.LINK CLIENTS NODE|ROUTERS command ... -> rows about clients: see `front/relayed.rs`
 //! KVORUM.LINK ROWS number rows                 -> OK; a router's answer to a push with such a command
 //! KVORUM.AWAIT number [command ... | STILL]    -> a waiter's attempt, a check of it, or its removal
 //! KVORUM.AWAIT number POST command ...         -> joins the wait queue of its key, without an attempt
@@ -46,16 +46,20 @@ use crate::limits::REPLY_BYTES_MAX;
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::receipt::{Leadership, Led};
 
-/// The types of three pushes from a node. `READY`: a blocked client should retry. `CALLED`: a script has
-/// called a command (for MONITOR). `OUTCOME`: whether the next reply's request was done, refused or is in
-/// doubt.
+/// The client names of the links of a node and of a router.
+pub(crate) const LINK_NAMES: [&str; 2] = ["kvorum-node", "kvorum-router"];
+
+/// The types of three pushes from a node. `READY`: a blocked client should retry. `MONITORED`: lines for
+/// MONITOR. `OUTCOME`: whether the next reply's request was done, refused or is in doubt.
 pub(crate) const READY: &[u8] = b"kvorum.ready";
-pub(crate) const CALLED: &[u8] = b"kvorum.called";
+pub(crate) const MONITORED: &[u8] = b"kvorum.monitored";
 pub(crate) const OUTCOME: &[u8] = b"kvorum.outcome";
 /// A push with a blocked client's number, and the index of a key that has an element for it.
 pub(crate) const OFFER: &[u8] = b"kvorum.offer";
 /// A push with a batch of changed keys, for client tracking.
 pub(crate) const CHANGED: &[u8] = b"kvorum.changed";
+/// A push to a new router with the rest of a CLIENT PAUSE: its milliseconds, and 1 if reads wait too.
+pub(crate) const PAUSED: &[u8] = b"kvorum.paused";
 /// A push with the groups that the node leads: see [`put_led`].
 pub(crate) const LEADS: &[u8] = b"kvorum.leads";
 /// The types of pushes to routers. `MEMBERS`: all nodes' addresses. `CLIENTS`: a command such as CLIENT LIST

@@ -7,9 +7,9 @@
 //! ```
 //!
 //! A front end sends CHANGE to the shard manager's group, and then INSTALL for the remaining slots until all
-//! are covered. It does so after a refused change too, so a retry completes the work of a front end that died
-//! halfway. AGAIN means that the client sends the same change to every primary, as cluster clients do; a
-//! change that is already made then succeeds.
+//! are covered. If the catalog has the switching row (see [`functions`]), a PUT then removes that row, and
+//! INSTALL follows once more. AGAIN means that the client sends the same change to every primary, as cluster
+//! clients do; a change that is already made then succeeds.
 //!
 //! PUT changes the rows of users, settings, indexes and backups if each has its expected value
 //! (compare-and-swap). An empty value stands for no row. INSTALL follows if apply depends on one of the rows.
@@ -18,7 +18,9 @@
 
 use bytes::Bytes;
 use kvorum_keyspace::Rule;
-use kvorum_keyspace::catalog::{BACKUP_ROW, Catalog, DICTIONARY_ROW, INDEX_ROW, is_of_front_ends};
+use kvorum_keyspace::catalog::{
+    BACKUP_ROW, Catalog, DICTIONARY_ROW, INDEX_ROW, SWITCHING_ROW, is_of_front_ends,
+};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::command::admin::sweep::{self, Sweeping};
@@ -140,6 +142,18 @@ pub fn putting(rows: &[[Vec<u8>; 3]]) -> ArgsBuf {
     head.chain(rows.iter().flatten().map(Vec::as_slice))
         .chain(last.into_iter().flatten().flatten())
         .collect()
+}
+
+/// Returns the request to the shard manager that lets the changed functions run, if `catalog` postpones any.
+/// Send it only once every shard has `catalog`.
+#[must_use]
+pub fn ending_switch(catalog: &Catalog) -> Option<ArgsBuf> {
+    let row = catalog.rows().get(SWITCHING_ROW)?;
+    Some(putting(&[[
+        SWITCHING_ROW.to_vec(),
+        row.to_vec(),
+        Vec::new(),
+    ]]))
 }
 
 /// Returns the arguments of KVORUM.CATALOG INSTALL that precede its slots.

@@ -7,7 +7,7 @@ pub(super) mod listing;
 pub(crate) mod object;
 pub(super) mod renaming;
 pub(crate) mod scan;
-pub(super) mod sort;
+pub(crate) mod sort;
 
 use kvorum_base::name::by_sign;
 use kvorum_resp::{Args, Replies};

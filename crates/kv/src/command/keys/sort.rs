@@ -138,6 +138,28 @@ impl<'a> Pattern<'a> {
     }
 }
 
+/// Returns the BY and GET patterns by which a request of SORT reads further keys; none for other commands.
+pub fn key_patterns<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let end = if spec.has(Traits::KEY_PATTERNS) {
+        args.len()
+    } else {
+        0
+    };
+    (3..end)
+        .filter(move |at| matches!(args.keyword(at - 1).as_deref(), Some(b"by" | b"get")))
+        .map(move |at| args.get(at))
+        .filter(|pattern| pattern.contains(&b'*'))
+}
+
+/// Returns true if a BY or GET pattern of SORT names `key` for some element.
+#[must_use]
+pub fn pattern_names(pattern: &[u8], key: &[u8]) -> bool {
+    Pattern::parse(pattern).is_some_and(|Pattern { before, after, .. }| {
+        key.strip_prefix(before)
+            .is_some_and(|rest| rest.ends_with(after))
+    })
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Get<'a> {
     Itself,

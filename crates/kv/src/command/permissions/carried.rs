@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! word      | 0 | "rights" | rights, block | the word itself |
-//! rights    | user, block | selectors, varint | for each: selector |
+//! rights    | user, block | selectors, varint | for each: selector | flags 1, for a tracking caller |
 //! selector  | commands, one bit each, block | first arguments | keys | channels |
 //! a list    | 0 for all, or 1 + how many, varint | for each: number, varint | text, block |
 //! ```
@@ -11,8 +11,12 @@
 //! Commands are encoded as numbers, since two versions may assign different ones to a category. A front end
 //! always prefixes the permissions to whatever the client sent, and only the first prefix is read: a client
 //! that forges its own gets a Lua error, or has fewer permissions.
+//!
+//! The flags ask for the keys that the script reads. An unrestricted caller then carries permissions that
+//! allow everything, since a shard ignores the flags before [`Rule::TrackedScriptReads`].
 
 use kvorum_base::cursor::{Reader, put_block, put_varint};
+use kvorum_keyspace::Rule;
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::commands::{Commands, LASTING_BYTES};
@@ -23,8 +27,63 @@ use crate::spec::{Group, Keys, Spec};
 
 const MARK: &[u8] = b"\0rights";
 
+const TRACKING: u8 = 1;
+const UNRESTRICTED: u8 = 2;
+
 const TOO_MANY: &str = "ERR this transaction has too many scripts for a user with so many rules: each script \
     carries them; nothing was done";
+
+/// What a script knows about the client that runs it.
+#[derive(Default, Debug)]
+pub(crate) struct Caller {
+    /// The caller's ACL permissions; `None` if it is unrestricted.
+    pub(crate) permissions: Option<Permissions>,
+    /// True if the reply must list the undeclared keys that the script reads, for `CLIENT TRACKING`.
+    pub(crate) is_tracking: bool,
+}
+
+impl Caller {
+    /// Decodes untrusted bytes. Malformed permissions allow nothing.
+    pub(crate) fn decode(bytes: &[u8], level: u32) -> Self {
+        let mut reader = Reader::new(bytes);
+        let user = reader.block("user").unwrap_or_default().to_vec();
+        let count = reader.varint("selectors").unwrap_or(0);
+        let selectors: Option<_> = (0..count).map(|_| read_selector(&mut reader)).collect();
+        let flags = match selectors.is_some() && Rule::TrackedScriptReads.holds_at(level) {
+            true => reader.u8("flags").unwrap_or(0),
+            false => 0,
+        };
+        let selectors = selectors.unwrap_or_default();
+        Self {
+            permissions: (flags & UNRESTRICTED == 0).then_some(Permissions { user, selectors }),
+            is_tracking: flags & TRACKING != 0,
+        }
+    }
+}
+
+/// Like [`Permissions::carried_by`], but each script also lists the undeclared keys that it reads in its
+/// reply (see [`crate::split_reads`]). `permissions` is `None` for an unrestricted caller.
+#[must_use]
+pub fn listing_reads(
+    permissions: Option<&Permissions>,
+    spec: &'static Spec,
+    args: Args<'_>,
+) -> Option<ArgsBuf> {
+    let unrestricted = Permissions {
+        user: Vec::new(),
+        selectors: vec![Selector {
+            commands: Commands::ALL,
+            first_arguments: Vec::new(),
+            command_rules: Vec::new(),
+            keys: None,
+            channels: None,
+        }],
+    };
+    match permissions {
+        Some(permissions) => permissions.carried_with(&[TRACKING], spec, args),
+        None => unrestricted.carried_with(&[TRACKING | UNRESTRICTED], spec, args),
+    }
+}
 
 impl Permissions {
     /// Checks that the permissions, copied into each script of these requests, stay within the size limit.
@@ -49,17 +108,21 @@ impl Permissions {
     /// check the script's commands. Returns `None` if the request has no script.
     #[must_use]
     pub fn carried_by(&self, spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {
+        self.carried_with(&[], spec, args)
+    }
+
+    fn carried_with(&self, flags: &[u8], spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {
         match spec.keys {
             Keys::Wrapped { at } => {
                 let (inner, argv) = wrapped(spec, args)?;
-                let inner = self.carried_by(inner, argv)?;
+                let inner = self.carried_with(flags, inner, argv)?;
                 Some(args.iter().take(at).chain(inner.as_args().iter()).collect())
             }
             Keys::Transaction => {
                 let Transaction { versions, parts } = Transaction::parse(args).ok()?;
                 let carry = |part: &Part<'_>| match part {
                     Part::Command(argv) => {
-                        self.before_script(Transaction::spec_of(*argv).ok()?, *argv)
+                        self.before_script(flags, Transaction::spec_of(*argv).ok()?, *argv)
                     }
                     Part::Answered(_) => None,
                 };
@@ -71,16 +134,18 @@ impl Permissions {
                 let parts = parts.collect();
                 Some(Transaction { versions, parts }.args())
             }
-            _ => self.before_script(spec, args),
+            _ => self.before_script(flags, spec, args),
         }
     }
 
-    fn before_script(&self, spec: &Spec, args: Args<'_>) -> Option<ArgsBuf> {
+    fn before_script(&self, flags: &[u8], spec: &Spec, args: Args<'_>) -> Option<ArgsBuf> {
         if spec.group != Group::Scripting || spec.keys == Keys::None {
             return None;
         }
         let mut script = MARK.to_vec();
-        put_block(&mut script, &self.encode());
+        let mut rights = self.encode();
+        rights.extend_from_slice(flags);
+        put_block(&mut script, &rights);
         script.extend_from_slice(args.get(1));
         let head = [args.get(0), &script].into_iter();
         Some(head.chain(args.iter().skip(2)).collect())
@@ -107,16 +172,6 @@ impl Permissions {
             );
         }
         out
-    }
-
-    /// Decodes untrusted bytes. Malformed permissions allow nothing.
-    pub(crate) fn decode(bytes: &[u8]) -> Self {
-        let mut reader = Reader::new(bytes);
-        let user = reader.block("user").unwrap_or_default().to_vec();
-        let count = reader.varint("selectors").unwrap_or(0);
-        let selectors: Option<_> = (0..count).map(|_| read_selector(&mut reader)).collect();
-        let selectors = selectors.unwrap_or_default();
-        Self { user, selectors }
     }
 }
 

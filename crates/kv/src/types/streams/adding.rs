@@ -4,11 +4,12 @@ use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
 use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::{ArgCursor, Args};
 
-use super::deleting::References;
+use super::deleting::{References, Trimming};
 use super::ids::{number, parse_id};
 use super::nodes::{NODE_ENTRIES_MAX, in_whole_nodes};
 use super::producers::Sender;
 use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::spec::Cost;
 use crate::types::collections::integer;
 
 const TWO_WAYS: Refusal =
@@ -162,18 +163,18 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Trims the stream, and returns the number of removed entries.
-    pub(super) fn trim(&self, stream: &mut StreamEdit<'_, '_>) -> u64 {
+    /// Begins to trim the stream. The caller must [finish](Trimming::finish) that.
+    pub(super) fn trim(&self, stream: &mut StreamEdit<'_, '_>) -> Trimming {
         let surplus = self.surplus(stream.view());
         let Some(references) = self.minded_references().filter(|_| surplus > 0) else {
             stream.cut(0, surplus);
-            return surplus;
+            return Trimming::done(surplus);
         };
         let last = match self.kept {
             Some(Kept::From(id)) => id.previous().unwrap_or(Id::MIN),
             _ => Id::MAX,
         };
-        references.trim(stream, surplus, last)
+        Trimming::begin(stream, references, surplus, last)
     }
 
     fn minded_references(&self) -> Option<References> {
@@ -203,6 +204,29 @@ impl<'a> Options<'a> {
             true => in_whole_nodes(stream, most),
             false => most - most % NODE_ENTRIES_MAX,
         }
+    }
+}
+
+/// Returns true if XADD or XTRIM may have DELREF or ACKED. A field or value of that name counts too.
+fn may_check_references(args: Args<'_>) -> bool {
+    let is_one =
+        |arg: &[u8]| arg.eq_ignore_ascii_case(b"acked") || arg.eq_ignore_ascii_case(b"delref");
+    args.iter().any(is_one)
+}
+
+pub(super) fn cost_of_xadd(args: Args<'_>) -> Cost {
+    // The shortest such XADD has a key, a strategy with its threshold, the option, an id, a field and a
+    // value.
+    match args.len() >= 7 && may_check_references(args) {
+        true => Cost::References { is_fast: true },
+        false => Cost::Nothing,
+    }
+}
+
+pub(super) fn cost_of_xtrim(args: Args<'_>) -> Cost {
+    match may_check_references(args) {
+        true => Cost::References { is_fast: false },
+        false => Cost::Values,
     }
 }
 

@@ -7,10 +7,11 @@ use kvorum_resp::{Args, Replies};
 use super::ids::{parse_end, parse_id, parse_ids, parse_start};
 use super::ranges::{reply_entry, reply_id};
 use super::{
-    ANY_OUTPUT, PER_ID, READ_ACCESS, Room, edit, no_group, settle, stream_of, stream_or_empty,
+    ANY_OUTPUT, PER_ID, READ_ACCESS, Room, check_limits, edit, no_group, settle, stream_of,
+    stream_or_empty,
 };
 use crate::encode::{Encoder, as_it_is};
-use crate::limits::{ELEMENT_UNITS, LOOKUP_UNITS, STREAM_ENTRIES_AT_ONCE};
+use crate::limits::{ELEMENT_UNITS, LOOKUP_UNITS};
 use crate::refusal::{Done, NOT_AN_INTEGER, Refusal, SYNTAX, fixed, refusing, shown};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, ONE_KEY, Spec};
 use crate::types::collections::integer;
@@ -355,6 +356,7 @@ fn apply_xclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
     let mut group = settled_group(keyspace, args)?;
     let now_ms = keyspace.clock().get();
     let claim = Claim::parse(args.skip(3), now_ms, keyspace.level())?;
+    check_limits(keyspace, claim.ids.len() as u64)?;
     let (key, name) = (args.get(0), args.get(2));
     let at = keyspace.locate(key);
     let claimed = edit(keyspace, at, |stream| {
@@ -378,7 +380,7 @@ fn claim_all(
 ) -> Vec<Id> {
     let mut consumer = stream.consumer(group, name, now_ms);
     consumer.seen_ms = now_ms;
-    let (mut claimed, mut room) = (Vec::new(), Room::ALL);
+    let (mut claimed, mut room) = (Vec::new(), Room::at(claim.level));
     for id in &claim.ids {
         stream.count_lookups(2);
         let index = stream.view().index(*id);
@@ -446,7 +448,7 @@ impl AutoClaim {
                 b"justid" => request.claim.is_only_ids = true,
                 b"count" => match integer(rest.value()?) {
                     Ok(count @ 1..=COUNT_MAX) => {
-                        request.count = count.unsigned_abs().min(STREAM_ENTRIES_AT_ONCE);
+                        request.count = count.unsigned_abs().min(Room::at(level).entries);
                     }
                     _ => return Err(NO_COUNT),
                 },
@@ -475,6 +477,8 @@ fn apply_xautoclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
         .expect("checked before it was logged");
     let group = settled_group(keyspace, args)?;
     let key = args.get(0);
+    let pending = stream_of(keyspace, key).pending_len(group.number);
+    check_limits(keyspace, pending.min(request.count * SCANNED_PER_CLAIM))?;
     let at = keyspace.locate(key);
     let claimed = edit(keyspace, at, |stream| {
         claim_in_order(stream, group.number, args.get(2), &request, now_ms)
@@ -496,7 +500,7 @@ fn claim_in_order(
 ) -> Claimed {
     let mut consumer = stream.consumer(group, name, now_ms);
     consumer.seen_ms = now_ms;
-    let (mut ids, mut gone, mut room) = (Vec::new(), Vec::new(), Room::ALL);
+    let (mut ids, mut gone, mut room) = (Vec::new(), Vec::new(), Room::at(request.claim.level));
     let (mut from, mut looks) = (Some(request.from), request.count * SCANNED_PER_CLAIM);
     let next = loop {
         let next = from.and_then(|from| stream.view().pending(group, from, Id::MAX).next());

@@ -2,8 +2,8 @@
 //!
 //! A group *refers* to an entry that is pending in it, or that it has not read yet.
 
-use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::stream::{Group, Id, StreamEdit, StreamRef};
+use kvorum_keyspace::{KeyAccess, Located, Rule};
 use kvorum_resp::{ArgCursor, Args, Keyword, Replies};
 
 use super::ids::parse_ids;
@@ -96,39 +96,88 @@ impl References {
         }
         true
     }
+}
 
-    /// Trims up to `most` of the oldest entries, but none after `last`, and returns their number. Adjacent
-    /// entries that are not pending in any consumer group are removed in one edit.
-    pub(super) fn trim(self, stream: &mut StreamEdit<'_, '_>, most: u64, mut last: Id) -> u64 {
-        let groups = self.groups(stream.view());
-        if self == Self::Awaited {
+/// The progress of trimming. With DELREF or ACKED it runs in rounds, between which the request's limits are
+/// checked.
+#[must_use]
+pub(super) struct Trimming {
+    references: References,
+    /// The first and the last id that remain to be examined; `None` once trimming is complete.
+    rest: Option<(Id, Id)>,
+    most: u64,
+    removed: u64,
+}
+
+impl Trimming {
+    pub(super) fn done(removed: u64) -> Self {
+        Self {
+            references: References::Kept,
+            rest: None,
+            most: removed,
+            removed,
+        }
+    }
+
+    /// Runs the first round of trimming up to `most` of the oldest entries, but none after `last`.
+    pub(super) fn begin(
+        stream: &mut StreamEdit<'_, '_>,
+        references: References,
+        most: u64,
+        last: Id,
+    ) -> Self {
+        let mut trimming = Self {
+            references,
+            rest: Some((Id::MIN, last)),
+            most,
+            removed: 0,
+        };
+        trimming.run_round(stream);
+        trimming
+    }
+
+    /// Runs the remaining rounds, and returns the number of removed entries.
+    pub(super) fn finish(mut self, keyspace: &mut KeyAccess, at: Located<'_>) -> u64 {
+        while self.rest.is_some() && keyspace.follows(Rule::WholeStreamReads) && keyspace.affords(0)
+        {
+            edit(keyspace, at, |stream| self.run_round(stream));
+        }
+        self.removed
+    }
+
+    /// Examines the next pending entries. Adjacent entries that no group has pending are removed in one edit.
+    fn run_round(&mut self, stream: &mut StreamEdit<'_, '_>) {
+        let Some((mut from, mut last)) = self.rest.take() else {
+            return;
+        };
+        let groups = self.references.groups(stream.view());
+        if self.references == References::Awaited {
             last = groups.iter().map(|group| group.last).fold(last, Id::min);
         }
-        let (mut from, mut left) = (Id::MIN, most);
         for _ in 0..=REFERENCES_AT_ONCE / groups.len().max(1) as u64 {
             stream.count_lookups(1 + groups.len() as u64);
             let view = stream.view();
             // Skip ids that are still pending although their entries are deleted.
             let Some(first) = view.entries(view.indexes(from, last)).next() else {
-                break;
+                return;
             };
             let next_of = |group: &Group| view.pending(group.number, first.id, last).next();
             let pending = groups.iter().filter_map(next_of).map(|(id, _)| id).min();
             let free = view.indexes(from, pending.map_or(last, |id| id.previous().unwrap_or(id)));
-            let count = left.min(free.end - free.start);
+            let count = (self.most - self.removed).min(free.end - free.start);
             stream.cut(free.start, count);
-            left -= count;
-            let Some(id) = pending.filter(|_| left > 0) else {
-                break;
+            self.removed += count;
+            let Some(id) = pending.filter(|_| self.removed < self.most) else {
+                return;
             };
-            if self == Self::Deleted && stream.delete(id) {
-                self.release(stream, &groups, id);
-                left -= 1;
+            if self.references == References::Deleted && stream.delete(id) {
+                self.references.release(stream, &groups, id);
+                self.removed += 1;
             }
-            let Some(next) = id.next() else { break };
+            let Some(next) = id.next() else { return };
             from = next;
         }
-        most - left
+        self.rest = Some((from, last));
     }
 }
 

@@ -9,8 +9,7 @@ use kvorum_resp::{Args, Replies};
 
 use super::progress::Progress;
 use super::ranges::{reply_entries, reply_entry, reply_id};
-use super::{ANY_OUTPUT, READ_ACCESS, groups, stream_or_empty};
-use crate::limits::STREAM_ENTRIES_AT_ONCE;
+use super::{ANY_OUTPUT, READ_ACCESS, Room, check_limits, groups, stream_or_empty};
 use crate::refusal::{Done, Refusal, refusing, wrong_subcommand_of};
 use crate::spec::{Clock, Cost, Flags, Group as Page, Read, SECOND_KEY, Spec};
 use crate::types::collections::integer;
@@ -99,8 +98,19 @@ fn parse_stream(args: Args<'_>) -> Result<Option<u64>, Refusal> {
 
 fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let stream = look_up(keyspace, args.get(2))?;
-    let count = parse_stream(args)?;
+    let most = Room::at(keyspace.level()).entries;
+    let count = parse_stream(args)?.map(|count| if count == 0 { most } else { count.min(most) });
     let (len, head) = (stream.len(), stream.head());
+    if let Some(count) = count {
+        // Each pending entry is listed for its group and for its consumer.
+        let pending = stream
+            .groups()
+            .map(|(_, group)| stream.pending_len(group.number));
+        check_limits(
+            keyspace,
+            len.min(count) + pending.map(|len| 2 * len.min(count)).sum::<u64>(),
+        )?;
+    }
     let nodes = len.div_ceil(NODE_ENTRIES);
     let extension = stream.extension();
     replies.map(9 + usize::from(count.is_none()) + extension.map_or(0, |_| 6));
@@ -124,10 +134,6 @@ fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Do
             }
         }
         return Ok(());
-    };
-    let count = match count {
-        0 => STREAM_ENTRIES_AT_ONCE,
-        count => count.min(STREAM_ENTRIES_AT_ONCE),
     };
     replies.bulk(b"entries");
     reply_entries(keyspace, stream, 0..len.min(count), replies);

@@ -3,22 +3,24 @@
 //! `*` takes its time from the logged clock, which is the same on every replica. If the last entry's id is
 //! not older, the new id follows that one. So ids never go back, wherever a stream moves.
 //!
-//! The size of a reply is bounded ([`Room`]): a client continues from the last id that it got. Trimming is
-//! one splice, however many entries it removes.
+//! A command handles all the entries that it was asked for, or fails as a whole at a limit of its request.
+//! Trimming is one splice, however many entries it removes.
 
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Id, Request, StreamEdit, StreamRef};
-use kvorum_keyspace::{KeyAccess, Located};
+use kvorum_keyspace::{KeyAccess, Located, Rule};
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
-use crate::limits::{STREAM_BYTES_AT_ONCE, STREAM_ENTRIES_AT_ONCE};
-use crate::refusal::{Done, Refusal, SYNTAX, fixed, refusing, shown, wrong_arity};
+use crate::limits::{
+    LISTED_ELEMENT_BYTES, LOOKUP_UNITS, STREAM_BYTES_AT_ONCE, STREAM_ENTRIES_AT_ONCE,
+};
+use crate::refusal::{Done, Refusal, STOPPED, SYNTAX, fixed, refusing, shown, wrong_arity};
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
 use crate::types::collections::typed;
 use crate::types::lists::NO_SUCH_KEY;
-use adding::{Options, Wanted};
+use adding::{Options, Wanted, cost_of_xadd, cost_of_xtrim};
 use ids::{parse_id, parse_ids};
 use ranges::reply_id;
 
@@ -73,6 +75,9 @@ const ADDED_TOO_FEW: Refusal =
 /// cheap.
 const ADDS_PER_SWEEP: u64 = 64;
 
+/// The most lookups and edits that delivering or claiming one entry takes.
+const LOOKUPS_PER_ENTRY_MAX: u64 = 8;
+
 const READ_ACCESS: &[&str] = &["RO", "access"];
 const ANY_OUTPUT: &[&str] = &["nondeterministic_output"];
 const PER_ID: &str = "O(log N) for each id, of N entries";
@@ -81,6 +86,7 @@ const OF_PART: &str = "O(log N + M) for M of N entries";
 const SPECS: &[Spec] = &[
     Spec::write(XADD, "xadd", -5, resolve_xadd, refusing!(apply_xadd))
         .flags(Flags::DENYOOM.with(Flags::FAST))
+        .cost(cost_of_xadd)
         .keys(ONE_KEY, &["RW", "update"])
         .access_notes("UPDATE instead of INSERT because of the optional trimming feature")
         .tips(ANY_OUTPUT)
@@ -98,6 +104,7 @@ const SPECS: &[Spec] = &[
         .summary("Removes entries from a stream.")
         .complexity(PER_ID),
     Spec::write(XTRIM, "xtrim", -4, resolve_xtrim, refusing!(apply_xtrim))
+        .cost(cost_of_xtrim)
         .keys(ONE_KEY, &["RW", "delete"])
         .tips(ANY_OUTPUT)
         .clock(Clock::Used)
@@ -150,7 +157,8 @@ const SPECS: &[Spec] = &[
     .complexity(OF_PART),
 ];
 
-/// The remaining reply budget of a request. The first entry always fits, however long it is.
+/// The remaining reply budget of a request, which is unlimited under [`Rule::WholeStreamReads`]. The first
+/// entry always fits, however long it is.
 #[derive(Clone, Copy, Debug)]
 struct Room {
     entries: u64,
@@ -158,10 +166,13 @@ struct Room {
 }
 
 impl Room {
-    const ALL: Self = Self {
-        entries: STREAM_ENTRIES_AT_ONCE,
-        bytes: STREAM_BYTES_AT_ONCE,
-    };
+    fn at(level: u32) -> Self {
+        let (entries, bytes) = match Rule::WholeStreamReads.holds_at(level) {
+            true => (u64::MAX, u64::MAX),
+            false => (STREAM_ENTRIES_AT_ONCE, STREAM_BYTES_AT_ONCE),
+        };
+        Self { entries, bytes }
+    }
 
     fn is_full(self) -> bool {
         self.entries == 0 || self.bytes == 0
@@ -174,6 +185,17 @@ impl Room {
         self.bytes = self.bytes.saturating_sub(bytes);
         !is_full
     }
+}
+
+/// Checks that the request's limits allow it to read, deliver or claim `entries` entries. If they do not, or
+/// if that takes too long for the event loop, the request is rolled back.
+fn check_limits(keyspace: &KeyAccess, entries: u64) -> Done {
+    let units = entries.saturating_mul(LOOKUP_UNITS);
+    let may_go_on = !keyspace.follows(Rule::WholeStreamReads)
+        || keyspace.affords(units)
+            && keyspace.has_time_for(units.saturating_mul(LOOKUPS_PER_ENTRY_MAX))
+            && keyspace.has_room_for(entries.saturating_mul(LISTED_ELEMENT_BYTES));
+    may_go_on.then_some(()).ok_or(STOPPED)
 }
 
 /// Looks up a stream for a read; empty if the key is absent.
@@ -258,7 +280,7 @@ fn apply_xadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
         reply_id(id, replies);
         return Ok(());
     }
-    let (id, trimmed) = edit(keyspace, at, |stream| {
+    let (id, trimming) = edit(keyspace, at, |stream| {
         let head = stream.view().head();
         if head.last == Id::MAX {
             return Err(NO_MORE_IDS);
@@ -273,6 +295,7 @@ fn apply_xadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
         }
         Ok((id, options.trim(stream)))
     })?;
+    let trimmed = trimming.finish(keyspace, at);
     keyspace.note_besides("xadd", at.key());
     if trimmed > 0 {
         keyspace.note_besides("xtrim", at.key());
@@ -315,7 +338,7 @@ fn apply_xtrim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
     let (at, len) = settle(keyspace, args.get(0))?;
     let surplus = options.surplus(stream_of(keyspace, args.get(0)));
     let trimmed = match len > 0 && surplus > 0 {
-        true => edit(keyspace, at, |stream| options.trim(stream)),
+        true => edit(keyspace, at, |stream| options.trim(stream)).finish(keyspace, at),
         false => 0,
     };
     replies.integer(trimmed as i64);

@@ -17,7 +17,7 @@ use super::ids::parse_id;
 use super::progress::Progress;
 use super::ranges::{reply_entries, reply_entry, reply_id_and_fields};
 use super::waiting::{FOR_ENTRIES, FOR_NEW_ENTRIES};
-use super::{READ_ACCESS, Room, edit, no_group, settle, stream_of, stream_or_empty};
+use super::{READ_ACCESS, Room, check_limits, edit, no_group, settle, stream_of, stream_or_empty};
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Done, Refusal, SYNTAX, fixed, refusing};
 use crate::spec::keys::{args_of, keys_at};
@@ -54,6 +54,8 @@ const LAST_OF_GROUP: Refusal = fixed(
 /// An internal variant of the BLOCK option. With it, an XREAD that finds nothing replies with the ids that
 /// `$` stands for, so that retries wait for entries after those ids.
 pub(super) const PINNING: &[u8] = b"KVORUM.BLOCK";
+
+const FEW_ENTRIES: u64 = 100;
 
 const PER_ENTRY: &str = "O(log N + M) for each stream, of whose N entries M are told";
 
@@ -205,13 +207,14 @@ fn xread(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Don
     let pins: Vec<String> = (streams.iter().filter(|_| request.is_pinning))
         .map(|(_, _, known)| format!("{}-{}", known.ms, known.sequence))
         .collect();
-    let mut room = Room::ALL;
-    let told = streams.into_iter().map(|(key, stream, known)| {
+    let (mut room, mut told, mut entries) = (Room::at(keyspace.level()), Vec::new(), 0);
+    for (key, stream, known) in streams {
         let indexes = stream.indexes_behind(known);
+        entries += request.count.min(indexes.end - indexes.start);
+        check_limits(keyspace, entries)?;
         let indexes = fitting(stream, indexes, request.count, &mut room);
-        (key, stream, indexes)
-    });
-    let told: Vec<_> = told.filter(|(_, _, indexes)| !indexes.is_empty()).collect();
+        told.extend((!indexes.is_empty()).then_some((key, stream, indexes)));
+    }
     match told.len() {
         0 if request.is_pinning => replies.simple(&pins.join(" ")),
         0 => replies.null_array(),
@@ -246,6 +249,17 @@ impl Wanted {
             b"$" => Err(LAST_OF_GROUP),
             _ => parse_id(text).map(Self::Own),
         }
+    }
+
+    /// Returns the most entries that the consumer can get from a stream.
+    fn available(self, stream: StreamRef<'_>, group: &[u8], consumer: &[u8]) -> u64 {
+        let group = stream.group(group).expect("the caller has found it");
+        if matches!(self, Self::New) {
+            let unread = stream.indexes_behind(group.last);
+            return unread.end - unread.start;
+        }
+        let consumer = stream.consumer(group.number, consumer);
+        consumer.map_or(0, |consumer| stream.held_len(group.number, consumer.number))
     }
 }
 
@@ -288,8 +302,7 @@ fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
         }
         wanted.push((key, Wanted::parse(id)?));
     }
-    let mut room = Room::ALL;
-    let mut shares = Vec::new();
+    let (mut room, mut shares, mut entries) = (Room::at(keyspace.level()), Vec::new(), 0);
     for (key, wanted) in wanted {
         let delivery = Delivery {
             group,
@@ -304,6 +317,14 @@ fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
             count: request.count - taken.len() as u64,
             ..request
         };
+        // A small COUNT is estimate enough, and saves the lookups.
+        entries += match request.count {
+            count @ ..=FEW_ENTRIES => count,
+            count => count.min(
+                taken.len() as u64 + wanted.available(stream_of(keyspace, key), group, consumer),
+            ),
+        };
+        check_limits(keyspace, entries)?;
         let at = keyspace.locate(key);
         let returned = edit(keyspace, at, |stream| {
             take_over(stream, delivery, taken);

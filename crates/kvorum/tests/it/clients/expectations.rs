@@ -206,12 +206,50 @@ fn the_output_limits_decide_which_slow_clients_are_closed() {
 
 #[test]
 #[ignore = "takes long"]
-fn idle_times_grow_without_a_policy() {
+fn each_key_has_its_own_idle_time_without_a_policy() {
     let dir = TempDir::new();
     let (_nodes, _routers, ports) = cluster(&dir);
     let mut client = Client::connect(ports[0]).unwrap();
-    say(&mut client, "SET k 1");
-    wait_for("the key to age", || {
-        (number(&say(&mut client, "OBJECT IDLETIME k")) >= 2).then_some(())
+    let set_all = |client: &mut Client, prefix: &str| {
+        let pairs = Vec::from_iter((0..1000).map(|at| format!("{prefix}{at} 1")));
+        assert_eq!(
+            shown(say(client, &format!("MSET {}", pairs.join(" ")))),
+            "OK"
+        );
+    };
+    set_all(&mut client, "idle");
+    let idle_time =
+        |client: &mut Client, at| number(&say(client, &format!("OBJECT IDLETIME idle{at}")));
+    wait_for("the keys to age", || {
+        (idle_time(&mut client, 0) >= 4).then_some(())
+    });
+    (0..120).for_each(|round| set_all(&mut client, &format!("busy{round}:")));
+    // The keys of other shards may have been set a moment later.
+    let times = Vec::from_iter((0..1000).map(|at| idle_time(&mut client, at)));
+    assert!(times.iter().all(|seconds| *seconds >= 3), "{times:?}");
+}
+
+#[test]
+fn a_stream_is_read_whole_at_every_port() {
+    on_shared_cluster(|Shared { ports, .. }| {
+        let fill = "for i = 1, 12001 do redis.call('XADD', KEYS[1], i, 'f', 'v') end";
+        for &port in ports {
+            let mut client = Client::connect(port).unwrap();
+            say(&mut client, "DEL x");
+            client.query(&["EVAL", fill, "1", "x"]).unwrap();
+            say(&mut client, "XGROUP CREATE x g 0");
+            for line in [
+                "XREAD COUNT 12000 STREAMS x 0",
+                "XREAD BLOCK 0 STREAMS x 1",
+                "XREADGROUP GROUP g c COUNT 12000 BLOCK 0 STREAMS x >",
+                "XINFO STREAM x FULL COUNT 12000",
+            ] {
+                assert_eq!(
+                    shown(say(&mut client, line)).matches(" f v").count(),
+                    12_000,
+                    "{line}"
+                );
+            }
+        }
     });
 }

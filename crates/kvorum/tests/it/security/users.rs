@@ -93,6 +93,7 @@ fn assert_log_of_scripts(port: u16) {
         &mut logged_in(port, "ann pass"),
         &mut logged_in(port, "first"),
     );
+    assert_eq!(say(admin, "ACL LOG RESET"), "OK");
     for (call, entry) in [
         (
             "'FLUSHALL'",

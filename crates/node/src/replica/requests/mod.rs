@@ -19,7 +19,7 @@ use crate::clients::OrElse;
 use crate::env::Env;
 use crate::peers::Peers;
 use crate::turn::Outbox;
-use batch::Batches;
+use batch::{BatchNumber, Batches};
 use read_index::ReadIndexRequests;
 use reads::{By, Reads, Size};
 use receipts::{Receipts, Refusals};
@@ -37,6 +37,8 @@ const UNKNOWN: &str = "UNKNOWN the write was sent to the replicas and not confir
 #[derive(Debug)]
 pub(crate) struct Requests {
     pub(crate) batches: Batches,
+    /// The number of the last batch with a copy of the catalog, which may postpone calls of functions.
+    pub(crate) last_install: BatchNumber,
     pub(crate) reads: Reads,
     pub(super) receipts: Receipts,
     pub(crate) refusals: Refusals,
@@ -54,6 +56,7 @@ impl Requests {
     pub(crate) fn new(batch_bytes: usize) -> Self {
         Self {
             batches: Batches::new(batch_bytes),
+            last_install: 0,
             reads: Reads::default(),
             receipts: Receipts::default(),
             refusals: Refusals::default(),

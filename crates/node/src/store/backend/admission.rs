@@ -372,7 +372,12 @@ impl Store {
             executor,
             ..
         } = &mut self.groups[at];
-        let Requests { reads, batches, .. } = requests;
+        let Requests {
+            reads,
+            batches,
+            last_install,
+            ..
+        } = requests;
         let has_reads = order
             .as_mut()
             .is_some_and(|order| order.reads.extract_if(.., |group| group == id).count() > 0);
@@ -394,6 +399,9 @@ impl Store {
             })?;
             let is_read = !operation.is_write();
             let batch = batches.added(ReplyTo { is_read, ..to });
+            if kvorum_kv::is_repeatable(operation.spec) {
+                *last_install = batch;
+            }
             if let Some(order) = &mut order
                 && order.writes.last() != Some(&(*id, batch))
             {

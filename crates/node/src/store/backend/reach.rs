@@ -11,7 +11,7 @@ use kvorum_base::name::database_of;
 use kvorum_front::{
     Admission, Origin, Reason, ReplyTo, Request, RequestRefusal, not_for_cluster_clients,
 };
-use kvorum_kv::spec::Traits;
+use kvorum_kv::spec::{Script, Traits};
 use kvorum_kv::{
     LEVEL_MAX, Operation, PROBE, REFUSAL, Rule, Spec, burst, keys_of_encoded, meets_all_locks,
     names_all_keys,
@@ -248,6 +248,22 @@ fn hides_key(operation: &Operation<'_>) -> bool {
             .any(is_one)
 }
 
+/// Returns whether an operation may call a function that waits for a change of its library, as if for a lock.
+#[inline]
+fn may_await_library(group: &Replica, operation: &Operation<'_>) -> bool {
+    let is_call = |spec: &Spec| spec.script == Some(Script::Function);
+    let queued = (operation.transaction.iter()).flat_map(|transaction| transaction.commands());
+    let mut queued = queued.filter_map(|args| kvorum_kv::find(args).ok());
+    // The change may also be in the log of an earlier primary, or wait for locks among the other requests.
+    (is_call(operation.spec) || queued.any(is_call))
+        && (group
+            .summary()
+            .is_some_and(|state| state.catalog().is_switching())
+            || group.requests.last_install > group.requests.batches.resolved()
+            || !group.may_drive()
+            || !group.loans.requests.is_empty())
+}
+
 /// Returns whether a request must wait until no other is in flight on its connection, because it may find a
 /// key locked. `has_reads` is true if the connection has unanswered reads, which would be logged first.
 #[inline]
@@ -255,7 +271,9 @@ pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: b
     if request.to.origin != Origin::Client || request.is_alone {
         return false;
     }
-    if kvorum_kv::queries_usage(request.operation.spec) {
+    if kvorum_kv::queries_usage(request.operation.spec)
+        || may_await_library(group, request.operation)
+    {
         return true;
     }
     let (raft, executor, batches) = (&group.raft, &group.executor, &group.requests.batches);

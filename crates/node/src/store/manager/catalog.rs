@@ -2,7 +2,8 @@
 //!
 //! The catalog is too large to travel with the shard manager's state. A node takes it from its own replicas,
 //! or from any node that has a newer one: each announces its version to all others, and a node that lags asks
-//! one of them. A cluster that never had a catalog sends no announcements.
+//! one of them. A cluster that never had a catalog sends no announcements. The node's front end then copies
+//! it to the shards led here, if the front end that made the change has not.
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use crate::env::Env;
 use crate::format::manager::ManagerMessage;
 use crate::limits::{CATALOG_TICKS, CUT_OFF_TICKS};
 use crate::peers::Peers;
+use crate::replica::Replica;
 use crate::shared::Shared;
 use crate::store::replicas::Replicas;
 use crate::turn::Outbox;
@@ -57,6 +59,11 @@ impl Catalogs {
         if is_news || env.now_tick.is_multiple_of(CATALOG_TICKS) {
             (shared.peers).broadcast_manager(&ManagerMessage::HasCatalog(version));
         }
+        let led = groups
+            .iter()
+            .filter(|group| group.id != MANAGER && group.leading());
+        let led = led.filter_map(Replica::summary);
+        front.repair_catalogs(led.map(|state| (&**state.catalog(), &**state.served())));
         self.follow_tuning(front.tuning(), env, shared);
         if front.users().is_some_and(|users| users.are_stored()) {
             self.maybe_warn_cut_off(env.now_tick, &shared.peers, &mut shared.out);

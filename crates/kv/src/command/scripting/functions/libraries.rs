@@ -3,11 +3,14 @@
 //! ```text
 //! `l` name of a library               its text
 //! `f` name of a function, lower case  library, block | name, block | flags 1 | description, block, if any
+//! `bswitching`                        the version before the change, varint | for each function: name, block
 //! ```
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use kvorum_base::cursor::{Reader, put_block};
-use kvorum_keyspace::catalog::{FUNCTION_ROW, LIBRARY_ROW, Rows, rows_of};
+use kvorum_base::cursor::{Reader, put_block, put_varint};
+use kvorum_keyspace::catalog::{Catalog, FUNCTION_ROW, LIBRARY_ROW, Rows, SWITCHING_ROW, rows_of};
 
 use crate::command::scripting::script::library::{self, Function};
 use crate::state::Keyspace;
@@ -86,4 +89,31 @@ pub(super) fn add(keyspace: &Keyspace, rows: &mut Rows, text: &[u8]) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Returns the names of the functions whose calls wait until every shard has their change.
+pub(super) fn switching(rows: &Rows) -> impl Iterator<Item = &[u8]> {
+    let mut reader = Reader::new(rows.get(SWITCHING_ROW).map_or(&[][..], |row| &row[..]));
+    let has_version = reader.varint("version").is_ok();
+    std::iter::from_fn(move || reader.block("function").ok().filter(|_| has_version))
+}
+
+/// Adds the functions of all libraries that differ between `before` and `rows` to the switching row. The
+/// version makes each value of that row unique, so a compare-and-swap cannot end a later switch.
+pub(super) fn begin_switch(before: &Catalog, rows: &mut Rows) {
+    let (old, new) = (before.rows(), &*rows);
+    let libraries = all(old).chain(all(new)).map(|(name, _)| name);
+    let changed = BTreeSet::from_iter(libraries.filter(|name| text(old, name) != text(new, name)));
+    if changed.is_empty() {
+        return;
+    }
+    let names = (functions(old).chain(functions(new)))
+        .filter(|(library, _)| changed.contains(library))
+        .map(|(_, function)| function.name.into_bytes());
+    let mut row = Vec::new();
+    put_varint(&mut row, before.version());
+    for name in BTreeSet::from_iter(names.chain(switching(old).map(<[u8]>::to_vec))) {
+        put_block(&mut row, &name);
+    }
+    rows.insert(Bytes::from_static(SWITCHING_ROW), row.into());
 }

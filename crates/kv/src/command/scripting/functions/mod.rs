@@ -3,6 +3,15 @@
 //! Libraries are rows of the catalog. The shard manager's group applies changes to them (`admin::catalog`); a
 //! shard answers all else from its copy. FCALL is logged as EVAL is, with the name of a function in place of
 //! a text.
+//!
+//! A change reaches the shards one after the other. If each used it at once:
+//!
+//! 1. Shard A gets the new library, and a client's call there runs the new function.
+//! 2. The client's next call goes to shard B, which still runs the old one.
+//!
+//! So a change also adds the *switching row*, which names the changed functions. A shard whose copy has that
+//! row postpones their calls, and all listings of libraries. The row is removed only once every shard has it.
+//! So by the time that any shard runs the new function, none runs the old one.
 
 mod libraries;
 
@@ -15,7 +24,8 @@ use kvorum_keyspace::limits::CATALOG_BYTES_MAX;
 use kvorum_rdb::Error;
 use kvorum_resp::{Args, Replies};
 
-use crate::command::compound::speculation::Reader;
+use crate::command::compound::speculation::{Reader, Stop};
+use crate::command::cost::void;
 use crate::command::keys::dump::NO_PAYLOAD;
 use crate::command::scripting::script::library::{self, FLAGS, Function};
 use crate::command::scripting::script::{self, Access, ScriptRequest};
@@ -134,6 +144,10 @@ pub(crate) fn change(
         b"flush" => flush(&mut rows, args).map(|()| None),
         _ => restore(keyspace, &mut rows, args, may_be_done).map(|()| None),
     };
+    if loaded.is_ok() && keyspace.follows(Rule::AtomicLibraries) {
+        keyspace.meter().on_lookups(4 * rows.len() as u64);
+        libraries::begin_switch(keyspace.catalog(), &mut rows);
+    }
     match loaded {
         Err(text) => replies.error_bytes(&text),
         Ok(_) if !keyspace.revise_catalog(&rows) => replies.error(TOO_LARGE),
@@ -285,6 +299,12 @@ fn call(
         reader,
         ..scripts::parse_request(access.keyspace(), args.iter())
     };
+    if is_switching(access.keyspace())
+        && libraries::switching(rows).any(|name| name.eq_ignore_ascii_case(asked.text))
+    {
+        reader.inspect(|reader| reader.stop(Stop::NeedsLog));
+        return postpone(access.keyspace(), replies);
+    }
     let Some((function, text)) = libraries::function(rows, asked.text) else {
         return replies.error("ERR Function not found");
     };
@@ -302,11 +322,26 @@ fn call(
     script::run(access, &asked, replies);
 }
 
+/// Returns true if other shards may lack a change of the libraries that this shard has.
+#[inline]
+pub(crate) fn is_switching(keyspace: &Keyspace) -> bool {
+    keyspace.catalog().is_switching() && keyspace.follows(Rule::AtomicLibraries)
+}
+
+/// Rolls the request back, so that it waits until every shard has the changed libraries.
+fn postpone(keyspace: &Keyspace, replies: &mut Replies<'_>) {
+    keyspace.guard().postpone();
+    void(replies);
+}
+
 fn kill(_: Args<'_>, replies: &mut Replies<'_>) {
     replies.error("NOTBUSY No scripts in execution right now.");
 }
 
 fn dump(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
+    if is_switching(keyspace) {
+        return postpone(keyspace, replies);
+    }
     keyspace
         .meter()
         .on_bytes(keyspace.catalog().encoded().len());
@@ -315,6 +350,9 @@ fn dump(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn stats(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
+    if is_switching(keyspace) {
+        return postpone(keyspace, replies);
+    }
     let rows = keyspace.catalog().rows();
     keyspace.meter().on_lookups(rows.len() as u64);
     replies.map(2);
@@ -332,6 +370,9 @@ fn stats(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
 
 /// Answers FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE].
 fn list(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if is_switching(keyspace) {
+        return postpone(keyspace, replies);
+    }
     let (mut pattern, mut has_code, mut rest) = (None, false, args.cursor_from(2));
     while let Some(option) = rest.keyword() {
         match &*option {

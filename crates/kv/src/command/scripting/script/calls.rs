@@ -17,8 +17,10 @@ use kvorum_resp::{Args, ArgsBuf, Replies, Version};
 use crate::command::compound::speculation::{Reader, Stop};
 use crate::command::keys::listing;
 use crate::command::keys::renaming::parse_database;
+use crate::command::permissions::carried::Caller;
 use crate::command::permissions::{IN_SCRIPT, Permissions};
 use crate::command::scripting::script::guesses::Guesses;
+use crate::command::scripting::script::reads::Reads;
 use crate::command::scripting::script::{
     Access, REDIS_VERSION, SHORT_REPLY_BYTES, ScriptRequest, digest, values,
 };
@@ -129,6 +131,8 @@ pub(super) struct Calls<'a> {
     /// one attempt. It is set if the script runs outside the Raft log, sends commands to other shards, or was
     /// rolled back several times.
     guesses: Option<Guesses>,
+    /// The undeclared keys that the script has read; `None` unless its caller tracks them.
+    reads: Option<Reads<'a>>,
 }
 
 impl<'a> Calls<'a> {
@@ -139,10 +143,12 @@ impl<'a> Calls<'a> {
         slot: Slot,
     ) -> Self {
         let fixed = access.keyspace().fixed();
-        let permissions = asked.permissions.map(|permissions| {
-            access.keyspace().meter().on_bytes(8 * permissions.len());
-            Permissions::decode(permissions)
-        });
+        let caller = asked
+            .permissions
+            .map_or_else(Caller::default, |permissions| {
+                access.keyspace().meter().on_bytes(8 * permissions.len());
+                Caller::decode(permissions, access.keyspace().level())
+            });
         let us = access
             .keyspace()
             .current_step()
@@ -153,7 +159,8 @@ impl<'a> Calls<'a> {
             Access::Reads(_) => BTreeSet::new(),
         };
         Self {
-            permissions,
+            permissions: caller.permissions,
+            reads: caller.is_tracking.then(|| Reads::new(&asked.names)),
             units_max: access.keyspace().units_left(),
             us: us.unwrap_or(access.keyspace().table().slot_version(slot)) % 1000,
             only_reads: only_reads || asked.forbids_writes(&access),
@@ -177,6 +184,10 @@ impl<'a> Calls<'a> {
 
     pub(super) fn spent(&self) -> u64 {
         self.spent
+    }
+
+    pub(super) fn reads(&self) -> Option<&Reads<'a>> {
+        self.reads.as_ref()
     }
 
     pub(super) fn call(&mut self, call: HostCall<'_>) -> Result<Value, Value> {
@@ -387,6 +398,9 @@ impl<'a> Calls<'a> {
         let named = naming::named_at(level, spec, args.as_args(), self.database)?;
         let args = named.as_ref().unwrap_or(args).as_args();
         self.check_keys(spec, args)?;
+        if let Some(reads) = &mut self.reads {
+            reads.note(self.access.keyspace(), spec, args);
+        }
         match (&mut self.access, spec.run) {
             (_, Run::Pure(pure)) => pure(args, replies),
             _ if let Some(reader) = self.reader => reader.read(spec, args, self.version, replies),

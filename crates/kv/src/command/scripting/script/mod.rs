@@ -8,6 +8,7 @@
 //! - [`calls`]: the table `redis`, and which commands a script may run on which keys;
 //! - [`library`]: a text that registers functions, of which FCALL runs one;
 //! - [`guesses`]: speculative replies for keys that are not here yet;
+//! - [`reads`]: the keys that a script has read, for client tracking;
 //! - [`values`]: from replies to values of Lua, and from these to a reply.
 //!
 //! Parsed scripts are cached by their text. That cache, like everything else in [`Interpreter`], is no part
@@ -25,6 +26,7 @@
 mod calls;
 mod guesses;
 pub(crate) mod library;
+pub(crate) mod reads;
 mod values;
 
 use std::cell::{Cell, RefCell};
@@ -272,6 +274,9 @@ pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &m
     keyspace.guard().note_script(0);
     match reply {
         Ok(reply) => {
+            if let Some(reads) = calls.reads().filter(|_| !reply.starts_with(b"-")) {
+                reads.begin_reply(replies);
+            }
             if let Err(error) = replay_stored(&reply, replies) {
                 panic!("the reply of a script: {error}");
             }

@@ -332,7 +332,7 @@ impl Primary<'_> {
             self.end_trip(request, &wants);
             let has_found = Arc::make_mut(&mut request.wants).merge(wants);
             request.findings += u32::from(has_found);
-            if misses_slots && !has_found {
+            if (misses_slots || self.keyspace.catalog().is_switching()) && !has_found {
                 request.not_before_tick = now_tick + LOAN_CHECK_TICKS;
             }
             (request.batch, request.loans) = (None, Vec::new());

@@ -1,0 +1,167 @@
+//! CLIENT PAUSE, MONITOR, ACL LOG and CONFIG RESETSTAT at a one-Redis port cover all nodes and routers.
+
+use kvorum_sim::cluster::options::Options;
+use kvorum_sim::cluster::reply::Reply;
+use kvorum_sim::cluster::scale::{Port, Ring, Session};
+use kvorum_sim::on_seeds;
+
+fn options(seed: u64) -> Options {
+    Options {
+        is_exact: false,
+        has_slow_steps: false,
+        ..Options::draw(seed).about_ports()
+    }
+}
+
+/// Connects to every one-Redis port, and to the cluster port of the node that leads the shard of `{b}`.
+fn everywhere(ring: &Ring) -> Vec<Session> {
+    let ports = ring.ports().into_iter().chain([Port::Cluster(1)]);
+    ports.map(|port| ring.connect_at(port)).collect()
+}
+
+#[test]
+fn no_write_takes_effect_between_the_replies_of_pause_and_unpause() {
+    const WRITES: usize = 20;
+    on_seeds(10, |seed| {
+        Ring::run(options(seed), async |ring| {
+            for port in ring.ports() {
+                let (operator, writers) = (ring.connect_at(port), everywhere(ring));
+                assert_eq!(operator.say("SET {b} 0").await, "OK");
+                // These writes are under way when the pause begins.
+                ring.host(2)
+                    .hang_disk(ring.cluster.world.now() + kvorum_sim::world::ms(100));
+                ring.host(3)
+                    .hang_disk(ring.cluster.world.now() + kvorum_sim::world::ms(100));
+                writers
+                    .iter()
+                    .for_each(|writer| writer.tell(&["INCR {b}"; WRITES]));
+                ring.sent_within(20).await;
+                assert_eq!(operator.say("CLIENT PAUSE 60000 WRITE").await, "OK");
+                let before = operator.say("GET {b}").await;
+                writers.iter().for_each(|writer| writer.tell(&["INCR {b}"]));
+                ring.sent_within(1_000).await;
+                assert_eq!(operator.say("GET {b}").await, before, "{port:?}");
+                assert_eq!(ring.connect(2).say("CLIENT UNPAUSE").await, "OK");
+                ring.sent_within(500).await;
+                let all = (WRITES + 1) * writers.len();
+                assert_eq!(operator.say("GET {b}").await, all.to_string(), "{port:?}");
+            }
+        });
+    });
+}
+
+#[test]
+fn a_router_that_starts_during_a_pause_joins_it_and_a_cluster_client_pauses_only_its_node() {
+    Ring::run(options(1), async |ring| {
+        let (operator, router) = (ring.connect(1), &ring.cluster.routers()[0]);
+        router.end();
+        assert_eq!(operator.say("CLIENT PAUSE 3000 WRITE").await, "OK");
+        router.start();
+        ring.sent_within(500).await;
+        ring.connect_router().tell(&["SET k 1"]);
+        ring.sent_within(2_000).await;
+        assert_eq!(operator.say("GET k").await, "nil");
+        ring.sent_within(1_000).await;
+        assert_eq!(operator.say("GET k").await, "1");
+
+        let node = ring.connect_at(Port::Cluster(2));
+        assert_eq!(node.say("CLIENT PAUSE 60000 WRITE").await, "OK");
+        assert_eq!(operator.say("INCR k").await, "2");
+    });
+}
+
+/// Returns the commands that a monitor has got, without their times and addresses, in sorted order.
+async fn commands_seen(monitor: &Session) -> Vec<String> {
+    let lines = monitor.received().await;
+    let lines = lines.iter().map(Reply::args);
+    let mut commands =
+        Vec::from_iter(lines.filter_map(|line| Some(line.split_once("] ")?.1.replace('"', ""))));
+    commands.sort();
+    commands
+}
+
+#[test]
+fn a_monitor_gets_each_command_of_every_client_and_script_once() {
+    on_seeds(10, |seed| {
+        Ring::run(options(seed), async |ring| {
+            let (clients, mut monitors) = (everywhere(ring), Vec::new());
+            for port in ring.ports() {
+                monitors.push(ring.connect_at(port));
+                assert_eq!(monitors[monitors.len() - 1].say("MONITOR").await, "OK");
+                // The second round comes after the first lease has ended.
+                for wait_ms in [0, 7_000] {
+                    ring.sent_within(wait_ms).await;
+                    let mut expected = Vec::new();
+                    for (number, client) in clients.iter().enumerate() {
+                        let lines = [
+                            format!("SET {{b}}{number} 1"),
+                            format!("EVAL return(redis.call('GET',KEYS[1])) 1 {{b}}{number}"),
+                        ];
+                        assert_eq!(client.say(&lines[0]).await, "OK");
+                        assert_eq!(client.say(&lines[1]).await, "1");
+                        expected.extend(lines.into_iter().chain([format!("GET {{b}}{number}")]));
+                    }
+                    expected.sort();
+                    ring.sent_within(100).await;
+                    for monitor in &monitors {
+                        assert_eq!(commands_seen(monitor).await, expected, "{port:?}");
+                    }
+                }
+            }
+        });
+    });
+}
+
+#[test]
+fn acl_log_lists_and_resets_the_denials_of_all_processes() {
+    Ring::run(options(1), async |ring| {
+        let clients = everywhere(ring);
+        for port in ring.ports() {
+            for (number, client) in clients.iter().enumerate() {
+                assert!(
+                    client
+                        .say(&format!("AUTH user{number} x"))
+                        .await
+                        .starts_with("WRONGPASS")
+                );
+            }
+            let operator = ring.connect_at(port);
+            let log = operator.say("ACL LOG").await;
+            for number in 0..clients.len() {
+                assert_eq!(
+                    log.matches(&format!("username user{number} ")).count(),
+                    1,
+                    "{log}"
+                );
+            }
+            assert_eq!(
+                operator.say("ACL LOG 2").await.matches("username").count(),
+                2
+            );
+            assert_eq!(operator.say("ACL LOG RESET").await, "OK");
+            assert_eq!(ring.connect(1).say("ACL LOG").await, "");
+        }
+    });
+}
+
+#[test]
+fn resetstat_resets_the_counters_of_all_processes() {
+    Ring::run(options(1), async |ring| {
+        let clients = Vec::from_iter(ring.ports().into_iter().map(|port| ring.connect_at(port)));
+        for operator in &clients {
+            for (client, key) in clients.iter().zip(["a", "b", "c"].iter().cycle()) {
+                assert_eq!(client.say(&format!("STRLEN {key}")).await, "0");
+            }
+            assert_eq!(operator.say("CONFIG RESETSTAT").await, "OK");
+            ring.sent_within(100).await;
+            assert_eq!(operator.say("GET a").await, "nil");
+            for client in &clients {
+                let info = client.say("INFO stats commandstats").await;
+                assert!(
+                    info.contains("keyspace_misses:1\r") && !info.contains("strlen"),
+                    "{info}"
+                );
+            }
+        }
+    });
+}
