@@ -242,8 +242,8 @@ pub const FIRST_USERS_DEADLINE_TICKS: u64 = 200;
 /// to report it to the primaries in a heartbeat.
 pub const SETTING_SPREAD_TICKS: u64 = 20;
 
-/// The ticks between a node's checks for shards that lack a change of the catalog. It repairs them at the
-/// second check that finds the same catalog, since the change's own front end is normally faster.
+/// The ticks between a node's checks for an unfinished change of the catalog. It completes the change only at
+/// the second such check in a row, since the change's own front end is normally faster.
 pub(crate) const CATALOG_REPAIR_TICKS: u64 = 30;
 
 /// The most entries of ACL LOG, unless `acllog-max-len` is set. The oldest entry is dropped first.

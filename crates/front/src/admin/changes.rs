@@ -217,7 +217,7 @@ impl Changes {
         for change in self.spreading.extract_if(.., has_spread) {
             match change.then {
                 Then::Reply(reply) if !change.is_of_shards => {
-                    cx.clients.reply_stored(change.request_id, &reply)
+                    cx.clients.reply_stored(change.request_id, &reply);
                 }
                 then => self.installs.install(cx, change.request_id, then),
             }

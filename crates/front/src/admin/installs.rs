@@ -64,8 +64,8 @@ struct Install {
 #[derive(Default, Debug)]
 pub(crate) struct Installs {
     all: BTreeMap<(ConnId, u32), Install>,
-    /// The version of this process's catalog at the last check for shards that lack it.
-    checked_version: u64,
+    /// True if the last check of this node's shards has found a change unfinished.
+    was_unfinished: bool,
 }
 
 impl Installs {
@@ -96,26 +96,26 @@ impl Installs {
         cx: &mut Context,
         led: impl Iterator<Item = (&'a Catalog, &'a SlotSet)>,
     ) {
-        let (newest, request_id) = (
-            Arc::clone(&cx.env.catalog),
-            RequestId::by_nobody(REPAIR_SEQ),
-        );
-        if !cx.env.now_tick.is_multiple_of(CATALOG_REPAIR_TICKS)
-            || std::mem::replace(&mut self.checked_version, newest.version()) != newest.version()
-            || self.has(request_id)
-        {
+        let request_id = RequestId::by_nobody(REPAIR_SEQ);
+        if !cx.env.now_tick.is_multiple_of(CATALOG_REPAIR_TICKS) || self.has(request_id) {
             return;
         }
+        let newest = Arc::clone(&cx.env.catalog);
         let lacks = |copy: &Catalog| {
             copy.version() < newest.version() && !rows_of_shards(copy).eq(rows_of_shards(&newest))
         };
         let led = Vec::from_iter(led);
         let lagging = led.iter().filter(|(copy, _)| lacks(copy));
         let slots = SlotSet::of_runs(lagging.flat_map(|(_, slots)| slots.runs()));
-        if !slots.is_empty() {
+        let is_unfinished = !slots.is_empty() || newest.is_switching() && !led.is_empty();
+        if std::mem::replace(&mut self.was_unfinished, is_unfinished) && is_unfinished {
+            // This node's shards come first, so that they do not wait for a shard that is down.
+            let slots = if slots.is_empty() {
+                SlotSet::all()
+            } else {
+                slots
+            };
             self.begin(cx, request_id, Some(newest), slots, Then::Nothing);
-        } else if newest.is_switching() && !led.is_empty() {
-            self.install(cx, request_id, Then::Nothing);
         }
     }
 
@@ -152,7 +152,10 @@ impl Installs {
             (self.all.remove(&request_id.key())).expect("the install of a sub-request");
         let why = match outcome.value() {
             Ok(_) if install.left.is_empty() => return self.install(cx, request_id, install.then),
-            Ok(reply) if let Some(Covered { slots, .. }) = Covered::read(reply) => {
+            Ok(reply)
+                if let Some(Covered { slots, .. }) = Covered::read(reply)
+                    && slots.meets(&install.left) =>
+            {
                 install.left.remove_all(&slots);
                 return self.go_on(cx, request_id, install);
             }
@@ -188,7 +191,7 @@ impl Installs {
         } else {
             return match install.then {
                 Then::Reply(reply) => {
-                    (cx.clients).reply(request_id, |replies| replies.encoded(&reply))
+                    (cx.clients).reply(request_id, |replies| replies.encoded(&reply));
                 }
                 Then::Rerun(args) => cx.run_again(&own_call(request_id, &args, deadline_tick)),
                 Then::Change(args) => cx.send_to_manager(request_id, &args, deadline_tick),

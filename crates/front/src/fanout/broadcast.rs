@@ -245,27 +245,22 @@ impl Fanout {
     /// Has a client's request broadcast again in the next tick. Returns false instead, if its first broadcast
     /// is `ticks_max` old.
     pub(crate) fn repeat_broadcast(&mut self, conn: ConnId, now_tick: u64, ticks_max: u64) -> bool {
-        let findings = self.findings.get_mut(&conn);
-        let findings = findings.filter(|findings| now_tick < findings.since_tick + ticks_max);
-        findings
-            .map(|findings| findings.repeat_tick = Some(now_tick + 1))
-            .is_some()
+        let Some(findings) = self.findings.get_mut(&conn) else {
+            return false;
+        };
+        findings.repeat_tick = (now_tick < findings.since_tick + ticks_max).then_some(now_tick + 1);
+        findings.repeat_tick.is_some()
     }
 
     /// Sends this process's catalog to all other nodes and routers, if a one-Redis client has changed it.
     pub(crate) fn announce_catalog(&mut self, cx: &mut Context, request_id: RequestId) {
-        if !cx
-            .clients
-            .get(request_id.conn)
-            .is_some_and(Client::is_one_redis)
-        {
+        let client = cx.clients.get(request_id.conn);
+        if !client.is_some_and(Client::is_one_redis) {
             return;
         }
         // Every process is to take the catalog, so the slots have no meaning.
-        let mut args: ArgsBuf = kvorum_kv::installing(cx.env.catalog.encoded())
-            .iter()
-            .collect();
-        [b"0"; 2].iter().for_each(|slot| args.push(*slot));
+        let head = kvorum_kv::installing(cx.env.catalog.encoded());
+        let args: ArgsBuf = head.into_iter().chain([&b"0"[..]; 2]).collect();
         let nodes = cx.router.remote.reachable_nodes(cx.env.now_tick);
         let findings = Findings {
             seq: request_id.seq,
