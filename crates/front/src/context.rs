@@ -26,6 +26,12 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// Returns true while this process has started too recently to know the cluster's feature level.
+    #[inline]
+    pub(crate) fn is_level_unknown(&self) -> bool {
+        self.env.is_level_guessed || !self.router.remote.was_reached && self.env.is_router()
+    }
+
     pub(crate) fn send(&mut self, call: &Call<'_>, slot: Slot, owner: Owner) {
         self.send_args(call, call.args.into(), slot, owner);
     }

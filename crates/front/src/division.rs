@@ -41,9 +41,9 @@ impl Division {
     }
 
     /// Remembers the slots that each shard has covered in a read of all slots that began at `since_tick`.
-    pub(crate) fn learn(&mut self, parts: Vec<SlotSet>, since_tick: u64) {
+    pub(crate) fn learn(&mut self, parts: &[SlotSet], since_tick: u64) {
         if since_tick >= self.reset_tick {
-            self.parts = parts;
+            self.parts = parts.to_vec();
         }
     }
 
@@ -56,6 +56,11 @@ impl Division {
         if (known.term, known.index) < (point.term, point.index) {
             *known = point;
         }
+    }
+
+    /// Forgets the shards' progress. A new link may lead to a recreated cluster, whose logs are shorter.
+    pub(crate) fn forget_points(&mut self) {
+        self.points.clear();
     }
 
     /// Forgets the parts now and then, since those of one shard are never joined otherwise.

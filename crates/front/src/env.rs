@@ -45,6 +45,8 @@ pub(crate) struct Env {
     /// The level that the cluster has or is about to have. After a restart `level` is too low for a while, so a
     /// guarantee of a level must depend on this one. A shard refuses a feature that it lacks.
     pub(crate) expected_level: u32,
+    /// True while a node that has just started has not heard from all others, and so guesses `expected_level`.
+    pub(crate) is_level_guessed: bool,
     /// The IP address of each named host to which this node has a peer link.
     pub(crate) peer_ips: BTreeMap<String, String>,
     pub(crate) counters: Counters,

@@ -239,8 +239,11 @@ impl Validation {
             return self.read_again(cx);
         }
         if self.is_serial() && self.round == Round::Check {
-            if attempt_ms > PAUSE_MS_MAX {
-                return Progress::Failed(TOO_LONG.to_vec());
+            match (attempt_ms > PAUSE_MS_MAX, self.failures) {
+                // The first attempt may have waited for an election or a lock.
+                (true, 1) => return self.read_again(cx),
+                (true, _) => return Progress::Failed(TOO_LONG.to_vec()),
+                (false, _) => {}
             }
             self.pause_ms = (2 * attempt_ms).clamp(self.pause_ms, PAUSE_MS_MAX);
         }
@@ -277,7 +280,7 @@ impl Validation {
     }
 
     /// Lets the shards resume their writes, without waiting for their replies.
-    fn end_pause(&self, cx: &mut Context, call: &Call<'_>) {
+    pub(crate) fn end_pause(&self, cx: &mut Context, call: &Call<'_>) {
         if self.token != 0 {
             self.send(cx, call, [b"DRAIN", b"0", &self.marker()], Owner::Nobody);
         }

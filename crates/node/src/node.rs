@@ -439,6 +439,9 @@ fn announce_rules(store: &Store, front: &mut Front) {
     let is_expected = peers.level_in_use < newest
         && follows(Rule::AtomicOverShards)
         && (config.members.keys()).all(|node| peers.can_apply(*node, newest));
+    let is_guess = is_expected
+        && store.env.has_just_begun()
+        && store.env.common_level(&Default::default(), peers).is_none();
     front.set_level(
         peers.level_in_use,
         if is_expected {
@@ -446,5 +449,6 @@ fn announce_rules(store: &Store, front: &mut Front) {
         } else {
             peers.level_in_use
         },
+        is_guess,
     );
 }

@@ -66,7 +66,7 @@ impl Changes {
             return Ok(());
         }
         let args = kvorum_kv::change_of_catalog(call.args, call.mode != PortMode::Redis);
-        match Rule::AtomicLibraries.holds_at(cx.env.level) {
+        match Rule::AtomicLibraries.holds_at(cx.env.expected_level) {
             true => self.installs.change_libraries(cx, request_id, args),
             false => cx.send_to_manager(request_id, &args, deadline_tick),
         }

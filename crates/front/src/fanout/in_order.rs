@@ -144,6 +144,9 @@ impl Fanout {
             Ok(None) => (reading.validation.as_mut())
                 .map_or(Progress::Valid, |one| one.end_attempt(cx, &call)),
         };
+        if let (Progress::Failed(_), Some(validation)) = (&progress, &reading.validation) {
+            validation.end_pause(cx, &call);
+        }
         self.end_range(cx, &call, reading, progress);
     }
 

@@ -81,6 +81,8 @@ pub(crate) struct Sweep {
     open: usize,
     /// The slots that each shard has answered for, if the shards are asked concurrently.
     covered: Vec<SlotSet>,
+    /// The division of the slots by which this attempt asks the shards concurrently.
+    parts: Vec<SlotSet>,
     since_tick: u64,
     /// The first failure of a concurrent sub-request. The client gets it once the others are answered.
     failure: Option<RequestRefusal>,
@@ -138,7 +140,7 @@ impl Sweep {
         let mut parts = vec![self.left.clone()];
         if self.is_concurrent() {
             let left = std::mem::replace(&mut self.left, SlotSet::none());
-            parts = Vec::from_iter(cx.division.parts().iter().map(|part| part.common(&left)));
+            parts = Vec::from_iter(self.parts.iter().map(|part| part.common(&left)));
         }
         for slots in parts {
             if let Some((slot, args)) = self.question(&slots, chance) {
@@ -327,6 +329,7 @@ impl Fanout {
             left,
             open: 0,
             covered: Vec::new(),
+            parts: cx.division.parts(),
             since_tick: cx.env.now_tick,
             failure: None,
             validation: None,
@@ -371,7 +374,8 @@ impl Fanout {
             return self.end_sweep(cx, call, sweep, Progress::Valid);
         }
         if sweep.is_concurrent() {
-            (cx.division).learn(std::mem::take(&mut sweep.covered), sweep.since_tick);
+            sweep.parts = std::mem::take(&mut sweep.covered);
+            cx.division.learn(&sweep.parts, sweep.since_tick);
         }
         // The shards' checksums of their key range bounds sum to 0, unless a range moved and keys were missed
         // or seen twice.

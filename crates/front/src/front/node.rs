@@ -286,8 +286,9 @@ impl Front {
     }
 
     /// Records the highest feature level that any shard is known to have enabled, and the `expected` one that
-    /// the cluster has or is about to have.
-    pub fn set_level(&mut self, level: u32, expected: u32) {
+    /// the cluster has or is about to have. `is_guess` is true until the other nodes have told their levels.
+    pub fn set_level(&mut self, level: u32, expected: u32, is_guess: bool) {
+        self.cx.env.is_level_guessed = is_guess;
         links::set_level(&mut self.cx, level, expected);
     }
 

@@ -50,15 +50,7 @@ impl Front {
         if clients.pause.holds(spec, self.cx.env.now_tick) && !clients.is_link(request_id.conn) {
             return Err(Cause::Pause);
         }
-        if !self.cx.router.remote.was_reached
-            && self.cx.env.is_router()
-            && (spec.all_keys.is_some()
-                || matches!(
-                    spec.run,
-                    Run::Node(NodeCommand::Range | NodeCommand::Search(_))
-                ))
-        {
-            // The cluster's feature level decides whether this is atomic, and a new router does not know it.
+        if self.cx.is_level_unknown() && is_atomic_by_level(spec) {
             return Err(Cause::Group(0));
         }
         if self.pubsub.withholds_for(&self.cx, request_id.conn) {
@@ -378,6 +370,12 @@ fn may_overtake(spec: &Spec) -> bool {
                     | Unwatch
             )
     )
+}
+
+/// Returns true for the commands that are atomic over shards only from some feature level on.
+fn is_atomic_by_level(spec: &Spec) -> bool {
+    use NodeCommand::{Function, Range, Search};
+    spec.all_keys.is_some() || matches!(spec.run, Run::Node(Function | Range | Search(_)))
 }
 
 /// Validates a non-cluster client's keyless request, and refuses commands that only nodes may send.

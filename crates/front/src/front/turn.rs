@@ -54,7 +54,10 @@ impl Front {
                     self.cx.clients.resumed.insert(conn);
                 }
             }
-            Event::LinkUp { link } => self.cx.router.remote.link_up(&self.cx.env, link),
+            Event::LinkUp { link } => {
+                self.cx.division.forget_points();
+                self.cx.router.remote.link_up(&self.cx.env, link);
+            }
             Event::LinkDown { link, reason } => {
                 self.cx.router.link_down(&mut self.cx.env, link, reason);
             }

@@ -92,6 +92,8 @@ struct Search {
     /// shard's checksum of its key range bounds. The sum is zero unless keys moved between ranges meanwhile.
     covered: Vec<SlotSet>,
     seam: i64,
+    /// The division of the slots by which all shards are asked at once.
+    parts: Vec<SlotSet>,
     validation: Option<Validation>,
     /// The keys that FT.DROPINDEX has found at each shard.
     found: Vec<Vec<Vec<u8>>>,
@@ -178,6 +180,7 @@ impl Searches {
             open: 0,
             covered: Vec::new(),
             seam: 0,
+            parts: cx.division.parts(),
             validation: None,
             found: Vec::new(),
         };
@@ -306,8 +309,8 @@ impl Searches {
             }
             Ok(None) => {
                 if matches!(search.stage, Stage::Searching(..)) {
-                    let covered = std::mem::take(&mut search.covered);
-                    cx.division.learn(covered, search.order.since_tick);
+                    search.parts = std::mem::take(&mut search.covered);
+                    cx.division.learn(&search.parts, search.order.since_tick);
                 }
                 let call = search.order.call(cx);
                 (search.validation.as_mut())
@@ -526,7 +529,7 @@ impl Search {
     }
 
     fn query_all(&mut self, cx: &mut Context) {
-        for slots in cx.division.parts() {
+        for slots in self.parts.clone() {
             self.query(cx, &slots);
         }
     }

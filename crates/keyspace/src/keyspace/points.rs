@@ -10,6 +10,10 @@ impl<D> Keyspace<D> {
     /// Records that the following changes are made by applying the log entry at `index`.
     pub fn begin_entry(&mut self, index: Index) {
         self.access.table.stamps.begin_entry(index);
+        // A write over an expired key creates a key, although the table only replaces one.
+        if self.stores_expired() {
+            self.access.table.stamps.bulk_change = index;
+        }
     }
 
     /// Records that the state includes the log up to `applied`. Call it after an entry or a snapshot load.

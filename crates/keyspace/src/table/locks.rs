@@ -88,6 +88,8 @@ impl Table {
         let (at, name_change) = (self.locate(name), self.stamps.name_change);
         let lent = self.take_entry(at);
         let lent_version = lent.as_ref().map(Entry::version);
+        // A key with a deadline may have expired while it was lent.
+        let has_existed = (lent.as_ref()).is_some_and(|entry| entry.due() == Due::default());
         self.garbage.add_entries(lent);
         let state = self.slots.get_mut(at.slot());
         state.version = key.version.max(state.version + 1);
@@ -100,7 +102,7 @@ impl Table {
                 }
                 entry.set_version(version);
                 self.put_new(at, entry);
-                if lent_version.is_some() {
+                if has_existed {
                     self.stamps.name_change = name_change;
                 }
             }

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use kvorum_base::ConnId;
 use kvorum_front::{Front, Origin, ReplyTo, RequestRefusal};
 use kvorum_kv::command::read_contained;
+use kvorum_kv::validation::PauseRequest;
 use kvorum_kv::work::{begin_contained, step_contained};
 use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Keyspace, Run, WORK_UNITS_PER_TURN, Work, search};
 
@@ -249,7 +250,12 @@ impl Clients {
             self.front.refuse(to, RequestRefusal::CLIENT_GONE);
             return None;
         }
-        if !self.long_reads.queues.contains_key(&to.pipeline()) {
+        // Writes are paused until such a read has begun, so it does not wait for its connection's others.
+        let ends_pause = matches!(
+            PauseRequest::of(spec, args),
+            Some(PauseRequest::Read { .. })
+        );
+        if ends_pause || !self.long_reads.queues.contains_key(&to.pipeline()) {
             // Check this turn's budget before setting up a search: the setup is wasted if the search must
             // wait.
             let is_too_late =

@@ -305,8 +305,13 @@ impl Remote {
             env.is_upgrading = !self.links.iter().any(|link| link.takes_bursts);
             env.lacks_large_values = !self.links.iter().any(|link| link.takes_large_values);
             env.level = self.links.iter().map(|link| link.level).fold(0, u32::max);
-            let expected = self.links.iter().map(|link| link.expected_level);
-            env.expected_level = expected.fold(env.level, u32::max);
+            // A node that has just started may not have heard of an older one, which reports no expectation.
+            let told = self
+                .links
+                .iter()
+                .filter(|link| link.level > 0 && link.state != State::Down);
+            let expected = told.map(|link| link.expected_level).min();
+            env.expected_level = env.level.max(expected.unwrap_or(0));
         }
     }
 }
