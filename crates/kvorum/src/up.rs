@@ -95,11 +95,12 @@ pub(crate) struct Options {
     /// process, divided by the number of nodes]
     #[arg(long, env = "KVORUM_THREADS", value_name = "N")]
     threads: Option<u16>,
-    /// Write a backup every hour to this folder, or to s3://BUCKET/FOLDER [default: as at the last start]
+    /// Write a backup every hour to this folder, or to s3://BUCKET/FOLDER [default: as at the last
+    /// start]
     #[arg(long, env = "KVORUM_BACKUP_TO", value_name = "FOLDER|URL")]
     backup_to: Option<String>,
-    /// Also keep a journal of all changes beside the backups, written at this interval, such as 1s [default: as
-    /// at the last start]
+    /// Also keep a journal of all changes beside the backups, written at this interval, such as 1s
+    /// [default: as at the last start]
     #[arg(long, env = "KVORUM_JOURNAL_EVERY", value_name = "TIME")]
     journal_every: Option<Interval>,
     /// Do not enable a new version's features until `kvorum ctl upgrade finish`, so that the old version can

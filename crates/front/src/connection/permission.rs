@@ -85,8 +85,8 @@ impl Client {
         is_refused.then_some(standby::CLOSED.as_bytes())
     }
 
-    /// Returns true if the client may not write while an import follows a Redis. Other front ends have checked
-    /// their own clients, and a closed cluster has its own rule.
+    /// Returns true if the client may not write while an import follows a Redis. Other front ends have
+    /// checked their own clients, and a closed cluster has its own rule.
     #[cold]
     pub(crate) fn is_read_only(&self, env: &Env) -> bool {
         let is_importer = self.profile.name == IMPORTER.as_bytes() && self.is_admin();

@@ -197,7 +197,13 @@ fn write(
     if report.skips_indexes && path.with_added_extension("search").exists() {
         println!("search indexes are not exported: {text}.search is that of an earlier export");
     }
-    let unportable = match order.server.dialect {
+    print_lists(&report, order.server, options);
+    Ok(())
+}
+
+/// Prints the keys that the loading server will not get exactly as they are.
+fn print_lists(report: &export::Report, server: Server, options: &Options) {
+    let unportable = match server.dialect {
         Dialect::Padded => {
             "streams need --for if Redis 8.8, Valkey 9.1 or a later server loads the file"
         }
@@ -216,5 +222,4 @@ fn write(
         }
     };
     print!("{}", report.module_keys.listed(module_keys));
-    Ok(())
 }

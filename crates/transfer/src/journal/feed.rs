@@ -212,7 +212,7 @@ impl Feed<'_> {
                     }
                 }
                 if low == first && self.archive.batch(first)?.header.previous_ms >= since_ms {
-                    // Retention has removed changes since then. No batch has this parent, so a gap is printed.
+                    // Retention has removed later changes. No batch has this parent, so a gap is printed.
                     self.previous = Some(BatchId::default());
                 }
                 self.since_ms = since_ms;
