@@ -232,9 +232,13 @@ impl Front {
         if spec.is_message() {
             return self.pubsub.send_message(&mut self.cx, &call);
         }
-        if spec.is_read() && merge_of(spec).is_some() && slot_of_keys(keys_of(spec, args)).is_err()
-        {
-            return (self.fanout).gather(&mut self.cx, &call, Goal::Moment { tries: 1 });
+        if merge_of(spec).is_some() && slot_of_keys(keys_of(spec, args)).is_err() {
+            if spec.is_read() {
+                return (self.fanout).gather(&mut self.cx, &call, Goal::Moment { tries: 1 });
+            }
+            if let Err(refusal) = kvorum_kv::resolve(spec, args, &mut Vec::new()) {
+                return self.cx.clients.reply_error(call.request_id, refusal.text());
+            }
         }
         let slot = slot_of(member.first_key());
         let home = key_of_large_value(spec, args).map(|name| self.cx.env.ranges.slot_of(name));

@@ -80,7 +80,7 @@ fn a_write_waits_while_another_shard_removes_what_has_filled_the_node() {
 }
 
 #[test]
-fn a_flush_beside_another_database_goes_in_short_steps() {
+fn a_flush_beside_another_database_removes_any_number_of_keys() {
     let mut bench = bench(64 << 20);
     bench.exchange("redis-e", NODES[0], "SET stays 1; SELECT 1");
     for thousand in 0..30 {
@@ -88,10 +88,8 @@ fn a_flush_beside_another_database_goes_in_short_steps() {
         bench.exchange("redis-e", NODES[0], &format!("MSET{pairs}"));
         bench.tick(1);
     }
-    let [before, after] = ["DBSIZE", "FLUSHDB ASYNC"].map(|line| {
-        bench.exchange("redis-e", NODES[0], line);
-        bench.status_of(NODES[0]).groups.swap_remove(0)
-    });
-    assert_eq!(after.keys, 1);
-    assert!(after.applied - before.applied >= 15, "{before:?} {after:?}");
+    let early = bench.exchange("redis-e", NODES[0], "FLUSHDB ASYNC");
+    bench.tick(10);
+    assert_eq!(early + &bench.trace, "redis-e: +OK\n");
+    assert_eq!(bench.status_of(NODES[0]).groups[0].keys, 1);
 }
