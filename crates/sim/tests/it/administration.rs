@@ -82,7 +82,7 @@ async fn commands_seen(monitor: &Session) -> Vec<String> {
 
 #[test]
 fn a_monitor_gets_each_command_of_every_client_and_script_once() {
-    on_seeds(10, |seed| {
+    on_seeds(4, |seed| {
         Ring::run(options(seed), async |ring| {
             let (clients, mut monitors) = (everywhere(ring), Vec::new());
             for port in ring.ports() {

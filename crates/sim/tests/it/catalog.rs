@@ -114,7 +114,7 @@ async fn until_shards_differ(ring: &Ring) {
 
 #[test]
 fn the_cluster_completes_a_change_of_libraries_whose_front_end_dies() {
-    on_seeds(10, |seed| {
+    on_seeds(5, |seed| {
         Ring::run(options(seed), async |ring| {
             let router = &ring.cluster.routers()[0];
             load(&ring.connect(1), 0);

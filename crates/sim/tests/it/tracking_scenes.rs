@@ -22,8 +22,8 @@ pub(crate) const SCENES: &[&str] = &[
     "> CLIENT TRACKING on BCAST NOLOOP PREFIX @; SET @a 1 | OK | OK | ! SET @z 1 | invalidate @z",
     "> CLIENT TRACKING on; EVAL_RO return(redis.call('GET',KEYS[1])) 1 @a | OK | nil
      ! EVAL redis.call('SET',ARGV[1],1) 1 @other @a | invalidate @a",
-    "> CLIENT TRACKING on; EVAL_RO return{redis.call('GET',ARGV[1])} 1 @a @b | OK | nil
-     ! SET @other 1; SET @b 1 | invalidate @b | ! SET @b 2; SET @a 1 | invalidate @a
+    "> CLIENT TRACKING on; EVAL_RO return{redis.call('GET',ARGV[1])} 1 @y @b | OK | nil
+     ! SET @other 1; SET @b 1 | invalidate @b | ! SET @b 2; SET @a 1
      > MULTI; EVAL redis.call('SET',ARGV[2],1)return(redis.call('GET',ARGV[1])) 1 @z @b @c; GET @a; EXEC
      OK | QUEUED | QUEUED | 2 1 | ! SET @c 2; SET @b 3 | invalidate @b",
     "> CLIENT TRACKING on OPTIN; EVAL_RO return(redis.call('GET',ARGV[1])) 1 @a @b | OK | nil

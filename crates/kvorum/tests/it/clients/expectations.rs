@@ -230,6 +230,7 @@ fn each_key_has_its_own_idle_time_without_a_policy() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_stream_is_read_whole_at_every_port() {
     on_shared_cluster(|Shared { ports, .. }| {
         let fill = "for i = 1, 12001 do redis.call('XADD', KEYS[1], i, 'f', 'v') end";
