@@ -53,6 +53,10 @@ kvorum_base::bugs! {
     CENSUS_GAP_IGNORED = "census-gap-ignored",
     /// A node withholds pub/sub messages from a peer, trusting the peer's expired report of no subscribers.
     STALE_CENSUS_TRUSTED = "stale-census-trusted",
+    /// A PUBLISH is answered before the other nodes have its message, so a crash can lose it.
+    MESSAGE_UNCONFIRMED = "message-unconfirmed",
+    /// Subscribers stay connected although they may have missed a message.
+    GAP_IGNORED = "gap-ignored",
     /// After a slot move, a front end asks the new owner whether a write has run, not the shard that got it.
     NEW_OWNER_ASKED = "new-owner-asked",
     /// A front end keeps waiting for a primary although another primary has a higher term.
@@ -94,6 +98,12 @@ kvorum_base::bugs! {
     SEAMS_IGNORED = "seams-ignored",
     /// A read of all keys accepts one changed shard's answer without checking the others again.
     OTHERS_UNCHECKED = "others-unchecked",
+    /// A node that hears of another node's lost messages does not tell that node.
+    LOSS_UNTOLD = "loss-untold",
+    /// A router's new node repeats the messages that its old node has delivered.
+    HANDOVER_REPEATS = "handover-repeats",
+    /// A message that a router sends again after a failover is delivered again.
+    REPEAT_DELIVERED = "repeat-delivered",
     /// EXEC does not check the versions of the watched keys.
     WATCH_FORGOTTEN = "watch-forgotten",
     /// A tracking client gets the invalidation for its own write before the reply to that write.

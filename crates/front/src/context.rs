@@ -118,6 +118,9 @@ impl Context {
         if let Some(client) = self.clients.touch(request.request_id.conn) {
             client.request_bytes -= request.args.memory_bytes();
         }
+        if let Owner::Message { number, .. } = request.owner {
+            self.router.open_messages.remove(&number);
+        }
         if self.clients.stamps.is_on() && !request.is_read_here {
             self.stamp(request);
         }

@@ -96,8 +96,9 @@ pub const STILL_TICKS: u64 = 3000;
 /// Ticks between two PINGs to the node that forwards pub/sub messages to this router.
 pub const SUBSCRIPTION_PING_TICKS: u64 = 100;
 
-/// Ticks without an answer to a PING, after which the router subscribes at another node.
-pub const SUBSCRIPTION_SILENCE_TICKS: u64 = 50;
+/// Ticks without an answer to a PING, after which the router closes its subscribers, and turns to another
+/// node.
+pub const SUBSCRIPTION_SILENCE_TICKS: u64 = 150;
 
 /// The most unsent bytes that a subscriber may have when another message arrives. Beyond it its connection is
 /// closed, as in Redis, so that nobody waits for a subscriber that does not read.
@@ -412,8 +413,33 @@ pub(crate) const COPIED_OUTPUT_BYTES_MAX: usize = 64 << 10;
 pub(crate) const COPIED_MESSAGE_BYTES_MAX: usize = 64;
 /// The most pub/sub messages that are sent to other nodes in one event-loop iteration. Further ones wait.
 pub(crate) const ROUTED_MESSAGES_PER_TURN: usize = 32 << 10;
-/// The most bytes of other nodes' messages that await delivery. Further ones are dropped, and that is logged.
+/// The most bytes of other nodes' unconfirmed messages that await delivery during an upgrade. Further ones
+/// are dropped, and that is logged.
 pub(crate) const MESSAGE_BACKLOG_BYTES_MAX: usize = 256 << 20;
+
+/// The bytes of messages after which the next go into another batch, so that little is repeated after a loss.
+pub(crate) const MESSAGE_BATCH_BYTES: usize = 256 << 10;
+/// The bytes of messages that may be on their way to one node, or wait there. Further ones wait at the
+/// sender.
+pub(crate) const MESSAGE_WINDOW_BYTES: usize = 4 << 20;
+/// The bytes of unconfirmed messages for one node, beyond which publishers and the sender's primaries pause.
+pub(crate) const MESSAGE_OUTBOX_BYTES_MAX: usize = 32 << 20;
+/// Milliseconds for which a live node may confirm no message. Then it is given up, and closes its
+/// subscribers.
+pub(crate) const MESSAGE_STALL_MS: u64 = 3_000;
+/// Ticks between two requests for a node's status, while it has yet to confirm something.
+pub(crate) const STATUS_PROBE_TICKS: u64 = 5;
+/// Milliseconds within which a silent node has been told that it is silent, if anything reaches it.
+pub(crate) const SILENCE_SPREAD_MS: u64 = 2 * SUBSCRIBER_COUNTS_HEARTBEAT_MS;
+/// Milliseconds for which a node remembers how far it has received the messages of a process that has ended.
+pub(crate) const ORIGIN_FORGET_MS: u64 = 60_000;
+/// Milliseconds that a node in shutdown waits for its routers to move. Then they close their subscribers.
+pub(crate) const HANDOVER_MS_MAX: u64 = 4_000;
+/// The terms of each shard for which a node remembers how far their messages are published.
+pub(crate) const MARKED_TERMS_MAX: usize = 3;
+/// The memory in which a replica notes the channels of its last scripts. If a failover may have lost older
+/// messages, it closes all subscribers instead of those of these channels.
+pub(crate) const NOTED_CHANNELS_BYTES_MAX: usize = 512 << 10;
 
 /// One client's subscriptions may use 1/N of the process's memory, where N is this number. Beyond that
 /// SUBSCRIBE is refused. A limit is needed since a client can keep its subscriptions for ever.

@@ -164,6 +164,13 @@ impl Effects {
         }
     }
 
+    /// Returns true if events were dropped for lack of memory since the last [`Self::take_events`].
+    #[must_use]
+    pub fn has_dropped_events(&self) -> bool {
+        let both = self.events.as_ref().zip(self.event_bytes_max);
+        both.is_some_and(|(events, bytes_max)| events.bytes > bytes_max)
+    }
+
     pub fn take_events(&mut self) -> Vec<KeyEvent> {
         let events = self.events.as_mut();
         events.map_or_else(Vec::new, |events| {

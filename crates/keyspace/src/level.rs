@@ -111,7 +111,8 @@ pub enum Rule {
     BurstsStayHome,
     /// Flushes, counts, listings and searches are atomic over shards.
     AtomicOverShards,
-    /// PUBLISH is answered once the nodes with matching subscribers have confirmed the message.
+    /// Publishers are answered once the nodes with matching subscribers have confirmed the message, and
+    /// subscribers that may have missed one are closed.
     ConfirmedMessages,
     /// Scripts get the number of a channel's subscribers from their log entry.
     SubscriberCounts,

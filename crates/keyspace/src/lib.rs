@@ -97,7 +97,7 @@ pub use snapshot::delta::{Change, Delta};
 pub use snapshot::frozen::Frozen;
 pub use snapshot::view::{Item, KeyItem, MetaItem, SlotItem, View};
 pub use stamps::{Point, Validity};
-pub use step::{Guard, Headroom, Limit, Pace, Reach, Step, TakenBack, Terms};
+pub use step::{Guard, Headroom, Limit, Pace, Reach, Step, Subscribers, TakenBack, Terms};
 pub use storage::directory::{WARM_KEYS_MAX, warm_bytes};
 pub use storage::{KeyBucket, KeyWalk, StoredKey};
 pub use table::{Resident, Table, Versions};

@@ -16,6 +16,7 @@ mod headroom;
 mod remote;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 use kvorum_base::SlotSet;
 use kvorum_base::slot::SLOT_COUNT;
@@ -80,6 +81,15 @@ pub enum TakenBack {
     Long,
 }
 
+/// The numbers of clients that listen to a channel, in the whole cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Subscribers {
+    /// The receivers of a PUBLISH, by the channel's name or by a pattern.
+    pub reached: u64,
+    pub of_channel: u64,
+    pub of_shard_channel: u64,
+}
+
 /// The running request's state. Not replicated. Its fields are cells, since read commands get only `&self`.
 #[derive(Default, Debug)]
 pub struct Step {
@@ -94,6 +104,8 @@ pub struct Step {
     visitors: ByName<u64>,
     /// The databases that the request has flushed in all shards, as a bit mask.
     flushed: u16,
+    /// The numbers of subscribers that the entry being applied carries, by channel.
+    pub(crate) subscribers: BTreeMap<Vec<u8>, Subscribers>,
 }
 
 impl Step {
@@ -216,12 +228,34 @@ impl Step {
     /// Records that a key is locked or in another shard, so that the request will be rolled back.
     fn want(&self, name: &[u8], needs_value: bool, table: &Table, guard: &Guard) {
         if guard.is_on() && self.wants.borrow().keys.is_empty() {
-            match self.finds_all.get() {
-                true => guard.shorten(table.meter()),
-                false => guard.stop(TakenBack::Abandoned),
-            }
+            self.cut_short(table, guard);
         }
         self.wants.borrow_mut().add(name, needs_value);
+    }
+
+    /// Limits a request that will be rolled back. It goes on only where that helps to find all that it needs.
+    fn cut_short(&self, table: &Table, guard: &Guard) {
+        match self.finds_all.get() {
+            true => guard.shorten(table.meter()),
+            false => guard.stop(TakenBack::Abandoned),
+        }
+    }
+
+    /// Returns a channel's subscribers. If the entry lacks them, the request will be rolled back.
+    pub(crate) fn subscribers(
+        &self,
+        channel: &[u8],
+        table: &Table,
+        guard: &Guard,
+    ) -> Option<Subscribers> {
+        let known = self.subscribers.get(channel).copied();
+        if known.is_none() {
+            if !self.has_wants() {
+                self.cut_short(table, guard);
+            }
+            self.wants.borrow_mut().channels.insert(channel.to_vec());
+        }
+        known
     }
 
     pub(crate) fn need_all_here(&self, table: &Table) {

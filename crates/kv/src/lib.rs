@@ -72,6 +72,7 @@ pub use command::operation::Operation;
 pub use command::permissions::carried::{listing_reads, without_permissions};
 pub use command::polls::Poll;
 pub use command::reach::{REFUSAL, finds_keys, is_about_all, meets_all_locks, names_all_keys};
+pub use command::scripting::channels::ChannelForecast;
 pub use command::scripting::script::reads::{ScriptRead, split_reads};
 pub use command::scripting::script::{REDIS_VERSION, check_script, digest};
 pub use command::scripting::texts::{texts_of_logged, texts_of_request};
@@ -87,8 +88,8 @@ pub use kvorum_keyspace::{
     Change, Changed, Changes, Compaction, Delta, Fixed, Found, Frozen, Headroom, IndexLoad, Item,
     KeyEvent, KeyHash, KeyItem, LEVEL_FIRST, LEVEL_MAX, Lifetime, Limit, LoadError, Loader,
     MetaItem, Pace, PinnedItem, Point, Position, Reach, Recorded, Resident, Rule, ScriptCall,
-    SessionRow, SideEffects, SlotItem, Table, TakenBack, Terms, Text, Token, Validity, Value,
-    ValueRef, Versions, View, WARM_KEYS_MAX, loans, value, warm_bytes,
+    SessionRow, SideEffects, SlotItem, Subscribers, Table, TakenBack, Terms, Text, Token, Validity,
+    Value, ValueRef, Versions, View, WARM_KEYS_MAX, loans, value, warm_bytes,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
 pub use refusal::{NOT_DONE, Refusal, TOO_MANY_CLIENTS, printed, wrong_subcommand};

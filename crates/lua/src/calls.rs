@@ -162,7 +162,7 @@ impl Run<'_> {
     /// Calls the function at stack index `at` as a nested call, and waits for its results.
     pub(crate) fn call(&mut self, at: usize, wanted: Wanted) -> Outcome<()> {
         self.nest(|run| {
-            let Some(id) = run.begin_call(at)? else {
+            let Some(id) = run.begin_call(at, wanted)? else {
                 run.keep(at, wanted);
                 return Ok(());
             };
@@ -375,7 +375,7 @@ impl Run<'_> {
         {
             wanted = Wanted::All;
         }
-        if let Some(id) = self.begin_call(at)? {
+        if let Some(id) = self.begin_call(at, wanted)? {
             return Ok(Some(Exit::Call(id, at, wanted)));
         }
         if std::mem::take(&mut self.coroutines.is_yielding) {
@@ -397,7 +397,7 @@ impl Run<'_> {
     /// Returns the callee at stack index `at` if it is a Lua function. If it is native, runs it and returns
     /// `None`.
     #[inline(always)]
-    fn begin_call(&mut self, at: usize) -> Outcome<Option<ClosureId>> {
+    fn begin_call(&mut self, at: usize, wanted: Wanted) -> Outcome<Option<ClosureId>> {
         let native = loop {
             self.spend(CALL_UNITS)?;
             match self.stack[at] {
@@ -412,7 +412,7 @@ impl Run<'_> {
                 _ => self.refer_call(at)?,
             }
         };
-        self.call_native(native, at).map(|()| None)
+        self.call_native(native, at, wanted).map(|()| None)
     }
 
     /// Inserts the `__call` metamethod before a called value that is not a function.
@@ -426,7 +426,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn call_native(&mut self, native: Native, at: usize) -> Outcome<()> {
+    fn call_native(&mut self, native: Native, at: usize, wanted: Wanted) -> Outcome<()> {
         let levels = self.levels;
         self.take_levels(CALL_LEVELS)?;
         // Move the stack out of `self`, so that the callee can borrow its arguments and still call Lua.
@@ -448,6 +448,7 @@ impl Run<'_> {
                 let call = HostCall {
                     function,
                     arguments: values,
+                    is_result_used: wanted != Wanted::None,
                     heap: self.heap,
                     spent: &mut self.spent,
                 };

@@ -28,6 +28,9 @@ pub(crate) struct Code {
     pub(crate) functions: Vec<Arc<Code>>,
     /// The names of operands for error messages, sorted by instruction and operand.
     pub(crate) names: Vec<Name>,
+    /// For each call whose result is used: the called field's name and the first argument, if they are
+    /// literals.
+    pub(crate) used_calls: Vec<[Option<Text>; 2]>,
 }
 
 #[derive(Debug)]

@@ -438,6 +438,17 @@ impl<'f> Compiler<'f> {
             self.list(&call.arguments);
             self.name(0, &call.function);
         }
+        if wanted != Wanted::None {
+            let field = match &call.function {
+                Expression::Index(both, _) => Some(&both.1),
+                _ => None,
+            };
+            let literals = [field, call.arguments.first()].map(|expression| match expression {
+                Some(Expression::Text(text)) => Some(text.clone()),
+                _ => None,
+            });
+            self.code.used_calls.push(literals);
+        }
         self.emit_at(call.line, Action::Call(slot, wanted, call.method.is_some()));
     }
 

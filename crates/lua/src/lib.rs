@@ -104,6 +104,18 @@ impl Script {
             chunk: Arc::from(chunk),
         })
     }
+
+    /// Visits the calls whose result the script uses. `each` gets the name of the called field, as `call` in
+    /// `redis.call`, or else nothing; and the first argument if that is a literal string.
+    pub fn each_used_call(&self, each: &mut dyn FnMut(&[u8], Option<&[u8]>)) {
+        let mut functions = vec![&*self.code];
+        while let Some(code) = functions.pop() {
+            functions.extend(code.functions.iter().map(|inner| &**inner));
+            for [field, first] in &code.used_calls {
+                each(field.as_deref().unwrap_or_default(), first.as_deref());
+            }
+        }
+    }
 }
 
 /// A script's call of a host function, such as `redis.call`.
@@ -112,6 +124,8 @@ pub struct HostCall<'a> {
     /// The called function's number, as in [`Native::Host`].
     pub function: u16,
     pub arguments: &'a [Value],
+    /// False if the call is a statement, so that the script cannot see its result.
+    pub is_result_used: bool,
     pub heap: &'a mut Heap,
     /// The script's work so far, in the units of [`Limits::units`]. The host adds its own work.
     pub spent: &'a mut u64,

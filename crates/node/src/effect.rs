@@ -49,7 +49,7 @@ pub enum Effect {
         frame: Vec<Bytes>,
     },
     /// Send a best-effort frame, such as a pub/sub message, over the bulk link. Drop it if that link has a
-    /// backlog: log entries must not wait behind it. It is never retried.
+    /// backlog: log entries must not wait behind it. The shell never retries it.
     Notify {
         to: NodeId,
         /// The frame as consecutive chunks, length prefix included.

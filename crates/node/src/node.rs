@@ -214,7 +214,12 @@ impl Node {
             return false;
         }
         for group in self.store.groups.iter_mut() {
-            group.drive_raft(effects, &self.store.env, &mut self.store.shared);
+            group.drive_raft(
+                &self.clients.front,
+                effects,
+                &self.store.env,
+                &mut self.store.shared,
+            );
         }
         if !self.store.groups.iter().any(Replica::has_to_apply) {
             return false;
@@ -254,7 +259,12 @@ impl Node {
             }
         }
         self.hand_over_notices();
-        let (store, Clients { front, long_reads }) = (&mut self.store, &mut self.clients);
+        let (
+            store,
+            Clients {
+                front, long_reads, ..
+            },
+        ) = (&mut self.store, &mut self.clients);
         store.shared.out.counters.turns += 1;
         if store.groups.has_newer_policies(&store.shared.eviction) {
             // Adopt new eviction policies now: the client that set them expects them for its next request.
@@ -271,7 +281,9 @@ impl Node {
         store.seal(effects);
         let more_to_do = std::mem::take(&mut store.shared.out.more_to_do);
         self.flush(effects);
-        let Clients { front, long_reads } = &self.clients;
+        let Clients {
+            front, long_reads, ..
+        } = &self.clients;
         if more_to_do
             || front.has_work()
             || front.retries_held()
@@ -284,6 +296,7 @@ impl Node {
     }
 
     fn flush(&mut self, effects: &mut Vec<Effect>) {
+        self.clients.send_confirmed();
         self.clients.front.flush();
         effects.extend(self.clients.front.effects().map(Effect::Front));
     }
@@ -314,14 +327,16 @@ impl Node {
         let peers = &self.store.shared.peers;
         let has_heirs =
             |group: &Replica| peers.has_contact_with_any(voter_nodes(&group.raft), heard_since);
-        let owes = |group: &Replica| group.raft.is_leader() || group.raft.awaits_successor();
+        let owes = |group: &Replica| {
+            group.raft.is_leader() || group.raft.awaits_successor() || group.may_have_to_publish()
+        };
         let mut groups = self.store.groups.iter();
         let busy = groups.any(|group| group.is_busy() || owes(group) && has_heirs(group))
             || !self.clients.long_reads.is_empty();
         let in_time = self.store.env.now_tick - since < self.store.env.config.deadline_ticks;
         // Wait for forwarded requests too: they continue even while this node's own log accepts no writes.
         let forwards = !self.clients.front.is_finished();
-        if in_time && (forwards || self.store.serving() && (busy || self.says_farewell())) {
+        if in_time && (forwards || self.store.serving() && (busy || self.lingers())) {
             return;
         }
         for group in self.store.groups.iter_mut() {
@@ -332,6 +347,12 @@ impl Node {
         self.flush(effects);
         effects.extend((self.store.shared.peers.witness.take_file()).map(Effect::KeepEvidence));
         effects.push(Effect::Stop(Box::new(StopReason::Shutdown)));
+    }
+
+    /// Returns whether a stopping node that has handed over its shards must stay up for messages or clients.
+    fn lingers(&mut self) -> bool {
+        let has_left = self.clients.front.leave();
+        self.says_farewell() || !has_left
     }
 
     /// Returns whether a stopping node should stay up to redirect its remaining clients. It also stays up
@@ -434,6 +455,13 @@ fn announce_rules(store: &Store, front: &mut Front) {
     let follows = |rule| is_followed(rule, &store.groups, &store.env, &store.shared.peers);
     front.set_bursts(follows(Rule::Bursts));
     front.set_large_values(follows(Rule::LargeValues));
+    let node = store.env.config.node;
+    front.set_member(front::Member {
+        node,
+        is_voter: store.env.topology.has_replicas_on(node),
+        is_deaf: !store.serving() || store.shared.peers.witness.is_suspended(),
+        confirms: follows(Rule::ConfirmedMessages) && store.shared.peers.may_all_confirm(),
+    });
     let (peers, config) = (&store.shared.peers, &store.env.config);
     let newest = u32::from(config.level_max);
     let is_expected = peers.level_in_use < newest

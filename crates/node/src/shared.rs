@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::NodeId;
+use kvorum_kv::ChannelForecast;
 
 use crate::background::Background;
 use crate::co_access::CoAccess;
@@ -28,6 +29,7 @@ pub(crate) struct Shared {
     pub(crate) log: Log,
     pub(crate) peers: Peers,
     pub(crate) out: Outbox,
+    pub(crate) forecast: ChannelForecast,
     pub(crate) budget: Budget,
     pub(crate) background: Background,
     pub(crate) compactor: Compactor,
@@ -64,6 +66,7 @@ impl Shared {
         let mut shared = Self {
             peers: Peers::new(&env.config, log.incarnation()),
             out: Outbox::default(),
+            forecast: ChannelForecast::default(),
             budget: Budget::default(),
             background: Background::new(env.config.background_bytes_min),
             compactor: Compactor::default(),

@@ -35,7 +35,7 @@ pub enum Executed {
     Epoch(Option<EpochReplies>),
     /// A no-op that stands for one waiting client. It gets the next reply of the preceding `Epoch` command.
     EpochReply,
-    /// An internal command for lending keys between shards was applied. It has no reply.
+    /// An internal command without a reply was applied, such as one for lending keys between shards.
     LoanStep,
 }
 

@@ -14,6 +14,7 @@ use crate::executed::{Executed, NotServed};
 use crate::format::entry::Commands;
 use crate::format::eviction::{Victims, is_eviction};
 use crate::format::loans::{command_in, is_step};
+use crate::format::subscribers::{is_subscriber_counts, read_subscriber_counts};
 use crate::moves::{Moves, Whereabouts};
 use crate::steps::{apply_step, may_meet_lock, run_as_step, run_for_draft};
 
@@ -103,12 +104,19 @@ impl Runner<'_> {
         }
     }
 
-    /// Runs an internal command, which fetches a stored reply, evicts keys, or lends keys between shards.
+    /// Runs an internal command, which fetches a stored reply, evicts keys, counts subscribers or lends keys.
     fn execute_internal(&self, keyspace: &mut Keyspace, logged: &[u8]) -> Executed {
         if let Some(question) = Question::decode(logged) {
             Executed::ReceiptQuery(Box::new(question))
         } else if is_eviction(logged) {
             Executed::Evicted(apply_eviction(keyspace, logged))
+        } else if is_subscriber_counts(logged) {
+            let counts = read_subscriber_counts(logged);
+            for (channel, count) in counts.unwrap_or_else(|error| panic!("logged counts: {error}"))
+            {
+                keyspace.set_subscribers(channel, count);
+            }
+            Executed::LoanStep
         } else {
             apply_step(keyspace, logged, self.at, self.timeout_units)
         }

@@ -7,6 +7,7 @@ use kvorum_base::Bug;
 
 use crate::bugs;
 use crate::checkers::staleness;
+use crate::checkers::subscribers;
 use crate::cluster::drills::Drill;
 use crate::cluster::options::{Danger, Options};
 use crate::cluster::spans::{Theme, search};
@@ -195,6 +196,7 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         bugs::SUBSCRIBE_CONFIRMED_EARLY | bugs::CENSUS_GAP_IGNORED | bugs::STALE_CENSUS_TRUSTED => {
             &[subscriptions::CHECKER]
         }
+        bugs::MESSAGE_UNCONFIRMED | bugs::GAP_IGNORED => &[subscribers::CHECKER],
         bugs::HIGHER_TERM_IGNORED | bugs::OTHER_MOVES_IGNORED => &["failover"],
         bugs::STALLED_EVICTION_WAITS => &["eviction"],
         bugs::WRITE_UNSTAMPED
@@ -374,6 +376,22 @@ fn options_for_tracking(drawn: Options, bug: Bug) -> Options {
     }
 }
 
+/// Returns options with only the faults that lose messages by `bug`. Others would close the subscribers.
+fn options_for_subscribers(drawn: Options, bug: Bug) -> Options {
+    Options {
+        nodes: 3,
+        storm: ms(5_000),
+        operations_min: 0,
+        has_subscribers: true,
+        upgrades: false,
+        dangers: match bug {
+            bugs::GAP_IGNORED => vec![Danger::Partition],
+            _ => vec![Danger::Weather, Danger::Kill],
+        },
+        ..drawn
+    }
+}
+
 /// Returns the options for a run with `seed` that tries to expose `bug`.
 #[must_use]
 pub fn options(seed: u64, bug: Bug) -> Options {
@@ -381,6 +399,9 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     if let Some(drills) = drills(bug) {
         options.has_deaf_node = bug == bugs::OTHER_MOVES_IGNORED;
         return options.about_drills(drills);
+    }
+    if meant_for(bug) == [subscribers::CHECKER] {
+        return options_for_subscribers(options, bug);
     }
     if let [workers::COST | workers::ORDER | workers::WAKES] = meant_for(bug) {
         return options.about_workers();

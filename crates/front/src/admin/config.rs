@@ -89,7 +89,7 @@ fn settings(cx: &Context, nodes: &Nodes<'_>, call: &Call<'_>) -> Settings {
         (POLICY, Policy::default().to_string()),
         (DATABASE_POLICIES, String::new()),
         ("move-bandwidth", UNSET.to_owned()),
-        (NOTIFICATIONS, "AKE".to_owned()),
+        (NOTIFICATIONS, String::new()),
         (OUTPUT_LIMITS, cx.clients.output_limits.to_string()),
         ("pipeline-order", PIPELINE_ORDERS[0].to_owned()),
         ("port", port.to_string()),
@@ -143,11 +143,6 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
         let fixed = FIXED.iter().find(|(known, _)| *known == name);
         let before = row_in(&cx.env.catalog, &name).unwrap_or_default();
         let mut put = |after| change.put(SETTING_ROW, name.as_bytes(), before, after);
-        if name == NOTIFICATIONS && cx.env.is_upgrading {
-            // During an upgrade, silently ignore this setting, since old nodes may not store it. Returning an
-            // error would break the applications that set it at start-up.
-            continue;
-        }
         if let Some(setting) = Setting::named(name.as_bytes()) {
             put(setting.row_of(value).map_err(|why| failed(&why))?);
         } else if name == OUTPUT_LIMITS && value.eq_ignore_ascii_case(UNSET.as_bytes()) {

@@ -94,6 +94,8 @@ pub(crate) struct Client {
 
     /// The number of the client's subscriptions whose confirmations wait for the other nodes.
     pub(crate) withheld_count: u32,
+    /// The number of the client's PUBLISH requests whose replies wait for the other nodes.
+    pub(crate) unconfirmed_count: u32,
 
     /// The bytes of the client's queued commands and sub-requests.
     pub(crate) request_bytes: usize,

@@ -96,12 +96,13 @@ impl Clients {
         Ok(())
     }
 
-    /// Makes a PUBLISH wait for its connection's earlier requests. A forwarded one has waited at its sender.
+    /// Makes a PUBLISH wait for its connection's earlier requests, unless those are all published messages. A
+    /// forwarded one has waited at its sender.
     pub(crate) fn keep_message_behind(&self, request_id: RequestId) -> Ran {
-        match self.is_link(request_id.conn) {
-            true => Ok(()),
-            false => self.after_earlier(request_id),
-        }
+        let client = &self[request_id.conn];
+        let before = request_id.seq.wrapping_sub(client.unconfirmed_count + 1);
+        let is_next = client.is_link() || client.connection.is_answered(before);
+        is_next.then_some(()).ok_or(Cause::Earlier)
     }
 
     /// Returns the number of requests that wait for a Raft group or for the end of CLIENT PAUSE.

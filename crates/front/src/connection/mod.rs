@@ -78,6 +78,8 @@ pub(crate) struct Clients {
     undeclared: undeclared::Undeclared,
     /// The answered requests of which the other parts of the front end have not been notified yet.
     answered: VecDeque<Answered>,
+    /// The transactions whose replies must wait until the other nodes have confirmed their messages.
+    pub(crate) withheld: BTreeSet<(ConnId, u32)>,
     /// The bytes of all replies so far.
     pub(crate) reply_bytes: u64,
     pub(crate) statistics: Statistics,

@@ -2,7 +2,7 @@
 
 use kvorum_base::ConnId;
 use kvorum_kv::permissions::IN_SCRIPT;
-use kvorum_resp::{Args, Outcome as ReplyKind, Replies, Version, replay};
+use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, Version, replay};
 
 use super::Clients;
 use super::client::Client;
@@ -19,6 +19,8 @@ pub(crate) struct Answered {
     pub(crate) kind: ReplyKind,
     /// For ACL LOG: the error text, if the request's script was denied a permission.
     pub(crate) denial: Option<Box<[u8]>>,
+    /// The encoded reply, if it has not been sent: see [`Clients::withheld`].
+    pub(crate) withheld: Option<Vec<u8>>,
 }
 
 impl Clients {
@@ -27,6 +29,16 @@ impl Clients {
     pub(crate) fn reply(&mut self, request_id: RequestId, write: impl FnOnce(&mut Replies<'_>)) {
         if self.undeclared.lists_reads(request_id) {
             return self.reply_without_reads(request_id, Box::new(write));
+        }
+        if !self.withheld.is_empty()
+            && self.withheld.remove(&request_id.key())
+            && let Some(client) = self.get(request_id.conn)
+        {
+            let mut out = OutBuf::new();
+            let mut replies = Replies::client(&mut out, client.connection.version(request_id.seq));
+            write(&mut replies);
+            let kind = replies.outcome();
+            return self.withhold(request_id, kind, out.to_vec());
         }
         let (mut denial, mut code) = (None, None);
         let must_be_small = self.refuses_large_reply(request_id);
@@ -61,6 +73,27 @@ impl Clients {
             request_id,
             kind,
             denial,
+            withheld: None,
+        });
+    }
+
+    /// Reports a transaction as answered, but keeps its reply if it has run.
+    #[cold]
+    fn withhold(&mut self, request_id: RequestId, kind: ReplyKind, reply: Vec<u8>) {
+        match kind {
+            ReplyKind::Value => self.answered.push_back(Answered {
+                request_id,
+                kind,
+                denial: None,
+                withheld: Some(reply),
+            }),
+            _ => self.reply_encoded(request_id, &reply),
+        }
+    }
+
+    pub(crate) fn reply_encoded(&mut self, request_id: RequestId, reply: &[u8]) {
+        self.reply(request_id, |replies| {
+            Outcome::Done(reply).write_reply(replies)
         });
     }
 

@@ -62,6 +62,10 @@ impl Front {
                 self.monitors.pass_on(&mut self.cx, request_id.conn, arg);
                 self.cx.clients.reply_ok(request_id, Ok(()));
             }
+            (step @ (b"standby" | b"handover" | b"resume" | b"gap"), true) => {
+                self.cx.clients.reply_ok(request_id, Ok(()));
+                (self.pubsub).serve_link(&mut self.cx, request_id.conn, step, arg);
+            }
             (b"headroom", true) => {
                 let bytes = parse_integer(arg).and_then(|bytes| u64::try_from(bytes).ok());
                 let bytes = bytes.map(|bytes| bytes.max(HEADROOM_BYTES_MIN));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kvorum_base::{GroupId, NodeId, SlotSet, Term};
 use kvorum_kv::limits::HEADROOM_BYTES_MIN;
-use kvorum_kv::{Changes, KeyEvent, ScriptCall, SideEffects};
+use kvorum_kv::{Changes, KeyEvent, ScriptCall, SideEffects, Subscribers};
 
 use super::Front;
 use crate::backend::remote::wire::put_slots;
@@ -16,8 +16,9 @@ use crate::event::{Effect, PortMode};
 use crate::feeds::source::ChangedBy;
 use crate::links;
 use crate::pause::Stall;
-use crate::pubsub::delivery::{Delivery, Peer};
+use crate::pubsub::delivery::{Delivery, Member, Peer};
 use crate::pubsub::listeners::Message;
+use crate::pubsub::terms::AppliedEntry;
 use crate::ranges::RangeTable;
 use crate::receipt::Led;
 use crate::request::ReplyTo;
@@ -145,22 +146,58 @@ impl Front {
         self.cx.router.wait_queues.signal_hidden_ready();
     }
 
-    /// Wakes the clients blocked on keys that scripts have changed. A primary also publishes their messages.
-    pub fn apply_side_effects(&mut self, effects: &SideEffects, is_primary: bool) {
+    /// Returns true if this process publishes the messages and keyspace events of a log entry. Call it before
+    /// each part of the entry is applied, and [`Self::end_entry`] after the last.
+    pub fn begin_entry(&mut self, entry: &AppliedEntry) -> bool {
+        self.pubsub.begin_entry(&mut self.cx, entry)
+    }
+
+    pub fn end_entry(&mut self, entry: &AppliedEntry) {
+        self.pubsub.end_entry(entry);
+    }
+
+    /// Returns a ticket if the reply of a script that has published must wait until the other nodes have its
+    /// messages. [`Self::take_due_tickets`] returns the ticket when they do.
+    pub fn hold_script_reply(&mut self) -> Option<u64> {
+        self.pubsub.hold_script_reply()
+    }
+
+    pub fn take_due_tickets(&mut self) -> Vec<u64> {
+        self.pubsub.take_due_tickets()
+    }
+
+    pub fn set_member(&mut self, member: Member) {
+        self.pubsub.set_member(member);
+    }
+
+    /// Continues the shutdown of a node that has handed over its shards. Returns true once no pub/sub message
+    /// depends on it.
+    pub fn leave(&mut self) -> bool {
+        self.pubsub.leave(&self.cx)
+    }
+
+    /// Wakes the clients blocked on keys that scripts have changed. If `publishes`, also sends their
+    /// messages.
+    pub fn apply_side_effects(&mut self, group: GroupId, effects: &SideEffects, publishes: bool) {
         if effects.removed_unnamed {
             self.cx.router.wait_queues.signal_all_ready();
         }
         self.signal_ready(|| effects.touched.iter().map(|name| &name[..]));
-        for args in effects.messages.iter().filter(|_| is_primary) {
-            self.pubsub
-                .publish(&mut self.cx, Message::of(args.as_args()));
-        }
+        (self.pubsub).publish_logged(&mut self.cx, group, &effects.messages, publishes);
     }
 
     /// Returns this loop iteration's pub/sub messages for the other nodes, and confirms the subscriptions
     /// that those nodes have acknowledged. `peers` are all other nodes, in the order of their ids.
     pub fn take_deliveries(&mut self, peers: impl Iterator<Item = Peer>) -> Vec<Delivery> {
-        self.pubsub.take_deliveries(&mut self.cx, peers)
+        let deliveries = self.pubsub.take_deliveries(&mut self.cx, peers);
+        self.settle();
+        deliveries
+    }
+
+    /// Returns how many clients of the whole cluster listen to a channel.
+    #[must_use]
+    pub fn subscribers(&self, channel: &[u8]) -> Subscribers {
+        self.pubsub.subscribers(channel)
     }
 
     pub fn take_published_count(&mut self) -> u64 {
@@ -186,6 +223,11 @@ impl Front {
 
     pub fn publish_key_events(&mut self, events: Vec<KeyEvent>) {
         self.pubsub.publish_key_events(&mut self.cx, events);
+    }
+
+    /// Closes the subscribers of keyspace events at all nodes, since a shard has dropped some.
+    pub fn report_dropped_events(&mut self) {
+        self.pubsub.report_dropped_events(&mut self.cx);
     }
 
     /// Returns true if MONITOR needs the commands that scripts call.

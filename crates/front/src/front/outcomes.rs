@@ -10,6 +10,7 @@ use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, Version, replay, 
 use super::Front;
 use crate::admin::changes::read_answer;
 use crate::backend::local::Groups;
+use crate::backend::wait_queues::is_nothing;
 use crate::backend::{Ticket, legacy};
 use crate::connection::held::Held;
 use crate::connection::replies::Answered;
@@ -17,6 +18,7 @@ use crate::fanout::flush;
 use crate::limits::{OUTPUT_BYTES_MAX, SMALL_READ_BYTES};
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::pipeline::speculation::long::LongSpeculation;
+use crate::pubsub::publishing::report_doubtful_messages;
 use crate::request::{Cause, Origin, ReplyTo};
 use crate::router::table::{Owner, SubRequest};
 
@@ -198,6 +200,9 @@ impl Front {
         let verdict = self.cx.router.verdict_in(&mut self.cx.env, ticket, outcome);
         let outcome = verdict.as_ref().unwrap_or(outcome);
         if let Some(request) = self.cx.router.answered(&mut self.cx.env, ticket, outcome) {
+            if matches!(verdict, Some(Outcome::Done(reply)) if !is_nothing(reply)) {
+                report_doubtful_messages(&mut self.cx, &request);
+            }
             self.notify_owner(&request, outcome);
         }
     }
@@ -209,14 +214,21 @@ impl Front {
         loop {
             while let Some(answered) = self.cx.clients.next_answered() {
                 let Answered {
-                    request_id, kind, ..
+                    request_id,
+                    kind,
+                    withheld,
+                    ..
                 } = answered;
                 if let Some(sentence) = answered.denial {
                     self.acl
                         .note_denial_in_script(&mut self.cx, request_id.conn, &sentence);
                 }
-                self.pubsub
-                    .publish_unsent(&mut self.cx, request_id, kind == ReplyKind::Value);
+                self.pubsub.publish_unsent(
+                    &mut self.cx,
+                    request_id,
+                    kind == ReplyKind::Value,
+                    withheld,
+                );
                 self.pipelines.maybe_end_flight(&self.cx, request_id, kind);
             }
             match self.cx.router.next_ended() {
@@ -237,7 +249,7 @@ impl Front {
                 cx.clients.reply_error(request_id, SEVERAL_SLOTS);
             }
             // In its reply to PUBLISH, a node before 0.3.0 omits this router's subscribers, so add them.
-            Owner::Message { heard }
+            Owner::Message { heard, .. }
                 if request
                     .via()
                     .is_some_and(|via| cx.router.remote.led_at(via).is_none())

@@ -230,7 +230,8 @@ impl Front {
     fn send_alone(&mut self, mut member: Member) {
         let call @ Call { spec, args, .. } = member.call();
         if spec.is_message() {
-            return self.pubsub.send_message(&mut self.cx, &call);
+            self.pubsub.send_message(&mut self.cx, &call);
+            return self.pipelines.maybe_pass_message(&self.cx, call.request_id);
         }
         if merge_of(spec).is_some() && slot_of_keys(keys_of(spec, args)).is_err() {
             if spec.is_read() {
@@ -320,8 +321,12 @@ impl Front {
             return Err(Cause::SubscriptionLink);
         } else if cx.env.config.planted.has(bugs::MESSAGE_OVERTAKES) {
             self.pubsub.send_message(cx, call);
-        } else {
-            self.publish_in_order(call, groups)?;
+        } else if !self.pubsub.refuses_forwarded(cx, request_id) {
+            self.publish_in_order(call, groups).inspect_err(|_| {
+                // A router's message keeps its id while it waits.
+                let id = call.receipt.map(|id| (request_id.seq, id));
+                self.cx.clients[request_id.conn].tries.extend(id);
+            })?;
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! makes one request of them.
 
 use kvorum_kv::command::table;
-use kvorum_kv::{CrossSlot, NodeCommand, Part, Run, Spec, Transaction, keys_of, slot_of_keys};
+use kvorum_kv::{CrossSlot, NodeCommand, Part, Run, Transaction, keys_of, slot_of_keys};
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
 
 use super::Front;
@@ -173,7 +173,7 @@ impl Front {
         call: &Call<'_>,
         groups: &mut dyn Groups,
     ) -> Result<bool, Cause> {
-        let is_message = |args: &Args<'_>| kvorum_kv::find(*args).is_ok_and(Spec::is_message);
+        let is_message = |args: &Args<'_>| Message::is_request(*args);
         let Some(Ok(transaction)) =
             (!self.cx.env.is_router()).then(|| Transaction::parse(call.args))
         else {
@@ -185,6 +185,9 @@ impl Front {
         }
         if (messages.iter()).any(|args| args.payload_bytes() > MESSAGE_BYTES_MAX) {
             self.cx.clients.reply_error(call.request_id, TOO_LONG);
+            return Ok(true);
+        }
+        if self.pubsub.refuses_forwarded(&mut self.cx, call.request_id) {
             return Ok(true);
         }
         let count =
@@ -205,7 +208,7 @@ impl Front {
             self.pubsub.admit_message(&self.cx, call)?;
         }
         let messages = messages.into_iter().map(Message::of).collect();
-        self.pubsub.defer(call.request_id, messages);
+        self.pubsub.defer(&mut self.cx, call.request_id, messages);
         self.run_transaction(call, &rest, groups);
         Ok(true)
     }

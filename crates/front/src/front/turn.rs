@@ -5,7 +5,7 @@ use kvorum_base::ConnId;
 use super::Front;
 use crate::backend::Via;
 use crate::backend::local::Groups;
-use crate::backend::remote::SUBSCRIPTION_LINK;
+use crate::backend::remote::SUBSCRIPTION_LINKS;
 use crate::backend::remote::life::Received;
 use crate::backend::remote::wire::ReplyReader;
 use crate::blocking::End;
@@ -159,7 +159,11 @@ impl Front {
             // Postpone deadlines while a large reply arrives, or its request and later ones could time out.
             env.pause.note_busy();
         }
-        router.remote[id.index].reader = reader;
+        let Some(link) = router.remote.link(id) else {
+            // One of its pushes has ended the link.
+            return;
+        };
+        link.reader = reader;
         match read {
             Ok(()) => router.pump_link(env, id.index),
             Err(reason) => router.hang_up(env, id.index, &reason),
@@ -177,7 +181,9 @@ impl Front {
         if let Some(reply) = reader.finish(&mut data, room)? {
             self.pass(&reply, |front| front.take_reply(id, &reply))?;
         }
-        while let Some(reply) = reader.next(&mut data)? {
+        while self.cx.router.remote.link(id).is_some()
+            && let Some(reply) = reader.next(&mut data)?
+        {
             self.take_reply(id, reply)?;
         }
         Ok(())
@@ -194,8 +200,8 @@ impl Front {
         match heard {
             Received::Nothing => return,
             Received::Outcome(ticket, outcome) => self.attempt_ended(ticket, &outcome),
-            Received::Opened if link.index == SUBSCRIPTION_LINK => {
-                self.pubsub.resubscribe(&mut self.cx);
+            Received::Opened if link.index < SUBSCRIPTION_LINKS => {
+                self.pubsub.subscription_link_opened(&mut self.cx, link);
             }
             Received::Opened => self.cx.router.wake_all(),
             Received::Map { has_changed } => self.cx.router.follow_map(&self.cx.env, has_changed),
@@ -213,7 +219,9 @@ impl Front {
             Received::AboutClients(args) => self.answer_node(link, args.as_args()),
             Received::Monitored(lines) => self.monitors.receive(&mut self.cx, lines),
             Received::Paused(pause) => self.cx.clients.pause.join(&self.cx.env, pause),
-            Received::Published(arg, rest) => _ = self.pubsub.receive(&mut self.cx, arg, rest),
+            Received::Published(arg, rest) => {
+                _ = self.pubsub.receive(&mut self.cx, link, arg, rest)
+            }
         }
         self.settle();
     }
@@ -227,6 +235,9 @@ impl Front {
         self.monitors.flush(&mut self.cx);
         self.pipelines.end_turn();
         self.pubsub.end_turn(&mut self.cx);
+        for conn in self.pubsub.take_closing() {
+            self.blocking.kill(&mut self.cx, conn);
+        }
         self.cx.clients.flush(&mut self.cx.env.effects);
         self.cx.router.remote.flush(&mut self.cx.env.effects);
     }
@@ -256,7 +267,7 @@ impl Front {
         self.changes.go_on(&mut self.cx, &self.fanout, false);
         self.acl.tick_first_users(&mut self.cx);
         self.blocking.tick_waits(&mut self.cx);
-        self.pubsub.tick_counts(&self.cx.env);
+        self.pubsub.tick_counts(&mut self.cx);
         self.pubsub.tick_subscription_link(&mut self.cx);
         self.sources.tick(&self.cx.env);
         self.feeds.tick(&mut self.cx, self.stopping.is_some());
@@ -284,9 +295,9 @@ impl Front {
     fn closed(&mut self, conn: ConnId) {
         for held in (self.cx.clients.close(conn).iter()).flat_map(|gone| &gone.held) {
             self.pubsub
-                .publish_unsent(&mut self.cx, held.request_id, false);
+                .publish_unsent(&mut self.cx, held.request_id, false, None);
         }
-        self.pubsub.stop_listening(&mut self.cx, conn);
+        self.pubsub.closed(&mut self.cx, conn);
         self.fanout.closed(conn);
         self.changes.closed(conn);
         self.monitors.end(conn);
@@ -299,6 +310,7 @@ impl Front {
     fn shut_down(&mut self) {
         self.stopping.get_or_insert(self.cx.env.now_tick);
         self.acl.offer_users(None);
+        self.pubsub.shut_down(&mut self.cx);
         self.blocking.close_redis_clients(&mut self.cx);
     }
 
@@ -324,7 +336,6 @@ impl Front {
     /// Fails all requests that are waiting or in flight, since the node is shutting down.
     pub fn give_up_all(&mut self) {
         self.changes.go_on(&mut self.cx, &self.fanout, true);
-        self.pubsub.confirm_all(&mut self.cx);
         self.pipelines.give_up_speculations(&mut self.cx);
         self.cx.clients.give_up_held();
         // Do this twice, since failing one part of a multi-slot read may cause further parts to be sent.
@@ -334,6 +345,7 @@ impl Front {
         }
         self.pipelines
             .refuse_all(&mut self.cx, &RequestRefusal::NO_PRIMARY);
+        self.pubsub.give_up_all(&mut self.cx);
         self.settle();
     }
 

@@ -217,6 +217,15 @@ impl Pipelines {
         }
     }
 
+    /// Lets a PUBLISH follow one that waits for its confirmation: a node keeps the order of its own messages.
+    pub(crate) fn maybe_pass_message(&mut self, cx: &Context, request_id: RequestId) {
+        let queue = self.queues.get((request_id.conn, Scope::Main));
+        let next = queue.and_then(|queue| queue.members.front());
+        if !cx.env.is_router() && next.is_some_and(|member| member.spec.is_message()) {
+            self.maybe_end_flight(cx, request_id, ReplyKind::Value);
+        }
+    }
+
     /// Renews a queue's deadline after its batch was answered. If only some of the commands ran, `cut` is
     /// their count. The deadline is not renewed if the client has disconnected: it may have reconnected, and
     /// its old writes must not run long after its new ones.

@@ -2,6 +2,8 @@
 //!
 //! Subscribers that do not read would each keep a copy of every message, up to their output limit. So those
 //! that lag behind share one encoding of it.
+//!
+//! A keyspace event names a key, so it goes only to users who may read that key.
 
 use bytes::Bytes;
 use kvorum_base::ConnId;
@@ -14,6 +16,11 @@ use crate::limits::{
     COPIED_MESSAGE_BYTES_MAX, COPIED_OUTPUT_BYTES_MAX, MESSAGE_BYTES_PER_STEP,
     MESSAGE_STEPS_PER_RECEIVER,
 };
+
+fn may_read(cx: &Context, conn: ConnId, key: &[u8]) -> bool {
+    let user = (cx.clients.get(conn)).and_then(|client| client.restricted.as_ref());
+    user.is_none_or(|user| user.permissions.may_read(key))
+}
 
 /// Sends a message to these subscribers. Returns the work done, which counts against the event loop's budget.
 /// `receivers` counts the message's receivers over all channels and patterns.
@@ -37,8 +44,9 @@ pub(super) fn notify(
         bytes => bytes / receivers().max(1),
     };
     let mut encodings: [Option<Bytes>; 2] = [None, None];
+    let key = message.key_of_event();
     for conn in subscribers {
-        if is_of_sentinel(cx, conn) {
+        if is_of_sentinel(cx, conn) || key.is_some_and(|key| !may_read(cx, conn, key)) {
             continue;
         }
         let lags = is_shared

@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use kvorum_base::ConnId;
 use kvorum_resp::{OutBuf, Replies};
 
+use super::listeners::Listeners;
 use crate::context::Context;
 use crate::limits::CONFIRMATION_MS_MAX;
 use crate::request::RequestId;
@@ -80,11 +81,12 @@ impl Confirmations {
     /// Confirms the SUBSCRIBEs numbered up to `epoch`, which all other nodes now know of. Also confirms those
     /// that have waited so long that no node still filters messages by this node's earlier list of
     /// subscriptions.
-    pub(super) fn release(&mut self, cx: &mut Context, epoch: u64) {
+    pub(super) fn release(&mut self, cx: &mut Context, listeners: &mut Listeners, epoch: u64) {
         while let Some(first) = self.waiting.front()
             && (first.epoch <= epoch || cx.env.ms_since(first.since_tick) >= CONFIRMATION_MS_MAX)
         {
             let Waiting { conn, reply, .. } = self.waiting.pop_front().expect("the first");
+            listeners.note_confirmed(conn, cx.env.now_tick);
             match reply {
                 Reply::Pushes(pushes) => cx
                     .clients

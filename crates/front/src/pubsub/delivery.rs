@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 
 use kvorum_base::NodeId;
 
+use super::LARGE_REQUEST;
+use super::format::{Class, Item};
 use super::listeners::Message;
 use super::subscriber_counts::SubscriberCounts;
-use super::{INTERNAL, LARGE_REQUEST};
 use crate::env::Env;
 use crate::limits::{MESSAGE_STEPS_PER_TURN, SHARED_MESSAGE_BYTES_MIN};
 
@@ -17,6 +18,23 @@ pub struct Peer {
     pub node: NodeId,
     /// True if the peer is alive and in service, and both nodes support feature level 4.
     pub is_current: bool,
+    /// True if no frame has come from the peer for so long that it is taken for down.
+    pub is_silent: bool,
+    /// True if the peer's version is known to understand batches and statuses.
+    pub has_streams: bool,
+    /// True if the peer has replicas, and so counts towards a majority.
+    pub is_voter: bool,
+}
+
+/// This node's own part in the exchange of messages.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Member {
+    pub node: NodeId,
+    pub is_voter: bool,
+    /// True while this node is out of service, and ignores the frames of other nodes.
+    pub is_deaf: bool,
+    /// True if the cluster follows [`kvorum_kv::Rule::ConfirmedMessages`].
+    pub confirms: bool,
 }
 
 /// Pub/sub messages for some nodes. Each node must be sent its deliveries in order.
@@ -40,13 +58,14 @@ impl Delivery {
     }
 }
 
-/// Assigns messages to the nodes that need them until a work budget is spent. Returns how many it handled.
+/// Assigns messages to the nodes that need them until a work budget is spent, and calls `send` for each set
+/// of nodes that get the same ones. Returns how many messages it handled.
 pub(super) fn route(
     env: &Env,
     subscriber_counts: &SubscriberCounts,
     peers: &[Peer],
-    messages: &[Message],
-    out: &mut Vec<Delivery>,
+    messages: &[Item],
+    mut send: impl FnMut(Vec<NodeId>, Vec<&Item>),
 ) -> usize {
     if messages.is_empty() {
         return 0;
@@ -55,12 +74,11 @@ pub(super) fn route(
     let (filtered, unfiltered): (Vec<&Peer>, Vec<&Peer>) = peers
         .iter()
         .partition(|peer| peer.is_current && subscriber_counts.may_filter(env, peer.node));
-    let is_small =
-        |message: &Message| message.channel.len() + message.text.len() < SHARED_MESSAGE_BYTES_MIN;
+    let is_small = |item: &Item| item.memory_bytes() < SHARED_MESSAGE_BYTES_MIN;
     for run in messages.chunk_by(|one, next| is_small(one) && is_small(next)) {
         // For each node, the indexes of the messages in `run` that it must get.
         let mut wanted: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-        for (at, message) in run
+        for (at, Item { class, message, .. }) in run
             .iter()
             .enumerate()
             .take_while(|_| subscriber_counts.steps() < steps_max)
@@ -70,7 +88,7 @@ pub(super) fn route(
                 let positions = wanted.entry(node).or_default();
                 positions.extend((positions.last() != Some(&at)).then_some(at));
             };
-            if INTERNAL.contains(&&message.channel[..]) {
+            if *class != Class::Published {
                 let can_read = |peer: &&Peer| peer.is_current || message.channel != LARGE_REQUEST;
                 peers
                     .iter()
@@ -92,11 +110,9 @@ pub(super) fn route(
         for (node, positions) in wanted {
             receivers.entry(positions).or_default().push(node);
         }
-        out.extend(receivers.into_iter().map(|(positions, to)| Delivery {
-            to,
-            messages: positions.into_iter().map(|at| run[at].clone()).collect(),
-            may_be_dropped: true,
-        }));
+        for (positions, to) in receivers {
+            send(to, positions.into_iter().map(|at| &run[at]).collect());
+        }
     }
     count
 }

@@ -8,11 +8,10 @@ use std::ops::Bound;
 use bytes::Bytes;
 use kvorum_base::ConnId;
 use kvorum_kv::glob::matches;
-use kvorum_kv::{ListenCommand, NodeCommand, Run, Spec, wrong_subcommand};
+use kvorum_kv::{ListenCommand, NodeCommand, Run, Spec, Subscribers, wrong_subcommand};
 use kvorum_resp::{Args, Replies};
 
-use super::names::Names;
-use crate::settings::notifications::Notifications;
+use super::names::{Names, may_get_key_events};
 
 /// The memory overhead of one subscribed channel or pattern, including its index entries.
 const NAME_BYTES: usize = 100;
@@ -75,9 +74,28 @@ impl Message {
     #[must_use]
     pub fn of(args: Args<'_>) -> Self {
         Self {
-            is_of_shard: args.get(0).eq_ignore_ascii_case(b"spublish"),
+            is_of_shard: Self::is_for_shard(args),
             ..Self::new(args.get(1), args.get(2))
         }
+    }
+
+    /// Returns true if a request is a PUBLISH or SPUBLISH.
+    pub(crate) fn is_request(args: Args<'_>) -> bool {
+        kvorum_kv::find(args).is_ok_and(Spec::is_message)
+    }
+
+    /// Returns true if a request is SPUBLISH.
+    pub(super) fn is_for_shard(args: Args<'_>) -> bool {
+        args.get(0).eq_ignore_ascii_case(b"spublish")
+    }
+
+    /// Returns the key that this message names, if it is a keyspace notification.
+    pub(super) fn key_of_event(&self) -> Option<&[u8]> {
+        if self.channel.starts_with(b"__keyevent@") {
+            return Some(&self.text);
+        }
+        let rest = self.channel.strip_prefix(b"__keyspace@")?;
+        rest.splitn(2, |byte| *byte == b':').nth(1)
     }
 
     /// Writes the message as a push for a subscriber of its channel, or of `pattern`.
@@ -123,6 +141,8 @@ struct Listener {
     names: [BTreeSet<Vec<u8>>; 3],
     /// The memory of the subscribed names, including their overhead.
     bytes: usize,
+    /// When the first subscription was confirmed. From then on the connection must miss no message.
+    confirmed_tick: Option<u64>,
 }
 
 impl Listeners {
@@ -135,8 +155,27 @@ impl Listeners {
         self.names.has_key_events()
     }
 
-    pub(super) fn set_notifications(&mut self, notifications: Notifications) {
-        self.names.notifications = notifications;
+    pub(super) fn conns(&self) -> impl Iterator<Item = ConnId> {
+        self.clients.keys().copied()
+    }
+
+    /// Yields the connections that may get keyspace notifications, once for each such subscription.
+    pub(super) fn of_key_events(&self) -> impl Iterator<Item = ConnId> {
+        Kind::ALL.into_iter().flat_map(|kind| {
+            let names = self.names[kind].iter();
+            let names = names.filter(move |(name, _)| may_get_key_events(kind, name));
+            names.flat_map(|(_, listeners)| listeners.keys().copied())
+        })
+    }
+
+    pub(super) fn note_confirmed(&mut self, conn: ConnId, now_tick: u64) {
+        if let Some(listener) = self.clients.get_mut(&conn) {
+            listener.confirmed_tick.get_or_insert(now_tick);
+        }
+    }
+
+    pub(super) fn confirmed_tick(&self, conn: ConnId) -> Option<u64> {
+        self.clients.get(&conn)?.confirmed_tick
     }
 
     /// Returns the total bytes compared in pattern matching, as a measure of work.
@@ -149,10 +188,6 @@ impl Listeners {
         listener.map_or([0; 3], |listener| {
             listener.names.each_ref().map(BTreeSet::len)
         })
-    }
-
-    pub(crate) fn all(&self) -> Vec<(Kind, Vec<u8>)> {
-        with_kinds(Kind::ALL.map(|kind| self.names[kind].keys()))
     }
 
     /// Returns the subscribers of exactly this channel or pattern, without pattern matching.
@@ -289,6 +324,10 @@ impl Listeners {
         self.names.receivers(args)
     }
 
+    pub(super) fn subscribers(&self, channel: &[u8]) -> Subscribers {
+        self.names.subscribers(channel)
+    }
+
     /// Returns the numbers of channels, patterns and shard channels that have subscribers.
     pub(crate) fn totals(&self) -> [u64; 3] {
         Kind::ALL.map(|kind| self.names[kind].len() as u64)
@@ -415,8 +454,8 @@ mod tests {
         assert_eq!(listeners.counts(conn(2)), [1, 0, 0]);
         assert_eq!(listeners.leave(conn(1)).len(), 2);
         assert_eq!(listeners.counts(conn(1)), [0; 3]);
-        assert_eq!(listeners.all(), [(Kind::Channel, b"a".to_vec())]);
+        assert_eq!(listeners.totals(), [1, 0, 0]);
         listeners.leave(conn(2));
-        assert!(listeners.is_empty() && listeners.all().is_empty());
+        assert!(listeners.is_empty() && listeners.totals() == [0; 3]);
     }
 }

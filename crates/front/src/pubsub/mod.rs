@@ -1,13 +1,21 @@
 //! PUBLISH, SUBSCRIBE and their relatives, and keyspace notifications.
 //!
 //! A node delivers a message to its own subscribers, and sends it once to each node that may have one
-//! ([`delivery`]). A router sends it to a node, and receives it back ([`subscription_link`]). No process
-//! stores or repeats a message. Shard channels are treated alike, so a subscriber need not follow a slot that
-//! moves.
+//! ([`delivery`]). A router sends it to a node, and receives it back ([`subscription_link`]). Shard channels
+//! are treated alike, so a subscriber need not follow a slot that moves.
 //!
-//! Each node reports its subscribers to all others ([`reporter`], [`report`]), which keep the
-//! [`subscriber_counts`] of them. SUBSCRIBE is confirmed once the live nodes know of it ([`confirmations`]),
-//! so no later message misses it.
+//! A subscriber whose connection stays open gets every acknowledged message, once:
+//!
+//! - Each node reports its subscribers to all others ([`reporter`], [`report`]), which keep the
+//!   [`subscriber_counts`] of them. SUBSCRIBE is confirmed once the live nodes know of it
+//!   ([`confirmations`]).
+//! - A publisher is answered once the nodes have confirmed its message ([`publishing`], [`streams`]).
+//! - Messages of scripts and keyspace events survive a transfer of leadership ([`terms`]), and a router's
+//!   subscriptions survive the shutdown of its node ([`handover`]).
+//! - A router whose node fails sends its message to another, and the nodes drop the [`repeats`].
+//! - Where a fault may have lost a message, its subscribers are closed ([`gaps`]).
+//!
+//! Until the cluster follows [`kvorum_kv::Rule::ConfirmedMessages`], a message is sent once and may be lost.
 //!
 //! A message waits until the earlier requests of its connection are answered, and one in a transaction until
 //! that is applied. Otherwise a subscriber that is told of a write could read the old value.
@@ -15,24 +23,30 @@
 //! An index finds the [`patterns`] that match. Messages for which a turn has no time wait in a [`backlog`].
 //!
 //! Recording keyspace notifications slows every write. So a node with a subscriber for them notifies all
-//! others, immediately and then every second, and they record them for three seconds after that. Before level
-//! 4 an event may be missed in the first milliseconds. Around a failover one may be delivered twice.
-//!
-//! A node drops a message for another node if that link is congested, since Raft entries must not wait behind
-//! messages.
+//! others, immediately and then every second, and they record them for three seconds after that.
 
 mod audience;
 mod backlog;
 mod confirmations;
 pub(crate) mod delivery;
 mod early;
+mod format;
+mod gaps;
+mod handover;
+mod inbox;
 pub mod listeners;
 mod names;
+mod outbox;
 mod patterns;
+pub(crate) mod publishing;
+mod repeats;
 mod report;
 mod reporter;
+mod rounds;
+mod streams;
 mod subscriber_counts;
 mod subscription_link;
+pub(crate) mod terms;
 #[cfg(test)]
 mod tests;
 
@@ -41,7 +55,7 @@ use std::collections::{BTreeMap, VecDeque};
 use kvorum_base::name::parts_of;
 use kvorum_base::slot::slot_of_key;
 use kvorum_base::{ConnId, NodeId, Reader};
-use kvorum_kv::{KeyEvent, NodeCommand, Run, ScriptCommand};
+use kvorum_kv::{KeyEvent, NodeCommand, Rule, Run, ScriptCommand, Subscribers};
 use kvorum_resp::{Args, Outcome as ReplyKind, Replies};
 
 use crate::bugs;
@@ -49,25 +63,29 @@ use crate::connection::client::Client;
 use crate::context::Context;
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::limits::{
-    KEY_EVENTS_TICKS, MESSAGE_STEPS_PER_TURN, ROUTED_MESSAGES_PER_TURN,
-    SUBSCRIBER_COUNTS_HEARTBEAT_MS,
-};
+use crate::limits::{KEY_EVENTS_TICKS, MESSAGE_STEPS_PER_TURN, SUBSCRIBER_COUNTS_HEARTBEAT_MS};
+use crate::outcome::RequestRefusal;
 use crate::pause::Stall;
 use crate::request::{Call, Cause, Ran, RequestId};
-use crate::router::table::Owner;
+use crate::router::table::{self, Owner, SubRequest};
 use crate::scripts::Scripts;
 use crate::sentinel::Sentinel;
 use crate::settings::notifications::Notifications;
 use backlog::Backlog;
 use confirmations::Confirmations;
 use delivery::{Delivery, Peer};
+use format::{Class, Item};
+use handover::Handovers;
 use listeners::{Kind, Listeners, Message, Subscriber, Weight};
+use repeats::{Repeats, RouterId};
 use reporter::Reporter;
+use rounds::Reply;
+use streams::Streams;
 use subscriber_counts::SubscriberCounts;
 use subscription_link::SubscriptionLink;
+use terms::Terms;
 
-/// The internal channels between nodes. No client receives their messages, or can publish on them.
+/// The internal channels between nodes. No client receives their messages, or can send one.
 const WANTS_KEY_EVENTS: &[u8] = b"__kvorum__:wants-key-events";
 const BUSY: &[u8] = b"__kvorum__:busy";
 const SCRIPT_LOADED: &[u8] = b"__kvorum__:script-loaded";
@@ -79,7 +97,16 @@ const WANTS_COUNTS: &[u8] = b"__kvorum__:wants-listeners";
 const LEASED_COUNTS: &[u8] = b"__kvorum__:leased-listeners";
 const COUNTS_ACKNOWLEDGED: &[u8] = b"__kvorum__:knows-listeners";
 const LARGE_REQUEST: &[u8] = b"__kvorum__:large-request";
-const INTERNAL: [&[u8]; 10] = [
+/// The internal channels of the streams, and those of the control messages within them.
+const BATCH: &[u8] = b"__kvorum__:batch";
+const STATUS: &[u8] = b"__kvorum__:status";
+const GAP: &[u8] = b"gap";
+const SUCCESSION: &[u8] = b"succession";
+const FLUSH: &[u8] = b"flush";
+const FLUSHED: &[u8] = b"flushed";
+const INTERNAL: [&[u8]; 12] = [
+    BATCH,
+    STATUS,
     LEASED_COUNTS,
     COUNTS_ACKNOWLEDGED,
     LARGE_REQUEST,
@@ -92,6 +119,10 @@ const INTERNAL: [&[u8]; 10] = [
     SENTINEL_HELLO,
 ];
 
+const CUT_OFF: RequestRefusal = RequestRefusal::unavailable(
+    "CLUSTERDOWN this node is shutting down, or reaches too few nodes; nothing was published",
+);
+
 #[derive(Default, Debug)]
 pub(crate) struct PubSub {
     listeners: Listeners,
@@ -99,12 +130,29 @@ pub(crate) struct PubSub {
     subscriber_counts: SubscriberCounts,
     reporter: Reporter,
     confirmations: Confirmations,
+    streams: Streams,
+    terms: Terms,
+    handovers: Handovers,
+    repeats: Repeats,
+    notifications: Notifications,
+    /// The number of this process's last message, and the ticket of the last script's reply.
+    last_number: u64,
+    last_ticket: u64,
+    /// The tickets of the scripts' replies that the node may now send.
+    due_tickets: Vec<u64>,
+    /// The connections to close at the end of the turn.
+    closing: Vec<ConnId>,
+    /// True if this turn has applied an entry of this process without recording its keyspace events.
+    has_unrecorded_events: bool,
+    /// True if this process has applied an entry of its own since it last said that it leaves.
+    has_new_markers: bool,
+    is_outbox_full: bool,
     /// The messages of the transactions in flight. They are published if their transaction runs.
     unsent: BTreeMap<(ConnId, u32), Vec<Message>>,
     /// Internal messages for the other nodes. They are sent before the clients' messages in `unrouted`.
     for_peers: Vec<Message>,
     /// Published messages that have not left for the other nodes.
-    unrouted: VecDeque<Message>,
+    unrouted: VecDeque<Item>,
     /// True if the last loop iteration ran out of time before it had routed all messages to other nodes.
     has_routing_left: bool,
     backlog: Backlog,
@@ -124,8 +172,22 @@ pub(crate) struct PubSub {
 }
 
 impl PubSub {
-    /// Delays a PUBLISH if this event-loop iteration's work limit is used up. Delayed ones go first later.
+    /// Refuses a router's message if this node could not get it confirmed, so that the router tries another.
+    pub(crate) fn refuses_forwarded(&self, cx: &mut Context, request_id: RequestId) -> bool {
+        let refuses = cx.clients.is_link(request_id.conn)
+            && (self.streams.has_left() || !self.streams.may_publish());
+        if refuses {
+            cx.clients.conclude(request_id, &CUT_OFF.into());
+        }
+        refuses
+    }
+
+    /// Delays a PUBLISH if too few nodes could confirm it, or if this event-loop iteration's work limit is
+    /// used up. Delayed ones go first later.
     pub(crate) fn admit_message(&mut self, cx: &Context, call: &Call<'_>) -> Ran {
+        if !self.streams.may_publish() {
+            return Err(Cause::Group(0));
+        }
         if cx.env.is_router() || !self.is_congested && (call.was_held || self.has_time()) {
             return Ok(());
         }
@@ -138,16 +200,34 @@ impl PubSub {
         if cx.env.is_router() {
             // Send it to the owner of the channel's slot, so that the messages of one channel stay in order.
             let heard = self.listeners.reached(call.args);
-            cx.send(
-                call,
+            let (slot, owner) = (
                 slot_of_key(call.args.get(1)),
-                Owner::Message { heard },
+                Owner::Message {
+                    heard,
+                    number: cx.router.number_message(),
+                },
             );
+            let mut request = SubRequest::new(call, call.args.into(), slot, owner);
+            if Rule::ConfirmedMessages.holds_at(cx.env.level) {
+                request.class = table::Class::Once;
+            }
+            cx.send_request(request);
         } else {
             let reached = self.reached(cx, call, call.args) as i64;
-            self.publish(cx, Message::of(call.args));
-            cx.clients
-                .reply(call.request_id, |replies| replies.integer(reached));
+            let id = call.receipt.map(|id| RouterId {
+                sender: id.sender,
+                number: id.number,
+                oldest: id.oldest,
+            });
+            self.publish_with_id(cx, Message::of(call.args), id);
+            if let Some(client) = cx.clients.get_mut(call.request_id.conn) {
+                client.unconfirmed_count += 1;
+            }
+            let reply = Reply::Count(call.request_id, reached);
+            match self.streams.member.confirms {
+                true => self.streams.rounds.hold(reply),
+                false => self.answer(cx, reply, true),
+            }
         }
     }
 
@@ -170,6 +250,18 @@ impl PubSub {
         reached
     }
 
+    pub(crate) fn subscribers(&self, channel: &[u8]) -> Subscribers {
+        let (own, others) = (
+            self.listeners.subscribers(channel),
+            self.subscriber_counts.subscribers(channel),
+        );
+        Subscribers {
+            reached: own.reached + others.reached,
+            of_channel: own.of_channel + others.of_channel,
+            of_shard_channel: own.of_shard_channel + others.of_shard_channel,
+        }
+    }
+
     pub(crate) fn change_listening(
         &mut self,
         cx: &mut Context,
@@ -177,7 +269,7 @@ impl PubSub {
         kind: Kind,
         begins: bool,
     ) -> Ran {
-        let (RequestId { conn, seq, stamp }, args) = (call.request_id, call.args);
+        let (request_id @ RequestId { conn, seq, stamp }, args) = (call.request_id, call.args);
         let limit = cx.env.config.subscription_limit();
         // Routers are exempt from the limit, since each subscribes for many clients.
         if begins && !cx.clients.is_link(conn) && self.listeners.bytes_with(conn, args) > limit {
@@ -199,9 +291,13 @@ impl PubSub {
             _ if client.is_current_link() => Weight::Counted,
             _ => Weight::One,
         };
-        let mut must_wait = begins
-            && weight != Weight::Nobody
-            && (!self.confirmations.is_empty() || self.reporter.acknowledged_epoch().is_some());
+        let mut must_wait = begins && weight != Weight::Nobody;
+        if must_wait && !self.admit_subscriber(cx, request_id)? {
+            return Ok(());
+        }
+        must_wait &= !self.confirmations.is_empty()
+            || self.reporter.acknowledged_epoch().is_some()
+            || self.streams.awaits_first_answers();
         must_wait &= !cx.env.config.planted.has(bugs::SUBSCRIBE_CONFIRMED_EARLY);
         let mut names = Vec::new();
         let subscriber = Subscriber { conn, weight };
@@ -214,6 +310,9 @@ impl PubSub {
                 .withhold(cx, call.request_id, epoch, change);
         } else {
             cx.clients[conn].connection.confirm(seq, change);
+            if begins && weight != Weight::Nobody {
+                self.listeners.note_confirmed(conn, cx.env.now_tick);
+            }
         }
         cx.clients[conn].profile.listens = self.listeners.counts(conn);
         cx.clients.statistics.answered(stamp, ReplyKind::Value);
@@ -225,10 +324,26 @@ impl PubSub {
         } else {
             self.unsubscribe(cx, conn, names);
         }
-        if begins {
+        if begins && !cx.env.is_router() && self.listeners.wants_key_events() {
             self.request_key_events(cx);
+            self.streams.send_markers_to_all();
         }
         Ok(())
+    }
+
+    /// Returns true if this node will get a new subscriber's messages. While it is cut off, a client waits.
+    /// Otherwise the connection is closed, so that it goes to another node.
+    fn admit_subscriber(&mut self, cx: &mut Context, request_id: RequestId) -> Result<bool, Cause> {
+        let client = &mut cx.clients[request_id.conn];
+        let is_moving = client.is_link() && client.profile.is_listening();
+        let is_late = self.handovers.is_stopping() && (!is_moving || self.streams.has_left());
+        if is_late || client.is_link() && self.streams.is_cut_off() {
+            client.connection.close_before(request_id.seq);
+            return Ok(false);
+        }
+        (!self.streams.is_cut_off())
+            .then_some(true)
+            .ok_or(Cause::Group(0))
     }
 
     /// Returns true if a client waits for the confirmation of a subscription.
@@ -237,8 +352,17 @@ impl PubSub {
         !self.confirmations.is_empty() && cx.clients[conn].withheld_count > 0
     }
 
-    pub(crate) fn confirm_all(&mut self, cx: &mut Context) {
-        self.confirmations.release(cx, u64::MAX);
+    /// Sends all replies that wait for other nodes, since this one stops.
+    pub(crate) fn give_up_all(&mut self, cx: &mut Context) {
+        (self.confirmations).release(cx, &mut self.listeners, u64::MAX);
+        for reply in self.streams.rounds.take_all() {
+            self.answer(cx, reply, false);
+        }
+    }
+
+    pub(crate) fn closed(&mut self, cx: &mut Context, conn: ConnId) {
+        self.stop_listening(cx, conn);
+        self.handovers.forget(conn);
     }
 
     pub(crate) fn stop_listening(&mut self, cx: &mut Context, conn: ConnId) {
@@ -249,29 +373,25 @@ impl PubSub {
         }
     }
 
-    /// Publishes the messages of a transaction that has ended, or drops them if it did not run.
+    /// Publishes the messages of a transaction that has ended, or drops them if it did not run. `withheld` is
+    /// its reply, if that waits for their confirmation.
     #[inline]
     pub(crate) fn publish_unsent(
         &mut self,
         cx: &mut Context,
         request_id: RequestId,
         was_run: bool,
+        withheld: Option<Vec<u8>>,
     ) {
-        let unsent = self.unsent.remove(&request_id.key());
-        for message in unsent.filter(|_| was_run).into_iter().flatten() {
+        let Some(unsent) = self.unsent.remove(&request_id.key()) else {
+            return;
+        };
+        cx.clients.withheld.remove(&request_id.key());
+        for message in unsent.into_iter().filter(|_| was_run) {
             self.publish(cx, message);
         }
-    }
-
-    /// Delivers a message to the local subscribers, and queues it for the other nodes.
-    pub(crate) fn publish(&mut self, cx: &mut Context, message: Message) {
-        match self.may_deliver() {
-            true => self.deliver(cx, &message),
-            false => self.backlog.push_own(&message),
-        }
-        if !INTERNAL.contains(&&message.channel[..]) {
-            self.published_count += 1;
-            self.unrouted.push_back(message);
+        if let Some(reply) = withheld {
+            (self.streams.rounds).hold(Reply::Transaction(request_id, reply));
         }
     }
 
@@ -279,12 +399,16 @@ impl PubSub {
     pub(crate) fn end_turn(&mut self, cx: &mut Context) {
         self.turn_start_steps = self.steps();
         while self.has_time()
-            && let Some(message) = self.backlog.pop()
+            && let Some(item) = self.backlog.pop()
         {
-            self.deliver(cx, &message);
+            self.deliver(cx, &item);
+            if item.origin != cx.env.config.incarnation {
+                self.streams.note_delivered(&item);
+            }
         }
+        self.watch_subscription_links(cx);
         self.turn_start_steps = self.steps();
-        self.is_congested = self.backlog.has_own() || self.has_routing_left;
+        self.is_congested = self.backlog.has_own() || self.has_routing_left || self.is_outbox_full;
         cx.clients.retries_held |=
             !self.is_congested && std::mem::take(&mut self.has_held_publisher);
     }
@@ -294,7 +418,7 @@ impl PubSub {
     }
 
     pub(crate) fn has_backlog(&self) -> bool {
-        self.is_congested || !self.backlog.is_empty()
+        !self.backlog.is_empty() || !self.unrouted.is_empty() || self.streams.is_due
     }
 
     /// Returns the total work spent on pub/sub so far, in units of the cost of matching one pattern byte.
@@ -310,50 +434,27 @@ impl PubSub {
         self.backlog.is_empty() && self.has_time()
     }
 
-    fn deliver(&mut self, cx: &mut Context, message: &Message) {
+    fn deliver(&mut self, cx: &mut Context, item: &Item) {
+        if item.class == Class::Control {
+            return self.act_on_control(cx, item);
+        }
+        let (message, handovers) = (&item.message, &mut self.handovers);
         let audiences = || self.listeners.audiences(message);
         let count = std::cell::LazyCell::new(|| audiences().map(|(_, all)| all.len()).sum());
         for (pattern, subscribers) in audiences() {
-            self.delivery_steps += audience::notify(cx, message, pattern, subscribers, || *count);
+            self.delivery_steps += if handovers.has_arrivals() {
+                let passing = subscribers.filter(|conn| handovers.passes(*conn, item, pattern));
+                audience::notify(
+                    cx,
+                    message,
+                    pattern,
+                    Vec::from_iter(passing).into_iter(),
+                    || *count,
+                )
+            } else {
+                audience::notify(cx, message, pattern, subscribers, || *count)
+            };
         }
-    }
-
-    /// Returns the pending messages for the other nodes. See [`crate::Front::take_deliveries`].
-    pub(crate) fn take_deliveries(
-        &mut self,
-        cx: &mut Context,
-        peers: impl Iterator<Item = Peer>,
-    ) -> Vec<Delivery> {
-        let mut deliveries = Vec::new();
-        for message in self.for_peers.drain(..).rev() {
-            self.unrouted.push_front(message);
-        }
-        if self.reporter.is_due() || !self.unrouted.is_empty() {
-            let (peers, messages) = (Vec::from_iter(peers), self.unrouted.make_contiguous());
-            let messages = &messages[..messages.len().min(ROUTED_MESSAGES_PER_TURN)];
-            let count = delivery::route(
-                &cx.env,
-                &self.subscriber_counts,
-                &peers,
-                messages,
-                &mut deliveries,
-            );
-            self.unrouted.drain(..count);
-            self.has_routing_left = !self.unrouted.is_empty();
-            if !self.has_routing_left {
-                self.unrouted = VecDeque::new();
-            }
-            if self.reporter.is_due() {
-                self.reporter
-                    .report(&cx.env, &self.listeners, &peers, &mut deliveries);
-            }
-        }
-        deliveries.append(&mut self.answers);
-        if !self.confirmations.is_empty() {
-            let epoch = self.reporter.acknowledged_epoch().unwrap_or(u64::MAX);
-            self.confirmations.release(cx, epoch);
-        }
-        deliveries
     }
 
     pub(crate) fn take_published_count(&mut self) -> u64 {
@@ -362,11 +463,15 @@ impl PubSub {
 
     /// Runs the timers for exchanging subscriber counts. Asks for a full report from nodes whose updates it
     /// missed.
-    pub(crate) fn tick_counts(&mut self, env: &Env) {
+    pub(crate) fn tick_counts(&mut self, cx: &mut Context) {
+        self.watch_witnesses(cx);
+        let env = &cx.env;
         let is_heartbeat_due =
             env.ms_since(0) % SUBSCRIBER_COUNTS_HEARTBEAT_MS < env.config.tick_ms;
         self.reporter.tick(is_heartbeat_due);
         if is_heartbeat_due {
+            self.streams.heartbeat(env);
+            self.repeats.forget_idle(env);
             self.subscriber_counts.forget_silent(env);
             let ask = |(node, incarnation): (NodeId, u64)| {
                 Delivery::brief(node, WANTS_COUNTS, &incarnation.to_le_bytes())
@@ -393,6 +498,8 @@ impl PubSub {
         let ticks = || text.try_into().map_or(0, u32::from_le_bytes);
         match &message.channel[..] {
             WANTS_KEY_EVENTS => self.wanted_until_tick = cx.env.now_tick + KEY_EVENTS_TICKS,
+            BATCH => self.receive_batch(cx, from, message),
+            STATUS => self.receive_status(cx, from, text),
             SCRIPT_LOADED => drop(scripts.learn(text)),
             SCRIPTS_FLUSHED => scripts.forget(),
             COUNTS => self.receive_report(&cx.env, from.node, text, false),
@@ -416,8 +523,13 @@ impl PubSub {
                 cx.env.pause.receive_node_pause(from.node, ticks(), true);
             }
             LEASED_COUNTS | COUNTS_ACKNOWLEDGED | WANTS_COUNTS | LARGE_REQUEST => {}
-            _ if self.may_deliver() => self.deliver(cx, message),
-            _ => self.backlog.push_from_peer(&mut cx.env, message),
+            _ => {
+                let item = Item::unnumbered(Class::Published, message.clone());
+                match self.may_deliver() {
+                    true => self.deliver(cx, &item),
+                    false => self.backlog.push_from_peer(&mut cx.env, item),
+                }
+            }
         }
     }
 
@@ -427,6 +539,9 @@ impl PubSub {
         if let Ok(Some((incarnation, epoch))) =
             self.subscriber_counts.receive(env, from, report, has_lease)
         {
+            if self.streams.member.confirms {
+                self.streams.answer(from, true);
+            }
             let text = [incarnation, epoch].map(u64::to_le_bytes);
             self.answers.push(Delivery::brief(
                 from,
@@ -467,18 +582,19 @@ impl PubSub {
     }
 
     pub(crate) fn wants_key_events(&self, cx: &Context) -> bool {
-        cx.env.now_tick < self.wanted_until_tick
-            || self.listeners.wants_key_events()
-            || self.subscriber_counts.wants_key_events()
+        self.notifications.is_on()
+            && (cx.env.now_tick < self.wanted_until_tick
+                || self.listeners.wants_key_events()
+                || self.subscriber_counts.wants_key_events()
+                || self.streams.awaits_first_answers())
     }
 
     pub(crate) fn set_notifications(&mut self, notifications: Notifications) {
-        self.listeners.set_notifications(notifications);
-        self.subscriber_counts.set_notifications(notifications);
+        self.notifications = notifications;
     }
 
     pub(crate) fn request_key_events(&mut self, cx: &Context) {
-        if !cx.env.is_router() && self.listeners.wants_key_events() {
+        if !cx.env.is_router() && self.notifications.is_on() && self.listeners.wants_key_events() {
             let wish = Message::new(WANTS_KEY_EVENTS, b"");
             self.for_peers.push(wish);
         }
@@ -513,19 +629,32 @@ impl PubSub {
         });
     }
 
-    /// Publishes keyspace notifications, each on its `__keyspace` and its `__keyevent` channel.
+    /// Publishes the keyspace notifications that the setting selects, on `__keyspace` and `__keyevent`
+    /// channels.
     pub(crate) fn publish_key_events(&mut self, cx: &mut Context, events: Vec<KeyEvent>) {
         for KeyEvent { event, name } in events {
             let (database, key) = parts_of(&name);
-            let of_key = [format!("__keyspace@{database}__:").as_bytes(), key].concat();
-            let of_event = format!("__keyevent@{database}__:{event}");
-            self.publish(cx, Message::new(&of_key, event.as_bytes()));
-            self.publish(cx, Message::new(of_event.as_bytes(), key));
+            if self.notifications.selects(b'K', &event) {
+                let channel = [format!("__keyspace@{database}__:").as_bytes(), key].concat();
+                self.publish(cx, Message::new(&channel, event.as_bytes()));
+            }
+            if self.notifications.selects(b'E', &event) {
+                let channel = format!("__keyevent@{database}__:{event}");
+                self.publish(cx, Message::new(channel.as_bytes(), key));
+            }
         }
     }
 
     /// Holds back a transaction's pub/sub messages until the transaction has ended.
-    pub(crate) fn defer(&mut self, request_id: RequestId, messages: Vec<Message>) {
+    pub(crate) fn defer(
+        &mut self,
+        cx: &mut Context,
+        request_id: RequestId,
+        messages: Vec<Message>,
+    ) {
+        if self.streams.member.confirms {
+            cx.clients.withheld.insert(request_id.key());
+        }
         self.unsent.insert(request_id.key(), messages);
     }
 

@@ -4,22 +4,30 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::{Bound, Index};
 
+use kvorum_kv::Subscribers;
 use kvorum_resp::Args;
 
 use super::listeners::{Kind, Message};
 use super::patterns::PatternIndex;
-use crate::settings::notifications::Notifications;
 
-/// The prefix of the channels of keyspace notifications. A subscription with this prefix gets all events; a
-/// broader pattern such as `*` gets only those that `notify-keyspace-events` selects.
+/// The prefix of the channels of keyspace notifications.
 const KEY_EVENT_PREFIX: &[u8] = b"__key";
+
+/// Returns true if a subscription to this channel or pattern may get keyspace notifications.
+pub(super) fn may_get_key_events(kind: Kind, name: &[u8]) -> bool {
+    let literal = name
+        .split(|byte| b"*?[\\".contains(byte))
+        .next()
+        .unwrap_or_default();
+    kind != Kind::Shard && name.starts_with(KEY_EVENT_PREFIX)
+        || kind == Kind::Pattern && KEY_EVENT_PREFIX.starts_with(literal)
+}
 
 #[derive(Default, Debug)]
 pub(super) struct Names<T> {
     by_kind: [BTreeMap<Vec<u8>, T>; 3],
     /// A search index over the subscribed glob patterns, kept in step with `by_kind`.
     patterns: PatternIndex,
-    pub(super) notifications: Notifications,
     steps: Cell<u64>,
 }
 
@@ -60,7 +68,7 @@ impl<T: Default> Names<T> {
         };
         has_prefix(Kind::Channel)
             || has_prefix(Kind::Pattern)
-            || self.notifications.is_on() && self.patterns.may_match_prefix(KEY_EVENT_PREFIX)
+            || self.patterns.may_match_prefix(KEY_EVENT_PREFIX)
     }
 
     /// Returns the values stored under a message's channel and under each pattern that matches it. The latter
@@ -69,13 +77,12 @@ impl<T: Default> Names<T> {
         &self,
         message: &Message,
     ) -> impl Iterator<Item = (Option<&[u8]>, &T)> {
-        self.matching(message.is_of_shard, &message.channel, &message.text)
+        self.matching(message.is_of_shard, &message.channel)
     }
 
     /// Returns the values stored under the channel of this PUBLISH or SPUBLISH, and under matching patterns.
     pub(super) fn reached_by_request(&self, args: Args<'_>) -> impl Iterator<Item = &T> {
-        let is_of_shard = args.get(0).eq_ignore_ascii_case(b"spublish");
-        self.matching(is_of_shard, args.get(1), args.get(2))
+        self.matching(Message::is_for_shard(args), args.get(1))
             .map(|(_, value)| value)
     }
 
@@ -88,19 +95,13 @@ impl<T: Default> Names<T> {
         &self,
         is_of_shard: bool,
         channel: &[u8],
-        text: &[u8],
     ) -> impl Iterator<Item = (Option<&[u8]>, &T)> {
         let mut steps = self.steps.get();
-        let (kind, mut patterns) = match is_of_shard {
+        let (kind, patterns) = match is_of_shard {
             true => (Kind::Shard, Vec::new()),
             false => (Kind::Channel, self.patterns.matching(channel, &mut steps)),
         };
         self.steps.set(steps);
-        if channel.starts_with(KEY_EVENT_PREFIX) {
-            patterns.retain(|pattern| {
-                pattern.starts_with(KEY_EVENT_PREFIX) || self.notifications.selects(channel, text)
-            });
-        }
         let exact = self[kind].get(channel).map(|value| (None, value));
         let with_value = |pattern| (Some(pattern), &self[Kind::Pattern][pattern]);
         exact
@@ -113,6 +114,22 @@ impl<K> Names<BTreeMap<K, u64>> {
     pub(super) fn receivers(&self, args: Args<'_>) -> u64 {
         let counts = self.reached_by_request(args).flat_map(BTreeMap::values);
         counts.sum()
+    }
+
+    pub(super) fn subscribers(&self, channel: &[u8]) -> Subscribers {
+        let of = |kind: Kind| {
+            self[kind]
+                .get(channel)
+                .map_or(0, |counts| counts.values().sum())
+        };
+        let reached = self
+            .matching(false, channel)
+            .flat_map(|(_, counts)| counts.values());
+        Subscribers {
+            reached: reached.sum(),
+            of_channel: of(Kind::Channel),
+            of_shard_channel: of(Kind::Shard),
+        }
     }
 }
 

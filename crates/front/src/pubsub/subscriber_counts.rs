@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{Malformed, NodeId};
+use kvorum_kv::Subscribers;
 use kvorum_resp::Args;
 
 use super::listeners::Message;
@@ -20,7 +21,6 @@ use super::report;
 use crate::bugs;
 use crate::env::Env;
 use crate::limits::{SUBSCRIBER_COUNTS_FORGET_MS, SUBSCRIBER_COUNTS_LEASE_MS};
-use crate::settings::notifications::Notifications;
 
 /// The state of the subscriber reports from one node.
 #[derive(Default, Debug)]
@@ -167,13 +167,13 @@ impl SubscriberCounts {
         self.names.receivers(args)
     }
 
+    pub(super) fn subscribers(&self, channel: &[u8]) -> Subscribers {
+        self.names.subscribers(channel)
+    }
+
     /// Returns true if another node has a subscriber for keyspace events.
     pub(super) fn wants_key_events(&self) -> bool {
         self.names.has_key_events()
-    }
-
-    pub(super) fn set_notifications(&mut self, notifications: Notifications) {
-        self.names.notifications = notifications;
     }
 
     /// Returns the total bytes compared in pattern matching, as a measure of work.

@@ -2,7 +2,8 @@
 //! link. It subscribes once for each client, so that the node can count them, but receives each message once.
 //!
 //! A client gets its confirmation when the node has confirmed, and receives all messages from then on. If the
-//! link breaks, the router picks another node, and misses the messages that are published meanwhile.
+//! node shuts down, the router moves to another over a second link, and misses nothing ([`super::handover`]).
+//! If the link breaks, messages may be lost with it, so the router closes its subscribers.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +13,29 @@ use kvorum_resp::answer::Elements;
 
 use super::PubSub;
 use super::early::EarlyMessages;
+use super::gaps::Gap;
 use super::listeners::{Kind, Message, Name};
-use crate::backend::remote::SUBSCRIPTION_LINK;
+use crate::backend::remote::link::Awaited;
+use crate::backend::remote::{SUBSCRIPTION_LINKS, wire};
 use crate::context::Context;
+use crate::event::LinkId;
 use crate::limits::{SUBSCRIPTION_PING_TICKS, SUBSCRIPTION_SILENCE_TICKS};
 use crate::request::RequestId;
 
+/// The progress of moving the subscriptions to another node.
+#[derive(Clone, Copy, Debug)]
+enum Move {
+    Dialling,
+    /// The new link has all subscriptions, and this many are unconfirmed. At 0 the old node hands over.
+    Subscribed(LinkId, u64),
+}
+
 #[derive(Default, Debug)]
 pub(crate) struct SubscriptionLink {
+    /// The index of the link that delivers the messages, and its id once it has the subscriptions.
+    index: u32,
+    id: Option<LinkId>,
+    moving: Option<Move>,
     /// Each client's subscriptions, each with its sequence number among all subscriptions sent on this link.
     places: BTreeMap<ConnId, BTreeMap<Name, u64>>,
     /// For each channel or pattern, the number of clients for which the router has subscribed.
@@ -33,6 +49,11 @@ pub(crate) struct SubscriptionLink {
 }
 
 impl SubscriptionLink {
+    /// Returns the index of the link to which the subscriptions move.
+    fn spare(&self) -> u32 {
+        (self.index + 1) % SUBSCRIPTION_LINKS
+    }
+
     /// Returns a client's subscriptions, including the unconfirmed ones.
     pub(super) fn names_of(&self, conn: ConnId) -> Vec<Name> {
         self.places
@@ -53,7 +74,7 @@ impl SubscriptionLink {
             .or_insert_with_key(|name| {
                 cx.router
                     .remote
-                    .touch(SUBSCRIPTION_LINK)
+                    .touch(self.index)
                     .say([name.0.word(true).as_bytes(), &name.1].into_iter());
                 *self.counts.entry(name.clone()).or_default() += 1;
                 self.requested += 1;
@@ -71,8 +92,11 @@ impl PubSub {
         kind: Kind,
         names: Args<'_>,
     ) -> bool {
-        if !cx.router.remote[SUBSCRIPTION_LINK].is_up() {
-            self.maybe_dial_subscription_link(cx);
+        self.watch_subscription_links(cx);
+        if self.subscription_link.id.is_none() {
+            self.maybe_dial_subscription_link(cx, self.subscription_link.index);
+        }
+        if self.subscription_link.id.is_none() || self.subscription_link.moving.is_some() {
             return false;
         }
         let places = names.iter().map(|name| {
@@ -105,32 +129,93 @@ impl PubSub {
             .end(conn)
             .filter(|pending| pending.seq == seq);
         for (message, pattern) in pending.iter().flat_map(|pending| &pending.messages) {
-            cx.clients.notice(conn, |replies| {
-                message.write_reply(pattern.as_deref(), replies);
-            });
+            super::audience::notify(cx, message, pattern.as_deref(), [conn].into_iter(), || 1);
         }
     }
 
-    /// Sends all subscriptions again, after the link to a node has come up.
-    pub(crate) fn resubscribe(&mut self, cx: &mut Context) {
-        self.subscription_link = SubscriptionLink {
-            turn: self.subscription_link.turn,
+    /// Puts a link to use that has come up: for the waiting subscriptions, or as the target of a move.
+    pub(crate) fn subscription_link_opened(&mut self, cx: &mut Context, id: LinkId) {
+        self.watch_subscription_links(cx);
+        let state = &mut self.subscription_link;
+        if id.index == state.index {
+            (state.id, cx.clients.retries_held) = (Some(id), true);
+        } else if state.moving.is_some() {
+            let link = cx.router.remote.touch(id.index);
+            link.put_text(
+                &["KVORUM.LINK", "STANDBY"],
+                Awaited::Nobody,
+                cx.env.now_tick,
+            );
+            for (kind, name) in state.places.values().flat_map(BTreeMap::keys) {
+                link.say([kind.word(true).as_bytes(), name].into_iter());
+            }
+            self.note_unconfirmed(cx, id, self.subscription_link.counts.values().sum());
+        } else {
+            (cx.router).hang_up(&mut cx.env, id.index, "the handover has failed");
+        }
+    }
+
+    /// Records how many subscriptions the new node has yet to confirm. At 0, asks the old one to hand over.
+    fn note_unconfirmed(&mut self, cx: &mut Context, id: LinkId, count: u64) {
+        self.subscription_link.moving = Some(Move::Subscribed(id, count));
+        if count == 0 {
+            let old = cx.router.remote.touch(self.subscription_link.index);
+            old.put_text(
+                &["KVORUM.LINK", "HANDOVER"],
+                Awaited::Nobody,
+                cx.env.now_tick,
+            );
+        }
+    }
+
+    /// Completes a move: the old node has delivered up to these positions.
+    fn finish_move(&mut self, cx: &mut Context, positions: &[u8]) {
+        let state = &mut self.subscription_link;
+        let old = state.index;
+        if let Some(Move::Subscribed(id, 0)) = state.moving
+            && let Some(link) = cx.router.remote.touch_if_up(id)
+        {
+            let args: [&[u8]; 3] = [b"KVORUM.LINK", b"RESUME", positions];
+            link.put(args.into_iter(), Awaited::Nobody, cx.env.now_tick);
+            (state.index, state.id, state.moving) = (id.index, Some(id), None);
+            (state.confirmed, cx.clients.retries_held) = (state.requested, true);
+        }
+        cx.router
+            .hang_up(&mut cx.env, old, "its node is shutting down");
+    }
+
+    /// Closes the subscribers if their link has broken, and begins a move again if the new link has.
+    pub(super) fn watch_subscription_links(&mut self, cx: &mut Context) {
+        let (state, remote) = (&mut self.subscription_link, &mut cx.router.remote);
+        if matches!(state.moving, Some(Move::Subscribed(id, _)) if remote.link(id).is_none()) {
+            state.moving = Some(Move::Dialling);
+        }
+        if state.id.is_none_or(|id| remote.link(id).is_some()) {
+            return;
+        }
+        if remote[state.spare()].is_up() {
+            (cx.router).hang_up(&mut cx.env, state.spare(), "the handover has failed");
+        }
+        *state = SubscriptionLink {
+            index: state.index,
+            turn: state.turn,
             ..SubscriptionLink::default()
         };
-        for name in self.listeners.all() {
-            for conn in self.listeners.of(name.0, &name.1) {
-                self.subscription_link.subscribe(cx, conn, name.clone());
-            }
-        }
-        cx.clients.retries_held = true;
+        self.close_exposed(cx, &Gap::all());
     }
 
     pub(crate) fn unsubscribe(&mut self, cx: &mut Context, conn: ConnId, names: Vec<Name>) {
         let SubscriptionLink {
             places: by_client,
             counts,
+            id,
+            moving,
             ..
         } = &mut self.subscription_link;
+        let new = match moving {
+            Some(Move::Subscribed(id, _)) => Some(*id),
+            _ => None,
+        };
         let Some(mut places) = by_client.remove(&conn) else {
             return;
         };
@@ -138,22 +223,26 @@ impl PubSub {
             .into_iter()
             .filter(|name| places.remove(name).is_some())
         {
-            let link = cx.router.remote.touch(SUBSCRIPTION_LINK);
             let left = counts.remove(&name).map_or(0, |count| count - 1);
             // Nodes before 0.3.0 do not count a router's subscribers, so send them an unsubscribe only when
             // the last subscriber leaves.
-            if link.is_up() && (left == 0 || link.led.is_some()) {
-                link.say([name.0.word(false).as_bytes(), &name.1].into_iter());
+            for id in id.iter().chain(&new) {
+                if let Some(link) = cx.router.remote.touch_if_up(*id)
+                    && (left == 0 || link.led.is_some())
+                {
+                    link.say([name.0.word(false).as_bytes(), &name.1].into_iter());
+                }
             }
             counts.extend((left > 0).then_some((name, left)));
         }
         by_client.extend((!places.is_empty()).then_some((conn, places)));
     }
 
-    /// Handles a message or a subscription confirmation that the node has pushed to this router.
+    /// Handles a node's push to this router: a message, a confirmation, a gap or a step of a move.
     pub(crate) fn receive(
         &mut self,
         cx: &mut Context,
+        from: LinkId,
         arg: &[u8],
         mut rest: Elements<'_>,
     ) -> Option<()> {
@@ -162,11 +251,7 @@ impl PubSub {
             b"message" => (Kind::Channel, name),
             b"smessage" => (Kind::Shard, name),
             b"pmessage" => (Kind::Pattern, rest.text()?),
-            _ => {
-                self.subscription_link.confirmed += u64::from(Kind::of(arg)?.1);
-                cx.clients.retries_held = true;
-                return Some(());
-            }
+            _ => return self.receive_notice(cx, from, arg, name),
         };
         let mut message = Message::new(channel, rest.text()?);
         message.is_of_shard = kind == Kind::Shard;
@@ -178,18 +263,53 @@ impl PubSub {
         Some(())
     }
 
-    fn maybe_dial_subscription_link(&mut self, cx: &mut Context) {
+    fn receive_notice(
+        &mut self,
+        cx: &mut Context,
+        from: LinkId,
+        arg: &[u8],
+        text: &[u8],
+    ) -> Option<()> {
+        let state = &mut self.subscription_link;
+        let is_current = state.id == Some(from);
+        match (arg, state.moving) {
+            (wire::GAP, _) => self.close_exposed(cx, &Gap::decode(text).ok()?),
+            (wire::MOVE, None) if is_current => {
+                state.moving = Some(Move::Dialling);
+                self.maybe_dial_subscription_link(cx, self.subscription_link.spare());
+            }
+            (wire::MOVE, _) if !is_current => {
+                (cx.router).hang_up(&mut cx.env, from.index, "its node is shutting down");
+            }
+            (wire::MOVED, _) if is_current => self.finish_move(cx, text),
+            _ if !Kind::of(arg)?.1 => {}
+            _ if is_current => {
+                (state.confirmed, cx.clients.retries_held) = (state.confirmed + 1, true)
+            }
+            (_, Some(Move::Subscribed(id, count @ 1..))) if id == from => {
+                self.note_unconfirmed(cx, id, count - 1);
+            }
+            _ => {}
+        }
+        Some(())
+    }
+
+    /// Connects the subscription link with this index to the next node, unless that one is shutting down.
+    fn maybe_dial_subscription_link(&mut self, cx: &mut Context, index: u32) {
         let (remote, now_tick) = (&mut cx.router.remote, cx.env.now_tick);
-        if remote[SUBSCRIPTION_LINK].may_dial(now_tick)
-            && let Some(node) = remote.usable_node(self.subscription_link.turn, now_tick)
+        let state = &mut self.subscription_link;
+        let old = state.moving.map(|_| remote[state.index].node);
+        let mut nodes = (0..2).filter_map(|ahead| remote.usable_node(state.turn + ahead, now_tick));
+        if remote[index].may_dial(now_tick)
+            && let Some(node) = nodes.find(|node| Some(*node) != old)
         {
-            self.subscription_link.turn += 1;
-            remote[SUBSCRIPTION_LINK].node = node;
-            remote.maybe_dial(SUBSCRIPTION_LINK, now_tick);
+            state.turn += 1;
+            remote[index].node = node;
+            remote.maybe_dial(index, now_tick);
         }
     }
 
-    /// Maintains the subscription link. It is otherwise idle, so a periodic PING detects a dead node.
+    /// Maintains the subscription links. They are otherwise idle, so a periodic PING detects a dead node.
     pub(crate) fn tick_subscription_link(&mut self, cx: &mut Context) {
         let now_tick = cx.env.now_tick;
         let waits = |conn| {
@@ -198,22 +318,23 @@ impl PubSub {
                 .is_some_and(|client| !client.held.is_empty())
         };
         self.subscription_link.early.retain(waits);
-        if cx.router.remote[SUBSCRIPTION_LINK].is_silent(now_tick, SUBSCRIPTION_SILENCE_TICKS) {
-            cx.router.hang_up(
-                &mut cx.env,
-                SUBSCRIPTION_LINK,
-                "the node that sends messages to this router is silent",
-            );
+        for index in 0..SUBSCRIPTION_LINKS {
+            let ticks = SUBSCRIPTION_SILENCE_TICKS + cx.env.pause.ticks();
+            if cx.router.remote[index].is_silent(now_tick, ticks) {
+                let reason = "the node that sends messages to this router is silent";
+                cx.router.hang_up(&mut cx.env, index, reason);
+            }
         }
-        if !cx.env.is_router()
-            || self.listeners.is_empty() && self.subscription_link.places.is_empty()
+        self.watch_subscription_links(cx);
+        let state = &self.subscription_link;
+        if state.id.is_some()
+            && !state.places.is_empty()
+            && now_tick.is_multiple_of(SUBSCRIPTION_PING_TICKS)
         {
-            return;
+            cx.router.remote.ping(state.index, now_tick);
         }
-        if !cx.router.remote[SUBSCRIPTION_LINK].is_up() {
-            self.maybe_dial_subscription_link(cx);
-        } else if now_tick.is_multiple_of(SUBSCRIPTION_PING_TICKS) {
-            cx.router.remote.ping(SUBSCRIPTION_LINK, now_tick);
+        if matches!(state.moving, Some(Move::Dialling)) {
+            self.maybe_dial_subscription_link(cx, state.spare());
         }
     }
 }

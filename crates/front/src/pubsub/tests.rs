@@ -4,7 +4,8 @@ use kvorum_base::{ConnId, NodeId};
 use kvorum_resp::{ArgsBuf, Replies};
 
 use super::LEASED_COUNTS;
-use super::delivery::{self, Delivery, Peer};
+use super::delivery::{self, Peer};
+use super::format::{Class, Item};
 use super::listeners::{Kind, Listeners, Message, Subscriber, Weight};
 use super::reporter::Reporter;
 use super::subscriber_counts::SubscriberCounts;
@@ -49,6 +50,9 @@ impl Pair {
         let peer = Peer {
             node: NODE,
             is_current: !self.is_older,
+            is_silent: false,
+            has_streams: true,
+            is_voter: true,
         };
         let mut deliveries = Vec::new();
         self.reporter
@@ -202,6 +206,9 @@ fn nodes_with_the_same_messages_share_a_delivery_and_a_large_message_has_its_own
     let peers = [1, 2, 3].map(|node| Peer {
         node: NodeId(node),
         is_current: node < 3,
+        is_silent: false,
+        has_streams: true,
+        is_voter: true,
     });
     let large = vec![0; SHARED_MESSAGE_BYTES_MIN];
     let messages = [
@@ -210,24 +217,22 @@ fn nodes_with_the_same_messages_share_a_delivery_and_a_large_message_has_its_own
         (b"news", &large),
     ];
     let messages = messages.map(|(channel, text)| Message::new(channel, text));
+    let messages = messages.map(|message| Item::unnumbered(Class::Published, message));
     let mut deliveries = Vec::new();
     delivery::route(
         &pair.env,
         &pair.subscriber_counts,
         &peers,
         &messages,
-        &mut deliveries,
+        |to, items| deliveries.push((to, Vec::from_iter(items.into_iter().cloned()))),
     );
     let expected = [
         (&[1][..], &messages[..1]),
         (&[2, 3], &messages[..2]),
         (&[1, 2, 3], &messages[2..]),
     ];
-    let expected = expected.map(|(to, messages)| Delivery {
-        to: to.iter().copied().map(NodeId).collect(),
-        messages: messages.to_vec(),
-        may_be_dropped: true,
-    });
+    let expected = expected
+        .map(|(to, messages)| (to.iter().copied().map(NodeId).collect(), messages.to_vec()));
     assert_eq!(deliveries, expected);
 }
 

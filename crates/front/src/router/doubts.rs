@@ -7,13 +7,14 @@ use kvorum_base::GroupId;
 use kvorum_resp::ArgsBuf;
 
 use super::Router;
-use super::table::{Class, Id, Owner};
+use super::table::{Class, Id, Owner, SubRequest};
 use crate::backend::remote::map::NodeAt;
 use crate::backend::wait_queues::is_nothing;
 use crate::backend::{Ticket, Via, legacy};
 use crate::bugs;
 use crate::env::Env;
-use crate::event::PortMode;
+use crate::event::{LinkId, PortMode};
+use crate::limits::LINK_DOUBT_TICKS;
 use crate::outcome::{Outcome, RequestRefusal};
 use crate::receipt::{Question, ReceiptId, Verdict};
 
@@ -27,7 +28,6 @@ const LINK_BROKE: Outcome<'_> = Outcome::Unknown(
 const RECEIPT_GONE: Outcome<'_> = Outcome::Unknown(
     b"UNKNOWN it may or may not have happened: its reply was lost, and its shard has no copy of it",
 );
-const NO_RECEIVERS: Outcome<'_> = Outcome::Done(b":0\r\n");
 
 pub(super) fn args_of(question: &Question) -> ArgsBuf {
     [&b"KVORUM.LINK"[..], b"RECEIPT", &question.encode()]
@@ -61,6 +61,15 @@ impl Router {
             .unwrap_or_default();
         (request.sent_to, request.is_outdated) =
             (to.is_some().then_some((to.group, to.term)), false);
+        if let (Owner::Message { number, .. }, Class::Once) = (request.owner, request.class) {
+            return Some(ReceiptId {
+                sender: env.config.incarnation,
+                number,
+                oldest: self.open_messages.first().copied().unwrap_or(number),
+                group: to.group,
+                term: to.term,
+            });
+        }
         if request.class != Class::Write || request_id.is_some() {
             return None;
         }
@@ -82,6 +91,13 @@ impl Router {
             );
         }
         Some(receipt)
+    }
+
+    /// Returns the number of a new pub/sub message, under which nodes recognize it if it is sent again.
+    pub(crate) fn number_message(&mut self) -> u64 {
+        self.last_message += 1;
+        self.open_messages.insert(self.last_message);
+        self.last_message
     }
 
     /// Returns the primary that can say whether a write with a lost reply has run.
@@ -106,10 +122,11 @@ impl Router {
         match (request.class, request.question) {
             (Class::Read, _) => {}
             (Class::Once, _) => request.is_in_doubt = true,
-            (Class::Message, _) => return self.end(id, NO_RECEIVERS),
+            // A message is not logged, so no receipt shows whether it was published.
+            _ if request.publishes() && !request.has_write() => return self.end(id, LINK_BROKE),
             (Class::Write, Some(_)) => request.is_in_doubt = !request.is_harmless(),
             // No reply is stored for this write, so nobody can tell whether it ran. Never send it again.
-            (Class::Write, None) => is_lost = true,
+            (Class::Write, None) | (Class::Message, _) => is_lost = true,
         }
         if is_lost && !env.config.planted.has(bugs::UNKNOWN_RESENT) {
             return self.end(id, LINK_BROKE);
@@ -125,10 +142,15 @@ impl Router {
         }
         let terms = self.remote.terms();
         let is_replaced = |(group, term)| terms.get(&group).is_some_and(|highest| *highest > term);
-        for id in self
-            .table
-            .select(|request| request.is_handed() && request.sent_to.is_some_and(is_replaced))
-        {
+        // Only the node that publishes a message can confirm it, so wait for that node while it responds.
+        let is_awaited = |request: &SubRequest| {
+            let responds =
+                |id: LinkId| !self.remote[id.index].is_silent(env.now_tick, LINK_DOUBT_TICKS);
+            request.publishes() && matches!(request.via(), Some(Via::Link(id)) if responds(id))
+        };
+        for id in self.table.select(|request| {
+            request.is_handed() && request.sent_to.is_some_and(is_replaced) && !is_awaited(request)
+        }) {
             if std::mem::replace(&mut self.table[id].is_outdated, true) {
                 self.doubt(env, id);
             }

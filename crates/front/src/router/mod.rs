@@ -15,7 +15,7 @@ mod retries;
 mod sending;
 pub(crate) mod table;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kvorum_base::{ConnId, GroupId};
 
@@ -44,6 +44,9 @@ pub(crate) struct Router {
     /// the tick at which to forget the write. A blocking command has `None` as its client, so that the client
     /// is notified even of its own write.
     pub(crate) writers: BTreeMap<(GroupId, u64), (Option<ConnId>, u64)>,
+    /// The numbers of the unanswered pub/sub messages, and that of the last one.
+    pub(crate) open_messages: BTreeSet<u64>,
+    last_message: u64,
     pub(crate) remote: Remote,
     pub(crate) wait_queues: WaitQueues,
 }

@@ -24,10 +24,11 @@ pub(crate) enum Class {
     /// A read is sent again, since it is idempotent.
     Read,
     /// A write with a client session and sequence number is sent again, since the shard detects duplicates.
+    /// So is a pub/sub message with an id.
     Once,
     /// For any other write, the shard is asked for its stored reply. Without one, the outcome is unknown.
     Write,
-    /// A pub/sub message is not sent again, since it must be delivered at most once.
+    /// A pub/sub message without an id is not sent again, since it must be delivered at most once.
     Message,
 }
 
@@ -45,9 +46,10 @@ pub(crate) enum Replica {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Owner {
     Client,
-    /// A client's PUBLISH; `heard` counts the receivers at this router.
+    /// A client's PUBLISH; `heard` counts the receivers at this router, and `number` its messages.
     Message {
         heard: u64,
+        number: u64,
     },
     Watch,
     /// A client's request that was split into one sub-request per slot. Holds this sub-request's index.
@@ -222,6 +224,23 @@ impl SubRequest {
             || self
                 .question
                 .is_some_and(|question| question.id.term == Term::ZERO)
+    }
+
+    /// Returns true for a PUBLISH, or a transaction that contains one.
+    pub(super) fn publishes(&self) -> bool {
+        self.spec.is_message() || self.has_queued(Spec::is_message)
+    }
+
+    /// Returns true for a transaction that contains a write.
+    pub(super) fn has_write(&self) -> bool {
+        self.has_queued(Spec::is_write)
+    }
+
+    fn has_queued(&self, is_meant: fn(&Spec) -> bool) -> bool {
+        self.spec.keys == Keys::Transaction
+            && kvorum_kv::Transaction::parse(self.args.as_args()).is_ok_and(|transaction| {
+                (transaction.commands()).any(|args| kvorum_kv::find(args).is_ok_and(is_meant))
+            })
     }
 
     pub(super) fn last_tick(&self) -> u64 {

@@ -1,6 +1,5 @@
-//! The setting `notify-keyspace-events`: which keyspace events reach patterns such as `*:expired`.
-//!
-//! A subscriber of a name that begins with `__key` gets all events, whatever the setting is.
+//! The setting `notify-keyspace-events`: which keyspace events are published. As in Redis, none are by
+//! default.
 
 use std::fmt::{self, Write};
 
@@ -25,19 +24,9 @@ impl Notifications {
         self.0 & ALL_CLASSES != 0 && (self.has(b'K') || self.has(b'E'))
     }
 
-    /// Returns true if the keyspace event with this channel and text is selected.
-    pub(crate) fn selects(self, channel: &[u8], text: &[u8]) -> bool {
-        let (form, event) = match channel.starts_with(b"__keyspace@") {
-            true => (b'K', text),
-            false => (
-                b'E',
-                channel
-                    .rsplit(|byte| *byte == b':')
-                    .next()
-                    .unwrap_or_default(),
-            ),
-        };
-        self.has(form) && self.has(class_of(event))
+    /// Returns true if an event is published in this form: `K` on its key's channel, or `E` on its own.
+    pub(crate) fn selects(self, form: u8, event: &str) -> bool {
+        self.has(form) && self.has(class_of(event.as_bytes()))
     }
 
     fn has(self, letter: u8) -> bool {

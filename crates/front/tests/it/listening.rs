@@ -112,33 +112,20 @@ fn a_message_of_a_transaction_comes_when_that_has_happened() {
     assert_eq!(world.replies(listener).len(), 3);
 }
 
-/// Whoever listens need not do anything when the node that the router listens to dies or falls silent.
+/// A subscriber is closed if the router's link breaks or falls silent. The next one is served.
 fn another_node_is_listened_to_when_one_is_gone() {
     let mut world = World::new(4, 3, 1);
-    let (listener, other) = (world.open(0), world.open(1));
-    listen(&mut world, listener, "SUBSCRIBE news");
-    for round in 0..6 {
-        let node = round % 3;
-        if round < 3 {
-            world.down[node] = true;
-            world.break_links(Some(node));
-        } else {
-            world.silent[node] = true;
+    let other = world.open(0);
+    for round in 0..2 {
+        let listener = world.open(1 + round);
+        listen(&mut world, listener, "SUBSCRIBE news");
+        ask(&mut world, other, &format!("PUBLISH news round-{round}"));
+        run_until_told(&mut world, listener, &format!("message news round-{round}"));
+        match round {
+            0 => world.break_links(None),
+            _ => world.silent.fill(true),
         }
-        world.cluster.truth.primary[0] = Some((node + 1) % 3);
-        world.cluster.notify_all();
-        // What is said before the router listens again is missed.
-        let text = format!("message news round-{round}");
-        let is_told = |world: &World| world.replies(listener).contains(&told(&text));
-        while !is_told(&world) {
-            // Nobody knows what became of the first if its node has fallen silent.
-            ask(&mut world, other, &format!("PUBLISH news round-{round}"));
-            for _ in 0..20 {
-                (0..20).for_each(|_| world.network());
-                world.step(Event::Tick);
-            }
-        }
-        (world.down[node], world.silent[node]) = (false, false);
+        run_until(&mut world, |world| world.is_closed(listener));
     }
 }
 

@@ -19,6 +19,7 @@ impl<D> Keyspace<D> {
     /// Records that the state includes the log up to `applied`. Call it after an entry or a snapshot load.
     pub fn end_entry(&mut self, applied: Point) {
         self.access.table.stamps.end_entry(applied);
+        self.access.step.subscribers.clear();
     }
 
     pub fn point(&self) -> Point {

@@ -10,7 +10,7 @@ use crate::level::Rule;
 use crate::limits::TRAVEL_COPIES;
 use crate::loans::{Fixed, LoanId, Overdraft};
 use crate::position::{Located, Name};
-use crate::step::{Limit, Pace, Reach, TakenBack, Terms};
+use crate::step::{Limit, Pace, Reach, Subscribers, TakenBack, Terms};
 use crate::storage::Entry;
 
 impl<D> Keyspace<D> {
@@ -173,6 +173,16 @@ impl<D> Keyspace<D> {
     pub fn need(&self, name: &[u8], needs_value: bool) {
         let (step, borrows) = (self.current_step(), &self.access.borrows);
         step.need(name, needs_value, self.table(), borrows, self.guard());
+    }
+
+    /// Gives the scripts of the current entry the numbers of subscribers of a channel.
+    pub fn set_subscribers(&mut self, channel: &[u8], subscribers: Subscribers) {
+        (self.access.step.subscribers).insert(channel.to_vec(), subscribers);
+    }
+
+    /// Returns the subscribers of a channel. `None` rolls the running request back, which must have a guard.
+    pub fn subscribers(&self, channel: &[u8]) -> Option<Subscribers> {
+        (self.current_step()).subscribers(channel, self.table(), self.guard())
     }
 
     /// Declares that the running request is about to use all keys of this shard.

@@ -25,6 +25,8 @@ pub struct Wants {
     pub trial: Vec<u8>,
     /// Whether the request needs all keys of the shard where it runs. Not sent to other shards.
     pub all_here: bool,
+    /// The channels whose numbers of subscribers the request's entry must carry. Not sent to other shards.
+    pub channels: BTreeSet<Vec<u8>>,
 }
 
 /// An upper bound on the encoded bytes of a key or a query, beside its own.
@@ -65,7 +67,7 @@ impl Wants {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.keys.is_empty() && !self.is_all()
+        self.keys.is_empty() && !self.is_all() && self.channels.is_empty()
     }
 
     /// Returns true if the request needs all keys of a shard.
@@ -77,9 +79,10 @@ impl Wants {
         *self.keys.entry(name.into()).or_default() |= needs_value;
     }
 
-    /// Adds the needs in `more` to these. Returns true if that added a key, or a query about all keys.
+    /// Adds the needs in `more` to these. Returns true if that added a key, a channel or a query.
     pub fn merge(&mut self, more: Self) -> bool {
-        let before = self.keys.len() + self.questions.len();
+        let count = |wants: &Self| wants.keys.len() + wants.questions.len() + wants.channels.len();
+        let before = count(self);
         let mut keys: Vec<_> = std::mem::take(&mut self.keys).into_iter().collect();
         keys.extend(more.keys);
         // For a duplicate name the later pair wins, so "needs the value" (true) must sort last.
@@ -87,7 +90,8 @@ impl Wants {
         self.keys = keys.into_iter().collect();
         self.questions.extend(more.questions);
         self.all_here |= more.all_here;
-        self.keys.len() + self.questions.len() > before
+        self.channels.extend(more.channels);
+        count(self) > before
     }
 
     /// Returns an upper bound on the number of bytes that [`Wants::put`] appends.

@@ -566,7 +566,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         &["publish"],
         "Reaches the subscribers of all nodes and routers. The reply counts them all; for a cluster \
          client, those of its node. The message waits until the earlier requests of its connection are \
-         answered.",
+         answered, and the reply until the subscribers' nodes have the message.",
     ),
     (
         &["spublish", "ssubscribe"],
@@ -576,10 +576,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["subscribe", "psubscribe"],
         "Not in a transaction. The reply comes once the other nodes know of the subscription: see \
-         [Messages](messages.md). A router's subscribers miss messages while the router switches to another \
-         node. Keyspace events (`__keyspace@0__:k`, `__keyevent@0__:expired`) need no setting: every node \
-         sends them to the subscribers of names that begin with `__key`. Around a failover an event may \
-         come twice or not at all.",
+         [Messages](messages.md). A subscriber that may have missed a message is disconnected.",
     ),
     (
         &[
@@ -603,7 +600,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         "A script that writes runs on every replica, with the same result; one that only reads needs no \
          commit. A script that exceeds [a limit](limits.md) writes nothing. It may use undeclared keys; a \
          cluster client's script only those of its shard. `TIME` returns the log's clock, whose \
-         microseconds only distinguish scripts. `PUBLISH` and `WAIT` return 0, blocking commands do not \
+         microseconds only distinguish scripts. `WAIT` returns 0, blocking commands do not \
          block, and commands about the node or the connection (`INFO`) are unavailable. An error that \
          begins like a node's (`MOVED`, `TRYAGAIN`, `NOAUTH` and the like) is prefixed with `ERR`.",
     ),

@@ -2,6 +2,8 @@
 
 pub(crate) mod long;
 
+use std::collections::BTreeMap;
+
 use kvorum_base::{NodeId, Slot};
 use kvorum_front::{Front, Origin, ReplyTo, RequestRefusal};
 use kvorum_kv::loans::Wants;
@@ -35,6 +37,8 @@ pub(crate) struct ReadyRead<'a> {
 pub(crate) struct Clients {
     pub(crate) front: Front,
     pub(crate) long_reads: LongReads,
+    /// The replies of scripts that wait until the other nodes have their messages, by the front end's ticket.
+    unconfirmed: BTreeMap<u64, (Draft, ReplyTo)>,
 }
 
 impl Clients {
@@ -42,6 +46,7 @@ impl Clients {
         Self {
             front: Front::new(config.of_front()),
             long_reads: LongReads::default(),
+            unconfirmed: BTreeMap::new(),
         }
     }
 
@@ -86,6 +91,23 @@ impl Clients {
             }
         }
         (!draft.is_cut).then_some(draft.stored)
+    }
+
+    /// Keeps the reply of a script that has published, if it must wait for the other nodes. Returns whether
+    /// it must. Otherwise the client's next message could overtake those of the script.
+    pub(crate) fn hold_for_messages(&mut self, draft: &Draft, to: ReplyTo) -> bool {
+        let ticket = self.front.hold_script_reply();
+        (self.unconfirmed).extend(ticket.map(|ticket| (ticket, (draft.clone(), to))));
+        ticket.is_some()
+    }
+
+    /// Sends the replies of the scripts whose messages have reached the other nodes.
+    pub(crate) fn send_confirmed(&mut self) {
+        for ticket in self.front.take_due_tickets() {
+            if let Some((draft, to)) = self.unconfirmed.remove(&ticket) {
+                self.send(draft, Some(to));
+            }
+        }
     }
 
     /// Answers a request from the result of running it, or returns the keys that it must first get access to.

@@ -1,11 +1,17 @@
 //! Carries the messages of pub/sub between front ends, which decide who gets them.
 
 use kvorum_base::NodeId;
+use kvorum_front::limits::CONFIRMATION_MS_MAX;
 use kvorum_front::{self as front, Delivery, Front};
+use kvorum_kv::Rule;
 
 use super::{Peers, frame_count};
 use crate::effect::Effect;
 use crate::format::peer::{self, PeerMessage};
+
+fn confirms(level: u16) -> bool {
+    Rule::ConfirmedMessages.holds_at(level.into())
+}
 
 impl Peers {
     fn deliver(&mut self, delivery: Delivery) {
@@ -41,20 +47,37 @@ impl Peers {
         }
     }
 
-    /// Queues pub/sub messages for peers. A peer counts as up if `is_recent` accepts its last frame's tick.
-    pub(crate) fn forward_published(&mut self, front: &mut Front, is_recent: impl Fn(u64) -> bool) {
-        let nodes = (self.peers.keys()).map(|node| self.describe(*node, &is_recent));
+    /// Queues pub/sub messages for peers, whose state `describe` tells.
+    pub(crate) fn forward_published(
+        &mut self,
+        front: &mut Front,
+        describe: impl Fn(&Self, NodeId) -> front::Peer,
+    ) {
+        let nodes = (self.peers.keys()).map(|node| describe(self, *node));
         for delivery in front.take_deliveries(nodes) {
             self.deliver(delivery);
         }
     }
 
-    pub(crate) fn describe(&self, node: NodeId, is_recent: impl Fn(u64) -> bool) -> front::Peer {
+    /// Returns true unless a peer is known to be too old to confirm messages.
+    pub(crate) fn may_all_confirm(&self) -> bool {
+        self.peers
+            .values()
+            .all(|peer| peer.level.is_none_or(confirms))
+    }
+
+    pub(crate) fn describe(&self, node: NodeId, silent_ms: u64, is_voter: bool) -> front::Peer {
         let peer = self.peers.get(&node).filter(|peer| !peer.lost);
-        let is_alive = peer
-            .and_then(|peer| peer.contact_tick)
-            .is_some_and(is_recent);
-        let is_current = is_alive && self.shares_level(node, super::LEVEL_SCALED);
-        front::Peer { node, is_current }
+        let was_heard = peer.is_some_and(|peer| peer.contact_tick.is_some());
+        // After a start, allow for the time until the peer has connected.
+        let silent_ms_max = CONFIRMATION_MS_MAX * if was_heard { 1 } else { 2 };
+        let is_silent = peer.is_none() || silent_ms >= silent_ms_max;
+        front::Peer {
+            node,
+            is_current: !is_silent && self.shares_level(node, super::LEVEL_SCALED),
+            is_silent,
+            has_streams: peer.and_then(|peer| peer.level).is_some_and(confirms),
+            is_voter,
+        }
     }
 }

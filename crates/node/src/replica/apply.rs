@@ -6,6 +6,8 @@
 use std::sync::Arc;
 
 use kvorum_base::{Index, ReplicaId};
+use kvorum_cluster::MANAGER;
+use kvorum_front::AppliedEntry;
 use kvorum_raft::Entry;
 use kvorum_shard::{ApplyJob, Decision, Shard};
 
@@ -37,6 +39,9 @@ impl Replica {
         env: &Env,
         shared: &mut Shared,
     ) -> bool {
+        if self.raft.is_leader() {
+            self.led_term = Some(self.raft.term());
+        }
         let commit = self.raft.commit();
         let Some(state) = self.executor.summary() else {
             return false;
@@ -87,7 +92,10 @@ impl Replica {
             "an entry of a newer program"
         );
         let mut budget = shared.budget.apply_units;
+        let described = self.describe(entry);
+        let publishes = described.is_some_and(|entry| clients.front.begin_entry(&entry));
         let (shard, mut host) = self.host_for(entry, clients, env, shared);
+        host.publishes = publishes;
         host.choose_traces(shard.keyspace_mut());
         let decision = shard.apply(entry, &mut budget, &mut host, &env.config.precautions);
         let answered = host.count;
@@ -99,6 +107,9 @@ impl Replica {
             return false;
         };
         shared.out.counters.entries_applied += 1;
+        if let Some(entry) = &described {
+            clients.front.end_entry(entry);
+        }
         match decision {
             Decision::Nothing => {}
             Decision::Changed => self.checkpoints.note_change(),
@@ -125,6 +136,26 @@ impl Replica {
         true
     }
 
+    /// Describes the next entry for pub/sub; `None` in the shard manager's group, whose entries publish
+    /// nothing.
+    fn describe(&mut self, entry: &Entry) -> Option<AppliedEntry> {
+        let (shard, _) = self.executor.here().filter(|_| self.id != MANAGER)?;
+        let has_run_commands = shard.keyspace().clock().get() > 0;
+        Some(AppliedEntry {
+            group: self.id,
+            term: entry.term,
+            index: entry.index,
+            previous_term: has_run_commands.then(|| shard.header().term),
+            is_own: self.led_term == Some(entry.term),
+            is_primary: self.raft.is_leader(),
+        })
+    }
+
+    /// Returns true if entries of a term that this replica has led may still come to be applied.
+    pub(crate) fn may_have_to_publish(&self) -> bool {
+        (self.executor.summary()).is_some_and(|state| Some(state.header().term) <= self.led_term)
+    }
+
     fn host_for<'a>(
         &'a mut self,
         entry: &Entry,
@@ -137,6 +168,7 @@ impl Replica {
             group: self.id,
             at: (entry.term, entry.index),
             is_primary: self.raft.is_leader(),
+            publishes: false,
             is_replicated: self.raft.is_replicated(entry.index),
             waiting: self.requests.batches.waiting_for(entry),
             count: 0,

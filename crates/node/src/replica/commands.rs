@@ -39,6 +39,8 @@ pub(super) struct Applying<'a> {
     pub(super) group: GroupId,
     pub(super) at: LockedAt,
     pub(super) is_primary: bool,
+    /// True if this replica publishes the entry's messages and keyspace events.
+    pub(super) publishes: bool,
     /// True if this replica still leads the term in which it proposed the entry.
     pub(super) leads_its_term: bool,
     pub(super) driver: &'a mut MoveDriver,
@@ -122,9 +124,9 @@ impl Applying<'_> {
     /// Makes the keyspace record only the events, changes and calls that some client subscribes to.
     pub(super) fn choose_traces(&self, keyspace: &mut Keyspace) {
         let front = &self.clients.front;
-        // Every replica applies the same commands, so only the primary emits keyspace events.
+        // Every replica applies the same commands, so only one emits keyspace events.
         let effects = keyspace.effects_mut();
-        effects.note_events(self.is_primary && front.wants_key_events());
+        effects.note_events(self.publishes && front.wants_key_events());
         effects.list_changes(front.has_feed(self.group));
         effects.note_calls(front.wants_calls());
     }
@@ -154,11 +156,14 @@ impl Applying<'_> {
     /// Forwards keyspace events and published messages to subscribed or blocked clients.
     fn notify_clients(&mut self, keyspace: &mut Keyspace) {
         let effects = keyspace.effects_mut();
+        if effects.has_dropped_events() {
+            self.clients.front.report_dropped_events();
+        }
         self.clients.front.publish_key_events(effects.take_events());
         if let Some(left) = effects.take_side_effects() {
             self.clients
                 .front
-                .apply_side_effects(&left, self.is_primary);
+                .apply_side_effects(self.group, &left, self.publishes);
         }
     }
 
@@ -269,7 +274,7 @@ impl Applying<'_> {
                     Some(_) => Draft::of(None, apply),
                     None => Draft::for_receipt(apply),
                 };
-                self.reply(draft, to, logged.id);
+                self.reply(keyspace, command, draft, to, logged.id);
             }
             (Executed::Ran(ran), Some(command)) => {
                 self.conclude(keyspace, ran, logged, command, to);
@@ -362,7 +367,9 @@ impl Applying<'_> {
 
     #[inline]
     fn run_plain(&mut self, keyspace: &mut Keyspace, command: &Command<'_>, to: Option<ReplyTo>) {
-        let Clients { front, long_reads } = self.clients;
+        let Clients {
+            front, long_reads, ..
+        } = self.clients;
         match to {
             Some(to) => match command.begin(keyspace) {
                 Some(read) => long_reads.begin(to, read, front),
@@ -384,7 +391,18 @@ impl Applying<'_> {
     }
 
     #[inline]
-    fn reply(&mut self, draft: Draft, to: Option<ReplyTo>, id: Option<ReceiptId>) {
+    fn reply(
+        &mut self,
+        keyspace: &Keyspace,
+        command: &Command<'_>,
+        draft: Draft,
+        to: Option<ReplyTo>,
+        id: Option<ReceiptId>,
+    ) {
+        let may_have_published =
+            !keyspace.effects().side_effects.messages.is_empty() && command.finds_keys();
+        let to =
+            to.filter(|to| !(may_have_published && self.clients.hold_for_messages(&draft, *to)));
         let stored = self.clients.send(draft, to);
         if let Some(id) = id {
             self.receipts.keep(id, stored, self.at, self.env.now_tick);
@@ -401,7 +419,7 @@ impl Applying<'_> {
     ) {
         let (id, logged) = (logged.id, logged.bytes);
         if let Ran::Replied(draft) = ran {
-            return self.reply(draft, to, id);
+            return self.reply(keyspace, command, draft, to, id);
         }
         let Some(to) = to else { return };
         if matches!(ran, Ran::TakenBack(TakenBack::TooLarge)) && !command.is_burst() {

@@ -30,6 +30,7 @@ mod status;
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, NodeId, ReplicaId, SlotSet, Term};
+use kvorum_front::Front;
 use kvorum_kv::Keyspace;
 use kvorum_raft::{self as raft, Persist};
 use kvorum_shard::Summary;
@@ -81,6 +82,8 @@ pub(crate) struct Replica {
     pub(crate) members: MemberDriver,
     /// True if the group accepts all delayed requests, since it was not overloaded when their retry began.
     pub(crate) admits_held: bool,
+    /// The last term that this replica has led since the process started.
+    led_term: Option<Term>,
     /// A buffer for Raft's effects, reused between event-loop iterations to avoid allocations.
     raft_effects: Vec<raft::Effect>,
 }
@@ -105,6 +108,7 @@ impl Replica {
             evictor: Evictor::default(),
             members: MemberDriver::default(),
             admits_held: false,
+            led_term: None,
             raft_effects: Vec::new(),
         }
     }
@@ -229,13 +233,19 @@ impl Replica {
     }
 
     /// Proposes entries, and emits Raft's log writes and messages, until Raft is idle. Applies nothing.
-    pub(crate) fn drive_raft(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) {
+    pub(crate) fn drive_raft(
+        &mut self,
+        front: &Front,
+        effects: &mut Vec<Effect>,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
         self.requests.commit_to_read_index(&mut self.raft);
         loop {
             self.raft
                 .propose_level(&self.executor, env, &shared.log, &mut shared.peers);
             self.drive_loans(env, shared);
-            self.propose_due(env, shared);
+            self.propose_due(front, env, shared);
             if self.executor.has_expiry_backlog(env.now_tick)
                 && self.raft.applied() == self.raft.commit()
             {
@@ -272,7 +282,7 @@ impl Replica {
             self.tick_state(env, shared);
         }
         loop {
-            self.drive_raft(effects, env, shared);
+            self.drive_raft(&clients.front, effects, env, shared);
             if !self.apply_committed(clients, env, shared) {
                 break;
             }
@@ -288,7 +298,7 @@ impl Replica {
         // A deferred return of lent keys may wake a blocked client (`BLPOP`), so propose it now.
         let hurries = clients.front.has_waiters() && self.requests.batches.hurry();
         if self.mover(env, shared).drive_moves() | self.loans.end_reads() | hurries {
-            self.drive_raft(effects, env, shared);
+            self.drive_raft(&clients.front, effects, env, shared);
         }
         if !self.write_pause.is_idle() {
             let delay_us = (self.write_pause).end_turn(&self.requests.batches, &self.loans, env);

@@ -6,11 +6,13 @@
 
 use kvorum_base::Index;
 use kvorum_base::texts::SentTexts;
-use kvorum_front::Front;
-use kvorum_kv::Rule;
+use kvorum_front::{Front, ReceiptId, ReplyTo};
+use kvorum_kv::{ChannelForecast, Rule};
 use kvorum_raft::ProposeRefused;
 use kvorum_shard::Summary;
+use kvorum_shard::format::loans::command_in;
 use kvorum_shard::format::short::seal_short;
+use kvorum_shard::format::subscribers::put_subscriber_counts;
 
 use super::Replica;
 use super::leader::loans::primary::Primary;
@@ -26,7 +28,7 @@ use crate::shared::Shared;
 
 impl Replica {
     /// Proposes every batch that is due, or refuses them all if this replica does not lead.
-    pub(crate) fn propose_due(&mut self, env: &Env, shared: &mut Shared) {
+    pub(crate) fn propose_due(&mut self, front: &Front, env: &Env, shared: &mut Shared) {
         if !self.leading() {
             // While no primary is known, the batches wait for one or for their deadline.
             if self.raft.primary().is_some() {
@@ -52,7 +54,7 @@ impl Replica {
                     .batches
                     .take_due(self.raft.commit(), turn, env.now(), is_applying)
         {
-            let number = batch.number;
+            self.count_subscribers(&mut batch, front, &mut shared.forecast);
             let (commands, bytes) = (batch.replies.len(), batch.builder.bytes());
             if self
                 .summary()
@@ -83,7 +85,7 @@ impl Replica {
                         index,
                         term: self.raft.term(),
                         replies: batch.replies,
-                        number,
+                        number: batch.number,
                         proposed_tick: env.now().tick,
                         saved_bytes: saved,
                     };
@@ -96,6 +98,35 @@ impl Replica {
             }
         }
         shared.out.more_to_do |= self.requests.batches.waits_in(turn);
+    }
+
+    /// Begins a batch with the numbers of subscribers that its scripts need, or probably will.
+    fn count_subscribers(
+        &self,
+        batch: &mut OpenBatch,
+        front: &Front,
+        forecast: &mut ChannelForecast,
+    ) {
+        let follows = |state: &Summary| state.follows(Rule::SubscriberCounts);
+        // A batch that is proposed in parts must not change once it has begun.
+        if batch.parts.1 > 0 || !self.summary().is_some_and(follows) {
+            return;
+        }
+        let mut channels = self.loans.requests.channels_of(batch.number);
+        for logged in batch.builder.commands() {
+            if let Some(command) = command_in(ReceiptId::split(logged).1) {
+                forecast.add(command, front.catalog(), &mut channels);
+            }
+        }
+        if !channels.is_empty() {
+            let counts = channels
+                .iter()
+                .map(|name| (&name[..], front.subscribers(name)));
+            let mut command = Vec::new();
+            put_subscriber_counts(&mut command, counts);
+            batch.builder.prepend_command(&command);
+            batch.replies.insert(0, ReplyTo::nobody());
+        }
     }
 
     pub(crate) fn propose(

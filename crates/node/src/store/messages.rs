@@ -3,16 +3,22 @@
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId};
 use kvorum_front::Front;
-use kvorum_front::limits::CONFIRMATION_MS_MAX;
 use kvorum_raft::Message;
 
 use super::Store;
 use crate::config::LEVEL_MAX;
 use crate::effect::Link;
+use crate::env::Env;
 use crate::format::loans::LoanMessage;
 use crate::format::moves::MoveMessage;
 use crate::format::peer::{self, PeerMessage, ReplicaRequestId};
-use crate::peers::{LEVEL_WITNESSING, is_heartbeat, level_of, message_entries};
+use crate::peers::{LEVEL_WITNESSING, Peers, is_heartbeat, level_of, message_entries};
+
+/// Describes another node for pub/sub.
+fn describe(peers: &Peers, env: &Env, node: NodeId) -> kvorum_front::Peer {
+    let silent_ms = peers.silent_ticks(node, env.now_tick) * env.config.tick_ms;
+    peers.describe(node, silent_ms, env.topology.has_replicas_on(node))
+}
 
 impl Store {
     pub(crate) fn peer_frame(&mut self, from: NodeId, frame: &Bytes, front: &mut Front) {
@@ -103,7 +109,7 @@ impl Store {
             PeerMessage::ReadIndex(ask, index) => self.receive_read_index(&ask, index),
             PeerMessage::Manager(said) => self.manager.receive(from, said, groups, env, shared),
             PeerMessage::Published(message) => {
-                front.receive_peer(self.shared.peers.describe(from, self.is_recent()), &message);
+                front.receive_peer(describe(&shared.peers, env, from), &message);
             }
             PeerMessage::Leads { group, term } => {
                 shared.peers.record_primary(group, (term, from));
@@ -195,14 +201,12 @@ impl Store {
 
     pub(crate) fn forward_published(&mut self, front: &mut Front) {
         self.shared.out.counters.published += front.take_published_count();
-        self.shared.peers.forward_published(front, self.is_recent());
-    }
-
-    /// Returns a predicate on the tick of a peer's last message: true if that is recent enough to keep a
-    /// pub/sub lease with the peer. It is always false while this node is out of service and so ignores all
-    /// messages.
-    fn is_recent(&self) -> impl Fn(u64) -> bool + use<> {
-        let (serves, now, tick_ms) = (self.serving(), self.env.now_tick, self.env.config.tick_ms);
-        move |tick| serves && (now - tick) * tick_ms < CONFIRMATION_MS_MAX
+        // A node that is out of service ignores all messages, so it can keep no lease with a peer.
+        let (serves, env) = (self.serving(), &self.env);
+        self.shared.peers.forward_published(front, |peers, node| {
+            let mut peer = describe(peers, env, node);
+            peer.is_current &= serves;
+            peer
+        });
     }
 }

@@ -45,7 +45,8 @@
 //! from taking part by mistake. Kind 5 was never written.
 //!
 //! Commands are opaque bytes here. Some are steps of [`loans`](super::loans). From level 3 on, a command may
-//! begin with a `ReceiptId`, or be a `Question`.
+//! begin with a `ReceiptId`, or be a `Question`. From level 7 on, the first may count
+//! [`subscribers`](super::subscribers).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -165,6 +166,24 @@ impl EntryBuilder {
         self.length_bytes = used;
         self.count += 1;
         Ok(())
+    }
+
+    /// Inserts a command before all others.
+    pub fn prepend_command(&mut self, command: &[u8]) {
+        let (length, used) = varint(command.len());
+        let encoded = length[..used].iter().chain(command).copied();
+        self.bytes.splice(COMMANDS_AT..COMMANDS_AT, encoded);
+        self.count += 1;
+    }
+
+    /// Returns the commands so far.
+    #[must_use]
+    pub fn commands(&self) -> Commands<'_> {
+        Commands {
+            ceiling: None,
+            headroom: self.headroom,
+            reader: Reader::new(&self.bytes[COMMANDS_AT..]),
+        }
     }
 
     #[must_use]

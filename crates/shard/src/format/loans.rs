@@ -273,6 +273,7 @@ pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
         }
         _ => (!is_step(logged)
             && !super::eviction::is_eviction(logged)
+            && !super::subscribers::is_subscriber_counts(logged)
             && Question::decode(logged).is_none())
         .then_some(logged),
     }

@@ -27,6 +27,7 @@ pub mod membership;
 pub mod moves;
 pub mod patch;
 pub mod short;
+pub mod subscribers;
 
 use kvorum_base::cursor::put_varint;
 use kvorum_base::slot::SLOT_COUNT;

@@ -22,6 +22,7 @@ pub mod serializable;
 pub mod sessions;
 pub mod staleness;
 pub mod state_machine;
+pub mod subscribers;
 pub mod time;
 pub mod tracking;
 pub mod versions;

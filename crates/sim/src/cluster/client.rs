@@ -114,6 +114,11 @@ impl Connection {
             .is_some_and(|server| server.is_running(self.life))
     }
 
+    /// Returns whether the server has closed the connection.
+    pub(super) fn is_broken(&self) -> bool {
+        self.is_broken.get()
+    }
+
     /// Returns the network delay for bytes sent now, such that they never overtake earlier bytes.
     fn arrival(&self, last: &Cell<Time>) -> Duration {
         let travel = self.prng.borrow_mut().range(20, TRAVEL_US_MAX);

@@ -140,6 +140,8 @@ marks! {
     WritesHeardOf = "writes read after their message",
     /// A subscriber got a message that was published at another node right after it had subscribed.
     MessagesBehindSubscriptions = "messages right behind their subscription",
+    /// A subscriber that was open at the end had every message that was acknowledged among the faults.
+    CompleteSubscriptions = "subscribers with all their messages",
     /// A client summed the balances of bank accounts that lie in several shards.
     SumsOverShards = "sums over shards",
     /// A transaction ran that watched a key of another shard.

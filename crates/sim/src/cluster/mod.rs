@@ -16,6 +16,7 @@
 //! - [`distance`]: how many round trips requests take;
 //! - [`scale`]: the messages between 24 nodes;
 //! - `subscriptions`: a confirmed subscriber misses no message;
+//! - `messages`: publishers and subscribers among the faults;
 //! - `upgrades`: two versions of kvorum in one cluster;
 //! - [`judge`]: the checks during a run;
 //! - [`manager`]: slots move, replicas, shards and nodes come and go;
@@ -66,6 +67,7 @@ mod jobs;
 pub mod judge;
 mod local_reads;
 pub mod manager;
+mod messages;
 mod neighbours;
 mod operator;
 pub mod options;

@@ -152,6 +152,8 @@ pub struct Options {
     pub orders_by_key: bool,
     /// True if the run has clients that cache values with `CLIENT TRACKING`.
     pub has_caches: bool,
+    /// True if clients publish among the faults, and every node and router has subscribers.
+    pub has_subscribers: bool,
     /// The staleness bound in milliseconds of a database that allows local reads; 0 for no such database.
     pub staleness_ms: u64,
     /// True if memory is short, and the caching clients' database evicts keys.
@@ -233,8 +235,7 @@ impl Options {
             .filter(|danger| nodes > 1 || danger.suits_one_node())
             .filter(|_| prng.chance(per_mille, 1000))
             .collect();
-        let changes = nodes > 1 && draw_changes(seed);
-        let is_ordered = seed % 4 == 2;
+        let (changes, is_ordered) = (nodes > 1 && draw_changes(seed), seed % 4 == 2);
         let segment_bytes = *prng.pick(&[32 << 10, 64 << 10, 256 << 10]).expect("one");
         Self {
             seed,
@@ -251,6 +252,7 @@ impl Options {
             is_ordered,
             orders_by_key: seed % 11 < 2,
             has_caches: false,
+            has_subscribers: seed % 13 < 3,
             staleness_ms: 0,
             is_exact: false,
             has_threads: seed % 5 < 2,

@@ -10,12 +10,13 @@ use bytes::Bytes;
 use kvorum_base::NodeId;
 use kvorum_cluster::Command;
 use kvorum_front::PortMode;
+use kvorum_node::Control;
 use kvorum_node::format::manager::Answer;
 use kvorum_node::format::peer::{self, PeerMessage};
 
 use super::Cluster;
 use super::client::{Connection, encode};
-use super::host::Host;
+use super::host::{Host, Incoming};
 use super::options::{Options, node_id};
 use super::reply::Reply;
 use super::workload::request;
@@ -127,6 +128,11 @@ impl Ring {
         self.host(node).replace_binary();
     }
 
+    /// Asks a node to shut down in order.
+    pub fn shut_down(&self, node: u64) {
+        (self.host(node)).deliver_now(Incoming::Control(Control::Shutdown));
+    }
+
     /// Delays the requests on a node's open connections, including those from other nodes and routers.
     pub fn stall_requests(&self, node: u64, milliseconds: u64) {
         (self.host(node).connections().iter()).for_each(|link| link.stall(ms(milliseconds)));
@@ -146,6 +152,14 @@ impl Ring {
 
     pub fn break_connections(&self, node: u64) {
         for link in self.host(node).connections() {
+            link.broken_by_server();
+            link.close();
+        }
+    }
+
+    /// Breaks the connections whose replies [`Self::lose_answers`] drops.
+    pub fn break_deaf_connections(&self, node: u64) {
+        for link in (self.host(node).connections().iter()).filter(|link| link.is_deaf.get()) {
             link.broken_by_server();
             link.close();
         }
@@ -253,6 +267,12 @@ impl Session {
     /// Returns the replies and pushed messages that have arrived and were not returned yet.
     pub async fn received(&self) -> Vec<Reply> {
         self.0.exchange(&[], ms(0)).await
+    }
+
+    /// Returns whether the server has closed the connection.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.0.is_broken()
     }
 
     pub fn close(&self) {

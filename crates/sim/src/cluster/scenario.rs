@@ -86,6 +86,8 @@ async fn play(cluster: Rc<Cluster>) {
     let mut clients = workload::start(&cluster);
     clients.extend(spans::start(&cluster));
     clients.extend(local_reads::start(&cluster));
+    let messages = Rc::new(super::messages::Messages::default());
+    clients.extend(messages.start(&cluster));
     let caches = Caches::start(&cluster);
     clients.extend(caches.iter().flat_map(Caches::run_clients));
     schedule::start(&cluster);
@@ -109,6 +111,7 @@ async fn play(cluster: Rc<Cluster>) {
     }
     workload::read_everything(&cluster).await;
     spans::judge(&cluster).await;
+    messages.judge(&cluster).await;
     subscriptions::judge(&cluster).await;
     if cluster.failure().is_some() {
         return;

@@ -1,9 +1,9 @@
 //! A message that is published after a confirmed SUBSCRIBE reaches the subscriber, at whichever node.
 //!
-//! Faults lose messages, so this is checked after they stop. A client publishes at the very moment at which
-//! another gets its confirmation, before any further message can pass between their nodes. Sometimes the
-//! subscriber's node cannot reach the publisher's for some time. That loses the reports of who subscribes,
-//! but no published message, so the guarantee holds.
+//! Faults close subscribers, so this is checked after they stop. A client publishes at the very moment at
+//! which another gets its confirmation, before any further message can pass between their nodes. Sometimes
+//! the subscriber's node cannot reach the publisher's for some time. That loses the reports of who
+//! subscribes, but no published message.
 
 use std::rc::Rc;
 
@@ -146,16 +146,24 @@ async fn race(
     if !matches!(confirmed[..], [Reply::Array(_)]) {
         return Err(format!("no confirmation in time, but {confirmed:?}"));
     }
-    let hearing = cluster
-        .world
-        .spawn(async move { subscriber.exchange(&[], ms(TRAVEL_MS_MAX)).await });
+    // After a long cut the publisher's node gives the other up, which must then close its subscriber.
+    let wait = ms(TRAVEL_MS_MAX
+        + if cut_ms > 0 {
+            2 * CONFIRMATION_MS_MAX
+        } else {
+            0
+        });
+    let hearing = cluster.world.spawn(async move {
+        !subscriber.exchange(&[], wait).await.is_empty()
+            || cut_ms > CONFIRMATION_MS_MAX / 2 && subscriber.is_broken()
+    });
     let counted = publisher
         .exchange(
             &[request(&[kind.publish, channel, "text"])],
             ms(TRAVEL_MS_MAX),
         )
         .await;
-    if hearing.await.is_none_or(|heard| heard.is_empty()) {
+    if hearing.await != Some(true) {
         return Err(format!(
             "the message was missed, with reports lost for {cut_ms} ms"
         ));

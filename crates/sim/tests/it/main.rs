@@ -18,6 +18,7 @@ mod lab_3b;
 mod lab_4b;
 mod lab_5;
 mod linearizable;
+mod messages;
 mod move_crashes;
 mod net;
 mod old_directories;

@@ -65,7 +65,7 @@ async fn count_listeners(ring: &Ring) -> Result<(), String> {
         ring,
         &ports,
         "EVAL return(redis.call('publish','news','x')) 0",
-        "0",
+        "11",
     )
     .await?;
     all_answer(ring, &[Port::Cluster(2)], "PUBLISH news x", "2").await?;

@@ -37,7 +37,9 @@ fn channel(sent: &Sent) -> Option<&[u8]> {
 
 /// The receivers of the clients' messages among these, one for each copy.
 fn copies(sent: &[Sent]) -> Vec<u64> {
-    let is_copy = |sent: &&Sent| channel(sent).is_some_and(|name| !name.starts_with(b"__kvorum__"));
+    let is_of_client =
+        |name: &[u8]| name == b"__kvorum__:batch" || !name.starts_with(b"__kvorum__");
+    let is_copy = |sent: &&Sent| channel(sent).is_some_and(is_of_client);
     let mut receivers = Vec::from_iter(sent.iter().filter(is_copy).map(|sent| sent.to.get()));
     receivers.sort_unstable();
     receivers
@@ -101,6 +103,7 @@ fn a_message_is_sent_once_for_one_subscriber_and_not_at_all_for_none() {
 fn a_keyspace_event_goes_only_to_its_subscriber() {
     Ring::run(options(), async |ring| {
         let (subscriber, writer) = (ring.connect(17), ring.connect(5));
+        writer.ask(&["CONFIG SET notify-keyspace-events KEA"]).await;
         subscriber.ask(&["SUBSCRIBE __keyspace@0__:k"]).await;
         assert_eq!(publish(ring, &writer, "SET k 1").await.1, [17]);
         assert_eq!(

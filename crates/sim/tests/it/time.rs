@@ -141,6 +141,7 @@ impl Prober<'_> {
     async fn locks(&self) -> Result<(), String> {
         let world = &self.ring.cluster.world;
         let listener = self.ring.connect_at(self.port);
+        listener.say("CONFIG SET notify-keyspace-events Ex").await;
         listener.say("SUBSCRIBE __keyevent@0__:expired").await;
         let (span, _) = self.ask("SET lock a PX 60").await;
         while listener.received().await.is_empty() {

@@ -5,7 +5,7 @@ use kvorum_resp::answer::Elements;
 
 use super::link::{Awaited, State};
 use super::wire::Tag;
-use super::{Remote, SUBSCRIPTION_LINK, wire};
+use super::{Remote, SUBSCRIPTION_LINKS, wire};
 use crate::backend::{Ticket, legacy};
 use crate::env::Env;
 use crate::event::{Effect, LinkId};
@@ -80,7 +80,7 @@ impl Remote {
         let provable = key.zip(challenge);
         let proof = provable.map(|(key, challenge)| proof(&key, challenge));
         // The pub/sub link needs no request numbers to match replies, since the node answers it by pushes.
-        let is_numbered = proof.is_some() && index != SUBSCRIPTION_LINK;
+        let is_numbered = proof.is_some() && index >= SUBSCRIPTION_LINKS;
         let mut args: Vec<&[u8]> = match &proof {
             Some(proof) if is_numbered => vec![b"KVORUM.LINK", b"NUMBERED", proof],
             Some(proof) => vec![b"KVORUM.LINK", b"ORDERED", proof],

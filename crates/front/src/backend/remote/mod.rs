@@ -42,9 +42,10 @@ use link::{Awaited, Link, State, Way};
 use map::{Map, NodeAt, parse_slots};
 use time::TimeBounds;
 
-/// The index of the connection on which a router subscribes to pub/sub. The higher indexes belong to the
-/// nodes, each of which has one connection per `Way` (class of requests) and RESP version.
-pub(crate) const SUBSCRIPTION_LINK: u32 = 0;
+/// The number of connections on which a router subscribes to pub/sub: it needs a second to move to another
+/// node. The higher indexes belong to the nodes, each of which has one connection per `Way` (class of
+/// requests) and RESP version.
+pub(crate) const SUBSCRIPTION_LINKS: u32 = 2;
 const LINKS_PER_NODE: u32 = 10;
 
 /// A front end has one connection to each node for each class of requests and RESP version.
@@ -109,13 +110,18 @@ pub(crate) struct Remote {
 
 fn index_of(node: NodeAt, kind: LinkKind) -> u32 {
     let (way, version) = kind;
-    1 + u32::from(node.0) * LINKS_PER_NODE + 2 * way as u32 + u32::from(version == Version::Resp3)
+    SUBSCRIPTION_LINKS
+        + u32::from(node.0) * LINKS_PER_NODE
+        + 2 * way as u32
+        + u32::from(version == Version::Resp3)
 }
 
 impl Remote {
     pub(crate) fn new(config: &Config) -> Self {
         let mut nodes = Self::default();
-        nodes.add_link(NodeAt::default(), Way::Quick, Version::Resp3);
+        for _ in 0..SUBSCRIPTION_LINKS {
+            nodes.add_link(NodeAt::default(), Way::Quick, Version::Resp3);
+        }
         nodes.learn(config.own_address.as_deref(), &config.seeds);
         nodes.are_needed = nodes.own.is_none();
         nodes
@@ -195,7 +201,11 @@ impl Remote {
 
     /// Returns the always-open connection for quick requests to each other node.
     fn main_links(&self) -> impl Iterator<Item = &Link> {
-        let links = self.links.iter().skip(1).step_by(LINKS_PER_NODE as usize);
+        let links = self
+            .links
+            .iter()
+            .skip(SUBSCRIPTION_LINKS as usize)
+            .step_by(LINKS_PER_NODE as usize);
         links.filter(|link| !self.is_optional(link) && Some(link.node) != self.own)
     }
 
@@ -390,7 +400,7 @@ impl Remote {
 
     /// Returns the status of each other node. Omits addresses, such as replica ports, that were never needed.
     pub(crate) fn status(&self) -> Vec<NodeStatus> {
-        let links = self.links[1..].chunks(LINKS_PER_NODE as usize);
+        let links = self.links[SUBSCRIPTION_LINKS as usize..].chunks(LINKS_PER_NODE as usize);
         let all = self.nodes.iter().zip(links);
         all.filter(|(_, links)| Some(links[0].node) != self.own)
             .filter(|(node, links)| {

@@ -21,6 +21,8 @@
 //! KVORUM.LINK FEED slot                        -> a position; pushes of changed keys: see `crate::feeds`
 //! KVORUM.LINK CLIENTS NODE|ROUTERS command ... -> rows about clients: see `front/relayed.rs`
 //! KVORUM.LINK ROWS number rows                 -> OK; a router's answer to a push with such a command
+//! KVORUM.LINK STANDBY|HANDOVER|RESUME [bytes]  -> OK; moves subscriptions: see `pubsub/handover.rs`
+//! KVORUM.LINK GAP gap                          -> OK; closes subscribers: see `pubsub/gaps.rs`
 //! KVORUM.AWAIT number [command ... | STILL]    -> a waiter's attempt, a check of it, or its removal
 //! KVORUM.AWAIT number POST command ...         -> joins the wait queue of its key, without an attempt
 //! KVORUM.AWAIT number LOOK command ...         -> joins a shard's wait queues: see `backend/probe.rs`
@@ -60,6 +62,11 @@ pub(crate) const OFFER: &[u8] = b"kvorum.offer";
 pub(crate) const CHANGED: &[u8] = b"kvorum.changed";
 /// A push to a new router with the rest of a CLIENT PAUSE: its milliseconds, and 1 if reads wait too.
 pub(crate) const PAUSED: &[u8] = b"kvorum.paused";
+/// The pushes on a router's subscription link. `GAP`: messages may be lost. `MOVE`: the node shuts down.
+/// `MOVED`: it has handed over, at these positions.
+pub(crate) const GAP: &[u8] = b"kvorum.gap";
+pub(crate) const MOVE: &[u8] = b"kvorum.move";
+pub(crate) const MOVED: &[u8] = b"kvorum.moved";
 /// A push with the groups that the node leads: see [`put_led`].
 pub(crate) const LEADS: &[u8] = b"kvorum.leads";
 /// The types of pushes to routers. `MEMBERS`: all nodes' addresses. `CLIENTS`: a command such as CLIENT LIST

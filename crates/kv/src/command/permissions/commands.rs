@@ -38,6 +38,8 @@ const UNLOGGED: &[&str] = &[
     "zincrby",
     "bzmpop",
     "geoadd",
+    "pubsub|numsub",
+    "pubsub|shardnumsub",
 ];
 
 const FIRST_UNLOGGED: usize = table::OPERATIONS;
@@ -94,13 +96,17 @@ mod tests {
     #[test]
     fn whatever_a_script_can_call_has_a_lasting_number() {
         let passing: Vec<&str> = table::with_subcommands()
-            .filter(|spec| crate::command::scripting::script::may_call(spec))
+            .filter(|spec| {
+                crate::command::scripting::script::may_call(spec, kvorum_keyspace::LEVEL_MAX)
+            })
             .filter(|spec| usize::from(number_of(spec)) >= LASTING)
             .map(|spec| spec.name)
             .collect();
         assert!(passing.is_empty(), "add to UNLOGGED: {passing:?}");
         for name in UNLOGGED {
-            let spec = table::lookup(name.as_bytes()).expect(name);
+            let spec = table::with_subcommands()
+                .find(|spec| spec.name == *name)
+                .expect(name);
             assert_eq!(spec.operation, 0, "{name}");
         }
     }

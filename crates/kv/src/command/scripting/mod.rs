@@ -1,5 +1,6 @@
 //! Lua: `scripts` and `functions` have the commands, and `script` runs the code.
 
+pub(crate) mod channels;
 pub(crate) mod data;
 pub(super) mod functions;
 pub(crate) mod script;

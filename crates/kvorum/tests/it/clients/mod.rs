@@ -8,4 +8,4 @@ mod redis_cli;
 mod retries;
 mod sentinel;
 mod several_addresses;
-mod tracking;
+pub(crate) mod tracking;

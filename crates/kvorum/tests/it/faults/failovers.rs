@@ -11,7 +11,7 @@ use crate::operations::node_states::wait_for_ctl;
 use crate::packages::python_with;
 use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
-use crate::support::process::{TempDir, wait_for};
+use crate::support::process::{TIMEOUT, TempDir, wait_for};
 use crate::support::relay::{Network, id, others};
 use crate::support::resp::{Client, Reply, bulk, request};
 
@@ -174,31 +174,34 @@ fn every_write_counts_once_through_kills_freezes_and_partitions() {
 
 #[test]
 #[ignore = "takes long"]
-fn a_routers_subscribers_hear_on_whichever_node_is_cut_off() {
+fn a_routers_subscriber_gets_the_message_or_is_closed_whichever_node_is_cut_off() {
     let stage = Stage::new();
-    let mut listener = Client::connect(stage.router.port).unwrap();
-    listener.query(&["SUBSCRIBE", "news"]).unwrap();
     for victim in 0..3 {
-        stage.cut_off(victim);
-        let (mut publisher, text) = (
-            Client::connect(stage.nodes[others(victim)[0]].redis_port()).unwrap(),
+        let (text, port) = (
             victim.to_string(),
+            stage.nodes[others(victim)[0]].redis_port(),
         );
-        wait_for("a message", || {
-            publisher.query(&["PUBLISH", "news", &text]).unwrap();
-            listener.send(&["PING", ""]).unwrap();
-            let replies = std::iter::repeat_with(|| listener.reply().unwrap());
-            let heard: Vec<_> = replies
-                .take_while(|reply| *reply != Reply::List(vec![bulk("pong"), bulk("")]))
-                .collect();
-            heard
-                .contains(&Reply::List(vec![
-                    bulk("message"),
-                    bulk("news"),
-                    bulk(&text),
-                ]))
-                .then_some(())
+        let message = Reply::List(["message", "news", &text].map(bulk).into());
+        let subscribe = || {
+            let mut listener = Client::connect_with_timeout(stage.router.port, TIMEOUT).unwrap();
+            let reply = listener.query(&["SUBSCRIBE", "news"]);
+            matches!(reply, Ok(Reply::List(_))).then_some(listener)
+        };
+        let mut listener = wait_for("a subscription", subscribe);
+        stage.cut_off(victim);
+        wait_for("an acknowledged message", || {
+            let reply = crate::support::resp::ask(port, &["PUBLISH", "news", &text]).unwrap();
+            matches!(reply, Reply::Integer(_)).then_some(())
         });
+        match listener.reply() {
+            Ok(reply) => assert_eq!(reply, message),
+            Err(error) => {
+                assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof);
+                let mut listener = wait_for("a subscription at another node", subscribe);
+                crate::support::resp::ask(port, &["PUBLISH", "news", &text]).unwrap();
+                assert_eq!(listener.reply().unwrap(), message);
+            }
+        }
         stage.network.heal();
     }
 }

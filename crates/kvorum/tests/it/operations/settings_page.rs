@@ -85,8 +85,8 @@ const WORDED: [[&str; 4]; 6] = [
     [
         "notify-keyspace-events",
         "such as `KEA` or `Ex`",
-        "none, but shown as `AKE`",
-        "The [keyspace events](../use/messages.md#keyspace-events) for patterns that do not begin with `__key`",
+        "none",
+        "The [keyspace events](../use/messages.md#keyspace-events) that are published",
     ],
     [
         "pipeline-order",

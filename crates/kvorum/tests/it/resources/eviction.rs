@@ -265,6 +265,7 @@ fn a_lower_limit_evicts_and_tells_listeners_trackers_and_watchers() {
     let (nodes, mut client) = start(&dir, 3, &["--maxmemory-policy=volatile-lfu"]);
     let [mut listener, mut watcher] =
         [1, 2].map(|at| Client::connect(nodes[at].redis_port()).unwrap());
+    say(&mut client, "CONFIG SET notify-keyspace-events Ee");
     say(&mut listener, "SUBSCRIBE __keyevent@0__:evicted");
     write(&mut client, "SET victim $ EX 1000", 0..1);
     assert_eq!(

@@ -189,6 +189,7 @@ fn what_becomes_of_borrowed_keys_is_told_once() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let [mut listener, mut client] = [0, 1].map(|at| connect(nodes[at].redis_port()));
+    say(&mut client, "CONFIG SET notify-keyspace-events KA");
     say(&mut listener, "PSUBSCRIBE __keyspace@0__:*");
     let mut hear = || {
         let message = flat(&listener.reply().expect("a message"));

@@ -1,9 +1,32 @@
 //! The turns that messages and keyspace events take. Each line of the trace is the output of one turn.
 
+use std::sync::Arc;
+
+use kvorum_base::cursor::put_block;
+use kvorum_kv::Catalog;
+
 use super::*;
 use crate::budget::NODES;
 
+impl Bench {
+    /// Sets `notify-keyspace-events` to `KEA` at all nodes, as a shard manager would.
+    pub(crate) fn enable_key_events(&mut self) {
+        let mut encoded = vec![1];
+        put_block(&mut encoded, b"snotify-keyspace-events");
+        put_block(&mut encoded, b"25599");
+        let catalog = Arc::new(Catalog::decode(&encoded).expect("a catalog"));
+        for node in self
+            .hosts
+            .values_mut()
+            .filter_map(|host| host.node.as_mut())
+        {
+            node.front().take_catalog(&catalog);
+        }
+    }
+}
+
 fn subscribe(bench: &mut Bench, node: NodeId, count: usize, shape: &str) {
+    bench.enable_key_events();
     let patterns = Vec::from_iter((0..count).map(|number| shape.replace('#', &number.to_string())));
     for some in patterns.chunks(1000) {
         bench.exchange("l", node, &format!("PSUBSCRIBE {}", some.join(" ")));

@@ -51,6 +51,7 @@ impl Runner for Bench {
                 self.settle();
             }
             "settle" => self.settle(),
+            "key-events" => self.enable_key_events(),
             "deliver" => {
                 self.deliver_one();
             }

@@ -279,7 +279,7 @@ fn only_removes(spec: &Spec) -> bool {
 }
 
 /// Returns the script text at `offset` in a batch, which stores each text only once.
-fn text_at<'a>(args: Args<'a>, offset: &[u8]) -> Option<&'a [u8]> {
+pub(crate) fn text_at<'a>(args: Args<'a>, offset: &[u8]) -> Option<&'a [u8]> {
     let offset = usize::try_from(u64::from_le_bytes(offset.try_into().ok()?)).ok()?;
     Reader::new(args.get(args.len() - 1).get(offset..)?)
         .block("script")

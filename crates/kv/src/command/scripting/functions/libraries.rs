@@ -34,7 +34,7 @@ pub(super) fn functions(rows: &Rows) -> impl Iterator<Item = (&[u8], Function)> 
 }
 
 /// Looks up a function, ignoring case. Also returns the text of its library.
-pub(super) fn function<'a>(rows: &'a Rows, name: &[u8]) -> Option<(Function, &'a [u8])> {
+pub(crate) fn function<'a>(rows: &'a Rows, name: &[u8]) -> Option<(Function, &'a [u8])> {
     let (library, function) =
         read_function(rows.get(&row_name(FUNCTION_ROW, &name.to_ascii_lowercase()))?)?;
     Some((function, text(rows, library)?))

@@ -13,7 +13,7 @@
 //! row postpones their calls, and all listings of libraries. The row is removed only once every shard has it.
 //! So by the time that any shard runs the new function, none runs the old one.
 
-mod libraries;
+pub(super) mod libraries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

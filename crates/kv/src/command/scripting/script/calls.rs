@@ -30,7 +30,7 @@ use crate::limits::{
     VALUE_BYTES_MAX, WRITE_BYTES_MAX,
 };
 use crate::refusal::Refusal;
-use crate::spec::{AllKeys, Flags, Group, Keys, NodeCommand, Run, Spec, Traits};
+use crate::spec::{AllKeys, Flags, Group, Keys, ListenCommand, NodeCommand, Run, Spec, Traits};
 use crate::state::Keyspace;
 use crate::types::timeouts::wait_numbers;
 
@@ -118,6 +118,8 @@ pub(super) struct Calls<'a> {
     /// The caller's ACL permissions; `None` if the caller is unrestricted.
     permissions: Option<Permissions>,
     version: Version,
+    /// False if the script discards the reply of the command that it is calling.
+    is_result_used: bool,
     /// The keys that the script's request names, if the script can write.
     named: BTreeSet<&'a [u8]>,
     /// The work of the script's commands so far.
@@ -168,6 +170,7 @@ impl<'a> Calls<'a> {
             reader: asked.reader,
             database: asked.database,
             version: Version::Resp2,
+            is_result_used: true,
             named,
             spent: 0,
             guesses: (fixed.is_some() || asked.reader.is_some()).then(Guesses::default),
@@ -194,9 +197,11 @@ impl<'a> Calls<'a> {
         let HostCall {
             function,
             arguments,
+            is_result_used,
             heap,
             spent,
         } = call;
+        self.is_result_used = is_result_used;
         let text = |index: usize| arguments.get(index).and_then(Value::to_text);
         let Some(name) = FUNCTIONS.get(usize::from(function)) else {
             let text = "redis.register_function can only be called on FUNCTION LOAD command";
@@ -332,7 +337,7 @@ impl<'a> Calls<'a> {
         // A log entry has the user's permissions only for commands that scripts can call. Deny all others.
         let before = self.keyspace().meter().certain();
         let is_allowed = self.permissions.is_none()
-            || may_call(spec) && self.check_permissions(spec, args).is_ok();
+            || may_call(spec, level) && self.check_permissions(spec, args).is_ok();
         *spent += self.keyspace().meter().certain() - before + args.payload_bytes() as u64;
         Ok(is_allowed.into())
     }
@@ -481,6 +486,14 @@ impl<'a> Calls<'a> {
                 self.database = parse_database(args.as_args().get(1))?;
                 replies.ok();
             }
+            NodeCommand::Listen(command @ (ListenCommand::Numsub | ListenCommand::Shardnumsub)) => {
+                let channels = args.as_args().skip(2);
+                replies.array(2 * channels.len());
+                for channel in channels.iter() {
+                    replies.bulk(channel);
+                    replies.integer(self.count_subscribers(command, channel));
+                }
+            }
             _ if args.as_args().payload_bytes() > VALUE_BYTES_MAX + KEY_BYTES_MAX
                 && self.keyspace().follows(Rule::LargeValues) =>
             {
@@ -499,11 +512,38 @@ impl<'a> Calls<'a> {
                     let messages = &mut keyspace.effects_mut().side_effects.messages;
                     messages.push(args.clone());
                 }
-                // Reply 0, since the subscribers are known only after the script has ended.
-                replies.integer(0);
+                let NodeCommand::Listen(command) = command else {
+                    unreachable!("a script may not call {command:?}")
+                };
+                replies.integer(self.count_subscribers(command, args.as_args().get(1)));
             }
         }
         Ok(())
+    }
+
+    /// Returns the number of subscribers with which a command replies; see [`crate::ChannelForecast`].
+    fn count_subscribers(&self, command: ListenCommand, channel: &[u8]) -> i64 {
+        let keyspace = self.keyspace();
+        if !self.is_result_used || !keyspace.follows(Rule::SubscriberCounts) {
+            return 0;
+        }
+        if let Some(reader) = self.reader {
+            reader.stop(Stop::NeedsLog);
+            return 0;
+        }
+        // Only a script outside a cluster has no guard, as in the replay of a file. Nobody listens there.
+        if !keyspace.guard().is_on() {
+            return 0;
+        }
+        // Guess that somebody listens: a script usually stops publishing at 0, and would reveal no more
+        // channels.
+        keyspace
+            .subscribers(channel)
+            .map_or(1, |count| match command {
+                ListenCommand::Publish => count.reached,
+                ListenCommand::Numsub => count.of_channel,
+                _ => count.of_shard_channel,
+            }) as i64
     }
 }
 
@@ -573,7 +613,7 @@ fn admitted(args: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8
         return refuse("ERR Wrong number of args calling Redis command from script");
     }
     let is_too_new = !is_of_72 && BLOCKING.contains(&spec.name);
-    if is_too_new || !may_call(spec) {
+    if is_too_new || !may_call(spec, level) {
         return refuse("ERR This Redis command is not allowed from script");
     }
     // Only the key lengths remain for `command::find` to check, and a request this short has no long key.
@@ -583,8 +623,11 @@ fn admitted(args: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8
     command::find(args).map_err(|refusal| refusal.stopping(keyspace).into())
 }
 
-pub(crate) fn may_call(spec: &Spec) -> bool {
+pub(crate) fn may_call(spec: &Spec, level: u32) -> bool {
     let is_known_here = match spec.run {
+        Run::Node(NodeCommand::Listen(ListenCommand::Numsub | ListenCommand::Shardnumsub)) => {
+            Rule::SubscriberCounts.holds_at(level)
+        }
         Run::Node(command) => {
             spec.is_message()
                 || matches!(

@@ -123,6 +123,13 @@ impl LockedRead {
     }
 }
 
+/// Returns whether a read needs what only a log entry brings: other shards' data, or numbers of subscribers.
+fn needs_log(wants: &Wants, keyspace: &Keyspace) -> bool {
+    !wants.questions.is_empty()
+        || !wants.channels.is_empty()
+        || !wants.keys.keys().all(|name| keyspace.serves(name))
+}
+
 impl LoanDriver {
     #[inline]
     pub(crate) fn begin_reads(&mut self) {
@@ -232,8 +239,7 @@ impl LoanDriver {
                 clients.show_calls(Some(to), keyspace);
                 return Checked::Gone;
             };
-            needs_others =
-                !wants.questions.is_empty() || !wants.keys.keys().all(|name| keyspace.serves(name));
+            needs_others = needs_log(&wants, keyspace);
             is_news |= Arc::make_mut(&mut read.wants).merge(wants);
         }
         let waited_ticks = env.now_tick - request.since_tick;

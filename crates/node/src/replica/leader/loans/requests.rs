@@ -192,6 +192,16 @@ impl WaitingRequests {
         self.bytes + self.epochs.bytes()
     }
 
+    /// Returns the channels whose numbers of subscribers the requests in a write batch have found to need.
+    pub(crate) fn channels_of(&self, batch: BatchNumber) -> BTreeSet<Vec<u8>> {
+        let recent = (self.proposed.iter().rev()).take_while(|(number, _)| *number >= batch);
+        let ages = recent.filter(|(number, _)| *number == batch);
+        let requests = ages.filter_map(|(_, age)| self.all.get(age));
+        requests
+            .flat_map(|request| request.wants.channels.iter().cloned())
+            .collect()
+    }
+
     /// Returns whether a new write must queue behind an older request that keeps being rolled back.
     #[inline]
     pub(crate) fn guards(&self, operation: &Operation<'_>) -> bool {

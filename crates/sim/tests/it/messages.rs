@@ -1,0 +1,313 @@
+//! What subscribers get, and who is closed, when nodes restart, crash or lose contact.
+
+use kvorum_base::{Bug, Planted};
+use kvorum_sim::cluster::host::End;
+use kvorum_sim::cluster::options::Options;
+use kvorum_sim::cluster::reply::Reply;
+use kvorum_sim::cluster::scale::{Port, Ring, Session};
+use kvorum_sim::{bugs, on_seeds, planted};
+
+const SCRIPT: &str = "redis.call('PUBLISH',ARGV[1],ARGV[2])";
+
+fn options(seed: u64) -> Options {
+    Options::draw(seed).about_ports()
+}
+
+fn with_bug(bug: Bug) -> Options {
+    let planted = Planted::with(bug);
+    Options {
+        planted,
+        ..options(1)
+    }
+}
+
+async fn subscriber(ring: &Ring, port: Port, channel: &str) -> Session {
+    let session = ring.connect_at(port);
+    let reply = session.say(&format!("SUBSCRIBE {channel}")).await;
+    assert_eq!(reply, format!("subscribe {channel} 1"));
+    session
+}
+
+/// Returns the texts of the messages that have arrived.
+async fn texts(subscriber: &Session) -> Vec<String> {
+    let text = |message: &Reply| message.args().rsplit(' ').next().map(str::to_owned);
+    subscriber
+        .received()
+        .await
+        .iter()
+        .filter_map(text)
+        .collect()
+}
+
+async fn enable_events(ring: &Ring) {
+    let line = "CONFIG SET notify-keyspace-events E$";
+    assert_eq!(ring.connect(1).say(line).await, "OK");
+}
+
+/// Restarts each node in order while a router's client publishes in all ways. Returns the first complaint of
+/// the subscribers at the routers.
+async fn restart_in_turn(ring: &Ring) -> Result<(), String> {
+    enable_events(ring).await;
+    let mut subscribers = Vec::new();
+    for channel in ["direct", "queued", "script", "__keyevent@0__:set"] {
+        for router in 0..2 {
+            subscribers.push(subscriber(ring, Port::Router(router), channel).await);
+        }
+    }
+    let (publisher, mut count) = (ring.connect_router(), 0);
+    for node in [1, 2, 3, 1, 2, 3] {
+        ring.shut_down(node);
+        for _ in 0..100 {
+            let lines = format!(
+                "PUBLISH direct {count};MULTI;SET {count} x;PUBLISH queued {count};EXEC;\
+                 EVAL {SCRIPT} 1 {count} script {count}"
+            );
+            let replies = publisher.ask(&Vec::from_iter(lines.split(';'))).await;
+            let has_failed = replies.iter().any(|reply| matches!(reply, Reply::Error(_)));
+            assert!(replies.len() == 6 && !has_failed, "{replies:?}");
+            count += 1;
+            if !ring.host(node).is_up() {
+                ring.host(node).start();
+            }
+        }
+        let is_stopping = ring.host(node).with_node(|node| node.status().stopping);
+        assert_eq!(is_stopping, Some(false));
+        ring.sent_within(2_000).await;
+    }
+    let expected = Vec::from_iter((0..count).map(|number: u32| number.to_string()));
+    for (at, subscriber) in subscribers.iter().enumerate() {
+        let mut texts = texts(subscriber).await;
+        if at >= 6 {
+            // The events of two shards have no order.
+            texts.sort_by_key(|text| text.parse::<u32>().ok());
+        }
+        if texts != expected || subscriber.is_closed() {
+            return Err(format!("subscriber {at} has {} of {count}", texts.len()));
+        }
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "takes long"]
+fn an_orderly_restart_loses_and_repeats_nothing_and_closes_no_subscriber_of_a_router() {
+    on_seeds(2, |seed| {
+        assert_eq!(Ring::run(options(seed), restart_in_turn), Ok(()));
+    });
+    assert!(Ring::run(with_bug(bugs::HANDOVER_REPEATS), restart_in_turn).is_err());
+}
+
+#[test]
+fn lost_frames_are_sent_again_before_publish_is_answered() {
+    Ring::run(options(1), async |ring| {
+        let subscriber = subscriber(ring, Port::Redis(2), "news").await;
+        let publisher = ring.connect(1);
+        ring.enable(1, 2, false);
+        publisher.tell(&["PUBLISH news 1", "PUBLISH news 2"]);
+        ring.sent_within(500).await;
+        assert_eq!(publisher.received().await, []);
+        ring.enable(1, 2, true);
+        publisher.tell(&["PUBLISH news 3"]);
+        ring.sent_within(500).await;
+        assert_eq!(publisher.received().await, [const { Reply::Int(1) }; 3]);
+        assert_eq!(texts(&subscriber).await, ["1", "2", "3"]);
+        assert!(!subscriber.is_closed());
+    });
+}
+
+#[test]
+fn a_witness_closes_the_subscriber_of_a_message_whose_node_has_crashed() {
+    let is_closed = async |ring: &Ring| {
+        let missing = subscriber(ring, Port::Redis(2), "news").await;
+        let served = subscriber(ring, Port::Redis(3), "news").await;
+        ring.enable(1, 2, false);
+        ring.enable(2, 1, false);
+        assert_eq!(ring.connect(1).say("PUBLISH news 1").await, "2");
+        ring.host(1).end(End::Killed);
+        ring.sent_within(5_000).await;
+        assert_eq!(texts(&missing).await, [""; 0]);
+        assert_eq!(texts(&served).await, ["1"]);
+        assert!(!served.is_closed());
+        missing.is_closed()
+    };
+    assert!(Ring::run(options(1), is_closed));
+    assert!(!Ring::run(with_bug(bugs::LOSS_UNTOLD), is_closed));
+}
+
+#[test]
+fn a_node_that_is_cut_off_acknowledges_no_message_and_closes_its_subscribers() {
+    Ring::run(options(1), async |ring| {
+        let alone = subscriber(ring, Port::Redis(1), "other").await;
+        let _distant = subscriber(ring, Port::Redis(2), "news").await;
+        for (from, to) in [(1, 2), (1, 3), (2, 1), (3, 1)] {
+            ring.enable(from, to, false);
+        }
+        let publisher = ring.connect(1);
+        for (line, code) in [
+            ("PUBLISH news 1", "UNKNOWN"),
+            ("PUBLISH news 2", "CLUSTERDOWN"),
+            ("SUBSCRIBE news", "CLUSTERDOWN"),
+        ] {
+            publisher.tell(&[line]);
+            ring.sent_within(8_000).await;
+            let reply = Reply::Array(publisher.received().await).args();
+            assert!(reply.starts_with(code), "{line}: {reply}");
+        }
+        assert!(alone.is_closed());
+    });
+}
+
+#[test]
+fn a_failover_closes_only_the_subscribers_that_may_have_a_gap() {
+    for is_idle in [true, false] {
+        Ring::run(options(1), async |ring| {
+            enable_events(ring).await;
+            let mut subscribers = Vec::new();
+            for channel in ["direct", "script", "__keyevent@0__:set"] {
+                subscribers.push(subscriber(ring, Port::Redis(1), channel).await);
+            }
+            let client = ring.connect(3);
+            assert_eq!(client.say("PUBLISH direct 1").await, "1");
+            // The keys lie in all shards, so node 3 publishes for some.
+            for key in 0..20 {
+                client.say(&format!("EVAL {SCRIPT} 1 {key} script 1")).await;
+            }
+            if is_idle {
+                ring.sent_within(5_000).await;
+            }
+            ring.host(3).end(End::Killed);
+            ring.sent_within(6_000).await;
+            let closed = Vec::from_iter(subscribers.iter().map(Session::is_closed));
+            assert_eq!(closed, [false, !is_idle, !is_idle]);
+        });
+    }
+}
+
+#[test]
+fn a_router_sends_an_unanswered_message_again_and_it_arrives_once() {
+    let publish = async |ring: &Ring| {
+        (1..=3).for_each(|node| ring.lose_answers(node));
+        let subscriber = subscriber(ring, Port::Redis(1), "news").await;
+        let publisher = ring.connect_router();
+        publisher.tell(&["PUBLISH news 1"]);
+        ring.sent_within(50).await;
+        assert_eq!(texts(&subscriber).await, ["1"]);
+        (1..=3).for_each(|node| ring.break_deaf_connections(node));
+        ring.sent_within(2_000).await;
+        assert_eq!(publisher.received().await, [Reply::Int(1)]);
+        texts(&subscriber).await.len()
+    };
+    assert_eq!(Ring::run(options(1), publish), 0);
+    assert_eq!(Ring::run(with_bug(bugs::REPEAT_DELIVERED), publish), 1);
+}
+
+#[test]
+fn a_router_closes_its_subscribers_when_their_link_breaks() {
+    Ring::run(options(1), async |ring| {
+        let first = subscriber(ring, Port::Router(0), "news").await;
+        (1..=3).for_each(|node| ring.break_connections(node));
+        ring.sent_within(1_000).await;
+        assert!(first.is_closed());
+        let second = subscriber(ring, Port::Router(0), "news").await;
+        assert_eq!(ring.connect(1).say("PUBLISH news 1").await, "1");
+        ring.sent_within(50).await;
+        assert_eq!(texts(&second).await, ["1"]);
+    });
+}
+
+#[test]
+fn a_script_gets_the_count_in_one_commit_if_it_names_the_channel() {
+    Ring::run(options(1), async |ring| {
+        let _own = subscriber(ring, Port::Redis(1), "news").await;
+        let _routed = subscriber(ring, Port::Router(0), "news").await;
+        ring.connect(2).say("PSUBSCRIBE n*").await;
+        ring.connect(3).say("SSUBSCRIBE news").await;
+        let library = "#!lua name=l\nredis.register_function('f', function(keys) \
+            return redis.call('publish', keys[1], 'x') end)";
+        let client = ring.connect(1);
+        client.query_with_args(&["FUNCTION", "LOAD", library]).await;
+        let rollbacks = || {
+            let of_node = |node| {
+                ring.host(node)
+                    .with_node(|node| node.status().counters.taken_back)
+            };
+            (1..=3).filter_map(of_node).sum::<u64>()
+        };
+        for (line, expected, is_predicted) in [
+            (
+                "EVAL return(redis.call('publish',KEYS[1],'x')) 1 news",
+                "3",
+                true,
+            ),
+            (
+                "EVAL return(redis.call('SPUBLISH',ARGV[1],'x')) 0 news",
+                "1",
+                true,
+            ),
+            (
+                "EVAL return(redis.call(ARGV[1],KEYS[1],'x')) 1 news publish",
+                "3",
+                true,
+            ),
+            (
+                "EVAL return(redis.call('publish',ARGV[1],'x')) 0 other",
+                "0",
+                true,
+            ),
+            (
+                "EVAL return(redis.call('pubsub','numsub',ARGV[1])) 0 news",
+                "news 2",
+                true,
+            ),
+            ("FCALL f 1 news", "3", true),
+            ("EVAL redis.call('publish','ne'..'ws','x') 0", "nil", true),
+            (
+                "EVAL return(redis.call('publish','ne'..'ws','x')) 0",
+                "3",
+                false,
+            ),
+            (
+                "EVAL_RO return(redis.call('pubsub','shardnumsub','news','n')) 0",
+                "news 1 n 0",
+                false,
+            ),
+        ] {
+            for port in ring.ports() {
+                let (client, before) = (ring.connect_at(port), rollbacks());
+                let pipeline = client.ask(&[line, line, "MULTI", line, "EXEC"]).await;
+                let expected = format!("{expected} {expected} OK QUEUED {expected}");
+                assert_eq!(
+                    Reply::Array(pipeline).args(),
+                    expected,
+                    "{line} at {port:?}"
+                );
+                assert_eq!(rollbacks() == before, is_predicted, "{line} at {port:?}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_script_that_runs_again_for_a_count_writes_and_publishes_once() {
+    Ring::run(options(1), async |ring| {
+        let subscriber = subscriber(ring, Port::Redis(2), "job:7").await;
+        let script = "local sum = 0 for i = 1, 200 do \
+            sum = sum + redis.call('publish', 'job:' .. redis.call('incr', KEYS[1]), i) end return sum";
+        let client = ring.connect(1);
+        let reply = client.query_with_args(&["EVAL", script, "1", "id"]).await;
+        assert_eq!(
+            (reply, client.say("GET id").await),
+            (Reply::Int(1), "200".to_owned())
+        );
+        assert_eq!(texts(&subscriber).await, ["7"]);
+    });
+}
+
+#[test]
+#[ignore = "takes long"]
+fn the_checker_of_subscribers_catches_its_bugs() {
+    for bug in [bugs::MESSAGE_UNCONFIRMED, bugs::GAP_IGNORED] {
+        let hunted = planted::hunt(bug.name(), 1, 1, |line| println!("{line}"));
+        assert_eq!(hunted, Ok(()));
+    }
+}
