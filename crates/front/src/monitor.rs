@@ -127,7 +127,7 @@ impl Monitors {
             }
         }
         if !is_forwarded && self.has_watchers() && self.unsent.len() <= MONITOR_BATCH_BYTES_MAX {
-            self.unsent.extend(line.bytes().chain([b'\n']));
+            self.unsent.extend(line.bytes().chain(*b"\n"));
         }
     }
 

@@ -107,7 +107,7 @@ impl Script {
 
     /// Visits the calls whose result the script uses. `each` gets the name of the called field, as `call` in
     /// `redis.call`, or else nothing; and the first argument if that is a literal string.
-    pub fn each_used_call(&self, each: &mut dyn FnMut(&[u8], Option<&[u8]>)) {
+    pub fn each_used_call(&self, each: &mut impl FnMut(&[u8], Option<&[u8]>)) {
         let mut functions = vec![&*self.code];
         while let Some(code) = functions.pop() {
             functions.extend(code.functions.iter().map(|inner| &**inner));

@@ -377,19 +377,14 @@ fn options_for_tracking(drawn: Options, bug: Bug) -> Options {
 }
 
 /// Returns options with only the faults that lose messages by `bug`. Others would close the subscribers.
-fn options_for_subscribers(drawn: Options, bug: Bug) -> Options {
-    Options {
-        nodes: 3,
-        storm: ms(5_000),
-        operations_min: 0,
-        has_subscribers: true,
-        upgrades: false,
-        dangers: match bug {
-            bugs::GAP_IGNORED => vec![Danger::Partition],
-            _ => vec![Danger::Weather, Danger::Kill],
-        },
-        ..drawn
-    }
+fn options_for_subscribers(mut options: Options, bug: Bug) -> Options {
+    (options.nodes, options.storm, options.operations_min) = (3, ms(5_000), 0);
+    (options.has_subscribers, options.upgrades) = (true, false);
+    options.dangers = match bug {
+        bugs::GAP_IGNORED => vec![Danger::Partition],
+        _ => vec![Danger::Weather, Danger::Kill],
+    };
+    options
 }
 
 /// Returns the options for a run with `seed` that tries to expose `bug`.

@@ -93,7 +93,7 @@ impl Clients {
 
     pub(crate) fn reply_encoded(&mut self, request_id: RequestId, reply: &[u8]) {
         self.reply(request_id, |replies| {
-            Outcome::Done(reply).write_reply(replies)
+            Outcome::Done(reply).write_reply(replies);
         });
     }
 

@@ -161,7 +161,7 @@ impl Fanout {
         match progress {
             Progress::Waiting => drop(self.in_order.insert(call.request_id.conn, reading)),
             Progress::Valid => {
-                (cx.clients).reply(call.request_id, |replies| reading.reply(replies))
+                (cx.clients).reply(call.request_id, |replies| reading.reply(replies));
             }
             Progress::Failed(text) => cx.clients.reply_error(call.request_id, text),
             Progress::Again => {

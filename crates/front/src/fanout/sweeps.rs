@@ -419,7 +419,7 @@ impl Fanout {
                 self.found(cx, call.request_id, |findings| findings.keys = Some(keys));
             }
             (Progress::Valid, _) => {
-                (cx.clients).reply(call.request_id, |replies| sweep.reply(replies))
+                (cx.clients).reply(call.request_id, |replies| sweep.reply(replies));
             }
         }
     }

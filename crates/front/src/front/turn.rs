@@ -220,7 +220,7 @@ impl Front {
             Received::Monitored(lines) => self.monitors.receive(&mut self.cx, lines),
             Received::Paused(pause) => self.cx.clients.pause.join(&self.cx.env, pause),
             Received::Published(arg, rest) => {
-                _ = self.pubsub.receive(&mut self.cx, link, arg, rest)
+                _ = self.pubsub.receive(&mut self.cx, link, arg, rest);
             }
         }
         self.settle();

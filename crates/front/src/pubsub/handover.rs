@@ -97,7 +97,7 @@ impl PubSub {
     pub(crate) fn serve_link(&mut self, cx: &mut Context, conn: ConnId, step: &[u8], arg: &[u8]) {
         match step {
             b"standby" => {
-                _ = (self.handovers.arrivals).insert(conn, Arrival::Standby(Vec::new(), 0))
+                _ = (self.handovers.arrivals).insert(conn, Arrival::Standby(Vec::new(), 0));
             }
             b"handover" => self.hand_over(cx, conn),
             b"resume" => self.resume(cx, conn, arg),

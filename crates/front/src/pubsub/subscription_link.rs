@@ -284,7 +284,7 @@ impl PubSub {
             (wire::MOVED, _) if is_current => self.finish_move(cx, text),
             _ if !Kind::of(arg)?.1 => {}
             _ if is_current => {
-                (state.confirmed, cx.clients.retries_held) = (state.confirmed + 1, true)
+                (state.confirmed, cx.clients.retries_held) = (state.confirmed + 1, true);
             }
             (_, Some(Move::Subscribed(id, count @ 1..))) if id == from => {
                 self.note_unconfirmed(cx, id, count - 1);

@@ -60,7 +60,7 @@ impl Model for Database {
         match operation.input {
             Input::Set(ref keys, number) => keys.iter().for_each(|key| after[*key] = Some(number)),
             Input::Delete(ref keys) => {
-                found = keys.iter().filter_map(|key| after[*key].take()).count()
+                found = keys.iter().filter_map(|key| after[*key].take()).count();
             }
             Input::Rename(from, to) => {
                 found = usize::from(state[from].is_some());

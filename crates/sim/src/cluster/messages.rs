@@ -110,7 +110,7 @@ impl Messages {
                     Ok(0) => {}
                     Ok(_) => cluster.hit(Mark::CompleteSubscriptions),
                     Err(text) => {
-                        cluster.fail(CHECKER, format!("at front end {}: {text}", one.front))
+                        cluster.fail(CHECKER, format!("at front end {}: {text}", one.front));
                     }
                 }
             }

@@ -105,7 +105,7 @@ fn another_host_never_gets_in_without_a_password() {
             child: node.spawn().expect("started"),
         };
         wait_for("a cluster", || {
-            run(&mut kvorum(&["ctl", "init", "--nodes=127.0.0.1:7201"]).envs(PASSWORD)).ok()
+            run(kvorum(&["ctl", "init", "--nodes=127.0.0.1:7201"]).envs(PASSWORD)).ok()
         });
         let admin = &mut logged_in(7151, "word");
         assert!(from_there("FLUSHALL").starts_with("NOAUTH"));
