@@ -42,10 +42,10 @@ pub(crate) struct Env {
     pub(crate) lacks_large_values: bool,
     /// The highest feature level that any shard has enabled, which every node supports; 0 if unknown.
     pub(crate) level: u32,
-    /// The level that the cluster has or is about to have. After a restart `level` is too low for a while, so a
-    /// guarantee of a level must depend on this one. A shard refuses a feature that it lacks.
+    /// The level that the cluster has or is about to have. After a restart `level` is too low for a while, so
+    /// a guarantee of a level must depend on this one. A shard refuses a feature that it lacks.
     pub(crate) expected_level: u32,
-    /// True while a node that has just started has not heard from all others, and so guesses `expected_level`.
+    /// True while a node that has just started has not heard from all others, and guesses `expected_level`.
     pub(crate) is_level_guessed: bool,
     /// The IP address of each named host to which this node has a peer link.
     pub(crate) peer_ips: BTreeMap<String, String>,

@@ -253,8 +253,8 @@ pub const DENIALS_MAX: usize = 128;
 /// The default offset from a node's Redis Cluster port to its port that acts as a standalone Redis.
 pub const REDIS_PORT_OFFSET: u16 = 150;
 
-/// The most restarts of a command on all keys (such as KEYS), each because keys changed or moved between slots
-/// while it ran. After that the client gets TRYAGAIN.
+/// The most restarts of a command on all keys (such as KEYS), each because keys changed or moved between
+/// slots while it ran. After that the client gets TRYAGAIN.
 pub(crate) const SWEEP_TRIES_MAX: u32 = 16;
 
 /// How often a count, a listing or a search may conflict with writes before it pauses them. A pause may have

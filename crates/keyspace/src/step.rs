@@ -82,7 +82,7 @@ pub enum TakenBack {
 }
 
 /// The numbers of clients that listen to a channel, in the whole cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Subscribers {
     /// The receivers of a PUBLISH, by the channel's name or by a pattern.
     pub reached: u64,
@@ -106,6 +106,8 @@ pub struct Step {
     flushed: u16,
     /// The numbers of subscribers that the entry being applied carries, by channel.
     pub(crate) subscribers: BTreeMap<Vec<u8>, Subscribers>,
+    /// Set if `subscribers` has every subscribed channel: all subscribed patterns, with their subscribers.
+    pub(crate) patterns: Option<Vec<(Vec<u8>, u64)>>,
 }
 
 impl Step {
@@ -245,10 +247,21 @@ impl Step {
     pub(crate) fn subscribers(
         &self,
         channel: &[u8],
+        matches: fn(&[u8], &[u8]) -> bool,
         table: &Table,
         guard: &Guard,
     ) -> Option<Subscribers> {
-        let known = self.subscribers.get(channel).copied();
+        let known = self.subscribers.get(channel).copied().or_else(|| {
+            let patterns = self.patterns.as_ref()?;
+            table.meter().on_lookups(patterns.len() as u64);
+            let matching = patterns
+                .iter()
+                .filter(|(pattern, _)| matches(pattern, channel));
+            Some(Subscribers {
+                reached: matching.map(|(_, count)| count).sum(),
+                ..Subscribers::default()
+            })
+        });
         if known.is_none() {
             if !self.has_wants() {
                 self.cut_short(table, guard);

@@ -344,7 +344,8 @@ pub(crate) const KEPT_ESTIMATE_BYTES_MAX: usize = 16 << 10;
 pub const NOT_UPGRADED: &str = "ERR this command or option works once all nodes run this version and the \
     upgrade is not held (see 'kvorum ctl status'); nothing was done";
 
-/// How many of a script's KEYS and ARGV are taken for channels whose subscribers it may count, and their most
-/// bytes. The count of any other channel costs the script a second commit.
+/// How many of a script's KEYS and ARGV are taken for channels whose subscribers it may count. The count of
+/// any other channel costs the script a second commit.
 pub(crate) const LIKELY_CHANNELS_MAX: usize = 64;
+/// A longer argument is taken for data and not for a channel, so that it is not logged twice.
 pub(crate) const LIKELY_CHANNEL_BYTES_MAX: usize = 512;

@@ -434,6 +434,10 @@ pub(crate) const LENT_KEY_BYTES: u64 = 700;
 /// entries, and in the lists of [`LENT_KEY_BYTES`].
 pub(crate) const LENT_NAME_COPIES: u64 = 10;
 
+/// The most bytes of channels and patterns that a log entry lists for a script that has computed a channel.
+/// With more subscriptions it lists only the channels that its scripts have found so far.
+pub(crate) const LOGGED_SUBSCRIPTIONS_BYTES_MAX: usize = 256 << 10;
+
 /// Pauses for counts, listings and searches may delay a shard's writes for its time divided by this. Further
 /// reads that need a pause wait.
 pub(crate) const PAUSE_TIME_DIVISOR: u64 = 20;

@@ -14,7 +14,7 @@ use crate::executed::{Executed, NotServed};
 use crate::format::entry::Commands;
 use crate::format::eviction::{Victims, is_eviction};
 use crate::format::loans::{command_in, is_step};
-use crate::format::subscribers::{is_subscriber_counts, read_subscriber_counts};
+use crate::format::subscribers::{is_of_patterns, is_subscriber_counts, read_subscriber_counts};
 use crate::moves::{Moves, Whereabouts};
 use crate::steps::{apply_step, may_meet_lock, run_as_step, run_for_draft};
 
@@ -111,11 +111,7 @@ impl Runner<'_> {
         } else if is_eviction(logged) {
             Executed::Evicted(apply_eviction(keyspace, logged))
         } else if is_subscriber_counts(logged) {
-            let counts = read_subscriber_counts(logged);
-            for (channel, count) in counts.unwrap_or_else(|error| panic!("logged counts: {error}"))
-            {
-                keyspace.set_subscribers(channel, count);
-            }
+            apply_subscriber_counts(keyspace, logged);
             Executed::LoanStep
         } else {
             apply_step(keyspace, logged, self.at, self.timeout_units)
@@ -226,6 +222,20 @@ fn refusal_of(
         slot: Slot::default(),
         whose: Some(Whereabouts::Moving),
     })
+}
+
+fn apply_subscriber_counts(keyspace: &mut Keyspace, logged: &[u8]) {
+    let counts =
+        read_subscriber_counts(logged).unwrap_or_else(|error| panic!("logged counts: {error}"));
+    if is_of_patterns(logged) {
+        let patterns = counts
+            .iter()
+            .map(|(name, count)| (name.to_vec(), count.reached));
+        return keyspace.set_patterns(patterns.collect());
+    }
+    for (channel, count) in counts {
+        keyspace.set_subscribers(channel, count);
+    }
 }
 
 /// Applies an eviction command. Returns the number of keys removed.

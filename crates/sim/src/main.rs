@@ -35,7 +35,7 @@ kvorum-sim --marks ...                                      either, with marks f
 kvorum-sim --ranges ...                                     either, with ordered databases
 kvorum-sim --documents ...                                  either, with documents and Bloom filters
 kvorum-sim --search ...                                     either, with searches that are compared with scans
-kvorum-sim --databases ...                                  either, with flushes, counts, listings and searches
+kvorum-sim --databases ...                                  either, with flushes, listings and searches
 kvorum-sim --readers ...                                    either, with scripts that only read
 kvorum-sim --crowds ...                                     either, with shared reads and epochs
 kvorum-sim --failovers ...                                  either, with single faults and no error allowed

@@ -34,6 +34,8 @@ use crate::settings::is_of_shards;
 const UNFINISHED: &[u8] =
     b"UNKNOWN some shards may still lack this change; if it was made, they get it \
     as soon as they answer again: ";
+const UNFLUSHED: &[u8] =
+    b"UNKNOWN the search indexes were dropped, but no key was removed; repeat the request: ";
 
 /// The sequence number of a node's own repair of its shards' catalogs, which no client waits for.
 const REPAIR_SEQ: u32 = u32::MAX - 1;
@@ -165,7 +167,8 @@ impl Installs {
         match install.then {
             Then::Nothing => {}
             Then::Change(_) => cx.clients.reply_error(request_id, why),
-            Then::Reply(_) | Then::Rerun(_) => cx
+            Then::Rerun(_) => (cx.clients).reply_error(request_id, [UNFLUSHED, why].concat()),
+            Then::Reply(_) => cx
                 .clients
                 .reply_error(request_id, [UNFINISHED, why].concat()),
         }

@@ -3,7 +3,7 @@
 
 use kvorum_base::ConnId;
 use kvorum_kv::spec::Flags;
-use kvorum_kv::{NodeCommand, Run, Spec};
+use kvorum_kv::{NodeCommand, Run, Spec, standby};
 
 use super::Clients;
 use super::client::Client;
@@ -25,7 +25,8 @@ fn writes(spec: &Spec) -> bool {
         Run::Node(NodeCommand::Exec | NodeCommand::Function) => true,
         Run::Node(NodeCommand::Search(_)) => spec.flags.has(Flags::WRITE),
         Run::Node(_) => spec.is_message(),
-        _ => spec.is_write(),
+        // A backup's commands pass, so that a journal or an export can catch up during the pause.
+        _ => spec.is_write() && standby::is_refused(spec, None),
     }
 }
 

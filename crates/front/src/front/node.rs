@@ -200,6 +200,11 @@ impl Front {
         self.pubsub.subscribers(channel)
     }
 
+    /// Yields the cluster's subscribed channels, and its patterns with their subscribers. Names may repeat.
+    pub fn subscriptions(&self) -> impl Iterator<Item = (&[u8], Option<u64>)> {
+        self.pubsub.subscriptions()
+    }
+
     pub fn take_published_count(&mut self) -> u64 {
         self.pubsub.take_published_count()
     }

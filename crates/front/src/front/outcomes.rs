@@ -259,9 +259,7 @@ impl Front {
                 cx.clients
                     .reply(request_id, |replies| replies.integer(there + heard as i64));
             }
-            Owner::Client | Owner::Message { .. } => {
-                cx.clients.conclude(request_id, outcome);
-            }
+            Owner::Client | Owner::Message { .. } => cx.clients.conclude(request_id, outcome),
             Owner::Burst(number) => self.pipelines.burst_answered(cx, number, outcome),
             Owner::Reads(number, part) => {
                 self.pipelines.reads_answered(cx, number, part, outcome);

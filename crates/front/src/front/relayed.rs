@@ -16,6 +16,9 @@ use crate::request::{Call, Cause, NO_CLIENT, Ran};
 /// The row in which a paused process counts its clients with unfinished writes.
 const WRITING: &[u8] = b"writing";
 
+const STILL_WRITING: &str =
+    "TRYAGAIN the clients are paused, but earlier writes have not ended yet";
+
 impl Front {
     /// Answers KVORUM.LINK CLIENTS, by which another process runs a command such as CLIENT LIST here.
     pub(super) fn answer_front_end(&mut self, call: &Call<'_>, groups: &dyn Groups) {
@@ -104,14 +107,14 @@ impl Front {
                 .findings(conn)
                 .and_then(|found| found.rows(call.args));
             let elsewhere = rows.and_then(|rows| rows.0.get(WRITING));
-            // Do not wait for longer than the pause itself lasts.
-            let ticks_max = (ms / env.config.tick_ms).min(env.config.deadline_ticks);
-            if call.mode == PortMode::Redis
-                && (elsewhere.is_some_and(|count| *count > 0)
-                    || clients.writing_count(Some(conn)) > 0)
-                && self.fanout.repeat_broadcast(conn, env.now_tick, ticks_max)
-            {
-                return Err(Cause::Broadcast);
+            let is_writing =
+                elsewhere.is_some_and(|count| *count > 0) || clients.writing_count(Some(conn)) > 0;
+            if call.mode == PortMode::Redis && ms > 0 && is_writing {
+                if (self.fanout).repeat_broadcast(conn, env.now_tick, env.config.deadline_ticks) {
+                    return Err(Cause::Broadcast);
+                }
+                clients.reply_error(call.request_id, STILL_WRITING);
+                return Ok(());
             }
         }
         clients.reply_ok(call.request_id, parsed.map(drop));

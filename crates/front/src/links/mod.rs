@@ -204,7 +204,7 @@ fn push_large_values(cx: &mut Context, conn: ConnId) {
     });
 }
 
-/// Sends a router the cluster's feature level, and the expected one. Older routers ignore what they do not know.
+/// Sends a router the cluster's feature level, and the expected one. Older routers ignore unknown pushes.
 fn push_level(cx: &mut Context, conn: ConnId) {
     for (kind, level) in [
         (wire::LEVEL, cx.env.level),

@@ -324,6 +324,10 @@ impl Listeners {
         self.names.receivers(args)
     }
 
+    pub(super) fn all_names(&self) -> impl Iterator<Item = (Kind, &[u8], u64)> {
+        self.names.all()
+    }
+
     pub(super) fn subscribers(&self, channel: &[u8]) -> Subscribers {
         self.names.subscribers(channel)
     }

@@ -250,6 +250,11 @@ impl PubSub {
         reached
     }
 
+    pub(crate) fn subscriptions(&self) -> impl Iterator<Item = (&[u8], Option<u64>)> {
+        let all = (self.listeners.all_names()).chain(self.subscriber_counts.all_names());
+        all.map(|(kind, name, count)| (name, (kind == Kind::Pattern).then_some(count)))
+    }
+
     pub(crate) fn subscribers(&self, channel: &[u8]) -> Subscribers {
         let (own, others) = (
             self.listeners.subscribers(channel),

@@ -116,6 +116,13 @@ impl<K> Names<BTreeMap<K, u64>> {
         counts.sum()
     }
 
+    /// Yields every channel and pattern with its number of subscribers.
+    pub(super) fn all(&self) -> impl Iterator<Item = (Kind, &[u8], u64)> {
+        Kind::ALL.into_iter().flat_map(move |kind| {
+            (self[kind].iter()).map(move |(name, counts)| (kind, &name[..], counts.values().sum()))
+        })
+    }
+
     pub(super) fn subscribers(&self, channel: &[u8]) -> Subscribers {
         let of = |kind: Kind| {
             self[kind]

@@ -68,17 +68,19 @@ impl Rounds {
     }
 
     /// Takes the replies that are due, each with whether its messages are confirmed. A majority has heard
-    /// the status `witnessed`.
+    /// the status `witnessed`; without `has_majority`, waiting for a later one is pointless.
     pub(super) fn take_due(
         &mut self,
         env: &Env,
-        witnessed: u64,
+        (witnessed, has_majority): (u64, bool),
         is_settled: impl Fn(NodeId, u64) -> bool,
     ) -> Vec<(Reply, bool)> {
         let ended = self.closed.extract_if(.., |round| {
             (round.awaited).retain(|node, number| !is_settled(*node, *number));
             round.awaited.is_empty()
-                && (round.loss_serial <= witnessed || env.has_passed(round.deadline_tick))
+                && (round.loss_serial <= witnessed
+                    || !has_majority
+                    || env.has_passed(round.deadline_tick))
         });
         let replies = ended.flat_map(|round| {
             let is_confirmed = round.loss_serial <= witnessed;

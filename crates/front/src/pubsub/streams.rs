@@ -294,7 +294,7 @@ impl Streams {
         if self.rounds.is_empty() {
             return Vec::new();
         }
-        let (peers, witnessed) = (&self.peers, self.witnessed());
+        let (peers, witnessed) = (&self.peers, (self.witnessed(), self.may_publish()));
         // A node that has just started takes the cluster for upgraded until it hears otherwise.
         let is_early = !self.member.confirms || env.config.planted.has(bugs::MESSAGE_UNCONFIRMED);
         let is_settled = |node, number| {

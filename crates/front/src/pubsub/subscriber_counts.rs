@@ -15,7 +15,7 @@ use kvorum_base::{Malformed, NodeId};
 use kvorum_kv::Subscribers;
 use kvorum_resp::Args;
 
-use super::listeners::Message;
+use super::listeners::{Kind, Message};
 use super::names::Names;
 use super::report;
 use crate::bugs;
@@ -165,6 +165,10 @@ impl SubscriberCounts {
     /// Returns how many clients of other nodes this PUBLISH or SPUBLISH would reach.
     pub(super) fn reached(&self, args: Args<'_>) -> u64 {
         self.names.receivers(args)
+    }
+
+    pub(super) fn all_names(&self) -> impl Iterator<Item = (Kind, &[u8], u64)> {
+        self.names.all()
     }
 
     pub(super) fn subscribers(&self, channel: &[u8]) -> Subscribers {

@@ -187,7 +187,8 @@ impl PubSub {
     /// Closes the subscribers if their link has broken, and begins a move again if the new link has.
     pub(super) fn watch_subscription_links(&mut self, cx: &mut Context) {
         let (state, remote) = (&mut self.subscription_link, &mut cx.router.remote);
-        if matches!(state.moving, Some(Move::Subscribed(id, _)) if remote.link(id).is_none()) {
+        // Once the old node was asked to hand over, it may have stopped listening, and a retry leaves a gap.
+        if matches!(state.moving, Some(Move::Subscribed(id, 1..)) if remote.link(id).is_none()) {
             state.moving = Some(Move::Dialling);
         }
         if state.id.is_none_or(|id| remote.link(id).is_some()) {

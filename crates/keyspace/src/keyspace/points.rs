@@ -20,6 +20,7 @@ impl<D> Keyspace<D> {
     pub fn end_entry(&mut self, applied: Point) {
         self.access.table.stamps.end_entry(applied);
         self.access.step.subscribers.clear();
+        self.access.step.patterns = None;
     }
 
     pub fn point(&self) -> Point {

@@ -180,9 +180,20 @@ impl<D> Keyspace<D> {
         (self.access.step.subscribers).insert(channel.to_vec(), subscribers);
     }
 
+    /// Gives the scripts of the current entry all subscribed patterns, each with its subscribers. The entry
+    /// must list all subscribed channels too.
+    pub fn set_patterns(&mut self, patterns: Vec<(Vec<u8>, u64)>) {
+        self.access.step.patterns = Some(patterns);
+    }
+
     /// Returns the subscribers of a channel. `None` rolls the running request back, which must have a guard.
-    pub fn subscribers(&self, channel: &[u8]) -> Option<Subscribers> {
-        (self.current_step()).subscribers(channel, self.table(), self.guard())
+    /// `matches` tests a pattern against a channel.
+    pub fn subscribers(
+        &self,
+        channel: &[u8],
+        matches: fn(&[u8], &[u8]) -> bool,
+    ) -> Option<Subscribers> {
+        (self.current_step()).subscribers(channel, matches, self.table(), self.guard())
     }
 
     /// Declares that the running request is about to use all keys of this shard.

@@ -101,8 +101,8 @@ impl Wants {
         15 + self.trial.len() + lens.map(|len| len + NAME_OVERHEAD_BYTES).sum::<usize>()
     }
 
-    /// Divides the keys into requests of at most `bytes_max` [bytes](Self::bytes), each to be locked by its own
-    /// log entry. A request for all keys stays whole, since it must be a shard's only lock.
+    /// Divides the keys into requests of at most `bytes_max` [bytes](Self::bytes), each to be locked by its
+    /// own log entry. A request for all keys stays whole, since it must be a shard's only lock.
     pub fn split(self, bytes_max: usize) -> Vec<Self> {
         if self.is_all() || self.bytes() <= bytes_max {
             return vec![self];

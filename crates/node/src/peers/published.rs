@@ -59,11 +59,11 @@ impl Peers {
         }
     }
 
-    /// Returns true unless a peer is known to be too old to confirm messages.
+    /// Returns true unless a peer is known to be too old to confirm messages. Once the cluster has that level,
+    /// such a peer is dead and cannot rejoin.
     pub(crate) fn may_all_confirm(&self) -> bool {
-        self.peers
-            .values()
-            .all(|peer| peer.level.is_none_or(confirms))
+        Rule::ConfirmedMessages.holds_at(self.level_in_use)
+            || (self.peers.values()).all(|peer| peer.level.is_none_or(confirms))
     }
 
     pub(crate) fn describe(&self, node: NodeId, silent_ms: u64, is_voter: bool) -> front::Peer {

@@ -4,10 +4,12 @@
 //! entry it would fit no log segment, and would block the entries of all other shards on a slow link or disk
 //! for seconds. The batch takes effect only with its last part, and later batches wait behind it.
 
+use std::collections::BTreeSet;
+
 use kvorum_base::Index;
 use kvorum_base::texts::SentTexts;
 use kvorum_front::{Front, ReceiptId, ReplyTo};
-use kvorum_kv::{ChannelForecast, Rule};
+use kvorum_kv::{ChannelForecast, Rule, Subscribers};
 use kvorum_raft::ProposeRefused;
 use kvorum_shard::Summary;
 use kvorum_shard::format::loans::command_in;
@@ -23,8 +25,35 @@ use crate::clients::OrElse;
 use crate::config::{batch_bytes, command_bytes_max};
 use crate::env::Env;
 use crate::format::entry::EntryBuilder;
-use crate::limits::{LOAN_CHECK_TICKS, PARTS_IN_FLIGHT, UNCOMMITTED_BYTES_MAX, WRITE_GROWTH_MAX};
+use crate::limits::{
+    LOAN_CHECK_TICKS, LOGGED_SUBSCRIPTIONS_BYTES_MAX, PARTS_IN_FLIGHT, UNCOMMITTED_BYTES_MAX,
+    WRITE_GROWTH_MAX,
+};
 use crate::shared::Shared;
+
+/// Adds all subscribed channels to `channels`, and returns all subscribed patterns with their subscribers.
+/// `None` if they are too many to be logged.
+fn list_subscriptions<'a>(
+    front: &'a Front,
+    channels: &mut BTreeSet<Vec<u8>>,
+) -> Option<Vec<(&'a [u8], Subscribers)>> {
+    let mut lens = front.subscriptions().map(|(name, _)| name.len() + 4);
+    lens.try_fold(LOGGED_SUBSCRIPTIONS_BYTES_MAX, usize::checked_sub)?;
+    let mut patterns = Vec::new();
+    for (name, of_pattern) in front.subscriptions() {
+        match of_pattern {
+            Some(reached) => patterns.push((
+                name,
+                Subscribers {
+                    reached,
+                    ..Subscribers::default()
+                },
+            )),
+            None => _ = channels.insert(name.to_vec()),
+        }
+    }
+    Some(patterns)
+}
 
 impl Replica {
     /// Proposes every batch that is due, or refuses them all if this replica does not lead.
@@ -56,17 +85,13 @@ impl Replica {
         {
             self.count_subscribers(&mut batch, front, &mut shared.forecast);
             let (commands, bytes) = (batch.replies.len(), batch.builder.bytes());
-            if self
-                .summary()
-                .is_some_and(|state| state.follows(Rule::Headroom))
-            {
+            let follows = |rule| self.summary().is_some_and(|state| state.follows(rule));
+            if follows(Rule::Headroom) {
                 let headroom = shared.headrooms.of_entry(self.raft.nodes(), &batch.replies);
                 batch.builder.headroom = Some(headroom);
             }
             let is_long = bytes > batch_bytes(&env.config) + command_bytes_max(&env.config)
-                && self
-                    .summary()
-                    .is_some_and(|state| state.follows(Rule::LargeValues));
+                && follows(Rule::LargeValues);
             let proposed = if !is_long {
                 self.propose_commands(batch.builder, env, shared)
             } else if let Some(proposed) = self.propose_parts(&mut batch, env, shared).transpose() {
@@ -108,25 +133,32 @@ impl Replica {
         forecast: &mut ChannelForecast,
     ) {
         let follows = |state: &Summary| state.follows(Rule::SubscriberCounts);
-        // A batch that is proposed in parts must not change once it has begun.
-        if batch.parts.1 > 0 || !self.summary().is_some_and(follows) {
+        // A batch that is proposed in parts comes here again, and must not change.
+        if std::mem::replace(&mut batch.is_counted, true) || !self.summary().is_some_and(follows) {
             return;
         }
         let mut channels = self.loans.requests.channels_of(batch.number);
+        // A retried script may compute another channel this time, as from a counter. So list them all.
+        let patterns = (!channels.is_empty()).then(|| list_subscriptions(front, &mut channels));
         for logged in batch.builder.commands() {
             if let Some(command) = command_in(ReceiptId::split(logged).1) {
                 forecast.add(command, front.catalog(), &mut channels);
             }
         }
-        if !channels.is_empty() {
-            let counts = channels
-                .iter()
-                .map(|name| (&name[..], front.subscribers(name)));
+        if channels.is_empty() {
+            return;
+        }
+        let mut prepend = |are_patterns, counts: Vec<(&[u8], Subscribers)>| {
             let mut command = Vec::new();
-            put_subscriber_counts(&mut command, counts);
+            put_subscriber_counts(&mut command, are_patterns, counts.into_iter());
             batch.builder.prepend_command(&command);
             batch.replies.insert(0, ReplyTo::nobody());
+        };
+        if let Some(patterns) = patterns.flatten() {
+            prepend(true, patterns);
         }
+        let counts = (channels.iter()).map(|name| (&name[..], front.subscribers(name)));
+        prepend(false, counts.collect());
     }
 
     pub(crate) fn propose(

@@ -176,19 +176,10 @@ impl Replica {
                 true => self.loans.check_read(at, read, size, clients, queue),
                 false => Checked::Free,
             };
-            let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);
-            if checked != Checked::Free {
+            if checked != Checked::Free
+                || answer_stand_in(at, &self.raft, read, is_served, is_early, clients)
+            {
                 waits_since = (checked == Checked::Waits).then_some(since_tick);
-            } else if std::ptr::eq(spec, &raw const CONFIRM) {
-                clients.front.confirm(to, as_current(at));
-            } else if matches!(spec.run, Run::Node(_)) {
-                answer_front_end(at, &self.raft, read, &mut clients.front);
-            } else if std::ptr::eq(spec, &raw const PROBE) && !is_early {
-                clients.front.answer_probe(to, keyspace);
-            } else if is_refusal && args.get(1) == keyspace.level().to_le_bytes() {
-                clients.front.refuse(to, refusal_for_level(args));
-            } else if is_refusal || !is_served {
-                clients.front.give_back(to, spec, args, since_tick);
             } else if spec.is_write() {
                 waits_since = answer_write(keyspace, read, clients);
                 returning.extend(waits_since.map(|tick| (to.conn, tick)));
@@ -338,6 +329,35 @@ fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
         is_away: false,
         expiry_of_view: None,
     }
+}
+
+/// Answers a read that only stands in for a confirmation or a refusal, or gives back one that the shard does
+/// not serve. Returns false for any other read. `is_early` says that the shard's clock must advance first.
+#[inline]
+fn answer_stand_in(
+    at: Reading<'_>,
+    raft: &Raft,
+    read: ReadyRead<'_>,
+    is_served: bool,
+    is_early: bool,
+    clients: &mut Clients,
+) -> bool {
+    let (to, spec, args, keyspace) = (read.to, read.spec, read.args, at.state.keyspace());
+    let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);
+    if std::ptr::eq(spec, &raw const CONFIRM) {
+        clients.front.confirm(to, as_current(at));
+    } else if matches!(spec.run, Run::Node(_)) {
+        answer_front_end(at, raft, read, &mut clients.front);
+    } else if std::ptr::eq(spec, &raw const PROBE) && !is_early {
+        clients.front.answer_probe(to, keyspace);
+    } else if is_refusal && args.get(1) == keyspace.level().to_le_bytes() {
+        clients.front.refuse(to, refusal_for_level(args));
+    } else if is_refusal || !is_served {
+        clients.front.give_back(to, spec, args, read.since_tick);
+    } else {
+        return false;
+    }
+    true
 }
 
 /// Answers the internal commands `KVORUM.LINK FEED` (for client tracking) and `COPIES` (for `WAIT`).

@@ -45,7 +45,7 @@
 //! from taking part by mistake. Kind 5 was never written.
 //!
 //! Commands are opaque bytes here. Some are steps of [`loans`](super::loans). From level 3 on, a command may
-//! begin with a `ReceiptId`, or be a `Question`. From level 7 on, the first may count
+//! begin with a `ReceiptId`, or be a `Question`. From level 7 on, the first two may count
 //! [`subscribers`](super::subscribers).
 
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! A whole database is one linearizable object: flushes, counts, listings and searches are atomic over shards.
+//! A whole database is one linearizable object: flushes, counts, listings and searches are atomic.
 //!
 //! [`serializable`](super::serializable) needs keys that only grow, so it cannot judge a removal. This model
 //! has a few keys, and [`kvorum_history::linearizable`] searches for an order of all requests on them.

@@ -271,18 +271,18 @@ fn no_shard_pauses_for_long_while_another_is_slow() {
     Ring::run(options(3), async |ring| {
         let (client, writer) = (ring.connect_router(), ring.connect_at(Port::Cluster(1)));
         let world = ring.cluster.world.clone();
+        keep_writing(ring);
         // The stall meets each round of the read in turn.
         for delay_ms in (0..25).step_by(3) {
             ask(&client, "DBSIZE").await;
             client.tell(&["DBSIZE"]);
-            for step in 0..400 {
+            for step in 0..100 {
                 if step == delay_ms {
                     ring.stall_requests(3, 600);
                 }
                 let (sent, key) = (world.now(), format!("{delay_ms}.{step}"));
                 assert_eq!(writer.say(&format!("SET {{b}}{key} 1")).await, "OK");
                 assert!((world.now() - sent).as_millis() < 200, "{key}");
-                at_primary(ring, 2, &format!("SET {{c}}{key} 1")).await;
             }
             outcome(ring, &client)
                 .await

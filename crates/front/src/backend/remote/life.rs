@@ -275,23 +275,14 @@ impl Remote {
                 env.pause.receive(elements.integer()?.try_into().ok()?);
                 Received::Nothing
             }
-            wire::BURSTS => {
-                self[index].takes_bursts = elements.integer()? == 1;
-                self.follow_rules(env);
-                Received::Nothing
-            }
-            wire::LARGE_VALUES => {
-                self[index].takes_large_values = elements.integer()? == 1;
-                self.follow_rules(env);
-                Received::Nothing
-            }
-            wire::LEVEL => {
-                self[index].level = elements.integer()?.try_into().ok()?;
-                self.follow_rules(env);
-                Received::Nothing
-            }
-            wire::EXPECTED_LEVEL => {
-                self[index].expected_level = elements.integer()?.try_into().ok()?;
+            kind @ (wire::BURSTS | wire::LARGE_VALUES | wire::LEVEL | wire::EXPECTED_LEVEL) => {
+                let (link, number) = (&mut self[index], elements.integer()?.try_into().ok()?);
+                match kind {
+                    wire::BURSTS => link.takes_bursts = number == 1,
+                    wire::LARGE_VALUES => link.takes_large_values = number == 1,
+                    wire::LEVEL => link.level = number,
+                    _ => link.expected_level = number,
+                }
                 self.follow_rules(env);
                 Received::Nothing
             }

@@ -4,9 +4,9 @@
 //! KVORUM.FLUSH version [database]      -> OK, or the shard's catalog
 //! ```
 //!
-//! The database is given by its sign, as in KVORUM.SLOTS. Before a flush of database 0, the front end drops the
-//! search indexes in its catalog, which has `version`. If the shard knows of newer indexes, it does nothing,
-//! and replies with its own catalog.
+//! The database is given by its sign, as in KVORUM.SLOTS. Before a flush of database 0, the front end drops
+//! the search indexes in its catalog, which has `version`. If the shard knows of newer indexes, it does
+//! nothing, and replies with its own catalog.
 //!
 //! The shard of slot 0 locks all others. The flush commits with that shard's log entry, and each other shard
 //! removes its keys before it unlocks them. Flushing the shards one by one would tear a transaction:

@@ -17,7 +17,7 @@
 //! A database is given by its sign, a reserved prefix ([`kvorum_base::name`]); without one, COUNT and FLUSH
 //! cover all databases. A pattern carries the sign of its keys' database.
 //!
-//! COUNT, KEYS and RANDOM take a [marker](super::validation) before the slots, and then report their validity.
+//! COUNT, KEYS and RANDOM take a [marker](super::validation) before the slots, and report their validity.
 //!
 //! A node first narrows the request to the slots of the shard that owns the first named slot
 //! ([`narrow_sweep`]), so the commands here cover all their slots. Cursors are as in SCAN; 0 means that the
@@ -55,7 +55,7 @@ const DATABASES: u16 = 254;
 /// is in the log, the slots are always its first argument.
 pub(crate) struct Sweeping {
     pub(crate) operation: u16,
-    /// The index of the argument where the slot ranges begin, or of the database or marker that precedes them.
+    /// The index of the argument where the slot ranges begin, or of the database or marker before them.
     pub(crate) runs_at: usize,
     /// The most slot ranges that the command takes. Any further arguments are its other options.
     pub(crate) runs_max: usize,

@@ -37,6 +37,7 @@ pub(super) const DRAINING: Sweeping = of_slots(DRAIN, 3, 1);
 pub(super) const HOLDING: Sweeping = of_slots(HOLD, 3, 1);
 
 pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.validate", STEPS)
+    .needs(Rule::AtomicOverShards)
     .docs(Group::Kvorum, "kvorum")
     .summary("Commands that make a count, a listing or a search atomic over shards.")];
 
@@ -82,7 +83,7 @@ impl<'a> Scope<'a> {
 
     fn decode(bytes: &'a [u8]) -> Self {
         match bytes {
-            b"n" => Self::Names,
+            [b'n'] => Self::Names,
             [b'i', name @ ..] => Self::Index(name),
             _ => Self::Values,
         }

@@ -319,7 +319,7 @@ fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
         };
         // A small COUNT is estimate enough, and saves the lookups.
         entries += match request.count {
-            count @ ..=FEW_ENTRIES => count,
+            count @ ..=FEW_ENTRIES if entries < FEW_ENTRIES => count,
             count => count.min(
                 taken.len() as u64 + wanted.available(stream_of(keyspace, key), group, consumer),
             ),

@@ -38,6 +38,8 @@ pub(crate) struct OpenBatch {
     is_urgent: bool,
     /// For a batch split over several entries: the term of the parts proposed so far, and their total bytes.
     pub(crate) parts: (Term, usize),
+    /// True once the batch has got the numbers of subscribers that its scripts need.
+    pub(crate) is_counted: bool,
 }
 
 #[derive(Debug)]
@@ -94,6 +96,7 @@ impl OpenBatch {
             since_tick: 0,
             is_urgent: false,
             parts: (Term::ZERO, 0),
+            is_counted: false,
         }
     }
 

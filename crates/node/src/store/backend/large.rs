@@ -1,7 +1,8 @@
 //! Admission of a command that is too long for one entry, and so is logged in parts (`replica/propose.rs`).
 //!
 //! Only its long arguments may exceed the size of an entry, unless it is a command such as `MSET` or `DEL`.
-//! Bytes are quick to copy, but each of a million short arguments may be a key, which is locked and looked up.
+//! Bytes are quick to copy, but each of a million short arguments may be a key, which is locked and looked
+//! up.
 //!
 //! The front end has checked `proto-max-bulk-len` and its own memory. The other nodes of the group must apply
 //! the command too, and may have less memory.

@@ -47,7 +47,7 @@ impl Bench {
     }
 }
 
-/// The others may have elected a primary that has raised the level, and an `MSET` would be refused needlessly.
+/// The others may have elected a primary that has raised the level, and an `MSET` would be refused in vain.
 #[test]
 fn a_cut_off_primary_refuses_nothing_for_its_old_level() {
     let refuses = both_ways(bugs::LEVEL_REFUSAL_UNCONFIRMED, |mut bench| {

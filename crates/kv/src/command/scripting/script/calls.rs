@@ -538,7 +538,7 @@ impl<'a> Calls<'a> {
         // Guess that somebody listens: a script usually stops publishing at 0, and would reveal no more
         // channels.
         keyspace
-            .subscribers(channel)
+            .subscribers(channel, crate::glob::matches)
             .map_or(1, |count| match command {
                 ListenCommand::Publish => count.reached,
                 ListenCommand::Numsub => count.of_channel,

@@ -158,13 +158,15 @@ impl Evictor {
                 times.collect(keyspace.table(), env.now_tick);
             }
             let told = times.note_reads(if counts_reads { &reads } else { &[] }, env.now_tick);
-            if !told.is_empty() {
+            for part in told.chunks(REPORTED_READS_PER_TICK) {
                 for node in raft.membership().nodes.values() {
-                    peers.send_hint(*node, Hint::Usage(raft.group(), told.clone()));
+                    peers.send_hint(*node, Hint::Usage(raft.group(), part.to_vec()));
                 }
             }
             return;
         }
+        // Under a policy nothing keeps these times current, so they would be too long once it is removed.
+        self.idle_times = idle::IdleTimes::default();
         // A follower that is catching up applies old writes, so backdate these key accesses by its lag.
         let now = match raft.is_leader() {
             true => 0,

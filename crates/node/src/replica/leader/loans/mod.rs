@@ -87,7 +87,7 @@ pub(crate) struct LoanDriver {
     proposed: VecDeque<(BatchNumber, Proposed, LoanId)>,
     /// The serialized keys being sent: this shard's lent keys, and the borrowed keys that it is returning.
     outgoing: BTreeMap<LoanId, Parcel>,
-    /// Slots whose keys must not be lent, and until which tick: a move, a backup or a read needs them unlocked.
+    /// Slots whose keys must not be lent, and until which tick: a move, backup or read needs them unlocked.
     sealing: Vec<(SlotSet, u64)>,
     /// The last log entry and the last write batch from before this primary's term. Until those are applied,
     /// keys may be locked without this primary knowing.

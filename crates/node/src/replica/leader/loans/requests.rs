@@ -480,7 +480,8 @@ impl Primary<'_> {
     }
 
     /// Returns the ids of the loans (locks on other shards' keys) that cover a request's foreign keys. Reuses
-    /// existing loans, and creates one per shard for the remaining keys, or more if their names fill a log entry.
+    /// existing loans, and creates one per shard for the remaining keys, or more if their names fill a log
+    /// entry.
     fn loans_for(&mut self, request: &Request, age: Age) -> Result<Vec<LoanId>, Obstacle> {
         let (wanted, mut loans) = match &request.planned {
             Some(planned) => (&planned.wants, planned.trials.clone()),
