@@ -288,6 +288,34 @@ fn a_script_gets_the_count_in_one_commit_if_it_names_the_channel() {
 }
 
 #[test]
+fn scripts_that_compute_their_channel_from_a_counter_run_again_only_once() {
+    const CLIENTS: u64 = 20;
+    Ring::run(options(1), async |ring| {
+        let _exact = subscriber(ring, Port::Redis(2), "job:7").await;
+        let listener = ring.connect(3);
+        listener.say("PSUBSCRIBE job:1*").await;
+        let clients = Vec::from_iter((0..CLIENTS).map(|_| ring.connect(1)));
+        for client in &clients {
+            client.tell(&[
+                "EVAL return(redis.call('publish','job:'..redis.call('incr',KEYS[1]),'x')) 1 b",
+            ]);
+        }
+        ring.sent_within(1_000).await;
+        let mut reached = 0;
+        for client in &clients {
+            let count = Reply::Array(client.received().await).args();
+            reached += count.parse::<u64>().expect("a count");
+        }
+        // The channels 1, 7, and 10 to 19 have a subscriber.
+        assert_eq!(reached, 12);
+        let rollbacks = ring
+            .host(1)
+            .with_node(|node| node.status().counters.taken_back);
+        assert!(rollbacks <= Some(CLIENTS), "{rollbacks:?}");
+    });
+}
+
+#[test]
 fn a_script_that_runs_again_for_a_count_writes_and_publishes_once() {
     Ring::run(options(1), async |ring| {
         let subscriber = subscriber(ring, Port::Redis(2), "job:7").await;

@@ -75,6 +75,9 @@ async fn play(ring: &Ring, scene: &str, port: Port, other: Port) -> Result<(), S
         }
     }
     reader.session.close();
+    // The shards that a flush has locked remove their keys after its reply, and invalidate them once more.
+    ring.sent_within(if scene.contains("FLUSH") { 100 } else { 0 })
+        .await;
     Ok(())
 }
 
