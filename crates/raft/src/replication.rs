@@ -192,10 +192,18 @@ impl Raft {
             AppendOutcome::Matched(index) if index <= self.log.last_index() => {
                 self.on_matched(from, prev_index, index);
             }
+            // The follower has committed entries that this leader lacks, so a voter has lost its disk's
+            // promises. A probe shows the follower nothing of that, but the leader's last entry does.
+            AppendOutcome::Matched(_) => {
+                let last = self.log.last_index();
+                if let Some(entry) = self.log.entry(last).filter(|_| prev_index < last.prev()) {
+                    self.send_append(from, last.prev(), vec![entry.clone()]);
+                }
+            }
             AppendOutcome::Conflict { index, term } if index <= prev_index => {
                 self.on_conflict(from, prev_index, index, term);
             }
-            _ => {}
+            AppendOutcome::Conflict { .. } => {}
         }
     }
 
