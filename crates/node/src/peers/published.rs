@@ -59,8 +59,8 @@ impl Peers {
         }
     }
 
-    /// Returns true unless a peer is known to be too old to confirm messages. Once the cluster has that level,
-    /// such a peer is dead and cannot rejoin.
+    /// Returns true unless a peer is known to be too old to confirm messages. Once the cluster has that
+    /// level, such a peer is dead and cannot rejoin.
     pub(crate) fn may_all_confirm(&self) -> bool {
         Rule::ConfirmedMessages.holds_at(self.level_in_use)
             || (self.peers.values()).all(|peer| peer.level.is_none_or(confirms))

@@ -159,9 +159,8 @@ impl Replica {
         let run = |read: ReadyRead<'_>, size: &mut Size| {
             let (to, spec, args, since_tick) = (read.to, read.spec, read.args, read.since_tick);
             let (mut waits_since, is_served) = (None, at.serves(spec, args));
-            let pause = (spec.keys == Keys::None)
-                .then(|| PauseRequest::of(spec, args))
-                .flatten();
+            let is_keyless = spec.keys == Keys::None;
+            let pause = is_keyless.then(|| PauseRequest::of(spec, args)).flatten();
             let progress = pause.map_or(PauseProgress::Done, |request| {
                 let (batches, loans) = (&self.requests.batches, &mut self.loans);
                 (self.write_pause).serve(request, since_tick, keyspace, batches, loans, env)
