@@ -213,6 +213,23 @@ fn a_long_name_for_many_rows_is_refused_and_a_deep_query_answered() {
 
 #[test]
 #[ignore = "needs root, to make control groups"]
+fn a_deletion_of_more_keys_than_fit_is_refused_whole() {
+    survives(|client, _| {
+        let delete = |client: &mut Client, keys: usize| {
+            let names = String::from_iter((0..keys).map(|number| format!(" key:{number:012}")));
+            say(client, &format!("DEL{names}"))
+        };
+        assert_eq!(
+            say(client, "MSET key:000000000001 1 key:000000000002 2"),
+            ok()
+        );
+        assert_refused(&delete(client, 1_000_000), "Name at most");
+        assert_eq!(delete(client, 30_000), Reply::Integer(2));
+    });
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
 fn a_script_gets_only_the_free_memory() {
     survives(|client, _| {
         let script = "redis.call('SET', KEYS[1], 1) local t = {} \
