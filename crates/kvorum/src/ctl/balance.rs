@@ -40,6 +40,8 @@ pub(super) fn run(nodes: &[String], command: &Command, access: &Access) -> Resul
 /// Changes a load balancing setting. If that fails because an upgrade from 0.4.0 is unfinished, says so.
 pub(super) fn set(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
     give(nodes, order, access).map_err(|error| match layout(nodes) {
+        // A new cluster cannot balance for a moment either, which must not hide a lack of credentials.
+        _ if error.contains("secret") => error,
         Ok(layout) if layout.balancing.mode == Mode::Unavailable => NOT_BEGUN.to_owned(),
         _ => error,
     })
