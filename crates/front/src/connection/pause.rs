@@ -3,10 +3,11 @@
 
 use kvorum_base::ConnId;
 use kvorum_kv::spec::Flags;
-use kvorum_kv::{NodeCommand, Run, Spec, standby};
+use kvorum_kv::{NodeCommand, Run, Spec};
 
 use super::Clients;
 use super::client::Client;
+use super::permission::changes_keys;
 use crate::env::Env;
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -26,7 +27,7 @@ fn writes(spec: &Spec) -> bool {
         Run::Node(NodeCommand::Search(_)) => spec.flags.has(Flags::WRITE),
         Run::Node(_) => spec.is_message(),
         // A backup's commands pass, so that a journal or an export can catch up during the pause.
-        _ => spec.is_write() && standby::is_refused(spec, None),
+        _ => changes_keys(spec),
     }
 }
 

@@ -5,9 +5,10 @@
 
 use kvorum_kv::catalog::FOLLOWING_ROW;
 use kvorum_kv::spec::Flags;
-use kvorum_kv::{NodeCommand, Run, Spec, standby};
+use kvorum_kv::{NodeCommand, Run, Spec};
 
 use super::Front;
+use crate::connection::permission::changes_keys;
 use crate::outcome::RequestRefusal;
 
 pub(super) const READONLY: &str = "READONLY this cluster follows a Redis, whose data would overwrite the \
@@ -18,7 +19,7 @@ pub(super) const READONLY: &str = "READONLY this cluster follows a Redis, whose 
 pub(super) fn is_write(spec: &Spec) -> bool {
     match spec.run {
         Run::Node(NodeCommand::Function | NodeCommand::Search(_)) => spec.flags.has(Flags::WRITE),
-        _ => spec.is_write() && standby::is_refused(spec, None),
+        _ => changes_keys(spec),
     }
 }
 
