@@ -98,6 +98,8 @@ kvorum_base::bugs! {
     SEAMS_IGNORED = "seams-ignored",
     /// A read of all keys accepts one changed shard's answer without checking the others again.
     OTHERS_UNCHECKED = "others-unchecked",
+    /// A search shows documents that have changed since it found their page at a large offset.
+    PAGE_UNCHECKED = "page-unchecked",
     /// A node that hears of another node's lost messages does not tell that node.
     LOSS_UNTOLD = "loss-untold",
     /// A router's new node repeats the messages that its old node has delivered.

@@ -23,11 +23,14 @@
 //! when the time limit of a round is over. The pause only makes success likely: the cases above decide.
 //!
 //! DRAIN is a round of its own because keys return through the logs of two shards, so neither may be held.
+//!
+//! A search loads the documents of a page at a large offset in a later round. They belong to the moment at
+//! which it found the page if none of them has changed since ([`Validation::keep_moment`]).
 
 use kvorum_base::Slot;
 use kvorum_base::crc::crc32c;
 use kvorum_kv::limits::PAUSE_MS_MAX;
-use kvorum_kv::validation::{Scope, marker};
+use kvorum_kv::validation::{Scope, documents, marker};
 use kvorum_kv::{Point, Rule, Validity};
 use kvorum_resp::covered::Covered;
 
@@ -90,6 +93,8 @@ pub(crate) struct Validation {
     /// The shards that are asked in each round, each by one of its slots.
     shards: Vec<Slot>,
     pause_ms: u64,
+    /// True if `results` are final, and later reads must show their moment.
+    is_kept: bool,
 }
 
 impl Validation {
@@ -117,7 +122,18 @@ impl Validation {
             token: 0,
             shards: Vec::new(),
             pause_ms: cx.division.pause_ms,
+            is_kept: false,
         })
+    }
+
+    /// Begins to validate a read of these documents, which must show the moment of the valid read before it.
+    /// If one has changed, the owner gets [`Progress::Again`], and must begin anew with that earlier read.
+    pub(crate) fn keep_moment<'a>(mut self, keys: impl Iterator<Item = &'a [u8]>) -> Self {
+        let points = Vec::from_iter(self.results.iter().map(|(_, result)| result.point));
+        self.scope = Scope::Documents(&documents(&points, keys)).encode();
+        (self.is_kept, self.token) = (true, 0);
+        self.checks.clear();
+        self
     }
 
     /// Returns the argument that a read must carry before its slots.
@@ -129,7 +145,10 @@ impl Validation {
     pub(crate) fn add(&mut self, cx: &mut Context, reply: &Covered<'_>) -> Option<()> {
         let validity = Validity::decode(reply.validity?)?;
         cx.division.note_point(validity.point);
-        self.results.push((reply.slots.next_from(0)?, validity));
+        match self.is_kept {
+            true => self.checks.push(validity),
+            false => self.results.push((reply.slots.next_from(0)?, validity)),
+        }
         Some(())
     }
 
@@ -145,6 +164,8 @@ impl Validation {
         let skips_check =
             self.results.len() == 1 || cx.env.config.planted.has(bugs::OTHERS_UNCHECKED);
         match (new.next(), new.next()) {
+            _ if self.is_kept && self.all_last() => return Progress::Valid,
+            _ if self.is_kept => {}
             (None, _) => return self.succeed(cx),
             (Some((_, only)), None) if skips_check && !only.has_locks => return self.succeed(cx),
             _ => {}
@@ -182,6 +203,8 @@ impl Validation {
             return Progress::Failed(text);
         }
         match (self.round, self.checks.len() == self.shards.len()) {
+            _ if self.is_kept && self.all_last() => Progress::Valid,
+            _ if self.is_kept => Progress::Again,
             (Round::Check, _) if self.shows_one_moment() => self.succeed(cx),
             (Round::Admit, false) => self.begin_round(cx, call, Round::Admit),
             (Round::Check, _) | (_, false) => self.try_again(cx, call),
@@ -208,16 +231,20 @@ impl Validation {
             .any(|point| result.reaches_back_to(*point))
     }
 
+    /// Returns true if `checks` show that a result has not changed since it was read.
+    fn lasts(&self, result: Validity) -> bool {
+        (self.checks.iter()).any(|check| check.reaches_back_to(result.point))
+    }
+
+    fn all_last(&self) -> bool {
+        self.results.iter().all(|(_, result)| self.lasts(*result))
+    }
+
     /// Decides cases 2 and 3, once all shards have answered CHECK.
     fn shows_one_moment(&self) -> bool {
-        let lasts = |result: &Validity| {
-            self.checks
-                .iter()
-                .any(|check| check.reaches_back_to(result.point))
-        };
-        let results = || self.results.iter().map(|(_, result)| result);
-        let mut changing = results().filter(|result| !(self.is_old(**result) && lasts(result)));
-        results().all(lasts)
+        let results = self.results.iter().map(|(_, result)| *result);
+        let mut changing = results.filter(|result| !(self.is_old(*result) && self.lasts(*result)));
+        self.all_last()
             || matches!((changing.next(), changing.next()), (Some(only), None) if !only.has_locks)
     }
 

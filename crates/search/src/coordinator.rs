@@ -133,6 +133,22 @@ impl Coordinator {
         (self.plan.branches.iter_mut()).for_each(|branch| branch.stage.clear());
     }
 
+    /// Returns the keys of a page at a large offset, while the search loads their content. The page is right
+    /// only if none of them has changed since they were found.
+    pub fn located_keys(&self) -> Option<impl Iterator<Item = &[u8]>> {
+        Some(self.deep_page.as_ref()?.located.as_ref()?.keys())
+    }
+
+    /// Discards the [located keys](Self::located_keys), since one has changed, and begins to find them again.
+    pub fn locate_again(&mut self) -> Result<()> {
+        let page = self.deep_page.take().expect("a located page");
+        self.search_page(DeepPage {
+            tries: page.tries + 1,
+            located: None,
+            ..page
+        })
+    }
+
     /// Removes and returns the keys that [`Command::Keys`] has found since the last call.
     pub fn take_keys(&mut self) -> Vec<Vec<u8>> {
         match self.plan.branches[0].stage.take_output() {

@@ -33,6 +33,7 @@ use kvorum_kv::{Catalog, Rule, SearchCommand as Is, Spec, installing, named, swe
 use kvorum_resp::covered::{Covered, slot_args};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
+use crate::bugs;
 use crate::config::Config;
 use crate::context::{Context, spec_of};
 use crate::event::PortMode;
@@ -325,22 +326,19 @@ impl Searches {
     fn go_on(&mut self, cx: &mut Context, number: u64, progress: Progress) {
         let mut search = self.running.remove(&number).expect("a running search");
         let request_id = search.order.request_id;
-        match progress {
-            Progress::Waiting | Progress::Again => {
-                if let (Progress::Again, Stage::Searching(coordinator, _)) =
-                    (progress, &mut search.stage)
-                {
-                    coordinator.repeat_phase();
-                    search.query_all(cx);
-                }
+        let done = match progress {
+            Progress::Waiting => {
                 self.running.insert(number, search);
+                Ok(())
             }
-            Progress::Failed(text) => cx.clients.reply_error(request_id, text),
-            Progress::Valid => {
-                if let Err(text) = self.end_phase(cx, search) {
-                    cx.clients.reply_error(request_id, text);
-                }
+            Progress::Again => {
+                (search.repeat(cx)).map(|()| drop(self.running.insert(number, search)))
             }
+            Progress::Failed(text) => Err(text),
+            Progress::Valid => self.end_phase(cx, search),
+        };
+        if let Err(text) = done {
+            cx.clients.reply_error(request_id, text);
         }
         if !self.running.contains_key(&number) {
             self.memory.end(number);
@@ -519,6 +517,11 @@ impl Search {
         // FT.GET reads one key, FT.INFO only reports progress, and FT.DROPINDEX deletes whatever it finds.
         let is_atomic = !matches!(self.order.command, Is::Get | Is::Info | Is::DropIndex);
         self.validation = match &self.stage {
+            Stage::Searching(coordinator, _) if let Some(keys) = coordinator.located_keys() => {
+                let is_checked = !cx.env.config.planted.has(bugs::PAGE_UNCHECKED);
+                let located = self.validation.take().filter(|_| is_checked);
+                located.map(|located| located.keep_moment(keys))
+            }
             Stage::Searching(coordinator, index) if is_atomic && coordinator.reads_documents() => {
                 let (scope, owner) = (Scope::Index(index.name()), Owner::Search(self.number));
                 Validation::begin(cx, PortMode::Redis, scope, owner)
@@ -526,6 +529,22 @@ impl Search {
             _ => None,
         };
         self.query_all(cx);
+    }
+
+    /// Reads again, since the replies do not show one moment.
+    fn repeat(&mut self, cx: &mut Context) -> Done {
+        match &mut self.stage {
+            Stage::Searching(coordinator, _) if coordinator.located_keys().is_some() => {
+                coordinate(|| coordinator.locate_again())?;
+                self.begin_phase(cx);
+            }
+            Stage::Searching(coordinator, _) => {
+                coordinator.repeat_phase();
+                self.query_all(cx);
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     fn query_all(&mut self, cx: &mut Context) {

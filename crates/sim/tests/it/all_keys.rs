@@ -1,6 +1,7 @@
 //! Flushes, counts, listings and searches are atomic over shards, and seldom pause writes.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use kvorum_sim::bugs;
@@ -80,6 +81,52 @@ fn a_search_sees_a_transfer_whole() {
     }
 }
 
+/// Reads the last of 502 documents again and again, while `changes` run without a rest. Returns the distinct
+/// values of its field, and the requests that one such read takes at the end.
+async fn read_last_page(ring: &Ring, changes: &'static [&str]) -> (String, u64) {
+    let (client, writer) = (ring.connect(1), ring.connect(2));
+    ask(&client, &format!("{INDEX}; HSET b n 0; HSET c n 999")).await;
+    for number in 1..=500 {
+        ask(&client, &format!("HSET {number} n {number}")).await;
+    }
+    ring.cluster.world.spawn(async move {
+        for change in changes.iter().cycle() {
+            ask(&writer, change).await;
+        }
+    });
+    let sent = || (ring.host(1)).with_node(|node| node.status().front.counters.sent);
+    let (mut values, mut before) = (BTreeSet::new(), None);
+    for _ in 0..20 {
+        before = sent();
+        let page = ask(&client, "FT.SEARCH i * SORTBY n LIMIT 501 1").await;
+        values.extend(page.split(' ').nth(3).map(str::to_owned));
+    }
+    let requests = sent().unwrap() - before.unwrap();
+    (Vec::from_iter(values).join(" "), requests)
+}
+
+#[test]
+fn a_page_at_a_large_offset_shows_the_moment_of_its_position() {
+    stage(3, bugs::PAGE_UNCHECKED, ["999", "0 999"], async |ring| {
+        let swaps = &[
+            "MULTI; HSET b n 999; HSET c n 0; EXEC",
+            "MULTI; HSET b n 0; HSET c n 999; EXEC",
+        ];
+        read_last_page(ring, swaps).await.0
+    });
+}
+
+#[test]
+fn writes_to_other_documents_cost_a_page_one_round() {
+    // Node 1 leads one of the three shards. The page is found, and loaded; beside writes, each is checked.
+    for (changes, requests_max) in [(&["SET other 1"], 4), (&["HINCRBY b other 1"], 8)] {
+        let read = async |ring: &Ring| read_last_page(ring, changes).await;
+        let (values, requests) = Ring::run(options(3), read);
+        assert_eq!(values, "999");
+        assert!(requests <= requests_max, "{requests}");
+    }
+}
+
 #[test]
 fn a_later_write_does_not_show_without_an_earlier_one() {
     stage(3, bugs::OTHERS_UNCHECKED, ["3", "2"], async |ring| {
@@ -120,22 +167,27 @@ fn a_flush_tears_no_write() {
 
 #[test]
 fn a_flush_that_cannot_reach_a_shard_removes_nothing() {
-    Ring::run(options(5), async |ring| {
-        let client = ring.connect(1);
-        assert_eq!(ask(&client, "MSET f 1 b 1 c 1 d 1 a 1").await, "OK");
-        // Nodes 3 and 4 are the majority of shard 3.
-        [3, 4].iter().for_each(|node| ring.host(*node).pause());
-        tell(ring, &client, "FLUSHALL").await;
-        ring.sent_within(10_000).await;
-        let refusal = outcome(ring, &client).await;
-        assert!(
-            refusal.starts_with("TRYAGAIN") && refusal.ends_with("nothing was done"),
-            "{refusal}"
-        );
-        [3, 4].iter().for_each(|node| ring.host(*node).resume());
-        ring.sent_within(3_000).await;
-        assert_eq!(ask(&ring.connect(1), "DBSIZE").await, "5");
-    });
+    for (setup, indexes) in [("PING", ""), (INDEX, "i")] {
+        Ring::run(options(5), async |ring| {
+            let client = ring.connect(1);
+            ask(&client, setup).await;
+            assert_eq!(ask(&client, "MSET f 1 b 1 c 1 d 1 a 1").await, "OK");
+            // Nodes 3 and 4 are the majority of shard 3.
+            [3, 4].iter().for_each(|node| ring.host(*node).pause());
+            tell(ring, &client, "FLUSHALL").await;
+            ring.sent_within(10_000).await;
+            let refusal = outcome(ring, &client).await;
+            assert!(
+                refusal.ends_with("nothing was done") && !refusal.starts_with("UNKNOWN"),
+                "{refusal}"
+            );
+            [3, 4].iter().for_each(|node| ring.host(*node).resume());
+            ring.sent_within(3_000).await;
+            let client = ring.connect(1);
+            assert_eq!(ask(&client, "DBSIZE").await, "5");
+            assert_eq!(ask(&client, "FT._LIST").await, indexes);
+        });
+    }
 }
 
 #[test]

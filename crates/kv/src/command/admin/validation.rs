@@ -16,15 +16,18 @@
 //! The front end's module `validation` has the rules. A pause is never logged, and only the primary knows it.
 
 use kvorum_base::Index;
-use kvorum_keyspace::{Rule, Validity};
+use kvorum_base::cursor::put_block;
+use kvorum_base::name::name_of;
+use kvorum_keyspace::{Point, Rule, Validity};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
+use kvorum_search::blocks_in;
 
 use super::sweep::{self, Sweeping, covers_read, of_slots};
 use crate::limits::PAUSE_MS_MAX;
 use crate::spec::{Flags, Group, Spec};
 use crate::state::Keyspace;
-use crate::state::indexes::with_indexes;
+use crate::state::indexes::{DATABASE, with_indexes};
 
 const CHECK: u16 = 460;
 const ADMIT: u16 = 461;
@@ -69,6 +72,29 @@ pub enum Scope<'a> {
     Values,
     /// The documents of the search index with this name.
     Index(&'a [u8]),
+    /// Some documents, as [`documents`] encodes them.
+    Documents(&'a [u8]),
+}
+
+/// Encodes the keys of documents, and for each shard the point after which their changes count.
+pub fn documents<'a>(points: &[Point], keys: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    put_block(
+        &mut encoded,
+        &Vec::from_iter(points.iter().flat_map(|point| point.encode())),
+    );
+    keys.for_each(|key| put_block(&mut encoded, key));
+    encoded
+}
+
+/// Returns the shard's point among `encoded` [`documents`], if none of them has changed since.
+fn unchanged_since(keyspace: &Keyspace, encoded: &[u8]) -> Option<Index> {
+    let mut blocks = blocks_in(encoded);
+    let points = blocks.next()?.as_chunks().0.iter().map(Point::decode);
+    let own = points.filter(|point| point.group == keyspace.point().group);
+    let point = own.min_by_key(|point| point.index)?;
+    let has_changed = keyspace.changes_since(point);
+    (!blocks.any(|key| has_changed(&name_of(DATABASE, key)))).then_some(point.index)
 }
 
 impl<'a> Scope<'a> {
@@ -78,6 +104,7 @@ impl<'a> Scope<'a> {
             Self::Names => b"n".to_vec(),
             Self::Values => b"v".to_vec(),
             Self::Index(name) => [b"i", name].concat(),
+            Self::Documents(encoded) => [b"d", encoded].concat(),
         }
     }
 
@@ -85,6 +112,7 @@ impl<'a> Scope<'a> {
         match bytes {
             [b'n'] => Self::Names,
             [b'i', name @ ..] => Self::Index(name),
+            [b'd', encoded @ ..] => Self::Documents(encoded),
             _ => Self::Values,
         }
     }
@@ -95,6 +123,7 @@ impl<'a> Scope<'a> {
             Self::Names => Some(keyspace.name_change()),
             Self::Values => None,
             Self::Index(name) => with_indexes(keyspace, |all| Some(all.get(name)?.changed)),
+            Self::Documents(encoded) => unchanged_since(keyspace, encoded),
         };
         keyspace.validity(written.unwrap_or(keyspace.current_entry()))
     }
