@@ -8,7 +8,7 @@ use kvorum_base::name::by_sign;
 use kvorum_kv::catalog::{USER_ROW, rows_of};
 use kvorum_kv::search::DATABASE;
 use kvorum_kv::spec::AllKeys;
-use kvorum_kv::{AclCommand, NodeCommand, Rule, Run, SearchCommand};
+use kvorum_kv::{AclCommand, NodeCommand, Run, SearchCommand};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
 
@@ -66,10 +66,8 @@ impl Changes {
             return Ok(());
         }
         let args = kvorum_kv::change_of_catalog(call.args, call.mode != PortMode::Redis);
-        match Rule::AtomicLibraries.holds_at(cx.env.expected_level) {
-            true => self.installs.change_libraries(cx, request_id, args),
-            false => cx.send_to_manager(request_id, &args, deadline_tick),
-        }
+        self.sent.remove(&request_id.conn);
+        (self.installs).change_if_all_answer(cx, request_id, args, deadline_tick);
         Ok(())
     }
 
@@ -140,7 +138,11 @@ impl Changes {
         }
         let argv = kvorum_kv::putting(&change.rows);
         self.sent.insert(request_id.conn, (request, change));
-        cx.send_to_manager(request_id, &argv, deadline_tick);
+        match spec.all_keys {
+            // A flush that cannot remove the keys must not drop their indexes.
+            Some(_) => (self.installs).change_if_all_answer(cx, request_id, argv, deadline_tick),
+            None => cx.send_to_manager(request_id, &argv, deadline_tick),
+        }
     }
 
     /// Handles the metadata group's answer to a change of users, settings or indexes. The caller has already

@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{ConnId, SlotSet};
-use kvorum_kv::Catalog;
 use kvorum_kv::catalog::{FUNCTION_ROW, LIBRARY_ROW, SWITCHING_ROW};
+use kvorum_kv::{Catalog, Rule};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::covered::{Covered, slot_args};
 
@@ -47,7 +47,7 @@ pub(crate) enum Then {
     Reply(Vec<u8>),
     /// The client's request runs again: FLUSHALL or FLUSHDB, which has so far only dropped the indexes.
     Rerun(ArgsBuf),
-    /// This change of the libraries goes to the shard manager.
+    /// This change of the libraries, or of a flush's indexes, goes to the shard manager.
     Change(ArgsBuf),
     Nothing,
 }
@@ -75,14 +75,18 @@ impl Installs {
         self.all.contains_key(&request_id.key())
     }
 
-    /// Sends a change of the libraries to the shard manager, once every shard has answered.
-    pub(crate) fn change_libraries(
+    /// Sends a change to the shard manager, once every shard has answered.
+    pub(crate) fn change_if_all_answer(
         &mut self,
         cx: &mut Context,
         request_id: RequestId,
         change: ArgsBuf,
+        deadline_tick: u64,
     ) {
-        self.begin(cx, request_id, None, SlotSet::all(), Then::Change(change));
+        match Rule::AtomicLibraries.holds_at(cx.env.expected_level) {
+            true => self.begin(cx, request_id, None, SlotSet::all(), Then::Change(change)),
+            false => cx.send_to_manager(request_id, &change, deadline_tick),
+        }
     }
 
     /// Copies this process's catalog to all shards.
