@@ -1,4 +1,4 @@
-"""Measures DBSIZE and a search beside writes, in about three minutes for each binary.
+"""Measures DBSIZE and a search beside writes, in about three minutes.
 
 One client repeats a read at port 7151 of the default cluster, which has 100,000 strings and 20,000 indexed hashes.
 Meanwhile 50 clients write nothing, overwrite the strings, or create hashes, which changes the results of both reads.
@@ -38,19 +38,18 @@ class Figures(NamedTuple):
 
 def main() -> None:
     parser = new_parser(__doc__, rounds=3)
-    parser.add_argument("binaries", nargs="+")
+    parser.add_argument("binary")
     parser.add_argument("--requests", type=count, default=50_000, help="writes in each run")
     options = parser.parse_args()
     require("redis-benchmark")
-    for binary in options.binaries:
-        with kvorum_up(binary, options.port, options.dir, shards=SHARDS) as cluster:
-            prepare(cluster)
-            print(describe_build(binary))
-            print_header("read", "writes", "median, ms", "p99, ms", "writers' rate", "paused, %")
-            for writes in WRITES:
-                for read in READS:
-                    rounds = [measure(cluster, read, writes, options.requests) for _ in range(options.rounds)]
-                    print_row(read, writes, *(number(median(column)) for column in zip(*rounds, strict=True)))
+    with kvorum_up(options.binary, options.port, options.dir, shards=SHARDS) as cluster:
+        prepare(cluster)
+        print(describe_build(options.binary))
+        print_header("read", "writes", "median, ms", "p99, ms", "writers' rate", "paused, %")
+        for writes in WRITES:
+            for read in READS:
+                rounds = [measure(cluster, read, writes, options.requests) for _ in range(options.rounds)]
+                print_row(read, writes, *(number(median(column)) for column in zip(*rounds, strict=True)))
 
 
 def prepare(cluster: Cluster) -> None:

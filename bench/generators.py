@@ -71,4 +71,3 @@ class Case(NamedTuple):
 
 CASES_C1 = [Case("SET", 1), Case("GET", 1)]
 CASES_C50 = [Case("SET", 50), Case("GET", 50), Case("SET", 50, 16), Case("GET", 50, 16)]
-CASES_C500 = [Case("SET", 500), Case("GET", 500)]

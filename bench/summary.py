@@ -9,17 +9,6 @@ def ratios(figures: Sequence[float], reference: Sequence[float]) -> list[float]:
     return [own / other for own, other in zip(figures, reference, strict=True)]
 
 
-def median_interval(values: Sequence[float]) -> tuple[float, float] | None:
-    """The 95 % confidence interval of the median by the sign test. Fewer than six values have none."""
-    ordered, interval, outside = sorted(values), None, 0.0
-    for cut in range(len(ordered) // 2):
-        outside += 2 * math.comb(len(ordered), cut) / 2 ** len(ordered)
-        if outside > 0.05:
-            break
-        interval = ordered[cut], ordered[-1 - cut]
-    return interval
-
-
 def number(value: float) -> str:
     """Three significant digits, or two below 1. The integer part is never rounded away."""
     if value == 0:

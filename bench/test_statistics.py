@@ -5,7 +5,7 @@ import unittest
 from unittest.mock import patch
 
 from alternation import Round, alternate, by_side, quietest, run_rounds
-from summary import median_interval, number, with_quartiles
+from summary import number, with_quartiles
 
 
 class AlternationTest(unittest.TestCase):
@@ -25,10 +25,6 @@ class AlternationTest(unittest.TestCase):
 
 
 class SummaryTest(unittest.TestCase):
-    def test_the_interval_has_the_ranks_of_the_sign_test(self) -> None:
-        for count, ranks in {5: None, 6: (1, 6), 11: (2, 10), 20: (6, 15)}.items():
-            self.assertEqual(median_interval(range(count, 0, -1)), ranks)
-
     def test_quartiles(self) -> None:
         self.assertEqual(with_quartiles([5, 1, 4, 2, 3]), "3.00 (2.00-4.00)")
         self.assertEqual(with_quartiles([0.5]), "0.50 (0.50-0.50)")
