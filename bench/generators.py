@@ -61,10 +61,6 @@ class Case(NamedTuple):
     def kvorum_flags(self) -> list[object]:
         return ["--reads", 100 if self.command == "GET" else 0, "--clients", self.clients, "--pipeline", self.pipeline]
 
-    def redis_rate(self, port: int, requests: int, keys: int, value_bytes: int = 100) -> float:
-        flags = ["-t", self.command, "-c", self.clients, "-P", self.pipeline]
-        return redis_benchmark(port, *flags, "-n", requests, "-r", keys, "-d", value_bytes).rate
-
     def kvorum_rate(self, binary: str, *flags: object) -> float:
         return float(kvorum_bench(binary, *self.kvorum_flags(), *flags)["requests_per_second"])
 

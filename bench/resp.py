@@ -79,14 +79,6 @@ class Client:
         while not replies.feed(self._socket.recv(1 << 16)):
             pass
 
-    def integers(self, commands: bytes, count: int) -> list[int]:
-        """Sends commands in one write and returns their replies, which are integers."""
-        self._socket.sendall(commands)
-        replies, received = ReplyCounter(count), [self._socket.recv(1 << 16)]
-        while not replies.feed(received[-1]):
-            received.append(self._socket.recv(1 << 16))
-        return [int(line[1:]) for line in b"".join(received).split()]
-
     def pipe(self, commands: Iterable[bytes]) -> None:
         """Sends any number of commands whose replies have one line each."""
         remaining = iter(commands)

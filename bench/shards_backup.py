@@ -1,11 +1,9 @@
 """The part of bench/shards that measures backups and a restore, beside the RDB file of redis-server."""
 
 import json
-import socket
 import time
 from argparse import Namespace
 from collections.abc import Callable
-from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
@@ -37,7 +35,6 @@ def backup(options: Namespace) -> object:
             note("no backup", {"rate": half, **beside(cluster, load, do_nothing)})
             note("full", beside(cluster, load, lambda: back_up(cluster, folder / "busy")))
             note("differences", beside(cluster, load, lambda: back_up(cluster, folder / "busy", "--hold", "0")))
-            note("marks", beside(cluster, load, lambda: marks(cluster)))
         with kvorum_up(options.kvorum, options.port, options.dir) as cluster:
             note("restore", {"seconds": timed(lambda: cluster.ctl("restore", "--from", folder / "idle"))[0]})
         note("redis", redis_dump_and_load(options, folder, keys))
@@ -66,26 +63,6 @@ def back_up(cluster: Cluster, target: Path, *flags: str) -> dict[str, object]:
 
 def do_nothing() -> dict[str, object]:
     time.sleep(PHASE_SECONDS)
-    return {}
-
-
-def marks(cluster: Cluster) -> dict[str, object]:
-    """A mark each second, as `ctl` takes one, without reading its views."""
-    steps = ("CALM 200", "BEGIN {} 100", "CHECK {}", "END")
-    with ExitStack() as stack:
-        shards = []
-        for shard in cluster.layout()["shards"]:
-            link = stack.enter_context(socket.create_connection(("127.0.0.1", cluster.primary_port(shard["shard"]))))
-            slots = " ".join(str(slot) for bounds in shard["runs"] for slot in bounds)
-            shards.append((link, f"mark-{shard['shard']}", slots))
-        for _ in range(PHASE_SECONDS):
-            for request in [f"KVORUM.MARK {step} {{slots}}" for step in steps] + ["KVORUM.VIEW DROP {}"]:
-                for link, view, slots in shards:
-                    link.sendall(f"{request.format(view, slots=slots)}\r\n".encode())
-                for link, _, _ in shards:
-                    if (reply := link.recv(4096)).startswith(b"-"):
-                        return {"refused": reply.decode()}
-            time.sleep(1)
     return {}
 
 

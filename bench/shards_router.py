@@ -1,4 +1,4 @@
-"""The parts of bench/shards that compare rates: with and without a router, and with one shard and three."""
+"""The part of bench/shards that compares rates and latencies with and without a router."""
 
 from argparse import Namespace
 from functools import partial
@@ -6,7 +6,7 @@ from statistics import median
 
 from alternation import alternate
 from generators import CASES_C1, CASES_C50, Case, Timing, kvorum_bench
-from servers import PORTS_PER_CLUSTER, address, kvorum_up
+from servers import address, kvorum_up
 from summary import pair_cells, print_header, print_row
 
 
@@ -27,22 +27,4 @@ def router(options: Namespace) -> object:
             rates = ([run.rate for run in runs] for runs in row.values())
             direct, routed = (median(run.p50_ms for run in runs) for runs in row.values())
             print_row(case.title, *pair_cells(*rates), f"{direct:.3f} ms", f"{1000 * (routed - direct):.0f} us")
-    return rows
-
-
-def shards(options: Namespace) -> object:
-    rows = {}
-    with (
-        kvorum_up(options.kvorum, options.port, options.dir, shards=1) as one,
-        kvorum_up(options.kvorum, options.port + PORTS_PER_CLUSTER, options.dir) as three,
-    ):
-        targets = {"1": one.cluster_client_flags(), "3": three.cluster_client_flags()}
-        for flags in targets.values():
-            kvorum_bench(options.kvorum, *flags, "--fill", "--seconds", 1)
-        print_header("thousand requests/s", "1 shard", "3 shards", "ratio")
-        for case in CASES_C50:
-            rate = partial(case.kvorum_rate, options.kvorum, "--seconds", options.seconds)
-            sides = {name: partial(rate, *flags) for name, flags in targets.items()}
-            rows[case.title] = alternate(sides, options.rounds)
-            print_row(case.title, *pair_cells(*rows[case.title].values()))
     return rows
