@@ -16,7 +16,7 @@ import random
 import re
 import shlex
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from itertools import chain
 from operator import attrgetter
@@ -115,9 +115,8 @@ def count_requests(options: argparse.Namespace) -> Iterator[tuple[str, float]]:
         ):
             cluster.binary = options.binary
             cluster.settle_primaries()
-            # Under valgrind every request would be slow. Release 0.2.0 has no such setting.
-            with suppress(BenchError):
-                call(cluster.one_redis_port, "CONFIG", "SET", "slowlog-log-slower-than", 600_000_000)
+            # Under valgrind every request would be slow.
+            call(cluster.one_redis_port, "CONFIG", "SET", "slowlog-log-slower-than", 600_000_000)
             fill(cluster.one_redis_port, range(KEYS))
             tell_nodes(cluster, "instrumentation", "on")
             for title, port_of, load in chosen:

@@ -32,8 +32,7 @@ def http(port: int, path: str, body: bytes | None = None, timeout: float = 10) -
 
 def documented_memory_bytes(groups: Any) -> int:
     """The most memory that a node with these replicas should need."""
-    # Releases before 0.4.0 report only the logical size.
-    data_bytes = sum(group.get("memory_bytes", group["logical_bytes"]) for group in groups)
+    data_bytes = sum(group["memory_bytes"] for group in groups)
     return int(MEMORY_PER_DATA_BYTE * data_bytes) + MEMORY_PER_REPLICA_BYTES * len(groups) + MEMORY_OF_PROCESS_BYTES
 
 
