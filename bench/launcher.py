@@ -1,4 +1,4 @@
-"""The command line that the launchers share: flags, progress, results and the handling of failures."""
+"""The command line that the benchmarks share: flags, progress, results and the handling of failures."""
 
 import argparse
 import json

@@ -4,8 +4,8 @@ import socket
 import unittest
 from collections import Counter
 
-from overload import Result
 from overload_loads import Writer
+from overload_report import Result
 
 GOOD = Result("case", 1000, 800, (100, 400, 450), 300, 0, {})
 
