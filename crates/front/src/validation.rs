@@ -233,7 +233,10 @@ impl Validation {
 
     /// Returns true if `checks` show that a result has not changed since it was read.
     fn lasts(&self, result: Validity) -> bool {
-        (self.checks.iter()).any(|check| check.reaches_back_to(result.point))
+        // A shard has several checks if it was asked for its slots in several parts.
+        let is_own = |check: &&Validity| check.point.group == result.point.group;
+        let mut own = self.checks.iter().filter(is_own).peekable();
+        own.peek().is_some() && own.all(|check| check.reaches_back_to(result.point))
     }
 
     fn all_last(&self) -> bool {

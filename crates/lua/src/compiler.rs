@@ -438,12 +438,19 @@ impl<'f> Compiler<'f> {
             self.list(&call.arguments);
             self.name(0, &call.function);
         }
-        if wanted != Wanted::None {
-            let field = match &call.function {
+        let used = match (&call.function, &call.arguments[..]) {
+            // `pcall` takes the results of the function that it calls, whatever becomes of its own.
+            (Expression::Global(name, _), [function, rest @ ..]) if **name == *b"pcall" => {
+                Some((function, rest))
+            }
+            (function, arguments) => (wanted != Wanted::None).then_some((function, arguments)),
+        };
+        if let Some((function, arguments)) = used {
+            let field = match function {
                 Expression::Index(both, _) => Some(&both.1),
                 _ => None,
             };
-            let literals = [field, call.arguments.first()].map(|expression| match expression {
+            let literals = [field, arguments.first()].map(|expression| match expression {
                 Some(Expression::Text(text)) => Some(text.clone()),
                 _ => None,
             });

@@ -38,6 +38,8 @@ struct DeepPage {
     tries: u8,
     /// The keys of the requested page, without their documents, once a first search has found them.
     located: Option<Answer>,
+    /// The encoded statistics by which that search has ranked them, if it needed any.
+    statistics: Vec<u8>,
 }
 
 /// The outcome of a phase: one round of requests to all shards.
@@ -61,6 +63,7 @@ impl Coordinator {
                 args,
                 tries: 0,
                 located: None,
+                statistics: Vec::new(),
             })?;
         }
         Ok(coordinator)
@@ -173,6 +176,10 @@ impl Coordinator {
             ))),
             (Some(counts), _) => {
                 counts.statistics.encode(&mut self.request);
+                if let Some(page) = &mut self.deep_page {
+                    page.statistics.clear();
+                    counts.statistics.encode(&mut page.statistics);
+                }
                 self.plan.follow_counts(&counts.statistics);
                 Ok(Next::Again)
             }
@@ -223,10 +230,15 @@ impl Coordinator {
         }
         let search = |words| Self::direct(Command::Search, words, Arc::clone(&self.definition));
         *self = match search(&words) {
-            Ok(next) if page.tries < PAGE_TRIES_MAX => Self {
-                deep_page: Some(page),
-                ..next
-            },
+            Ok(mut next) if page.tries < PAGE_TRIES_MAX => {
+                // The page must be scored as it was ranked.
+                let is_counted = page.located.is_some() && !page.statistics.is_empty();
+                if is_counted && next.counts.take().is_some() {
+                    next.request.extend(&page.statistics);
+                }
+                next.deep_page = Some(page);
+                next
+            }
             _ => search(&words[..page.args.len()])?,
         };
         Ok(())

@@ -47,8 +47,8 @@ pub(crate) enum Then {
     Reply(Vec<u8>),
     /// The client's request runs again: FLUSHALL or FLUSHDB, which has so far only dropped the indexes.
     Rerun(ArgsBuf),
-    /// This change of the libraries, or of a flush's indexes, goes to the shard manager.
-    Change(ArgsBuf),
+    /// This change of the libraries, or of a flush's indexes, goes to the shard manager, with this deadline.
+    Change(ArgsBuf, u64),
     Nothing,
 }
 
@@ -84,7 +84,13 @@ impl Installs {
         deadline_tick: u64,
     ) {
         match Rule::AtomicLibraries.holds_at(cx.env.expected_level) {
-            true => self.begin(cx, request_id, None, SlotSet::all(), Then::Change(change)),
+            true => self.begin(
+                cx,
+                request_id,
+                None,
+                SlotSet::all(),
+                Then::Change(change, deadline_tick),
+            ),
             false => cx.send_to_manager(request_id, &change, deadline_tick),
         }
     }
@@ -170,7 +176,7 @@ impl Installs {
         };
         match install.then {
             Then::Nothing => {}
-            Then::Change(_) => cx.clients.reply_error(request_id, why),
+            Then::Change(..) => cx.clients.reply_error(request_id, why),
             Then::Rerun(_) => (cx.clients).reply_error(request_id, [UNFLUSHED, why].concat()),
             Then::Reply(_) => cx
                 .clients
@@ -201,7 +207,9 @@ impl Installs {
                     (cx.clients).reply(request_id, |replies| replies.encoded(&reply));
                 }
                 Then::Rerun(args) => cx.run_again(&own_call(request_id, &args, deadline_tick)),
-                Then::Change(args) => cx.send_to_manager(request_id, &args, deadline_tick),
+                Then::Change(args, deadline_tick) => {
+                    cx.send_to_manager(request_id, &args, deadline_tick)
+                }
                 Then::Nothing => {}
             };
         }

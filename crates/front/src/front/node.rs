@@ -55,6 +55,17 @@ impl Front {
         !self.cx.env.is_upgrading
     }
 
+    /// Makes a client's later requests wait for this one. Returns false if another is already in flight.
+    #[must_use]
+    pub fn keep_alone(&mut self, to: ReplyTo) -> bool {
+        self.cx.clients.get_mut(to.conn).is_some_and(|client| {
+            if client.connection.outstanding() == 1 {
+                client.awaits = Some(to.seq);
+            }
+            client.awaits == Some(to.seq)
+        })
+    }
+
     #[must_use]
     pub fn is_gone(&self, to: ReplyTo) -> bool {
         self.cx.clients.get(to.conn).is_none()

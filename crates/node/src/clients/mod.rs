@@ -125,7 +125,13 @@ impl Clients {
             }
             Ran::Replied(draft) => drop(self.send(draft, Some(to))),
             Ran::Begun(work) => self.long_reads.begin(to, work, front),
-            Ran::TakenBack(TakenBack::Wants(wants)) => return Some(wants),
+            Ran::TakenBack(TakenBack::Wants(wants)) => {
+                if wants.channels.is_empty() || to.origin != Origin::Client || front.keep_alone(to)
+                {
+                    return Some(wants);
+                }
+                front.refuse(to, RequestRefusal::error(PIPELINED_COUNT));
+            }
             Ran::TakenBack(TakenBack::NoRoom) => {
                 front.refuse(to, RequestRefusal::error(OUT_OF_MEMORY));
             }
@@ -164,6 +170,10 @@ pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> 
         None => RequestRefusal::NO_PRIMARY,
     }
 }
+
+/// Admission has not seen that the script counts subscribers. If it ran again, later requests would overtake it.
+const PIPELINED_COUNT: &str = "ERR this script computes the name of PUBLISH or PUBSUB, and so a cluster \
+    client cannot pipeline it; nothing was done. Send it by itself";
 
 /// The reply that a cluster client gets while no primary is known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

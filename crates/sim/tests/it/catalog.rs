@@ -33,6 +33,8 @@ fn load(client: &Session, version: u64) {
     let library = format!(
         "#!lua\tname=l\nlocal\tfunction\tread()return\t{version}\tend\n\
          redis.register_function('write',function(k)redis.call('INCR',k[1])return\tread()end)\n\
+         redis.register_function{{function_name='get',flags={{'no-writes'}},\
+         callback=function(k)return(redis.call('GET',k[1]))end}}\n\
          redis.register_function{{function_name='read',callback=read,flags={{'no-writes'}}}}"
     );
     client.tell(&[&format!("FUNCTION LOAD REPLACE {library}")]);
@@ -186,6 +188,13 @@ fn a_pipeline_of_a_cluster_client_keeps_its_order_while_its_function_changes() {
                     .ask(&["SET {b} 0", "FCALL write 1 {b}", "INCR {b}"])
                     .await;
                 assert_eq!(replies[2].args(), "2", "{replies:?}");
+            }
+            assert_eq!(reply(ring, &loader).await, "l");
+            load(&loader, 2);
+            for _ in 0..40 {
+                client.say("SET {b} old").await;
+                let replies = client.ask(&["FCALL_RO get 1 {b}", "SET {b} new"]).await;
+                assert_eq!(replies[0].args(), "old");
             }
             assert_eq!(reply(ring, &loader).await, "l");
         });

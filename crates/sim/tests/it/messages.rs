@@ -288,6 +288,54 @@ fn a_script_gets_the_count_in_one_commit_if_it_names_the_channel() {
 }
 
 #[test]
+fn a_script_that_runs_again_for_a_count_keeps_its_place_in_a_pipeline() {
+    Ring::run(options(1), async |ring| {
+        let (channel, get) = (
+            "'job:'..redis.call('incr',KEYS[1])",
+            "redis.call('get',KEYS[1])",
+        );
+        for port in [Port::Cluster(1), Port::Redis(2), Port::Router(0)] {
+            for (script, reply) in [
+                (
+                    format!("EVAL return(redis.call('publish',{channel},'x'))"),
+                    "0",
+                ),
+                (
+                    format!("EVAL pcall(redis.call,'publish',{channel},'x')"),
+                    "nil",
+                ),
+                (
+                    format!("EVAL_RO return{{redis.call('pubsub','numsub','n'),{get}}}"),
+                    "n 0 1",
+                ),
+            ] {
+                let (client, script) = (ring.connect_at(port), format!("{script} 1 b"));
+                client.say("SET b 1").await;
+                let replies = Reply::Array(client.ask(&[&script, "SET b 5", "GET b"]).await);
+                assert_eq!(
+                    replies.args(),
+                    format!("{reply} OK 5"),
+                    "{script} at {port:?}"
+                );
+                assert_eq!(client.say("GET b").await, "5", "{script} at {port:?}");
+            }
+        }
+        let client = ring.connect_at(Port::Cluster(1));
+        let hidden = format!("EVAL return(redis.call('pub'..'lish',{channel},'x')) 1 b");
+        let replies = client.ask(&[&hidden, "INCR b"]).await;
+        assert!(
+            replies[0].args().ends_with("Send it by itself"),
+            "{replies:?}"
+        );
+        assert_eq!(replies[1].args(), "6");
+        assert_eq!(client.say(&hidden).await, "0");
+        assert_eq!(client.say("GET b").await, "7");
+        let foreign = "EVAL_RO return{redis.call('pubsub','numsub','n'),redis.call('get','a')} 1 b";
+        assert!(client.say(foreign).await.contains("non local key"));
+    });
+}
+
+#[test]
 fn scripts_that_compute_their_channel_from_a_counter_run_again_only_once() {
     const CLIENTS: u64 = 20;
     Ring::run(options(1), async |ring| {

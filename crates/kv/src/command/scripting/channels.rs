@@ -114,15 +114,11 @@ impl ChannelForecast {
             }
             (_, Some(kind)) => {
                 let args = args.skip(usize::from(spec.is_read()));
-                let text = match (kind, batch) {
-                    (Script::Function, _) => {
-                        let name = without_permissions(args.get(0));
-                        libraries::function(catalog.rows(), name).map(|(_, text)| text)
-                    }
-                    (_, Some(batch)) => burst::text_at(batch, args.get(0)),
-                    (_, None) => Some(args.get(0)),
+                let text = match batch.filter(|_| kind != Script::Function) {
+                    Some(batch) => burst::text_at(batch, args.get(0)),
+                    None => text_of(kind, args.get(0), catalog),
                 };
-                if text.is_some_and(|text| self.counts(without_permissions(text), args)) {
+                if text.is_some_and(|text| self.counts(text, args)) {
                     add_arguments(args, found);
                 }
             }
@@ -130,7 +126,14 @@ impl ChannelForecast {
         }
     }
 
+    /// Returns true if a request is a script that probably counts subscribers, and so may have to run again.
+    pub fn may_count(&mut self, spec: &Spec, args: Args<'_>, catalog: &Catalog) -> bool {
+        let text = (spec.script).and_then(|kind| text_of(kind, args.get(1), catalog));
+        text.is_some_and(|text| self.counts(text, args.skip(1)))
+    }
+
     fn counts(&mut self, text: &[u8], args: Args<'_>) -> bool {
+        let text = without_permissions(text);
         let is_named = || args.iter().skip(2).any(counts_subscribers);
         let counting = match self.scripts.get(text) {
             Some(counting) => *counting,
@@ -146,6 +149,16 @@ impl ChannelForecast {
             }
         };
         counting == Counting::Always || counting == Counting::IfNamed && is_named()
+    }
+}
+
+/// Returns the text of a script, given its first argument: that text, or the name of a function.
+fn text_of<'a>(kind: Script, first: &'a [u8], catalog: &'a Catalog) -> Option<&'a [u8]> {
+    match kind {
+        Script::Function => {
+            Some(libraries::function(catalog.rows(), without_permissions(first))?.1)
+        }
+        _ => Some(first),
     }
 }
 

@@ -15,7 +15,9 @@ use kvorum_kv::{Blocked, Keys, Operation, Poll, burst, keys_of, queries_usage, s
 
 use super::large::{CommandLimits, check_memory_for_keys};
 use super::questions::{log_question, refusal_of_id};
-use super::reach::{Way, must_go_alone, refusal_by_order, refuse_for_level, way_of};
+use super::reach::{
+    Way, may_count_subscribers, must_go_alone, refusal_by_order, refuse_for_level, way_of,
+};
 use crate::bugs;
 use crate::clients::{number_at, redirect};
 use crate::format::loans::{LoanStep, put_step};
@@ -222,6 +224,7 @@ impl Store {
         let has_reads = (order.as_ref()).is_some_and(|order| order.reads.contains(&group.id));
         if (is_write || is_behind_write || queries_usage(request.operation.spec))
             && must_go_alone(group, request, has_reads)
+            || may_count_subscribers(group, request, &mut self.shared.forecast)
         {
             return Admission::Alone;
         }

@@ -13,10 +13,10 @@ use kvorum_front::{
 };
 use kvorum_kv::spec::{Script, Traits};
 use kvorum_kv::{
-    LEVEL_MAX, Operation, PROBE, REFUSAL, Rule, Spec, burst, keys_of_encoded, meets_all_locks,
-    names_all_keys,
+    ChannelForecast, LEVEL_MAX, Operation, PROBE, REFUSAL, Rule, Spec, burst, keys_of_encoded,
+    meets_all_locks, names_all_keys,
 };
-use kvorum_resp::ArgsBuf;
+use kvorum_resp::{Args, ArgsBuf};
 use kvorum_shard::Summary;
 
 use crate::bugs;
@@ -248,20 +248,42 @@ fn hides_key(operation: &Operation<'_>) -> bool {
             .any(is_one)
 }
 
-/// Returns whether an operation may call a function that waits for a change of its library, as if for a lock.
+/// Returns whether an operation, or a command of its transaction, is a script that `is_such` selects.
 #[inline]
-fn may_await_library(group: &Replica, operation: &Operation<'_>) -> bool {
-    let is_call = |spec: &Spec| spec.script == Some(Script::Function);
-    let queued = (operation.transaction.iter()).flat_map(|transaction| transaction.commands());
-    let mut queued = queued.filter_map(|args| kvorum_kv::find(args).ok());
+fn has_script(
+    operation: &Operation<'_>,
+    mut is_such: impl FnMut(&'static Spec, Args<'_>) -> bool,
+) -> bool {
+    let mut is_one = |spec: &'static Spec, args| spec.script.is_some() && is_such(spec, args);
+    match &operation.transaction {
+        None => is_one(operation.spec, operation.args),
+        Some(transaction) => (transaction.commands())
+            .any(|args| kvorum_kv::find(args).is_ok_and(|spec| is_one(spec, args))),
+    }
+}
+
+/// Returns whether calls of functions may have to wait for a change of their library, as if for a lock.
+fn may_switch_libraries(group: &Replica) -> bool {
     // The change may also be in the log of an earlier primary, or wait for locks among the other requests.
-    (is_call(operation.spec) || queued.any(is_call))
-        && (group
-            .summary()
-            .is_some_and(|state| state.catalog().is_switching())
-            || group.requests.last_install > group.requests.batches.resolved()
-            || !group.may_drive()
-            || !group.loans.requests.is_empty())
+    (group.summary()).is_some_and(|state| state.catalog().is_switching())
+        || group.requests.last_install > group.requests.batches.resolved()
+        || !group.may_drive()
+        || !group.loans.requests.is_empty()
+}
+
+/// Returns whether a request must wait until no other is in flight on its connection, because its script may
+/// run again for a number of subscribers.
+#[inline]
+pub(super) fn may_count_subscribers(
+    group: &Replica,
+    request: &Request<'_>,
+    forecast: &mut ChannelForecast,
+) -> bool {
+    request.to.origin == Origin::Client
+        && !request.is_alone
+        && has_script(request.operation, |spec, args| {
+            (group.summary()).is_some_and(|state| forecast.may_count(spec, args, state.catalog()))
+        })
 }
 
 /// Returns whether a request must wait until no other is in flight on its connection, because it may find a
@@ -271,8 +293,11 @@ pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: b
     if request.to.origin != Origin::Client || request.is_alone {
         return false;
     }
+    let is_call = |spec: &Spec, _: Args<'_>| spec.script == Some(Script::Function);
+    let calls_function = has_script(request.operation, is_call)
+        || has_reads && group.requests.reads.any_of(request.to.conn, is_call);
     if kvorum_kv::queries_usage(request.operation.spec)
-        || may_await_library(group, request.operation)
+        || calls_function && may_switch_libraries(group)
     {
         return true;
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use kvorum_base::{Bug, GroupId, Index};
 use kvorum_front::limits::{SMALL_READ_BYTES, UNREAD_REPLIES};
-use kvorum_front::{Origin, RequestKey, RequestRefusal};
+use kvorum_front::{Origin, ReplyTo, RequestKey, RequestRefusal};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::{
@@ -130,6 +130,14 @@ fn needs_log(wants: &Wants, keyspace: &Keyspace) -> bool {
         || !wants.keys.keys().all(|name| keyspace.serves(name))
 }
 
+/// Returns whose keys a read may use. A cluster client's script has only those of its shard.
+fn reach_of(to: ReplyTo) -> Reach {
+    match to.origin {
+        Origin::Client => Reach::Shard,
+        _ => Reach::Cluster,
+    }
+}
+
 impl LoanDriver {
     #[inline]
     pub(crate) fn begin_reads(&mut self) {
@@ -192,7 +200,7 @@ impl LoanDriver {
             to: read.to,
             id: None,
             command: Some(command),
-            reach: Reach::Cluster,
+            reach: reach_of(read.to),
             wants,
         });
         Ok(())
@@ -296,11 +304,7 @@ fn run_as_step(
         return None;
     }
     let terms = Terms {
-        reach: Some(if to.origin == Origin::Client {
-            Reach::Shard
-        } else {
-            Reach::Cluster
-        }),
+        reach: Some(reach_of(to)),
         pace: pace_of(keyspace, spec, args, env.config.timeout_units),
         is_awaited: true,
     };
