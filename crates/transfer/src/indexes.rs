@@ -186,7 +186,6 @@ pub(crate) fn restore_missing(
     backed_up: &[(Vec<u8>, Vec<u8>)],
     options: &Options,
 ) -> Result<Vec<String>> {
-    let is_of_search = |name: &[u8]| matches!(name, [INDEX_ROW | DICTIONARY_ROW, ..]);
     let mut wanted = Vec::from_iter(backed_up.iter().filter(|(name, _)| is_of_search(name)));
     if wanted.is_empty() || options.database.is_some_and(|only| only != DATABASE) {
         return Ok(Vec::new());
@@ -232,6 +231,11 @@ pub(crate) fn restore_missing(
         sleep(SPREAD);
     }
     Ok(added.iter().map(|(name, _)| name_of(&name[1..])).collect())
+}
+
+/// Returns true for the name of a catalog row that holds a search index, an alias or a dictionary.
+pub(crate) fn is_of_search(name: &[u8]) -> bool {
+    matches!(name, [INDEX_ROW | DICTIONARY_ROW, ..])
 }
 
 /// Returns true if a backup's catalog rows have synonyms or a dictionary.

@@ -68,7 +68,8 @@ pub(super) struct Options {
     /// indexes. While clients write, the file can then hold half of a transaction
     #[arg(long, conflicts_with = "serve")]
     allow_inconsistent: bool,
-    /// Drop the TTLs of hash fields, and the state of XADD IDMP and XNACK, if the server of --for lacks them
+    /// Drop the TTLs of hash fields, and the state of XADD IDMP and XNACK, if the server of --for lacks them.
+    /// With --serve, also leave out the search indexes
     #[arg(long)]
     i_accept_loss: bool,
     /// Print the result as JSON

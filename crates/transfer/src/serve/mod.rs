@@ -6,9 +6,9 @@
 //! backlog: a replica that connects again gets a new snapshot.
 
 mod confirmations;
-mod documents;
 mod handshake;
 mod replica;
+mod whole;
 
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub struct Options {
     /// The version of the replicas.
     pub server: Server,
     pub modules: Modules,
-    /// True to drop the parts of values that a replica cannot hold.
+    /// True to drop the search indexes, and the parts of values that a replica cannot hold.
     pub accepts_loss: bool,
 }
 

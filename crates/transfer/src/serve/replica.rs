@@ -17,10 +17,11 @@ use kvorum_tls::blocking::Stream;
 
 use super::confirmations::{Confirmations, REQUESTS};
 use super::handshake::{Peer, Wish};
-use super::{Options, documents};
+use super::{Options, whole};
 use crate::dump::{Dump, Server, needs_server, scratch_file};
 use crate::error::{Error, Result, failed};
 use crate::file::matches;
+use crate::indexes::is_of_search;
 use crate::journal::frames::{Command, Spool};
 use crate::journal::tracker::{Mark, RETRY_PAUSE, Tracker};
 use crate::logged::is;
@@ -38,10 +39,12 @@ use crate::units::amount;
 const MARK_EVERY: Duration = Duration::from_secs(1);
 /// Redis's `repl-timeout`. A replica sends something every second, also while it loads.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-const ENDLESS: &str = "the TTLs of hash fields, which this server does not support";
+const ENDLESS: &str = "the TTLs of hash fields, which need --for redis-7.4 or valkey-9";
 const SIMPLIFIED: &str = "the state of XADD IDMP and XNACK, which needs --for redis-8.8";
+const INDEXES: &str =
+    "the search indexes and dictionaries, whose commands 'ctl export --to' writes";
 const MODULE_KEYS: &str = "the keys that --skip-module-keys leaves out";
-const UNMATCHED: &str = "the keys and functions that --match leaves out";
+const UNMATCHED: &str = "the keys, functions and indexes that --match leaves out";
 const INCOMPLETE: &str = "Its data is wrong now: do not use it";
 
 /// The sending side of a replica's connection.
@@ -60,11 +63,37 @@ struct Replica<'a> {
     database_max: u8,
     /// The names of the commands in the open transaction.
     queued: BTreeSet<Vec<u8>>,
-    /// The JSON documents that this transaction sends whole instead of as path updates, by database and key.
+    /// The values that this transaction sends [whole], by database and key.
     rewritten: BTreeSet<(u8, Vec<u8>)>,
+    added: Added,
     libraries: Vec<Vec<u8>>,
     /// The kinds of data that the cluster has and the replica does not get.
     omissions: BTreeSet<&'static str>,
+}
+
+/// The new entries of the stream to which the open transaction has added last.
+#[derive(Default)]
+struct Added {
+    database: u8,
+    key: Vec<u8>,
+    ids: BTreeSet<Vec<u8>>,
+}
+
+impl Added {
+    /// Records an XADD. An entry with an empty field may be a placeholder, which a later command removes.
+    fn record(&mut self, database: u8, key: &[u8], args: &[&[u8]]) {
+        if self.database != database || self.key != key {
+            (self.database, self.key) = (database, key.to_vec());
+            self.ids.clear();
+        }
+        if let [_, _, id, [_, ..], ..] = *args {
+            self.ids.insert(id.to_vec());
+        }
+    }
+
+    fn has(&self, database: u8, key: &[u8], id: &[u8]) -> bool {
+        self.database == database && self.key == key && self.ids.contains(id)
+    }
 }
 
 /// Connects to the nodes that run now.
@@ -98,6 +127,7 @@ pub(super) fn feed(
         database_max: 0,
         queued: BTreeSet::new(),
         rewritten: BTreeSet::new(),
+        added: Added::default(),
         libraries: Vec::new(),
         omissions: options.pattern.iter().map(|_| UNMATCHED).collect(),
     };
@@ -167,6 +197,7 @@ impl Replica<'_> {
         nodes: &mut Nodes<'_>,
         wish: Wish,
     ) -> Result<u64> {
+        self.check_indexes(mark)?;
         let total = self.pattern.is_none().then_some(mark.moment.keys);
         let (path, mut progress) = (std::env::temp_dir(), Progress::new("wrote", total));
         let mut dump = Dump::new(file, &path, self.server, &mut progress);
@@ -305,6 +336,8 @@ impl Replica<'_> {
         spools: [Spool; 2],
         find_nodes: FindNodes<'_, '_>,
     ) -> Result<()> {
+        self.check_indexes(mark)?;
+        self.added.ids.clear();
         let (libraries, database_max) = (&mark.definitions.libraries, self.database_max);
         if self.pattern.is_none() && self.libraries != *libraries {
             self.libraries.clone_from(libraries);
@@ -319,8 +352,9 @@ impl Replica<'_> {
         if !self.rewritten.is_empty() {
             let nodes = &mut find_nodes()?;
             for (database, key) in std::mem::take(&mut self.rewritten) {
-                let text = documents::text_at(nodes, mark, database, &key)?;
-                self.queue_in(database, &[b"JSON.SET", &key, b"$", &text])?;
+                whole::rewrite(nodes, mark, database, &key, &mut |args| {
+                    self.queue_in(database, args)
+                })?;
             }
         }
         if !self.queued.is_empty() {
@@ -333,6 +367,14 @@ impl Replica<'_> {
         }
         match self.database_max > database_max {
             true => self.check_database(self.database_max),
+            false => Ok(()),
+        }
+    }
+
+    fn check_indexes(&mut self, mark: &Mark) -> Result<()> {
+        let mut rows = mark.definitions.rows.iter();
+        match self.pattern.is_none() && rows.any(|(name, _)| is_of_search(name)) {
+            true => self.lose(INDEXES),
             false => Ok(()),
         }
     }
@@ -386,8 +428,9 @@ impl Replica<'_> {
                 true => self.omit(MODULE_KEYS),
                 false => return Err(needs_module(&name())),
             },
-            Some(Kind::Json)
-                if documents::is_ambiguous(args)
+            Some(kind)
+                if kind == Kind::Bloom
+                    || whole::is_ambiguous(args)
                     || self.rewritten.contains(&(database, key.to_vec())) =>
             {
                 self.rewritten.insert((database, key.to_vec()));
@@ -405,8 +448,17 @@ impl Replica<'_> {
                     self.queue_in(database, &Vec::from_iter(command.iter().map(Vec::as_slice)))?;
                 }
             }
-            // Suppress errors with `pcall`: Redis refuses XIDMPRECORD for a stream entry that was trimmed,
-            // and a replica may stop if a command from its primary fails.
+            None if args[0] == b"XADD" && self.server.has_extended_streams => {
+                self.added.record(database, key, args);
+                self.queue_in(database, args)?;
+            }
+            None if let [b"XIDMPRECORD", .., id] = *args
+                && !self.added.has(database, key, id) =>
+            {
+                self.rewritten.insert((database, key.to_vec()));
+            }
+            // Suppress errors with `pcall`: Redis refuses XIDMPRECORD for an id that it still remembers, and
+            // a replica may stop if a command from its primary fails.
             None if args[0] == b"XIDMPRECORD" => {
                 let script: [&[u8]; 3] = [
                     b"EVAL",
@@ -428,12 +480,12 @@ impl Replica<'_> {
         self.queue(args)
     }
 
-    /// Leaves out a part of a value that the replica cannot hold, or fails unless the operator accepts that.
+    /// Leaves out something that the replica cannot hold, or fails unless the operator accepts that.
     fn lose(&mut self, loss: &'static str) -> Result<()> {
         if !self.accepts_loss {
             return Err(Error::UnfitReplica(format!(
-                "the replica would lose {loss}. It gets no further writes. Run the command again for a \
-                 newer server, or with --i-accept-loss"
+                "the replica would lose {loss}. It gets no further writes. To go on without that, run the \
+                 command again with --i-accept-loss"
             )));
         }
         self.omit(loss);

@@ -170,6 +170,6 @@ fn such_streams_survive_a_backup_and_go_back_to_redis() {
         });
         script(replica, "REPLICAOF NO ONE");
     }
-    assert_eq!(probe(new, "late").0, probe(port, "late").0);
+    assert_eq!(probe(new, "late"), probe(port, "late"));
     assert_eq!(claim("late"), ["1-1", "1-3"]);
 }

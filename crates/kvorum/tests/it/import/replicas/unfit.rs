@@ -10,10 +10,11 @@ use crate::import::backups::{json, one_node};
 use crate::import::files::{ask, everything, text};
 use crate::import::sources::script;
 use crate::import::{assert_same, connect};
-use crate::support::nodes::Node;
+use crate::support::nodes::{Node, wait_for_newest_level};
 use crate::support::process::{Running, TempDir, free_port, wait_for};
 use crate::support::resp::request;
 use crate::topology::moves::orders;
+use crate::transactions::{connect as plain, say};
 
 const REDIS_72: &str = "redis-server";
 
@@ -52,6 +53,8 @@ impl Pair {
 
     fn assert_fails_with(&mut self, wanted: &str) {
         let status = wait_for("the export's end", || {
+            let said = said(&self.dir);
+            assert!(!said.contains("has all its writes"), "{said}");
             self.serving.child.try_wait().unwrap()
         });
         let said = said(&self.dir);
@@ -174,7 +177,81 @@ fn a_replica_that_would_lose_a_part_of_a_value_stops_the_export() {
     }
 }
 
-/// No server of the tests has the modules, so this reads the stream itself.
+#[test]
+#[ignore = "needs Redis"]
+fn search_indexes_stay_behind_only_with_consent() {
+    let dir = TempDir::new();
+    let nodes = one_node(&dir, 2);
+    wait_for_newest_level(&nodes);
+    let start = |flags| Pair::start(&nodes, flags, REDIS_72, &[]);
+    let mut early = start(&[]).following();
+    script(nodes[0].redis_port(), "FT.CREATE i SCHEMA t TEXT; SET a 1");
+    let mut late = start(&[]);
+    let consenting = start(&["--i-accept-loss"]).following();
+    orders(&nodes, &["standby", "close"]);
+    early.assert_fails_with("would lose the search indexes");
+    late.assert_fails_with("would lose the search indexes");
+    wait_until_said(&consenting.dir, "its writes, except the search indexes");
+    assert_eq!(
+        [early.keys(), late.keys(), consenting.keys()],
+        ["", "own", "a"]
+    );
+}
+
+/// Attaches as a replica with modules, and runs `lines` at the cluster. Returns the replication stream up to
+/// the end of their changes. No server of the tests has the modules.
+fn stream_after(dir: &TempDir, nodes: &[Node], lines: &str) -> Vec<u8> {
+    let (_serving, master) = serve(dir, nodes, &["--with-modules"]);
+    let mut socket = TcpStream::connect(format!("127.0.0.1:{master}")).unwrap();
+    socket
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
+    socket.write_all(&request(&["PSYNC", "?", "-1"])).unwrap();
+    wait_until_said(dir, "sent a snapshot");
+    script(nodes[0].redis_port(), &format!("{lines}; SET last 1"));
+    let (mut stream, mut chunk) = (Vec::new(), vec![0; 1 << 20]);
+    wait_for("the changes", || {
+        let len = socket.read(&mut chunk).unwrap();
+        stream.extend_from_slice(&chunk[..len]);
+        let last = find(&stream, &request(&["SET", "last", "1"]))?;
+        find(&stream[last..], &request(&["EXEC"]))
+    });
+    stream
+}
+
+fn find(stream: &[u8], part: &[u8]) -> Option<usize> {
+    stream.windows(part.len()).position(|window| window == part)
+}
+
+/// RedisBloom takes a header, which has the item count, only for a new filter.
+#[test]
+fn a_changed_bloom_filter_is_created_anew() {
+    let dirs = [TempDir::new(), TempDir::new()];
+    let [nodes, copy] = dirs.each_ref().map(|dir| one_node(dir, 2));
+    wait_for_newest_level(&copy);
+    script(
+        nodes[0].redis_port(),
+        "BF.ADD filter a; PEXPIREAT filter 4102444800000",
+    );
+    let stream = stream_after(&dirs[0], &nodes, "BF.ADD filter b");
+    let start = find(&stream, &request(&["DEL", "filter"])).expect("a DEL");
+    let len = find(&stream[start..], b"*3\r\n$8\r\nREPLCONF").unwrap();
+    let mut socket = TcpStream::connect(("127.0.0.1", copy[0].redis_port())).unwrap();
+    socket.write_all(&stream[start..][..len]).unwrap();
+    socket.write_all(&request(&["QUIT"])).unwrap();
+    socket.read_to_end(&mut Vec::new()).unwrap();
+    let client = &mut plain(copy[0].redis_port());
+    let replies = [
+        "BF.CARD filter",
+        "BF.MEXISTS filter a b c",
+        "PEXPIRETIME filter",
+    ];
+    assert_eq!(
+        replies.map(|line| say(client, line)),
+        ["2", "1 1 0", "4102444800000"]
+    );
+}
+
 #[test]
 fn a_replica_with_modules_gets_their_commands_and_no_path_with_an_escape() {
     let dir = TempDir::new();
@@ -187,28 +264,14 @@ fn a_replica_with_modules_gets_their_commands_and_no_path_with_an_escape() {
         port,
         &format!("JSON.SET d[*] $ {first}; JSON.SET e $ {first}"),
     );
-    let (_serving, master) = serve(&dir, &nodes, &["--with-modules"]);
-    let mut socket = TcpStream::connect(format!("127.0.0.1:{master}")).unwrap();
-    socket
-        .set_read_timeout(Some(Duration::from_secs(60)))
-        .unwrap();
-    socket.write_all(&request(&["PSYNC", "?", "-1"])).unwrap();
-    wait_until_said(&dir, "sent a snapshot");
-    script(
-        port,
-        r#"JSON.SET d[*] $["a\\b"] 2; JSON.SET e $.long[7] 0; BF.ADD filter a"#,
-    );
-    let wanted = [
+    let lines = r#"JSON.SET d[*] $["a\\b"] 2; JSON.SET e $.long[7] 0; BF.ADD filter a"#;
+    let stream = stream_after(&dir, &nodes, lines);
+    for wanted in [
         request(&["JSON.SET", "d[*]", "$", &document(2)]),
         request(&["JSON.SET", "e", r#"$["long"][7]"#, "0"]),
         b"BF.LOADCHUNK".to_vec(),
-    ];
-    let (mut stream, mut chunk) = (Vec::new(), vec![0; 1 << 20]);
-    wait_for("the changes", || {
-        let len = socket.read(&mut chunk).unwrap();
-        stream.extend_from_slice(&chunk[..len]);
-        let has = |part: &Vec<u8>| stream.windows(part.len()).any(|window| window == part);
-        assert!(!has(&br#"$["a"#.to_vec()));
-        wanted.iter().all(has).then_some(())
-    });
+    ] {
+        assert!(find(&stream, &wanted).is_some());
+    }
+    assert_eq!(find(&stream, br#"$["a"#), None);
 }
