@@ -162,6 +162,9 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
         Err(_) => pin.leave(),
     }
     let (mut report, indexes) = done?;
+    if !is_whole && indexes.is_empty() {
+        check_match(&report, &backup)?;
+    }
     report.seconds = began.elapsed().as_secs_f64();
     Ok(Restored {
         backup,
@@ -243,13 +246,19 @@ impl Restore<'_> {
         load(plan, &mut import, replayed, &|| Ok(()))?;
         let report = import.report;
         check_report(&report)?;
-        if report.copied + report.same + report.ended == 0 && report.kept.is_empty() {
-            notice(&format!(
-                "warning: backup {} has no key that matches. Check the pattern, or give an earlier --at",
-                backup.name()
-            ));
-        }
         Ok((report, restore_missing(nodes, &backup.rows, options)?))
+    }
+}
+
+/// Fails if no key of the backup has matched the pattern.
+fn check_match(report: &Report, backup: &Backup) -> Result<()> {
+    match report.copied + report.same + report.ended == 0 && report.kept.is_empty() {
+        true => Err(failed!(
+            "backup {} has no key that matches, so nothing is restored. Check the pattern, or give an \
+             earlier --at",
+            backup.name()
+        )),
+        false => Ok(()),
     }
 }
 

@@ -19,7 +19,7 @@ use super::batch::{Definitions, Header};
 use super::frames::{Command, Spool, each_command};
 use super::is_late;
 use crate::backup::restore::Options;
-use crate::backup::{Backup, Folder, name_of_moment, time_of};
+use crate::backup::{Backup, Folder, name_of_moment, record, time_of};
 use crate::dump::{Dump, Server, scratch_file};
 use crate::error::{Error, Result, failed};
 use crate::file::aof::KeySet;
@@ -79,11 +79,7 @@ impl<'a> Changes<'a> {
                 .as_ref()
                 .is_some_and(|end| end.moment_ms < last.moment_ms)
         {
-            notice(&format!(
-                "warning: the journal has no marks after backup {}",
-                last.name()
-            ));
-            check_age(options, last.moment_ms, base.every_ms.unwrap_or(0), None)?;
+            check_alone(last, base, is_cut, options)?;
             return Ok(None);
         } else if let Some(end) =
             newest.filter(|end| options.at > Some(end.moment_ms + end.every_ms))
@@ -196,6 +192,25 @@ impl<'a> Changes<'a> {
         replayed.files = workers.into_iter().flat_map(|(_, files)| files).collect();
         pool.finish().map(|()| replayed)
     }
+}
+
+/// Checks a restore of the backup `last`, after which the journal has no marks. `base` is the newest base up
+/// to that backup, and `is_cut` says that its batches are gone.
+fn check_alone(last: &Backup, base: &Backup, is_cut: bool, options: &Options) -> Result<()> {
+    let (name, every_ms) = (last.name(), base.every_ms.unwrap_or(0));
+    // A base always had a journal. A manual backup had one too, unless the base's schedule had ended.
+    let is_beside_schedule =
+        last.every_ms.is_none() && !record::is_late(last.moment_ms - base.moment_ms, every_ms);
+    if last.journal.is_some() || is_cut && is_beside_schedule {
+        return Err(failed!(
+            "the journal after backup {name} is gone, so later writes would be missing. To restore that \
+             backup alone, give --at {name}"
+        ));
+    }
+    notice(&format!(
+        "warning: the journal has no marks after backup {name}"
+    ));
+    check_age(options, last.moment_ms, every_ms, None)
 }
 
 /// Warns if the newest restorable state (at `known_ms`) is over two journal intervals (`every_ms`) older than

@@ -196,8 +196,42 @@ fn a_time_in_an_outage_is_refused_and_an_idle_time_is_not() {
         );
         assert_eq!(say(client, "GET a"), value);
     }
-    let said = warnings(&nodes, folder, &["--match", "typo"]);
+}
+
+#[test]
+fn a_pattern_without_a_match_fails() {
+    let dir = TempDir::new();
+    let (nodes, folder) = (one_node(&dir, 1), &dir.path().join("backups"));
+    script(nodes[0].redis_port(), "SET user:1 a");
+    back_up(&nodes, folder, &[]);
+    let said = is_refused(
+        &nodes,
+        &["restore", "--from", text(folder), "--match=usr:*"],
+    );
     assert!(said.contains("has no key that matches"), "{said}");
+    restore(&nodes, folder, &["--match=user:*"]);
+}
+
+#[test]
+fn a_backup_without_its_journal_is_restored_only_by_name() {
+    let (dir, other_dir) = (TempDir::new(), TempDir::new());
+    let folder = &dir.path().join("backups");
+    let (nodes, other) = (source(&dir, 1, folder, &[]), one_node(&other_dir, 1));
+    script(nodes[0].redis_port(), "SET early 1");
+    orders(&nodes, &["backup", "base"]);
+    script(nodes[0].redis_port(), "SET late 1");
+    let late = format!("--at={}", name_of_moment(next_mark(&nodes)));
+    drop(nodes);
+    fs::remove_dir_all(folder.join("journal")).unwrap();
+    let client = &mut connect(other[0].redis_port());
+    for at in [&[][..], &[late.as_str()]] {
+        let said = is_refused(&other, &[&["restore", "--from", text(folder)], at].concat());
+        assert!(said.contains("is gone"), "{said}");
+        assert_eq!(say(client, "DBSIZE"), "0");
+        restore(&other, folder, &["--at", name_after(&said, "give --at ")]);
+        assert_eq!(say(client, "KEYS *"), "early");
+        say(client, "FLUSHALL");
+    }
 }
 
 /// The phase and the token of the command that restores.
