@@ -128,10 +128,11 @@ impl<'a> Live<'a> {
     /// Fails if `--prune` would empty the cluster, or one of its databases that the operator may not mean.
     fn check_prune(&mut self) -> Result<()> {
         let runtime = self.runtime;
-        let is_empty = runtime.block_on(self.is_source_empty())?;
+        let is_first_empty = runtime.block_on(self.is_first_empty())?;
         let target = &mut self.import.target;
         let cluster = &mut Cluster { runtime, target };
-        if is_empty {
+        let with_keys = &self.pairs[usize::from(is_first_empty)..];
+        if with_keys.is_empty() {
             return extra::refuse_any(cluster, self.databases.clone());
         }
         for database in self
@@ -140,7 +141,7 @@ impl<'a> Live<'a> {
             .filter(|_| !self.options.all_databases)
         {
             cluster.target.select(database);
-            if self.pairs.iter().all(|pair| pair.to != database) && cluster.count()? > 0 {
+            if with_keys.iter().all(|pair| pair.to != database) && cluster.count()? > 0 {
                 return Err(failed!(
                     "the source has no keys in database {database}, so --prune would empty it in the cluster. \
                      Nothing was changed. Add --all-databases to allow that, or name one database in the URL"
@@ -150,13 +151,14 @@ impl<'a> Live<'a> {
         Ok(())
     }
 
-    async fn is_source_empty(&mut self) -> Result<bool> {
+    /// Returns true if the source's first database has no keys. The other pairs all have some.
+    async fn is_first_empty(&mut self) -> Result<bool> {
         let mut keys = 0;
         for source in &mut self.sources {
             source.select(self.pairs[0].from).await?;
             keys += source.keys().await?;
         }
-        Ok(keys == 0 && self.pairs.len() == 1)
+        Ok(keys == 0)
     }
 
     /// Selects a database on both sides, to copy or compare its keys. `done` labels the progress line.
