@@ -44,12 +44,17 @@ pub struct Shard {
     pub slots: SlotSet,
 }
 
+/// A node's address, and a command for it that is to run while all shards are paused.
+pub type Errand<'a> = (&'a str, &'a [&'a [u8]]);
+
 /// A cluster-wide snapshot: one snapshot of each shard, all showing the same moment.
 pub struct Mark {
     /// The latest of the shards' clocks when their snapshots were taken, in milliseconds since 1970.
     pub clock_ms: u64,
     /// The slots with keys locked by unfinished cross-shard requests. Empty if the snapshot waited for those.
     pub lent: SlotSet,
+    /// The reply to the [`Errand`], if there was one.
+    pub reply: Option<Vec<u8>>,
 }
 
 /// Why an attempt at a cluster-wide snapshot failed. The caller must drop any shard snapshots that it took.
@@ -102,9 +107,10 @@ pub async fn try_once(
     shards: &[Shard],
     hold_ms: u64,
     is_forced: bool,
+    errand: Option<Errand<'_>>,
 ) -> Result<Mark, Failure> {
     let mut shards = Vec::from_iter(shards);
-    let marked = pin_and_check(cluster, &shards, hold_ms, is_forced).await;
+    let marked = pin_and_check(cluster, &shards, hold_ms, is_forced, errand).await;
     // Resume writes at each reachable primary by sending END. The others resume when their pause expires.
     for primary in BTreeSet::from_iter(shards.iter().map(|&shard| &shard.primary)) {
         let link = tokio::time::timeout(Duration::from_millis(hold_ms), cluster.link(primary));
@@ -121,12 +127,18 @@ async fn pin_and_check(
     shards: &[&Shard],
     hold_ms: u64,
     is_forced: bool,
+    errand: Option<Errand<'_>>,
 ) -> Result<Mark, Failure> {
     if !is_forced {
         query_all(cluster, shards, |_| format!("CALM {}", 2 * hold_ms)).await?;
     }
     let begin = if is_forced { "FORCE" } else { "BEGIN" };
     let begun = query_all(cluster, shards, |view| format!("{begin} {view} {hold_ms}")).await?;
+    let mut reply = None;
+    if let Some((address, args)) = errand {
+        let answered = cluster.query_at(address, args).await;
+        reply = Some(answered.map_err(|error| Failure::Spoiled(error.to_string()))?);
+    }
     let checks = query_all(cluster, shards, |view| format!("CHECK {view}")).await?;
     if checks.iter().any(|check| number(check) != Some(1)) {
         return Err(Failure::Late(hold_ms));
@@ -142,7 +154,11 @@ async fn pin_and_check(
         lent.extend(forced.iter().flat_map(|forced| forced.slots.runs()));
     }
     let lent = SlotSet::of_runs(lent);
-    Ok(Mark { clock_ms, lent })
+    Ok(Mark {
+        clock_ms,
+        lent,
+        reply,
+    })
 }
 
 /// Sends one `KVORUM.MARK` subcommand to all shards concurrently, and returns their results. `step` makes the

@@ -8,11 +8,12 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Instant;
 
 use kvorum_base::name::DATABASES;
 use kvorum_client::Runtime;
-use kvorum_kv::catalog::Catalog;
+use kvorum_kv::catalog::{Catalog, LIBRARY_ROW, rows_of};
 use kvorum_rdb::{Dialect, Version};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
@@ -24,9 +25,9 @@ use crate::error::{Error, Result, failed};
 use crate::indexes;
 use crate::libraries::Libraries;
 use crate::modules::Modules;
+use crate::moment::Moment;
 use crate::moment::nodes::Nodes;
 use crate::moment::pages::Pages;
-use crate::moment::{Moment, View};
 use crate::progress::Progress;
 use crate::report::Named;
 use crate::store::Cluster;
@@ -107,16 +108,11 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Report> {
     for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
         runtime.spawn(remove_at(kind, unfinished.clone()));
     }
-    let complete = |report: Report| {
+    let complete = |(report, catalog): (Report, Option<Arc<Catalog>>)| {
         if !options.accepts_loss {
             report.refuse_losses()?;
         }
-        let catalog =
-            match Nodes::find(runtime, connector).and_then(|mut found| found.0.put_rows(&[])) {
-                _ if options.pattern.is_some() => None,
-                Err(_) if report.no_moment.is_some() => None,
-                catalog => Some(catalog?),
-            };
+        let catalog = catalog.filter(|_| options.pattern.is_none());
         publish(&file, &unfinished, &path).map_err(unwritten(&path))?;
         let search_file = catalog
             .as_ref()
@@ -169,25 +165,26 @@ async fn remove_at(kind: SignalKind, unfinished: PathBuf) {
     }
 }
 
-/// Writes a point-in-time snapshot if possible, and otherwise, if allowed, one key after another.
+/// Writes a point-in-time snapshot if possible, and otherwise, if allowed, one key after another. Also
+/// returns the catalog with the search indexes, if it can be read.
 fn write(
     cluster: &mut Cluster<'_>,
     connector: &Connector,
     file: &File,
     options: &Options,
-) -> Result<Report> {
+) -> Result<(Report, Option<Arc<Catalog>>)> {
     let began = Instant::now();
     let moment = Nodes::find(cluster.runtime, connector)
-        .and_then(|(mut nodes, _)| Ok((Moment::take(&mut nodes)?.views, nodes)));
+        .and_then(|(mut nodes, _)| Ok((Moment::take(&mut nodes)?, nodes)));
     let why = match moment {
-        Ok((views, mut nodes)) => {
-            let written = nodes.keeping(&views, |nodes| {
-                write_from(cluster, Some((nodes, &views)), file, options, began)
+        Ok((moment, mut nodes)) => {
+            let written = nodes.keeping(&moment.views, |nodes| {
+                write_from(cluster, Some((nodes, &moment)), file, options, began)
             });
-            nodes.let_go(&views);
+            nodes.let_go(&moment.views);
             match written {
                 Err(why @ Error::ViewLost) => why,
-                written => return written,
+                written => return Ok((written?, Some(moment.catalog))),
             }
         }
         Err(why) => why,
@@ -199,17 +196,19 @@ fn write(
              one key after another, without search indexes"
         ));
     }
-    let report = write_from(cluster, None, file, options, began)?;
-    Ok(Report {
+    let report = Report {
         no_moment: Some(why.to_string()),
-        ..report
-    })
+        ..write_from(cluster, None, file, options, began)?
+    };
+    let found = Nodes::find(cluster.runtime, connector);
+    let catalog = found.and_then(|(mut nodes, _)| nodes.put_rows(&[]));
+    Ok((report, catalog.ok().map(Arc::new)))
 }
 
-/// Writes the whole RDB file, from the shard snapshots `views` if given, or else from the live keys.
+/// Writes the whole RDB file, from the snapshot `moment` if given, or else from the live keys.
 fn write_from(
     cluster: &mut Cluster<'_>,
-    views: Option<(&mut Nodes<'_>, &[View])>,
+    moment: Option<(&mut Nodes<'_>, &Moment)>,
     file: &File,
     options: &Options,
     began: Instant,
@@ -224,19 +223,20 @@ fn write_from(
     let mut progress = Progress::new("wrote", total);
     let mut dump = Dump::new(file, &options.to, options.server, &mut progress);
     dump.modules.clone_from(&options.modules);
-    let libraries = match options.pattern {
-        None => cluster
-            .runtime
-            .block_on(Libraries::of_cluster(cluster.target))?,
-        Some(_) => Libraries::default(),
-    };
+    let mut libraries = Libraries::default();
+    match &moment {
+        _ if options.pattern.is_some() => {}
+        Some((_, moment)) => rows_of(moment.catalog.rows(), LIBRARY_ROW)
+            .for_each(|(_, source)| libraries.add(source.to_vec())),
+        None => libraries = (cluster.runtime).block_on(Libraries::of_cluster(cluster.target))?,
+    }
     for source in libraries.sources() {
         dump.add_library(source);
     }
-    let added = match views {
-        Some((nodes, views)) => {
+    let added = match moment {
+        Some((nodes, moment)) => {
             let add = |view| dump.add_pages(Pages::new(nodes, view, None, pattern));
-            views.iter().try_for_each(add)
+            moment.views.iter().try_for_each(add)
         }
         None => {
             let mut used = (0..DATABASES).filter(|database| counts[usize::from(*database)] > 0);

@@ -163,7 +163,7 @@ impl Store {
 
     /// Tries once to take a consistent snapshot of these shards: see [`mark::try_once`].
     pub(crate) fn mark(&mut self, shards: &[Shard], hold_ms: u64) -> Result<Mark, Failure> {
-        self.wait(async |cluster| Ok(mark::try_once(cluster, shards, hold_ms, false).await))
+        self.wait(async |cluster| Ok(mark::try_once(cluster, shards, hold_ms, false, None).await))
             .unwrap_or_else(|error| Err(Failure::Spoiled(error.into())))
     }
 

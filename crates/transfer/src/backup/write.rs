@@ -13,7 +13,7 @@ use kvorum_base::SlotSet;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::words::counted;
 use kvorum_client::Runtime;
-use kvorum_kv::catalog::{LIBRARY_ROW, rows_of};
+use kvorum_kv::catalog::{Catalog, LIBRARY_ROW, rows_of};
 use kvorum_rdb::Version;
 use kvorum_secret::to_hex;
 
@@ -195,7 +195,9 @@ fn back_up(
         None if topology.lacks_primary => Moment::force(nodes, connector),
         None => Moment::take(nodes),
     };
-    let mut backup = list_of(moment.map_err(not_made)?, topology, last.as_ref(), order);
+    let moment = moment.map_err(not_made)?;
+    let catalog = Arc::clone(&moment.catalog);
+    let mut backup = list_of(moment, topology, last.as_ref(), order);
     backup.journal = lent.as_ref().map(|(batch, _)| *batch);
     // Ask which databases are range-partitioned only now: one may have switched just before the snapshot.
     backup.ordered = connector.topology().map_err(not_made)?.ordered;
@@ -214,6 +216,7 @@ fn back_up(
         fill(
             &mut backup,
             nodes,
+            &catalog,
             location,
             order,
             parent,
@@ -357,12 +360,12 @@ fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
 fn fill(
     backup: &mut Backup,
     nodes: &mut Nodes<'_>,
+    catalog: &Catalog,
     location: &Location,
     order: &Order,
     parent: Option<&Backup>,
     logical_bytes: u64,
 ) -> Result<()> {
-    let catalog = nodes.put_rows(&[])?;
     let rows = catalog
         .rows()
         .iter()

@@ -90,6 +90,7 @@ impl<'a> Tracker<'a> {
             clock_ms: 0,
             keys: 0,
             uncertain: SlotSet::none(),
+            catalog: Arc::default(),
         };
         let definitions = Definitions::default();
         self.accept(Some(Arc::new(Mark {
@@ -208,7 +209,7 @@ impl<'a> Link<'a> {
     }
 
     /// Adds the cluster-wide state to a snapshot. Function libraries come from the shard snapshots; users and
-    /// settings are not stored in shards, so their current values are read.
+    /// settings from the snapshot's catalog.
     fn describe(&mut self, mut moment: Moment) -> Result<Mark> {
         let replies = self.nodes.query_primaries(&moment.views, |at, view| {
             let known = self.catalogs[at].version().to_string();
@@ -238,7 +239,7 @@ impl<'a> Link<'a> {
         let closed = pinned.rows().get(CLOSED_ROW);
         let are_alike =
             (self.catalogs.iter()).all(|catalog| catalog.rows().get(CLOSED_ROW) == closed);
-        let original = self.nodes.put_rows(&[])?;
+        let original = &moment.catalog;
         let rows = original
             .rows()
             .iter()
@@ -251,7 +252,7 @@ impl<'a> Link<'a> {
                 .map(|(name, value)| (name.to_vec(), value.to_vec()))
                 .collect(),
             password_hash: None,
-            history: Row::of(&original).history,
+            history: Row::of(original).history,
         };
         let closed = closed
             .filter(|_| are_alike)

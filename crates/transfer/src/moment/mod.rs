@@ -4,8 +4,11 @@ pub(crate) mod keeper;
 pub(crate) mod nodes;
 pub(crate) mod pages;
 
+use std::sync::Arc;
+
 use kvorum_base::SlotSet;
 use kvorum_client::mark::{self, Backoff, Failure};
+use kvorum_kv::Catalog;
 use kvorum_secret::{random, to_hex};
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +62,8 @@ pub(crate) struct Moment {
     pub(crate) keys: u64,
     /// The slots that a cross-shard transaction was using. The snapshot may have only some of its writes.
     pub(crate) uncertain: SlotSet,
+    /// The functions, search indexes, users and settings of that moment.
+    pub(crate) catalog: Arc<Catalog>,
 }
 
 impl Moment {
@@ -131,12 +136,13 @@ impl Moment {
             slots: view.slots(),
         };
         let marked = nodes.mark(&Vec::from_iter(views.iter().map(shard)), hold_ms, is_forced);
-        let mark = marked.inspect_err(|_| nodes.let_go(&views))?;
+        let (mark, catalog) = marked.inspect_err(|_| nodes.let_go(&views))?;
         Ok(Self {
             views,
             clock_ms: mark.clock_ms,
             keys: shards.iter().map(|shard| shard.keys).sum(),
             uncertain: mark.lent,
+            catalog: Arc::new(catalog),
         })
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use kvorum_base::SlotSet;
-use kvorum_client::mark::{self, Failure, Mark};
-use kvorum_client::{Cluster, Login, Purpose, Runtime};
+use kvorum_client::mark::{self, FIRST_HOLD_MS, Failure, Mark};
+use kvorum_client::{Cluster, Login, Purpose, Runtime, reply_text};
 use kvorum_kv::Catalog;
 use kvorum_resp::answer::Elements;
 use kvorum_resp::covered::{Covered, slot_args};
@@ -19,6 +19,8 @@ use crate::topology::{Connector, Topology};
 
 /// How long a request about a shard snapshot is retried. Giving up is safe, since snapshots expire anyway.
 const BRIEFLY: Duration = Duration::from_secs(5);
+
+const CATALOG_CHANGED: &str = "functions, indexes, users or settings have changed meanwhile";
 
 /// One shard's reply to a cluster-wide command: the slots covered, its primary's address, and the result.
 pub(crate) struct ShardReply {
@@ -76,15 +78,34 @@ impl<'a> Nodes<'a> {
         self.cluster.reply_timeout = BRIEFLY;
     }
 
-    /// Tries once to take a consistent snapshot of these shards: see [`mark::try_once`].
+    /// Tries once to take a consistent snapshot of these shards: see [`mark::try_once`]. Also returns the
+    /// catalog of that moment.
+    ///
+    /// The catalog may be large, so a first attempt reads it before and after the pause of writes, and fails
+    /// if it has changed. Later attempts read it during the pause, or steady changes would spoil them all.
     pub(super) fn mark(
         &mut self,
         shards: &[mark::Shard],
         hold_ms: u64,
         is_forced: bool,
-    ) -> Result<Mark, Failure> {
-        let marked = mark::try_once(&mut self.cluster, shards, hold_ms, is_forced);
-        self.runtime.block_on(marked)
+    ) -> Result<(Mark, Catalog), Failure> {
+        let failure = |error| match error {
+            Error::Reply(text) => Failure::Refused(text),
+            error => Failure::Spoiled(error.to_string()),
+        };
+        let request = kvorum_kv::putting(&[]);
+        let read = Vec::from_iter(request.as_args().iter());
+        let (manager, before) = self.query_primary(&read, TIMEOUT).map_err(failure)?;
+        let errand = (hold_ms > FIRST_HOLD_MS).then_some((&manager[..], &read[..]));
+        let marked = mark::try_once(&mut self.cluster, shards, hold_ms, is_forced, errand);
+        let mut mark = self.runtime.block_on(marked)?;
+        let reply = match mark.reply.take() {
+            Some(reply) => reply,
+            None if self.query_primary(&read, TIMEOUT).map_err(failure)?.1 == before => before,
+            None => return Err(Failure::Spoiled(CATALOG_CHANGED.to_owned())),
+        };
+        let catalog = catalog_in(&reply).map_err(|_| Failure::Spoiled(reply_text(&reply)))?;
+        Ok((mark, catalog))
     }
 
     /// Sends a short request to the primary of each shard snapshot in `views`, and only then waits for the
@@ -179,11 +200,7 @@ impl<'a> Nodes<'a> {
     fn put_rows_within(&mut self, rows: &[[Vec<u8>; 3]], timeout: Duration) -> Result<Catalog> {
         let args = kvorum_kv::putting(rows);
         let (_, reply) = self.query_primary(&args.as_args().iter().collect::<Vec<_>>(), timeout)?;
-        let mut elements = Elements::new(&reply);
-        elements.array().ok_or(Error::Protocol)?;
-        elements.integer().ok_or(Error::Protocol)?;
-        let catalog = elements.text().ok_or(Error::Protocol)?;
-        Ok(Catalog::decode(catalog).unwrap_or_default())
+        catalog_in(&reply)
     }
 
     /// Keeps these shard snapshots alive for `life` from now. Ignores shards that do not answer.
@@ -261,4 +278,13 @@ impl<'a> Nodes<'a> {
         self.cover(&kvorum_kv::installing(catalog.encoded()))
             .map(drop)
     }
+}
+
+/// Parses a reply to `KVORUM.CATALOG PUT`.
+fn catalog_in(reply: &[u8]) -> Result<Catalog> {
+    let mut elements = Elements::new(reply);
+    elements.array().ok_or(Error::Protocol)?;
+    elements.integer().ok_or(Error::Protocol)?;
+    let catalog = elements.text().ok_or(Error::Protocol)?;
+    Ok(Catalog::decode(catalog).unwrap_or_default())
 }

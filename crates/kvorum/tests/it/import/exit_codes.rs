@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::backups::{is_refused, one_node};
+use super::backups::{back_up, is_refused, json, name, one_node, restore};
 use super::files::text;
 use super::sources::script;
 use crate::support::nodes::{Node, wait_for_newest_level};
@@ -83,6 +83,63 @@ fn an_import_covers_all_databases_and_fails_without_the_indexes() {
         let said = is_refused(&nodes, &["import", "--replace", "--from", &limited]);
         assert!(said.contains(&command.to_uppercase()), "{said}");
     }
+}
+
+#[test]
+fn a_prune_empties_database_0_only_with_consent() {
+    let (_dirs, [source, nodes]) = two_clusters();
+    script(source[0].redis_port(), "SELECT 1; SET a 1");
+    script(nodes[0].redis_port(), "SET own 1");
+    let from = format!("--from=redis://127.0.0.1:{}", source[0].redis_port());
+    let (prune, client) = (
+        ["import", "--replace", "--prune", &from],
+        &mut connect(nodes[0].redis_port()),
+    );
+    let said = is_refused(&nodes, &prune);
+    assert!(said.contains("no keys in database 0"), "{said}");
+    assert_eq!(say(client, "DBSIZE"), "1");
+    orders(&nodes, &[&prune[..], &["--all-databases"]].concat());
+    assert_eq!(say(client, "DBSIZE"), "0");
+}
+
+/// A client adds a word to a dictionary and then a key, again and again. So no moment has more keys than
+/// words, or two words more than keys.
+#[test]
+fn an_export_and_a_backup_have_the_definitions_of_their_moment() {
+    let (dirs, [nodes, other]) = two_clusters();
+    let (file, folder) = (dirs[0].path().join("dump.rdb"), dirs[0].path().join("all"));
+    let writer = &mut connect(nodes[0].redis_port());
+    let mut add = |number: u32| {
+        assert_eq!(say(writer, &format!("FT.DICTADD d word{number}")), "1");
+        assert_eq!(say(writer, &format!("SET key{number} 1")), "OK");
+    };
+    add(0);
+    let take = || {
+        let said = orders(&nodes, &["export", "--json", "--to", text(&file)]);
+        let words = fs::read_to_string(file.with_added_extension("search")).unwrap();
+        let keys = json(&said)["keys"].to_string();
+        ((keys, words), back_up(&nodes, &folder, &["--full"]))
+    };
+    let taken = std::thread::scope(|threads| {
+        let taker = threads.spawn(|| [(); 3].map(|()| take()));
+        (1..).take_while(|_| !taker.is_finished()).for_each(add);
+        taker.join().unwrap()
+    });
+    let client = &mut connect(other[0].redis_port());
+    let mut counts = Vec::new();
+    for (exported, backup) in taken {
+        restore(&other, &folder, &["--at", name(&backup)]);
+        let restored = (say(client, "DBSIZE"), say(client, "FT.DICTDUMP d"));
+        counts.push([exported, restored].map(|(keys, words)| {
+            (
+                keys.parse::<usize>().unwrap(),
+                words.matches("word").count(),
+            )
+        }));
+        say(client, "FLUSHALL");
+    }
+    let has_existed = |(keys, words): &(usize, usize)| (*keys..=keys + 1).contains(words);
+    assert!(counts.iter().flatten().all(has_existed), "{counts:?}");
 }
 
 #[test]
