@@ -45,6 +45,9 @@ pub enum Error {
     /// The caller cannot use the answer, for this reason.
     #[error("{0}")]
     Unusable(String),
+    /// The errors of all servers that were asked.
+    #[error("{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("; "))]
+    Several(Vec<Self>),
     #[error(transparent)]
     Start(#[from] crate::Error),
 }
@@ -56,10 +59,13 @@ impl Error {
         matches!(self, Self::Status(400..500, _) | Self::NeedsTls(_))
     }
 
-    /// Returns whether the node has refused the request's credentials.
+    /// Returns whether a node has refused the request's credentials.
     #[must_use]
     pub fn is_denied(&self) -> bool {
-        matches!(self, Self::Status(401 | 403, _))
+        match self {
+            Self::Several(errors) => errors.iter().any(Self::is_denied),
+            _ => matches!(self, Self::Status(401 | 403, _)),
+        }
     }
 }
 
@@ -113,15 +119,15 @@ pub fn post<T: DeserializeOwned>(
 pub fn query_any<T>(
     addresses: &[String],
     ask: impl Fn(&str) -> Result<T, Error>,
-) -> Result<T, String> {
+) -> Result<T, Error> {
     let mut errors = Vec::new();
     for address in addresses {
         match ask(address) {
             Ok(answer) => return Ok(answer),
-            Err(error) => errors.push(error.to_string()),
+            Err(error) => errors.push(error),
         }
     }
-    Err(errors.join("; "))
+    Err(Error::Several(errors))
 }
 
 fn read<T: DeserializeOwned>(address: &str, body: &[u8]) -> Result<T, Error> {

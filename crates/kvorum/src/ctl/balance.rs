@@ -41,13 +41,14 @@ pub(super) fn run(nodes: &[String], command: &Command, access: &Access) -> Resul
 pub(super) fn set(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
     give(nodes, order, access).map_err(|error| match layout(nodes) {
         // A new cluster cannot balance for a moment either, which must not hide a lack of credentials.
-        _ if error.contains("secret") => error,
-        Ok(layout) if layout.balancing.mode == Mode::Unavailable => NOT_BEGUN.to_owned(),
-        _ => error,
+        Ok(layout) if layout.balancing.mode == Mode::Unavailable && !error.is_denied() => {
+            NOT_BEGUN.to_owned()
+        }
+        _ => error.into(),
     })
 }
 
-fn fetch(nodes: &[String]) -> Result<Balance, String> {
+fn fetch(nodes: &[String]) -> Result<Balance, Error> {
     client::query_any(nodes, |node| match client::get_soon(node, PATH) {
         // A node of release 0.4.0 lacks this HTTP endpoint. While such a node runs, balancing is unavailable.
         Err(Error::Status(404, _)) => Ok(Balance::default()),
@@ -67,7 +68,7 @@ pub(super) fn summary(survey: &Survey) -> Vec<String> {
     let mut lines = Vec::from_iter(note.map(str::to_owned));
     let mut loads = survey.statuses().flat_map(|status| &status.load);
     if loads.any(|load| !load.hot_keys.is_empty())
-        && let Ok(balance) = survey.entrances().and_then(|nodes| fetch(&nodes))
+        && let Ok(balance) = survey.entrances().and_then(|nodes| Ok(fetch(&nodes)?))
     {
         lines.extend(balance.hot_keys.iter().map(hot_key_line));
     }

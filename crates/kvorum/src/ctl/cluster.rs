@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use kvorum_base::words::counted;
 use kvorum_secret::Secret;
-use kvorum_server::control::client;
+use kvorum_server::control::client::{self, Error};
 use kvorum_server::control::cluster::{Carried, ClusterLayout, ConfigInfo, Given, Issuer, Order};
 use kvorum_server::control::health::group_name;
 use kvorum_server::control::status::{MoveStatus, ProcessStatus};
@@ -143,7 +143,7 @@ pub(super) fn shards(named: &[String], command: Shards, access: &Access) -> Resu
         Shards::Remove { shard: shards } => {
             let nodes = entrances(named)?;
             let mut orders = shards.into_iter().map(|shard| Order::RemoveShard { shard });
-            return orders.try_for_each(|order| give(&nodes, &order, access));
+            return Ok(orders.try_for_each(|order| give(&nodes, &order, access))?);
         }
         Shards::Move { slots, shard } => Order::MoveSlots {
             slots: runs(&slots)?,
@@ -158,7 +158,7 @@ pub(super) fn shards(named: &[String], command: Shards, access: &Access) -> Resu
         }
         Shards::Replicas { shard, replicas } => Order::SetReplicas { shard, replicas },
     };
-    give(&entrances(named)?, &order, access)
+    Ok(give(&entrances(named)?, &order, access)?)
 }
 
 pub(super) fn moves(nodes: &[String], command: &Moves, access: &Access) -> Result<(), String> {
@@ -168,12 +168,16 @@ pub(super) fn moves(nodes: &[String], command: &Moves, access: &Access) -> Resul
         Moves::Limit { per_node: true, .. } => Order::LIMITS_PER_NODE,
         Moves::Limit { moves, changes, .. } => Order::Configure { moves, changes },
     };
-    give(nodes, &order, access)
+    Ok(give(nodes, &order, access)?)
 }
 
 pub(super) fn primary(nodes: &[String], command: Primary, access: &Access) -> Result<(), String> {
     let Primary::Transfer { shard, node } = command;
-    give(nodes, &Order::TransferPrimary { shard, node }, access)
+    Ok(give(
+        nodes,
+        &Order::TransferPrimary { shard, node },
+        access,
+    )?)
 }
 
 pub(super) fn config(nodes: &[String], command: &Config, access: &Access) -> Result<(), String> {
@@ -201,7 +205,8 @@ fn replicas_default(nodes: &[String]) -> Result<u8, String> {
 }
 
 pub(super) fn layout(nodes: &[String]) -> Result<ClusterLayout, String> {
-    client::query_any(nodes, |node| client::get(node, "/api/v1/cluster"))
+    let ask = |node: &str| client::get(node, "/api/v1/cluster");
+    Ok(client::query_any(nodes, ask)?)
 }
 
 fn list_shards(nodes: &[String], access: &Access) -> Result<(), String> {
@@ -217,7 +222,7 @@ fn list_shards(nodes: &[String], access: &Access) -> Result<(), String> {
 const GIVES_MAX: usize = 3;
 
 /// Submits an admin request, and prints the reply and a note on the work that remains.
-pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
+pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(), Error> {
     let carried = submit(nodes, order, access)?;
     match access.json {
         true => print_json(&carried)?,
@@ -231,7 +236,7 @@ pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(
 
 /// Submits an admin request through any node that accepts it. The request has an idempotency token, so it can
 /// be retried after an unknown outcome, and is executed once.
-pub(super) fn submit(nodes: &[String], order: &Order, access: &Access) -> Result<Carried, String> {
+pub(super) fn submit(nodes: &[String], order: &Order, access: &Access) -> Result<Carried, Error> {
     let secret = access.secret()?;
     let secret = secret.as_ref();
     let nothing = serde_json::json!({});
@@ -250,7 +255,7 @@ pub(super) fn submit(nodes: &[String], order: &Order, access: &Access) -> Result
         let node = tries.next().expect("at least one");
         match client::post(node, "/api/v1/admin/cluster", &given, secret) {
             Ok(carried) => return Ok(carried),
-            Err(error) if error.is_refusal() || tries.peek().is_none() => return Err(error.into()),
+            Err(error) if error.is_refusal() || tries.peek().is_none() => return Err(error),
             Err(error) => eprintln!("{error}; asking again"),
         }
     }

@@ -66,7 +66,7 @@ pub(super) fn drain(
     for (done, &node) in nodes.iter().enumerate() {
         submit(&entrances, &Order::DrainNode { node, draining }, access).map_err(
             |why| match done {
-                0 => why,
+                0 => why.to_string(),
                 _ => format!(
                     "{why}. The order holds for {} so far: repeat the command",
                     named("node", &nodes[..done])

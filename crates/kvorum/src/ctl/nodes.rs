@@ -52,7 +52,11 @@ pub(super) fn run(named: &[String], command: &Nodes, access: &Access) -> Result<
             }
             let node = target.node.expect("clap requires a node or a host");
             note_shared_address(&survey, node);
-            give(&entrances, &Order::DrainNode { node, draining }, access)
+            Ok(give(
+                &entrances,
+                &Order::DrainNode { node, draining },
+                access,
+            )?)
         }
         Nodes::Remove { node } => {
             let (survey, entrances) = poll()?;

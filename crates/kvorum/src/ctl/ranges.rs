@@ -91,7 +91,11 @@ pub(super) fn run(named: &[String], options: &Options, access: &Access) -> Resul
                 .ok_or(UNKNOWN_RANGE)?
                 .slot;
             let (slots, shard) = (vec![(slot, slot)], shard.clone());
-            return give(&entrances, &Order::MoveSlots { slots, shard }, access);
+            return Ok(give(
+                &entrances,
+                &Order::MoveSlots { slots, shard },
+                access,
+            )?);
         }
     }
     list(named, Some(database), access)

@@ -27,7 +27,7 @@ pub(super) fn run(nodes: &[String], command: &Together, access: &Access) -> Resu
         Together::Off => Order::SetTogether { on: false },
         Together::Forget => Order::ForgetTogether,
     };
-    give(nodes, &order, access)
+    Ok(give(nodes, &order, access)?)
 }
 
 fn list(layout: &ClusterLayout, access: &Access) -> Result<(), String> {

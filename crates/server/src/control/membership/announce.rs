@@ -129,7 +129,7 @@ impl Shared {
             let secrets = self.secrets();
             let secret = secrets.as_ref().map(|secrets| &secrets.current);
             let ask = |node: &str| client::post(node, PATH, said, secret);
-            match client::query_any(&asked, ask) {
+            match client::query_any(&asked, ask).map_err(String::from) {
                 Ok(Announced { refused: None }) => {
                     complaint.clear();
                     tracing::info!("the cluster has recorded this node's current addresses");

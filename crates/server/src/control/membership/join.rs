@@ -144,7 +144,8 @@ impl Shared {
         };
         let mut said = String::new();
         let joined = loop {
-            match client::query_any(&each_address(nodes), |node| self.request_join(node, &join)) {
+            let ask = |node: &str| self.request_join(node, &join);
+            match client::query_any(&each_address(nodes), ask).map_err(String::from) {
                 Ok(Some(joined)) => break joined,
                 Ok(None) => {
                     self.forget_number();
