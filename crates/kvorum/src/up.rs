@@ -18,8 +18,8 @@ use clap::Args;
 use kvorum_base::words::counted;
 use kvorum_server::addresses::known_nodes;
 use kvorum_server::config::{
-    HTTP_PORT_OFFSET, Interval, PEER_PORT_OFFSET, REDIS_PORT_OFFSET, REPLICA_PORT_OFFSET,
-    SENTINEL_NAME, SENTINEL_PORT_OFFSET,
+    HTTP_PORT_OFFSET, Interval, NodeOptions, PEER_PORT_OFFSET, REDIS_PORT_OFFSET,
+    REPLICA_PORT_OFFSET, SENTINEL_NAME, SENTINEL_PORT_OFFSET,
 };
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
@@ -316,6 +316,19 @@ fn spread_keys(keys: Keys, http: &[String]) -> Result<(), String> {
             .map_err(|why| format!("{why}. Start without --keys, or with another --dir")),
         _ => Ok(()),
     }
+}
+
+/// Returns the nodes' credentials and configuration file, which they find through this process's environment.
+fn inherited_options() -> Result<NodeOptions, String> {
+    let file = |name| std::env::var_os(name).map(PathBuf::from);
+    let options = NodeOptions {
+        config: file("KVORUM_CONFIG"),
+        password: std::env::var("KVORUM_PASSWORD").ok(),
+        aclfile: file("KVORUM_ACLFILE"),
+        secret_file: file("KVORUM_SECRET_FILE"),
+        ..NodeOptions::default()
+    };
+    options.with_file()
 }
 
 fn node_dir(dir: &Path, number: u16) -> PathBuf {

@@ -5,14 +5,13 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Command, FromArgMatches};
 use kvorum_secret::Secret;
-use kvorum_server::config::NodeOptions;
 use kvorum_server::credentials;
 use kvorum_server::disk::replace_file;
 use kvorum_server::identity::{Manifest, State};
 use kvorum_server::secrets::Secrets;
 
+use super::inherited_options;
 use crate::directory::newest_secrets;
 
 /// A secret, in a file that exists until the cluster is created. The nodes then keep it in their directories.
@@ -31,7 +30,9 @@ impl FoundingSecret {
             earlier.into_iter().for_each(credentials::set_secrets);
             return Ok(None);
         }
-        let secret = configured()?.or(earlier.map(|secrets| secrets.current));
+        let configured = inherited_options()?.secret_file;
+        let configured = configured.as_deref().map(Secret::read).transpose()?;
+        let secret = configured.or(earlier.map(|secrets| secrets.current));
         let (secret, file) = (
             secret.unwrap_or_else(Secret::draw),
             dir.join("founding.secret"),
@@ -47,13 +48,4 @@ impl Drop for FoundingSecret {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.file);
     }
-}
-
-/// Returns the secret that the nodes would find through the environment, which they inherit.
-fn configured() -> Result<Option<Secret>, String> {
-    let matches = NodeOptions::augment_args(Command::new("node")).try_get_matches_from(["node"]);
-    // The nodes report a wrong variable themselves.
-    let options = matches.and_then(|matches| NodeOptions::from_arg_matches(&matches));
-    let file = options.unwrap_or_default().with_file()?.secret_file;
-    file.as_deref().map(Secret::read).transpose()
 }

@@ -5,15 +5,15 @@
 //! refused, as is one without TLS.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use kvorum_server::config::{Interval, NodeOptions};
+use kvorum_server::config::Interval;
 use kvorum_server::disk::replace_file;
 use serde::{Deserialize, Serialize};
 
-use super::Options;
 use super::certificates::Certificates;
+use super::{Options, inherited_options, node_dir};
 
 /// An empty file that shows that the directory ran with a password.
 const PASSWORD_MARKER: &str = "ran-with-password";
@@ -35,14 +35,16 @@ pub(super) fn keep(options: &mut Options) -> Result<(), String> {
             dir.display(),
             dir.join("tls").display()
         ));
-    } else if marker.exists() && !has_password() {
+    } else if marker.exists() && !has_password(options)? {
         return Err(format!(
             "{} ran with a password: set KVORUM_PASSWORD. To run it without that password, remove {}",
             dir.display(),
             marker.display()
         ));
     }
-    let path = dir.join(BACKUPS_FILE);
+    let (path, inherited) = (dir.join(BACKUPS_FILE), inherited_options()?);
+    options.backup_to = options.backup_to.take().or(inherited.backup_to);
+    options.journal_every = options.journal_every.or(inherited.journal_every);
     if let Some(earlier) = read_backups(&path)? {
         let every = earlier.journal_every_ms.map(Duration::from_millis);
         let lacks_journal = options.journal_every.is_none() && every.is_some();
@@ -68,7 +70,7 @@ pub(super) fn record(options: &Options) -> Result<(), String> {
         replace_file(&path, content)
             .map_err(|error| format!("cannot write {}: {error}", path.display()))
     };
-    if has_password() {
+    if has_password(options)? {
         write(PASSWORD_MARKER, b"")?;
     }
     let Some(to) = &options.backup_to else {
@@ -96,16 +98,13 @@ fn read_backups(path: &Path) -> Result<Option<Backups>, String> {
     }
 }
 
-/// Returns true if the nodes get a password: from this process's environment, or from the file that it names.
-fn has_password() -> bool {
-    let from_file = || {
-        let options = NodeOptions {
-            config: std::env::var_os("KVORUM_CONFIG").map(PathBuf::from),
-            ..NodeOptions::default()
-        };
-        options
-            .settle()
-            .is_ok_and(|settings| settings.password.is_some())
-    };
-    std::env::var_os("KVORUM_PASSWORD").map_or_else(from_file, |password| !password.is_empty())
+/// Returns true if all nodes demand a login of their clients.
+fn has_password(options: &Options) -> Result<bool, String> {
+    let inherited = inherited_options()?;
+    for number in 1..=options.nodes {
+        if inherited.is_open(&node_dir(&options.dir, number))? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

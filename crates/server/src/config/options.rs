@@ -6,7 +6,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use kvorum_front::policy::Policies;
 use kvorum_secret::Secret;
@@ -21,6 +21,7 @@ use super::{
 };
 use crate::control::backups::Schedule;
 use crate::memory;
+use crate::sockets::access::Access;
 
 /// The options of a node, from flags, the environment or a file. All are optional.
 #[derive(clap::Args, Deserialize, Clone, Default, Debug)]
@@ -314,6 +315,17 @@ impl NodeOptions {
             Some(path) => super::file::read(path).map(|file| self.over(file)),
             None => Ok(self),
         }
+    }
+
+    /// Returns true if a node with these options and the data directory `dir` would serve clients that have
+    /// not logged in. Its password may be an option, in its ACL file, or among its stored users.
+    ///
+    /// # Errors
+    /// With a sentence for the operator, if the ACL file cannot be read or understood.
+    pub fn is_open(&self, dir: &Path) -> Result<bool, String> {
+        let password = self.password.as_deref().filter(|text| !text.is_empty());
+        let access = Access::read(dir, password, self.aclfile.as_deref())?;
+        Ok(access.users.is_default_open())
     }
 
     /// Validates the options and fills in the defaults. Reads the configuration file, the secret and the TLS

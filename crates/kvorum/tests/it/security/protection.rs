@@ -7,6 +7,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
+use kvorum_server::control::membership::remembered::recall_catalog;
+
 use crate::clients::libraries::run;
 use crate::kubernetes::network::in_namespaces;
 use crate::requests::routers::Router;
@@ -153,19 +155,39 @@ fn data_and_backups_are_for_their_owner_alone() {
     assert!(assert_private(&backups) >= 3);
 }
 
+/// Runs `kvorum up` on the directory of [`Up`] again. It must fail; returns its output.
+fn refusal_of_up(variables: &[(&str, &str)], dir: &TempDir, port: u16, flags: &[&str]) -> String {
+    let log = dir.path().join("refusal");
+    let file = fs::File::create(&log).expect("a file");
+    let mut up = kvorum(&["up", "--nodes=1", &format!("--port={port}"), "--dir=data"]);
+    up.args(flags)
+        .envs(variables.iter().copied())
+        .current_dir(dir.path());
+    let child = up
+        .stdout(file.try_clone().expect("a file"))
+        .stderr(file)
+        .spawn();
+    let mut up = Running {
+        child: child.expect("started"),
+    };
+    wait_for("the refusal", || {
+        let status = up.child.try_wait().expect("a status");
+        let said = fs::read_to_string(&log).expect("its output");
+        assert!(!said.lines().any(|line| line == "ready"), "{said}");
+        assert!(!status?.success(), "{said}");
+        Some(said)
+    })
+}
+
 #[test]
 fn up_refuses_to_drop_the_password_or_tls() {
     let (dir, port) = (TempDir::new(), free_port(1));
     let (data, flags) = (dir.path().join("data"), ["--router-port=0", "--tls"]);
     Up::launch_in(&PASSWORD, &dir, port, 1, &flags).interrupt();
-    let (dir_flag, port_flag) = (
-        format!("--dir={}", data.display()),
-        format!("--port={port}"),
-    );
-    let again = ["up", "--nodes=1", &dir_flag, &port_flag];
-    let said = run(kvorum(&again).envs(PASSWORD)).expect_err("refused");
+    let said = refusal_of_up(&[], &dir, port, &flags);
+    assert!(said.contains("set KVORUM_PASSWORD"), "{said}");
+    let said = refusal_of_up(&PASSWORD, &dir, port, &flags[..1]);
     assert!(said.contains("start it with --tls"), "{said}");
-    assert!(refused(&[&again[..], &flags].concat()).contains("set KVORUM_PASSWORD"));
 
     fs::remove_dir_all(data.join("tls")).expect("removed");
     fs::remove_file(data.join("ran-with-password")).expect("removed");
@@ -174,19 +196,52 @@ fn up_refuses_to_drop_the_password_or_tls() {
 }
 
 #[test]
+fn up_counts_the_password_of_an_acl_file_and_of_stored_users() {
+    let (dir, port) = (TempDir::new(), free_port(1));
+    let (file, flags) = (dir.path().join("users.acl"), ["--router-port=0"]);
+    let variable = [("KVORUM_ACLFILE", file.to_str().expect("text"))];
+    Up::launch_in(&PASSWORD, &dir, port, 1, &flags).interrupt();
+    fs::write(&file, OPEN_DEFAULT).expect("written");
+    let said = refusal_of_up(&variable, &dir, port, &flags);
+    assert!(said.contains("ran with a password"), "{said}");
+
+    fs::write(&file, OPEN_DEFAULT.replace("nopass", ">word")).expect("written");
+    for variables in [&variable[..], &[]] {
+        let up = Up::launch_in(variables, &dir, port, 1, &flags);
+        assert!(say(&mut connect(port + 151), "PING").starts_with("NOAUTH"));
+        wait_for("the stored users", || {
+            recall_catalog(&dir.path().join("data/node-1"))
+                .filter(|catalog| catalog.rows().contains_key(&b"udefault"[..]))
+        });
+        up.interrupt();
+    }
+}
+
+#[test]
 #[ignore = "takes long"]
 fn up_keeps_the_backup_location_and_the_journal() {
+    assert_journal_outlasts_its_setting(&["--backup-to=backups", "--journal-every=1s"], "");
+}
+
+#[test]
+#[ignore = "takes long"]
+fn up_keeps_the_backup_settings_of_a_configuration_file() {
+    assert_journal_outlasts_its_setting(&[], "backup-to = 'backups'\njournal-every = '1s'");
+}
+
+fn assert_journal_outlasts_its_setting(flags: &[&str], configuration: &str) {
     let (dir, port) = (TempDir::new(), free_port(1));
-    let flags = [
-        "--router-port=0",
-        "--backup-to=backups",
-        "--journal-every=1s",
-    ];
+    let flags = [&["--router-port=0"], flags].concat();
+    fs::write(dir.path().join("node.toml"), configuration).expect("written");
     // The first start has another working directory.
     let mut first = kvorum(&[]);
-    let first = Up::launch_binary(first.current_dir(dir.path()), &dir, port, 1, &flags);
-    first.interrupt();
-    let _up = Up::launch(&dir, port, 1, &flags[..1]);
+    first
+        .current_dir(dir.path())
+        .env("KVORUM_CONFIG", "node.toml");
+    Up::launch_binary(&mut first, &dir, port, 1, &flags).interrupt();
+    let up = Up::launch(&dir, port, 1, &flags[..1]);
+    let status = wait_for("a status", || up.status(1)?.status);
+    assert!(status.backups.is_some(), "the backups have ended");
     let folder = format!("--from={}", dir.path().join("backups").display());
     wait_for("a later write in the journal", || {
         let count = eventually(port + 151, &["INCR", "later"]);
