@@ -91,7 +91,7 @@ pub use pacer::Pacer;
 pub use pause::Stall;
 pub use pipeline::speculation::long::LongSpeculation;
 pub use proof::proof;
-pub use pubsub::delivery::{Delivery, Member, Peer};
+pub use pubsub::delivery::{Delivery, Member, Peer, Transport};
 pub use pubsub::listeners;
 pub use pubsub::terms::AppliedEntry;
 pub use ranges::{RangeNote, RangeTable, not_for_cluster_clients};

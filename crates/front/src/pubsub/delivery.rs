@@ -42,9 +42,19 @@ pub struct Member {
 pub struct Delivery {
     pub to: Vec<NodeId>,
     pub messages: Vec<Message>,
-    /// True if the messages may be dropped on a congested connection. Messages that may not be dropped are
-    /// only a few bytes long, so they can share a network frame with droppable ones for the same node.
-    pub may_be_dropped: bool,
+    pub transport: Transport,
+}
+
+/// How a delivery shares the connection to a node with log entries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Transport {
+    /// Nothing limits such messages, so they are dropped if the connection is congested.
+    BestEffort,
+    /// A [window](super::outbox) limits them, so they queue as log entries do. If they were dropped, a
+    /// replica's catch-up could starve them until its node is given up.
+    Windowed,
+    /// They are only a few bytes long, and follow all others of their turn in a frame with other messages.
+    Brief,
 }
 
 impl Delivery {
@@ -53,7 +63,7 @@ impl Delivery {
         Self {
             to: vec![to],
             messages: vec![Message::new(channel, text)],
-            may_be_dropped: false,
+            transport: Transport::Brief,
         }
     }
 }

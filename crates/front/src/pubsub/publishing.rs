@@ -4,7 +4,7 @@ use kvorum_base::GroupId;
 use kvorum_kv::{Keys, Transaction};
 use kvorum_resp::{Args, ArgsBuf};
 
-use super::delivery::{self, Delivery, Member, Peer};
+use super::delivery::{self, Delivery, Member, Peer, Transport};
 use super::format::{self, Class, Item, Status};
 use super::gaps::Gap;
 use super::listeners::Message;
@@ -248,7 +248,7 @@ impl PubSub {
             deliveries.extend((!loose.is_empty()).then(|| Delivery {
                 to,
                 messages: loose.iter().map(|item| item.message.clone()).collect(),
-                may_be_dropped: true,
+                transport: Transport::BestEffort,
             }));
         };
         let count = delivery::route(&cx.env, &self.subscriber_counts, peers, items, send);

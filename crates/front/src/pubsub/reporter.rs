@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::NodeId;
 
-use super::delivery::{Delivery, Peer};
+use super::delivery::{Delivery, Peer, Transport};
 use super::listeners::{Listeners, Message, Name};
 use super::report::{self, Header, Lease};
 use super::{COUNTS, LEASED_COUNTS};
@@ -133,7 +133,10 @@ impl Reporter {
                 out.push(Delivery {
                     to: vec![peer.node],
                     messages,
-                    may_be_dropped: bodies.iter().any(|counts| !counts.is_empty()),
+                    transport: match bodies.iter().all(|counts| counts.is_empty()) {
+                        true => Transport::Brief,
+                        false => Transport::BestEffort,
+                    },
                 });
             }
         }

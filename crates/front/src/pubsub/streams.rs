@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::NodeId;
 
-use super::delivery::{Delivery, Member, Peer};
+use super::delivery::{Delivery, Member, Peer, Transport};
 use super::format::{self, Item, Loss, Marker, Status};
 use super::gaps::Gap;
 use super::inbox::Inbox;
@@ -284,7 +284,7 @@ impl Streams {
                 let delivery = batches.entry(batch.id).or_insert_with(|| Delivery {
                     to: Vec::new(),
                     messages: vec![batch.encoded.clone()],
-                    may_be_dropped: true,
+                    transport: Transport::Windowed,
                 });
                 delivery.to.push(*node);
             }

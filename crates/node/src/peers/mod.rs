@@ -10,6 +10,7 @@ pub(crate) mod witness;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
+use kvorum_front::Transport;
 use kvorum_raft::{Body, Entry, Message};
 
 use crate::config::{Config, LEVEL_FIRST};
@@ -83,8 +84,8 @@ pub(crate) struct Peers {
     /// True if this node has lost acknowledged data. It then sends only that news, and pub/sub messages.
     pub(crate) is_silenced: bool,
     pub(crate) witness: Witness,
-    /// Messages of pub/sub that may be dropped, with their receivers.
-    published: Vec<(Vec<NodeId>, Vec<PeerMessage>)>,
+    /// Messages of pub/sub that get frames of their own, with their receivers.
+    published: Vec<(Vec<NodeId>, Vec<PeerMessage>, Transport)>,
     /// Messages about lent keys between two shards whose primaries are both on this node.
     pub(crate) loopback: Vec<LoanMessage>,
     /// The leader of each group in the highest term announced. Only a routing hint, never for a decision.

@@ -2,11 +2,11 @@
 
 use kvorum_base::NodeId;
 use kvorum_front::limits::CONFIRMATION_MS_MAX;
-use kvorum_front::{self as front, Delivery, Front};
+use kvorum_front::{self as front, Delivery, Front, Transport};
 use kvorum_kv::Rule;
 
 use super::{Peers, frame_count};
-use crate::effect::Effect;
+use crate::effect::{Effect, Link};
 use crate::format::peer::{self, PeerMessage};
 
 fn confirms(level: u16) -> bool {
@@ -20,8 +20,8 @@ impl Peers {
             .into_iter()
             .map(PeerMessage::Published)
             .collect();
-        if delivery.may_be_dropped {
-            return self.published.push((delivery.to, messages));
+        if delivery.transport != Transport::Brief {
+            return (self.published).push((delivery.to, messages, delivery.transport));
         }
         for node in delivery.to {
             if let Some(peer) = self.peers.get_mut(&node) {
@@ -30,17 +30,20 @@ impl Peers {
         }
     }
 
-    /// Encodes the droppable pub/sub messages into frames, once for all their receivers.
+    /// Encodes the pub/sub messages that are not brief into frames, once for all their receivers.
     pub(super) fn flush_published(&mut self, effects: &mut Vec<Effect>) {
-        for (receivers, messages) in self.published.drain(..) {
+        for (receivers, messages, transport) in self.published.drain(..) {
             let mut rest = messages.as_slice();
             while !rest.is_empty() {
                 let (frame, behind) = rest.split_at(frame_count(rest));
                 let frame = peer::encode(&self.header, frame);
                 for &to in &receivers {
                     self.frames_sent += 1;
-                    let frame = frame.clone();
-                    effects.push(Effect::Notify { to, frame });
+                    let (link, frame) = (Link::Bulk, frame.clone());
+                    effects.push(match transport {
+                        Transport::BestEffort => Effect::Notify { to, frame },
+                        Transport::Windowed | Transport::Brief => Effect::Send { to, link, frame },
+                    });
                 }
                 rest = behind;
             }
