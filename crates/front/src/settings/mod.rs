@@ -117,7 +117,7 @@ impl Setting {
                 let known = PIPELINE_ORDERS.iter().position(is_given);
                 known.ok_or("argument must be 'connection' or 'key'")? as i64
             }
-            Self::Notifications => Notifications::parse(value).0.into(),
+            Self::Notifications => Notifications::parse(&text)?.0.into(),
             Self::Policy => text.parse::<Policy>()?.0.into(),
             Self::DatabasePolicies => text.parse::<DatabasePolicies>()?.0 as i64,
             Self::BackgroundBandwidthMin

@@ -8,15 +8,25 @@ use std::fmt::{self, Write};
 const LETTERS: &[u8] = b"g$lshzxetdnocKEm";
 /// The bits of the event classes that the letter `A` stands for.
 const ALL_CLASSES: u16 = (1 << 10) - 1;
+/// The letters that have an effect, in their order. A setting from before 0.7.0 may hold the others too.
+const EFFECTIVE: &str = "Ag$lshzxetdKE";
 
 /// The value of `notify-keyspace-events`: one bit for each of [`LETTERS`].
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Notifications(pub(crate) u16);
 
 impl Notifications {
-    /// Parses the setting. It ignores unknown letters, since each release of Redis adds some.
-    pub(crate) fn parse(text: &[u8]) -> Self {
-        Self(text.iter().fold(0, |bits, letter| bits | bits_of(*letter)))
+    /// Parses the setting. It refuses a letter whose events would never come.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        match text.chars().find(|letter| !EFFECTIVE.contains(*letter)) {
+            Some(letter) => Err(format!(
+                "kvorum has no events for '{}': use only the letters '{EFFECTIVE}'",
+                letter.escape_default()
+            )),
+            None => Ok(Self(
+                text.bytes().fold(0, |bits, letter| bits | bits_of(letter)),
+            )),
+        }
     }
 
     /// Returns true if any event is selected.
@@ -37,7 +47,7 @@ impl Notifications {
 impl fmt::Display for Notifications {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut left = *self;
-        for &letter in b"A".iter().chain(LETTERS) {
+        for letter in EFFECTIVE.bytes() {
             if left.has(letter) {
                 left.0 &= !bits_of(letter);
                 out.write_char(letter.into())?;
@@ -69,5 +79,15 @@ fn class_of(event: &[u8]) -> u8 {
         [b'x', ..] => b't',
         [class @ (b'l' | b's' | b'h' | b'z'), ..] => *class,
         _ => b'g',
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_letter_without_events_is_not_shown() {
+        assert_eq!(Notifications(u16::MAX).to_string(), "AKE");
     }
 }
