@@ -235,6 +235,10 @@ impl Clients {
         let is_cached = may_read
             && (options.opts_in == tracker.has_exception || !options.opts_in && !options.opts_out);
         let tracks_keys = is_cached && !options.is_broadcast;
+        // A session keeps its reply for retries, also from other connections, so that cannot list what a
+        // script has read. No cache may keep such a reply.
+        request.invalidates_all |=
+            tracks_keys && matches!(spec.keys, Keys::Wrapped { .. }) && !names_all_keys(spec, args);
         if is_cached {
             (tracker.is_emptied, tracker.last_read) = (false, Some(seq));
             for key in keys().map(Name::from) {
@@ -252,7 +256,6 @@ impl Clients {
             for pattern in key_patterns(spec, args) {
                 self.track_pattern(conn, key_of(args.get(1)), pattern);
             }
-            // A session keeps its reply for retries, also from other connections, so it must list nothing.
             let may_be_script = spec.script.is_some() || spec.keys == Keys::Transaction;
             if may_be_script && !names_all_keys(spec, args) {
                 self.undeclared.begin(request_id);
