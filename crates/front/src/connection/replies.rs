@@ -2,6 +2,7 @@
 
 use kvorum_base::ConnId;
 use kvorum_kv::permissions::IN_SCRIPT;
+use kvorum_resp::limits::REPLY_LACKS_MEMORY;
 use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, Version, replay};
 
 use super::Clients;
@@ -27,18 +28,10 @@ impl Clients {
     /// Answers a request and counts it. `write` is called even if the client is gone.
     #[inline]
     pub(crate) fn reply(&mut self, request_id: RequestId, write: impl FnOnce(&mut Replies<'_>)) {
-        if self.undeclared.lists_reads(request_id) {
-            return self.reply_without_reads(request_id, Box::new(write));
-        }
-        if !self.withheld.is_empty()
-            && self.withheld.remove(&request_id.key())
-            && let Some(client) = self.get(request_id.conn)
+        if self.undeclared.lists_reads(request_id)
+            || self.withheld.contains(&request_id.key()) && self.get(request_id.conn).is_some()
         {
-            let mut out = OutBuf::new();
-            let mut replies = Replies::client(&mut out, client.connection.version(request_id.seq));
-            write(&mut replies);
-            let kind = replies.outcome();
-            return self.withhold(request_id, kind, out.to_vec());
+            return self.reply_indirectly(request_id, Box::new(write));
         }
         let (mut denial, mut code) = (None, None);
         let must_be_small = self.refuses_large_reply(request_id);
@@ -77,17 +70,39 @@ impl Clients {
         });
     }
 
-    /// Reports a transaction as answered, but keeps its reply if it has run.
+    /// Answers a request whose reply cannot go straight into its connection: its scripts list their reads, or
+    /// it is [withheld](Self::withheld).
     #[cold]
-    fn withhold(&mut self, request_id: RequestId, kind: ReplyKind, reply: Vec<u8>) {
-        match kind {
-            ReplyKind::Value => self.answered.push_back(Answered {
+    fn reply_indirectly(
+        &mut self,
+        request_id: RequestId,
+        write: Box<dyn FnOnce(&mut Replies<'_>) + '_>,
+    ) {
+        let version = self[request_id.conn].connection.version(request_id.seq);
+        let mut out = OutBuf::new();
+        let mut replies = Replies::client(&mut out, version);
+        // The reply is copied twice on its way into the connection.
+        replies.limit(self.room_for(request_id) / 3);
+        write(&mut replies);
+        // A transaction whose reply is cut has run all the same, so its messages are published.
+        let kind = replies.outcome();
+        let mut reply = match replies.is_cut() {
+            true => format!("-{REPLY_LACKS_MEMORY}\r\n").into_bytes(),
+            false => out.to_vec(),
+        };
+        drop(out);
+        if let Some(since) = self.undeclared.end(request_id) {
+            reply = self.track_listed_reads(request_id, since, &reply);
+        }
+        if self.withheld.remove(&request_id.key()) && kind == ReplyKind::Value {
+            self.answered.push_back(Answered {
                 request_id,
                 kind,
                 denial: None,
                 withheld: Some(reply),
-            }),
-            _ => self.reply_encoded(request_id, &reply),
+            });
+        } else {
+            self.reply_encoded(request_id, &reply);
         }
     }
 
@@ -241,5 +256,38 @@ impl Clients {
         matches!(to.origin, Origin::OrderedLink | Origin::NumberedLink)
             && (self.get(to.conn))
                 .is_some_and(|link| link.connection.output_bytes() > LINK_OUTPUT_BYTES_PAUSE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_kv::limits::HEADROOM_BYTES_MIN;
+
+    use super::*;
+    use crate::connection::profile::Profile;
+
+    #[test]
+    fn a_withheld_reply_is_limited_and_its_transaction_counts_as_run() {
+        for lists_reads in [false, true] {
+            let mut clients = Clients::default();
+            let request_id = RequestId {
+                conn: clients.open(Profile::default(), 0).profile.conn,
+                ..RequestId::by_nobody(0)
+            };
+            clients.memory.headroom = Some(HEADROOM_BYTES_MIN as usize);
+            clients.withheld.insert(request_id.key());
+            if lists_reads {
+                clients.undeclared.begin(request_id);
+            }
+            clients.reply(request_id, |replies| {
+                let count = HEADROOM_BYTES_MIN as usize / 1000;
+                replies.array(count);
+                (0..count).for_each(|_| replies.bulk(&[0; 1000]));
+            });
+            let answered = clients.next_answered().expect("an answer");
+            let reply = answered.withheld.expect("a withheld reply");
+            assert_eq!(answered.kind, ReplyKind::Value);
+            assert!(reply[1..].starts_with(REPLY_LACKS_MEMORY.as_bytes()));
+        }
     }
 }

@@ -19,8 +19,7 @@ use kvorum_base::ConnId;
 use kvorum_kv::loans::{ByName, Name};
 use kvorum_kv::{ScriptRead, Spec, listing_reads, pattern_names, split_reads};
 use kvorum_resp::answer::Elements;
-use kvorum_resp::limits::REPLY_LACKS_MEMORY;
-use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies};
+use kvorum_resp::{Args, ArgsBuf};
 
 use super::Clients;
 use super::tracking::Writer;
@@ -117,31 +116,16 @@ impl Clients {
         }
     }
 
-    /// Answers a request whose scripts list their reads. Tracks those keys, and removes them from the reply.
-    #[cold]
-    pub(super) fn reply_without_reads(
+    /// Tracks the keys that the scripts of a request list in its reply, and returns the reply without them.
+    /// `since` is the result of [`Undeclared::end`].
+    pub(super) fn track_listed_reads(
         &mut self,
         request_id: RequestId,
-        write: Box<dyn FnOnce(&mut Replies<'_>) + '_>,
-    ) {
-        let since = self
-            .undeclared
-            .end(request_id)
-            .expect("a request that lists its reads");
-        let mut out = OutBuf::new();
-        let mut replies = Replies::client(
-            &mut out,
-            self[request_id.conn].connection.version(request_id.seq),
-        );
-        // The reply is copied twice on its way into the connection.
-        replies.limit(self.room_for(request_id) / 3);
-        write(&mut replies);
-        if replies.is_cut() {
-            return self.reply_error(request_id, REPLY_LACKS_MEMORY);
-        }
-        let (whole, mut reads) = (out.to_vec(), Vec::new());
-        drop(out);
-        let reply = take_reads(&whole, &mut reads);
+        since: u64,
+        whole: &[u8],
+    ) -> Vec<u8> {
+        let mut reads = Vec::new();
+        let reply = take_reads(whole, &mut reads);
         for read in reads {
             let is_stale = self.undeclared.is_stale(read, since);
             if self.track_found(request_id, read.key, is_stale)
@@ -150,7 +134,7 @@ impl Clients {
                 self.track_pattern(request_id.conn, read.key, pattern);
             }
         }
-        self.reply(request_id, |replies| replies.encoded(&reply));
+        reply
     }
 
     /// Records that a client's copy of `sorted` depends on the keys that `pattern` names.
