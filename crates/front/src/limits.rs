@@ -431,6 +431,9 @@ pub(crate) const MESSAGE_STALL_MS: u64 = 3_000;
 pub(crate) const STATUS_PROBE_TICKS: u64 = 5;
 /// Milliseconds within which a silent node has been told that it is silent, if anything reaches it.
 pub(crate) const SILENCE_SPREAD_MS: u64 = 2 * SUBSCRIBER_COUNTS_HEARTBEAT_MS;
+/// Milliseconds after the last status of a process for which a node warns the nodes that it did not know. The
+/// process may acknowledge messages until it is found silent and a lease ends, and a warning may be lost.
+pub(crate) const STRANGER_FORGET_MS: u64 = 3 * CONFIRMATION_MS_MAX;
 /// Milliseconds for which a node remembers how far it has received the messages of a process that has ended.
 pub(crate) const ORIGIN_FORGET_MS: u64 = 60_000;
 /// Milliseconds that a node in shutdown waits for its routers to move. Then they close their subscribers.

@@ -5,6 +5,7 @@
 //! item    | number | kind: 0 message, 1 shard message, 2 control; + 4 with an id |
 //!         | id: router, number, oldest | channel, block | text, block |
 //! status  | sender | serial | flags | settled | last | receiver | heard | received | delivered |
+//!         | newest node |
 //!         | losses | for each: node, origin, messages, events |
 //!         | markers | for each: group, term, index |
 //! ```
@@ -87,6 +88,8 @@ pub(super) struct Status {
     /// True if the receiver's frames do not reach the sender.
     pub(super) is_deaf: bool,
     pub(super) wants_key_events: bool,
+    /// True if a process that does not know the receiver may have acknowledged a message just now.
+    pub(super) has_stranger: bool,
     /// The sender's `notify-keyspace-events`, for a receiver that has yet to learn the settings.
     pub(super) notifications: u16,
     /// The number up to which the sender will not send messages again, and that of its last message.
@@ -98,6 +101,8 @@ pub(super) struct Status {
     pub(super) heard: u64,
     pub(super) received: u64,
     pub(super) delivered: u64,
+    /// The highest id of another node that the sender knows; 0 before it has assigned any message to nodes.
+    pub(super) newest_node: NodeId,
     pub(super) losses: Vec<Loss>,
     /// They hold once the message `last` is delivered.
     pub(super) markers: Vec<Marker>,
@@ -199,6 +204,7 @@ impl Status {
             self.has_left,
             self.is_deaf,
             self.wants_key_events,
+            self.has_stranger,
         ];
         let flags = (flags.iter().rev()).fold(self.notifications.into(), |bits: u64, flag| {
             bits << 1 | u64::from(*flag)
@@ -207,6 +213,7 @@ impl Status {
         put_numbers(&mut out, [self.sender, self.serial, flags]);
         put_numbers(&mut out, [self.settled, self.last, self.receiver]);
         put_numbers(&mut out, [self.heard, self.received, self.delivered]);
+        put_varint(&mut out, self.newest_node.get());
         let loss = |loss: &Loss| [loss.node.get(), loss.origin, loss.messages, loss.events];
         put_rows(&mut out, self.losses.iter().map(loss));
         let marker = |at: &Marker| [at.group.get(), at.term.get(), at.index.get()];
@@ -217,7 +224,7 @@ impl Status {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let reader = &mut Reader::new(bytes);
         let [sender, serial, flags, settled, last] = read_numbers(reader)?;
-        let [receiver, heard, received, delivered] = read_numbers(reader)?;
+        let [receiver, heard, received, delivered, newest_node] = read_numbers(reader)?;
         let loss = |[node, origin, messages, events]: [u64; 4]| Loss {
             node: NodeId(node),
             origin,
@@ -236,13 +243,15 @@ impl Status {
             has_left: flags & 2 != 0,
             is_deaf: flags & 4 != 0,
             wants_key_events: flags & 8 != 0,
-            notifications: (flags >> 4) as u16,
+            has_stranger: flags & 16 != 0,
+            notifications: (flags >> 5) as u16,
             settled,
             last,
             receiver,
             heard,
             received,
             delivered,
+            newest_node: NodeId(newest_node),
             losses: read_rows(reader)?.into_iter().map(loss).collect(),
             markers: read_rows(reader)?.into_iter().map(marker).collect(),
         })
@@ -278,10 +287,11 @@ mod tests {
 
     #[test]
     fn a_status_has_these_bytes() {
-        let bytes = [1, 2, 10, 3, 4, 5, 6, 7, 8, 1, 2, 1, 3, 0, 1, 9, 8, 7];
+        let bytes = [1, 2, 26, 3, 4, 5, 6, 7, 8, 9, 1, 2, 1, 3, 0, 1, 9, 8, 7];
         let status = Status::decode(&bytes).unwrap();
         assert!(status.has_left && status.wants_key_events && !status.wants_answer);
         assert_eq!((status.last, status.delivered), (4, 8));
+        assert_eq!((status.has_stranger, status.newest_node), (true, NodeId(9)));
         assert_eq!(
             (status.losses[0].messages, status.markers[0].index),
             (3, Index(7))

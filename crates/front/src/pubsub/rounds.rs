@@ -25,7 +25,8 @@ struct Round {
     replies: Vec<Reply>,
     /// The nodes that have yet to confirm, each with the number of its last message.
     awaited: BTreeMap<NodeId, u64>,
-    /// If a node was given up: the serial of the status with that loss, which a majority must hear.
+    /// The serial of a status that a majority must hear: the one with the loss if a node was given up, or
+    /// else the first.
     loss_serial: u64,
     deadline_tick: u64,
 }
@@ -52,7 +53,7 @@ impl Rounds {
     /// Ends the open round, once all messages are assigned to nodes.
     pub(super) fn close(&mut self, env: &Env) {
         let mut round = std::mem::take(&mut self.open);
-        round.deadline_tick = env.deadline_tick();
+        (round.loss_serial, round.deadline_tick) = (round.loss_serial.max(1), env.deadline_tick());
         if !round.replies.is_empty() {
             self.closed.push(round);
         }

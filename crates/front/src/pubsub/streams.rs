@@ -18,6 +18,10 @@
 //!
 //! A restarted node is told of the losses during its absence. It confirms no SUBSCRIBE before the live nodes
 //! have answered it, so those losses close nobody.
+//!
+//! A process that has yet to learn of a new node is a *stranger* to it. It sends that node nothing, and may
+//! crash before it can record the loss. So each status names the newest node that its sender knows, no
+//! message is acknowledged before a majority has heard a status, and these witnesses warn the newer nodes.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +39,7 @@ use crate::bugs;
 use crate::env::Env;
 use crate::limits::{
     CONFIRMATION_MS_MAX, MESSAGE_BATCH_BYTES, MESSAGE_OUTBOX_BYTES_MAX, MESSAGE_STALL_MS,
-    SILENCE_SPREAD_MS, STATUS_PROBE_TICKS,
+    SILENCE_SPREAD_MS, STATUS_PROBE_TICKS, STRANGER_FORGET_MS,
 };
 
 /// Both directions between this node and another.
@@ -86,6 +90,12 @@ pub(super) struct Streams {
     peers: BTreeMap<NodeId, Stream>,
     /// The losses that their nodes have not heard of, each with the serial of the first status that has it.
     losses: BTreeMap<(NodeId, u64), (Loss, u64)>,
+    /// False until this process has got the list of the other nodes.
+    knows_peers: bool,
+    /// The highest id of a node that gets this process's messages. Nodes get their ids in ascending order.
+    newest_node: NodeId,
+    /// By node and incarnation: the newest other node that a process knows, and the tick of its last status.
+    horizons: BTreeMap<(NodeId, u64), (NodeId, u64)>,
     /// The serial of the last statuses, and the id of the last batch.
     serial: u64,
     batch_id: u64,
@@ -123,7 +133,11 @@ impl Streams {
                 });
             }
         }
-        self.is_due = true;
+        let newest = peers.last().map(|peer| peer.node).unwrap_or_default();
+        if std::mem::replace(&mut self.newest_node, newest) < newest {
+            self.send_markers_to_all();
+        }
+        (self.knows_peers, self.is_due) = (true, true);
     }
 
     pub(super) fn heartbeat(&mut self, env: &Env) {
@@ -131,6 +145,7 @@ impl Streams {
         let peers = &self.peers;
         let is_running = |origin| peers.values().any(|peer| peer.status.sender == origin);
         self.inbox.forget(env, is_running);
+        (self.horizons).retain(|_, (_, tick)| env.ms_since(*tick) < STRANGER_FORGET_MS);
     }
 
     pub(super) fn send_markers_to_all(&mut self) {
@@ -215,6 +230,9 @@ impl Streams {
         } else if status.serial <= stream.status.serial {
             return Vec::new();
         }
+        if stream.is_member && status.newest_node != NodeId::default() {
+            (self.horizons).insert((from, status.sender), (status.newest_node, env.now_tick));
+        }
         if status.receiver == env.config.incarnation {
             stream.outbox.acknowledge(&status, env.now_tick);
             stream.heard = status.heard;
@@ -235,10 +253,10 @@ impl Streams {
         }
         stream.owes_status |= status.wants_answer || stream.silent_since.is_some();
         let (heard, sender, settled) = (stream.heard, status.sender, status.settled);
+        let mut gaps = Vec::from_iter(status.has_stranger.then(Gap::all));
         (stream.status, stream.silent_since) = (status, None);
         (stream.has_streams, self.is_due) = (true, true);
         (self.losses).retain(|(node, _), (_, serial)| *node != from || *serial > heard);
-        let mut gaps = Vec::new();
         for loss in losses {
             if loss.node == self.member.node {
                 gaps.extend(self.inbox.gap_of(env, &loss));
@@ -294,9 +312,10 @@ impl Streams {
         if self.rounds.is_empty() {
             return Vec::new();
         }
-        let (peers, witnessed) = (&self.peers, (self.witnessed(), self.may_publish()));
         // A node that has just started takes the cluster for upgraded until it hears otherwise.
         let is_early = !self.member.confirms || env.config.planted.has(bugs::MESSAGE_UNCONFIRMED);
+        let witnessed = self.witnessed().max(is_early.into());
+        let (peers, witnessed) = (&self.peers, (witnessed, self.may_publish()));
         let is_settled = |node, number| {
             is_early || (peers.get(&node)).is_none_or(|peer| peer.outbox.settled >= number)
         };
@@ -366,6 +385,8 @@ impl Streams {
                 has_left: self.farewell_serial.is_some(),
                 is_deaf: stream.silent_since.is_some() || self.member.is_deaf,
                 wants_key_events: own.wants_key_events,
+                has_stranger: (self.horizons.iter())
+                    .any(|((of, _), (newest, _))| of != node && newest < node),
                 notifications: own.notifications,
                 settled: stream.outbox.settled,
                 last: stream.outbox.last,
@@ -373,6 +394,7 @@ impl Streams {
                 heard: stream.status.serial,
                 received: position.received,
                 delivered: position.delivered(),
+                newest_node: self.newest_node,
                 losses: losses.map(|(loss, _)| *loss).collect(),
                 markers: markers.cloned().unwrap_or_default(),
             };
@@ -424,10 +446,12 @@ impl Streams {
         })
     }
 
-    /// Returns true while a live node has yet to answer this process for the first time.
+    /// Returns true while a live node has yet to answer this process for the first time, or warns of a
+    /// stranger.
     pub(super) fn awaits_first_answers(&self) -> bool {
-        let is_awaited = |peer: &Stream| peer.heard == 0 && peer.is_reachable();
-        self.member.confirms && self.peers.values().any(is_awaited)
+        let is_awaited =
+            |peer: &Stream| (peer.heard == 0 || peer.status.has_stranger) && peer.is_reachable();
+        self.member.confirms && (!self.knows_peers || self.peers.values().any(is_awaited))
     }
 
     /// Returns the incarnations of the nodes that may still have messages on their way to this one. A node
