@@ -369,6 +369,10 @@ pub(crate) const LARGE_REQUEST_TICKS: u64 = 400;
 /// might be hidden in a snapshot.
 pub(crate) const LED_INDEX_TICKS: u64 = 10;
 
+/// The milliseconds within which a CLIENT PAUSE or UNPAUSE has reached all processes that answer, and their
+/// older notices have arrived.
+pub(crate) const PAUSE_NOTICE_MS_MAX: u64 = 1_500;
+
 /// Ticks that a node waits for its routers to answer a command such as CLIENT LIST. A silent one is left out.
 pub(crate) const RELAY_TICKS_MAX: u64 = BROADCAST_TICKS_MAX / 2;
 

@@ -15,7 +15,7 @@ pub(crate) mod handshake;
 pub(crate) mod headroom;
 pub(crate) mod held;
 pub(crate) mod large;
-mod pause;
+pub(crate) mod pause;
 pub(crate) mod permission;
 pub(crate) mod profile;
 pub(crate) mod replies;

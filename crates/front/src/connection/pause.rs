@@ -1,5 +1,8 @@
 //! CLIENT PAUSE, for the clients of this process. Requests that other front ends forward are never held: a
 //! pause of the whole cluster holds them at their own front end.
+//!
+//! A process may miss such a pause or its end, since it is down or cut off. So the nodes keep sending each
+//! other and their routers a *notice* of the last command that they know, and the latest one wins.
 
 use kvorum_base::ConnId;
 use kvorum_kv::spec::Flags;
@@ -9,14 +12,47 @@ use super::Clients;
 use super::client::Client;
 use super::permission::changes_keys;
 use crate::env::Env;
+use crate::limits::PAUSE_NOTICE_MS_MAX;
+
+#[derive(Clone, Copy, Default, Debug)]
+struct Span {
+    until_tick: u64,
+    holds_reads: bool,
+}
 
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Pause {
-    /// The end of the pause; 0 if this process has never been paused or unpaused.
-    until_tick: u64,
-    holds_reads: bool,
-    /// The end of the pause that a one-Redis client has requested for all processes.
-    cluster_until_tick: u64,
+    /// What holds in this process, and what one-Redis clients have requested for all processes.
+    own: Span,
+    of_cluster: Span,
+    /// The wall clock at the last command for the whole cluster, but above that of all earlier ones.
+    stamp: u64,
+    /// Until this tick, notices are ignored: they may be older than a command that this process has got.
+    deaf_until_tick: u64,
+}
+
+/// What a process knows of the pause of the whole cluster. All is 0 if there has never been one.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct PauseNotice {
+    pub(crate) stamp: u64,
+    pub(crate) remaining_ms: u64,
+    pub(crate) holds_reads: bool,
+}
+
+impl From<PauseNotice> for [u64; 3] {
+    fn from(notice: PauseNotice) -> Self {
+        [notice.stamp, notice.remaining_ms, notice.holds_reads.into()]
+    }
+}
+
+impl From<[u64; 3]> for PauseNotice {
+    fn from([stamp, remaining_ms, holds_reads]: [u64; 3]) -> Self {
+        Self {
+            stamp,
+            remaining_ms,
+            holds_reads: holds_reads == 1,
+        }
+    }
 }
 
 /// Returns true if `CLIENT PAUSE WRITE` holds this command.
@@ -31,44 +67,33 @@ fn writes(spec: &Spec) -> bool {
     }
 }
 
-impl Pause {
+impl Span {
     /// Adds a pause. As in Redis, overlapping pauses take the later end and the stricter mode.
-    pub(crate) fn extend(
-        &mut self,
-        env: &Env,
-        (ms, holds_reads): (u64, bool),
-        is_of_cluster: bool,
-    ) {
+    fn extend(&mut self, env: &Env, (ms, holds_reads): (u64, bool)) {
         let until_tick = env.now_tick.saturating_add(ms.div_ceil(env.config.tick_ms));
         self.holds_reads = holds_reads || self.holds_reads && env.now_tick < self.until_tick;
         self.until_tick = self.until_tick.max(until_tick);
-        if is_of_cluster {
-            self.cluster_until_tick = self.cluster_until_tick.max(until_tick);
-        }
     }
+}
 
-    /// Returns the remaining milliseconds of a pause of the whole cluster, and whether reads wait too.
-    pub(crate) fn of_cluster(&self, env: &Env) -> Option<(u64, bool)> {
-        let ticks = self.cluster_until_tick.checked_sub(env.now_tick + 1)? + 1;
-        Some((ticks.saturating_mul(env.config.tick_ms), self.holds_reads))
-    }
-
-    /// Joins a pause that began before this router did. A router that has got CLIENT PAUSE or UNPAUSE itself
-    /// ignores it, since the reporting node may not have got the latest UNPAUSE yet.
-    pub(crate) fn join(&mut self, env: &Env, pause: (u64, bool)) {
-        if self.until_tick == 0 {
-            self.extend(env, pause, true);
+impl Pause {
+    pub(crate) fn notice(&self, env: &Env) -> PauseNotice {
+        let ticks = self.of_cluster.until_tick.saturating_sub(env.now_tick);
+        PauseNotice {
+            stamp: self.stamp,
+            remaining_ms: ticks.saturating_mul(env.config.tick_ms),
+            holds_reads: self.of_cluster.holds_reads && ticks > 0,
         }
     }
 
     #[inline]
     pub(crate) fn holds(&self, spec: &Spec, now_tick: u64) -> bool {
         use NodeCommand::{ClientPause, ClientSetname, ClientUnpause, Link};
-        now_tick < self.until_tick
+        now_tick < self.own.until_tick
             // Exempt the commands that another front end needs for connecting, and those about the pause.
             && !spec.flags.has(Flags::NO_AUTH)
             && !matches!(spec.run, Run::Node(ClientPause | ClientSetname | ClientUnpause | Link))
-            && (self.holds_reads || writes(spec))
+            && (self.own.holds_reads || writes(spec))
     }
 }
 
@@ -104,11 +129,50 @@ impl Clients {
         others.filter(|client| client.may_be_writing()).count() as u64
     }
 
-    pub(crate) fn end_pause(&mut self, env: &Env) {
-        self.pause = Pause {
-            until_tick: env.now_tick,
-            ..Pause::default()
+    /// Runs CLIENT PAUSE with these milliseconds and whether reads wait too, or CLIENT UNPAUSE for `None`.
+    pub(crate) fn change_pause(
+        &mut self,
+        env: &Env,
+        change: Option<(u64, bool)>,
+        is_of_cluster: bool,
+    ) {
+        let pause = &mut self.pause;
+        let apply = |span: &mut Span| match change {
+            Some(change) => span.extend(env, change),
+            None => *span = Span::default(),
         };
+        apply(&mut pause.own);
+        if is_of_cluster {
+            apply(&mut pause.of_cluster);
+            pause.stamp = env.wall.get().max(pause.stamp.saturating_add(1));
+            pause.deaf_until_tick = env.now_tick + PAUSE_NOTICE_MS_MAX / env.config.tick_ms;
+        }
+        self.retries_held |= change.is_none();
+    }
+
+    /// Adopts another process's notice, if it tells of a command that this one has missed.
+    pub(crate) fn follow_pause(&mut self, env: &Env, notice: PauseNotice) {
+        let pause = &mut self.pause;
+        if notice.stamp <= pause.stamp || env.now_tick < pause.deaf_until_tick {
+            return;
+        }
+        let known = pause.notice(env);
+        pause.stamp = notice.stamp;
+        // Each process stamps the same command by its own clock.
+        if known.holds_reads == notice.holds_reads
+            && (known.remaining_ms == 0) == (notice.remaining_ms == 0)
+            && known.remaining_ms.abs_diff(notice.remaining_ms) < PAUSE_NOTICE_MS_MAX
+        {
+            return;
+        }
+        // A longer pause of this process alone goes on.
+        if pause.own.until_tick <= pause.of_cluster.until_tick {
+            pause.own = Span::default();
+        }
+        pause.of_cluster = Span::default();
+        for span in [&mut pause.own, &mut pause.of_cluster] {
+            span.extend(env, (notice.remaining_ms, notice.holds_reads));
+        }
         self.retries_held = true;
     }
 }

@@ -18,6 +18,7 @@ use kvorum_resp::answer::{Element, Elements};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::Fanout;
+use super::roll_call::{Process, has_roll_call};
 use super::rows::{Rows, needs_routers};
 use crate::backend::remote::map::NodeAt;
 use crate::connection::client::Client;
@@ -313,7 +314,7 @@ impl Fanout {
     }
 
     /// Sends a command such as CLIENT LIST to all nodes. One node relays it to the routers: this process if
-    /// it is a node, or else the first in `nodes`.
+    /// it is a node, or else the first in `nodes`. All nodes relay a command that must miss no router.
     fn request_rows(
         &mut self,
         cx: &mut Context,
@@ -321,8 +322,9 @@ impl Fanout {
         needs_routers: bool,
         nodes: &[NodeAt],
     ) {
+        let do_all_relay = has_roll_call(call.args);
         for (at, node) in nodes.iter().enumerate() {
-            let whose = if needs_routers && at == 0 && cx.env.is_router() {
+            let whose = if do_all_relay || needs_routers && at == 0 && cx.env.is_router() {
                 "ROUTERS"
             } else {
                 "NODE"
@@ -346,7 +348,12 @@ impl Fanout {
         let mut elements = Elements::new(outcome.value().unwrap_or_default());
         let mut found = Vec::new();
         if args.get(1) == b"CLIENTS" {
-            let rows = outcome.value().ok().and_then(Rows::parse);
+            let mut rows = outcome.value().ok().and_then(Rows::parse);
+            if let (Some(rows), Owner::Broadcast(node)) = (&mut rows, sub_request.owner)
+                && has_roll_call(args.skip(3))
+            {
+                rows.note_present(Process::Address(cx.router.remote.address_of(node)));
+            }
             return self.found(cx, sub_request.request_id, |findings| {
                 rows.into_iter()
                     .for_each(|rows| findings.add_rows(args.skip(3), rows));

@@ -3,6 +3,7 @@
 //! - [`gather`]: keys of several slots; [`sweeps`] and [`flush`]: all keys;
 //! - [`in_order`]: a range of ordered keys;
 //! - [`broadcast`]: queries to all nodes; [`rows`]: queries about the clients of all nodes and routers;
+//! - [`roll_call`]: which of them a pause has not reached;
 //! - [`copies`]: how many disks have the logs of all shards.
 
 mod broadcast;
@@ -10,6 +11,7 @@ mod copies;
 pub(crate) mod flush;
 pub(crate) mod gather;
 mod in_order;
+pub(crate) mod roll_call;
 pub(crate) mod rows;
 pub(crate) mod sweeps;
 

@@ -14,6 +14,7 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::Fanout;
+use super::roll_call::{Process, has_roll_call};
 use crate::backend::remote::wire;
 use crate::context::Context;
 use crate::limits::RELAY_TICKS_MAX;
@@ -97,7 +98,7 @@ impl Fanout {
         cx: &mut Context,
         request_id: RequestId,
         command: Args<'_>,
-        rows: Rows,
+        mut rows: Rows,
     ) {
         let requester = (cx.clients.get(request_id.conn)).and_then(|client| client.incarnation);
         let mut links = cx.clients.routers();
@@ -114,6 +115,9 @@ impl Fanout {
         self.relays.last_number += 1;
         let number = self.relays.last_number;
         for conn in &awaited {
+            if has_roll_call(command) {
+                rows.expect(Process::Router(&cx.clients[*conn]));
+            }
             cx.clients.push_on_link(*conn, wire::CLIENTS, |replies| {
                 replies.array(1 + command.len());
                 replies.bulk(number.to_string().as_bytes());
@@ -147,6 +151,9 @@ impl Fanout {
             && relay.awaited.remove(&conn)
         {
             relay.rows.add(Rows::parse(rows).unwrap_or_default());
+            if has_roll_call(relay.command.as_args()) {
+                relay.rows.note_present(Process::Router(&cx.clients[conn]));
+            }
             self.tick_relays(cx);
         }
     }

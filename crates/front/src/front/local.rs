@@ -105,7 +105,7 @@ impl Front {
                 replies.integer(env.ranges.ordered().into());
             }
             Is::Order => answer_order(env, client, args, replies),
-            Is::Monitor | Is::ClientUnpause | Is::Acl(_) | Is::ConfigResetstat => {
+            Is::Monitor | Is::Acl(_) | Is::ConfigResetstat => {
                 self.answer_relayed(call, command, groups, replies);
             }
             Is::ClientId => replies.integer(profile.serial as i64),

@@ -1,7 +1,8 @@
 //! Commands that a one-Redis client sends to one process, and that all nodes and routers run
 //! ([`crate::fanout::rows`]). A process of an older release ignores those that it does not know.
 
-use kvorum_kv::{AclCommand, NodeCommand as Is, Run};
+use kvorum_base::ConnId;
+use kvorum_kv::{AclCommand, NodeCommand as Is, Run, Spec};
 use kvorum_resp::{Args, Replies, store};
 
 use super::Front;
@@ -9,6 +10,7 @@ use crate::backend::local::{Groups, NoGroups};
 use crate::backend::remote::link::Awaited;
 use crate::connection::command;
 use crate::event::{LinkId, PortMode};
+use crate::fanout::roll_call::Process;
 use crate::fanout::rows::Rows;
 use crate::monitor::Watcher;
 use crate::request::{Call, Cause, NO_CLIENT, Ran};
@@ -48,16 +50,14 @@ impl Front {
         let Ok(spec) = kvorum_kv::find(command) else {
             return Rows::default();
         };
-        let (env, clients) = (&self.cx.env, &mut self.cx.clients);
         match spec.run {
-            Run::Node(Is::ClientPause) => {
-                if let Ok(pause) = command::pause(command) {
-                    clients.pause.extend(env, pause, true);
-                    return Rows([(WRITING.to_vec(), clients.writing_count(None))].into());
+            Run::Node(Is::ClientPause | Is::ClientUnpause) => {
+                if let Ok(change) = parse_pause(spec, command) {
+                    self.cx.clients.change_pause(&self.cx.env, change, true);
+                    return self.rows_of_pause(None);
                 }
             }
-            Run::Node(Is::ClientUnpause) => clients.end_pause(env),
-            Run::Node(Is::Monitor) => self.monitors.lease(env, sender),
+            Run::Node(Is::Monitor) => self.monitors.lease(&self.cx.env, sender),
             Run::Node(Is::Acl(AclCommand::Log)) => return Rows(self.acl.run_log(command)),
             Run::Node(Is::ConfigResetstat) => {
                 self.reset_statistics(NO_CLIENT, groups);
@@ -69,7 +69,7 @@ impl Front {
         Rows::default()
     }
 
-    /// Runs a client's MONITOR, CLIENT UNPAUSE, CONFIG RESETSTAT or ACL command in its own process.
+    /// Runs a client's MONITOR, CONFIG RESETSTAT or ACL command in its own process.
     pub(super) fn answer_relayed(
         &mut self,
         call: &Call<'_>,
@@ -87,37 +87,73 @@ impl Front {
                     .answer_acl(&self.cx, call, command, others, replies);
             }
             Is::Monitor => self.monitors.begin(conn),
-            Is::ClientUnpause => self.cx.clients.end_pause(&self.cx.env),
             _ => self.reset_statistics(conn, groups),
         }
         replies.ok();
     }
 
-    /// Runs CLIENT PAUSE. At a one-Redis port the other processes have already paused. As in Redis, no write
-    /// may take effect after the reply, so they are asked again until their earlier writes have ended.
+    /// Returns this process's answer to CLIENT PAUSE or UNPAUSE. `own` is the client that has sent it.
+    fn rows_of_pause(&self, own: Option<ConnId>) -> Rows {
+        let mut rows = Rows([(WRITING.to_vec(), self.cx.clients.writing_count(own))].into());
+        if !self.cx.env.is_router() {
+            let (node, others) = self.pubsub.live_nodes();
+            rows.note_present(Process::Node(node));
+            others.for_each(|node| rows.expect(Process::Node(node)));
+        }
+        rows
+    }
+
+    /// Runs CLIENT PAUSE or UNPAUSE. At a one-Redis port the other processes were asked first. They are asked
+    /// again until all have answered. As in Redis, no write may take effect after the reply to a pause, so
+    /// their earlier writes must have ended too.
     pub(super) fn pause(&mut self, call: &Call<'_>) -> Ran {
-        let (env, clients, conn) = (&self.cx.env, &mut self.cx.clients, call.request_id.conn);
-        let parsed = command::pause(call.args);
-        if let Ok(pause @ (ms, _)) = parsed {
-            clients
-                .pause
-                .extend(env, pause, call.mode == PortMode::Redis);
-            let rows = self
-                .fanout
-                .findings(conn)
-                .and_then(|found| found.rows(call.args));
-            let elsewhere = rows.and_then(|rows| rows.0.get(WRITING));
-            let is_writing =
-                elsewhere.is_some_and(|count| *count > 0) || clients.writing_count(Some(conn)) > 0;
-            if call.mode == PortMode::Redis && ms > 0 && is_writing {
-                if (self.fanout).repeat_broadcast(conn, env.now_tick, env.config.deadline_ticks) {
-                    return Err(Cause::Broadcast);
-                }
-                clients.reply_error(call.request_id, STILL_WRITING);
-                return Ok(());
+        let (parsed, conn) = (parse_pause(call.spec, call.args), call.request_id.conn);
+        let is_of_cluster = call.mode == PortMode::Redis;
+        let mut failure = None;
+        if let Ok(change) = parsed {
+            (self.cx.clients).change_pause(&self.cx.env, change, is_of_cluster);
+            if is_of_cluster && change.is_none_or(|(ms, _)| ms > 0) {
+                failure = self.failure_of_pause(call, change.is_some());
             }
         }
-        clients.reply_ok(call.request_id, parsed.map(drop));
+        let (env, clients) = (&self.cx.env, &mut self.cx.clients);
+        match failure {
+            None => clients.reply_ok(call.request_id, parsed.map(drop)),
+            Some(_)
+                if (self.fanout).repeat_broadcast(
+                    conn,
+                    env.now_tick,
+                    env.config.deadline_ticks,
+                ) =>
+            {
+                return Err(Cause::Broadcast);
+            }
+            Some(text) => clients.reply_error(call.request_id, text),
+        }
         Ok(())
     }
+
+    /// Returns the error for a pause, or for its end, that does not hold in the whole cluster yet.
+    fn failure_of_pause(&self, call: &Call<'_>, begins: bool) -> Option<String> {
+        let mut rows = self.rows_of_pause(Some(call.request_id.conn));
+        let findings = self.fanout.findings(call.request_id.conn);
+        let others = findings.and_then(|found| found.rows(call.args));
+        rows.add(others.cloned().unwrap_or_default());
+        for address in self.cx.router.remote.existing_nodes() {
+            rows.expect(Process::Address(address));
+        }
+        let Some(absent) = rows.first_absent() else {
+            return (begins && rows.0[WRITING] > 0).then(|| STILL_WRITING.to_owned());
+        };
+        let state = if begins { "paused" } else { "unpaused" };
+        Some(format!(
+            "UNKNOWN the clients are {state}, except perhaps those of {absent}, which does not answer; \
+             repeat the command once it answers or is stopped"
+        ))
+    }
+}
+
+/// Returns the milliseconds of a CLIENT PAUSE and whether reads wait too, or `None` for CLIENT UNPAUSE.
+fn parse_pause(spec: &Spec, args: Args<'_>) -> Result<Option<(u64, bool)>, &'static str> {
+    (spec.is(Is::ClientPause).then(|| command::pause(args))).transpose()
 }

@@ -7,6 +7,7 @@
 use kvorum_base::SlotSet;
 use kvorum_base::name::name_of;
 use kvorum_base::slot::slot_of;
+use kvorum_kv::NodeCommand::{ClientPause, ClientUnpause};
 use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::{
     CrossSlot, Keys, ListenCommand, NodeCommand, Operation, Poll, Run, SearchCommand, Spec,
@@ -99,7 +100,7 @@ impl Front {
             {
                 return Err(Cause::Feeds);
             }
-            Run::Node(NodeCommand::ClientPause) => return self.pause(call),
+            Run::Node(ClientPause | ClientUnpause) => return self.pause(call),
             Run::Node(NodeCommand::ConfigSet | NodeCommand::Function) => {
                 return self.changes.begin(&mut self.cx, &self.acl, call);
             }

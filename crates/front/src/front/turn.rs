@@ -218,7 +218,7 @@ impl Front {
             Received::Ranges(report) => self.cx.receive_ranges(report),
             Received::AboutClients(args) => self.answer_node(link, args.as_args()),
             Received::Monitored(lines) => self.monitors.receive(&mut self.cx, lines),
-            Received::Paused(pause) => self.cx.clients.pause.join(&self.cx.env, pause),
+            Received::Paused(notice) => self.cx.clients.follow_pause(&self.cx.env, notice.into()),
             Received::Published(arg, rest) => {
                 _ = self.pubsub.receive(&mut self.cx, link, arg, rest);
             }
@@ -262,6 +262,7 @@ impl Front {
             self.cx.clients.check_soft_limits();
             self.cx.router.remote.renew_links(&self.cx.env);
             links::announce_ranges(&mut self.cx);
+            links::announce_client_pause(&mut self.cx);
         }
 
         self.changes.go_on(&mut self.cx, &self.fanout, false);

@@ -133,11 +133,21 @@ fn brief(cx: &mut Context, conn: ConnId) {
     push_large_values(cx, conn);
     push_level(cx, conn);
     push_members(cx, conn);
-    if let Some((ms, holds_reads)) = cx.clients.pause.of_cluster(&cx.env) {
+    push_client_pause(cx, conn);
+}
+
+pub(crate) fn announce_client_pause(cx: &mut Context) {
+    push_to_routers(cx, push_client_pause);
+}
+
+fn push_client_pause(cx: &mut Context, conn: ConnId) {
+    let notice = cx.clients.pause.notice(&cx.env);
+    if notice.stamp > 0 {
         cx.clients.push_on_link(conn, wire::PAUSED, |replies| {
-            replies.array(2);
-            replies.integer(ms.try_into().unwrap_or(i64::MAX));
-            replies.integer(holds_reads.into());
+            replies.array(3);
+            for number in <[u64; 3]>::from(notice) {
+                replies.integer(number.try_into().unwrap_or(i64::MAX));
+            }
         });
     }
 }

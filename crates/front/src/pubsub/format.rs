@@ -5,7 +5,7 @@
 //! item    | number | kind: 0 message, 1 shard message, 2 control; + 4 with an id |
 //!         | id: router, number, oldest | channel, block | text, block |
 //! status  | sender | serial | flags | settled | last | receiver | heard | received | delivered |
-//!         | newest node |
+//!         | newest node | pause: stamp, remaining ms, 1 if it holds reads |
 //!         | losses | for each: node, origin, messages, events |
 //!         | markers | for each: group, term, index |
 //! ```
@@ -19,6 +19,7 @@ use kvorum_base::{GroupId, Index, Malformed, NodeId, Reader, Term};
 
 use super::listeners::Message;
 use super::repeats::RouterId;
+use crate::connection::pause::PauseNotice;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Class {
@@ -103,6 +104,7 @@ pub(super) struct Status {
     pub(super) delivered: u64,
     /// The highest id of another node that the sender knows; 0 before it has assigned any message to nodes.
     pub(super) newest_node: NodeId,
+    pub(super) pause: PauseNotice,
     pub(super) losses: Vec<Loss>,
     /// They hold once the message `last` is delivered.
     pub(super) markers: Vec<Marker>,
@@ -214,6 +216,7 @@ impl Status {
         put_numbers(&mut out, [self.settled, self.last, self.receiver]);
         put_numbers(&mut out, [self.heard, self.received, self.delivered]);
         put_varint(&mut out, self.newest_node.get());
+        put_numbers(&mut out, <[u64; 3]>::from(self.pause));
         let loss = |loss: &Loss| [loss.node.get(), loss.origin, loss.messages, loss.events];
         put_rows(&mut out, self.losses.iter().map(loss));
         let marker = |at: &Marker| [at.group.get(), at.term.get(), at.index.get()];
@@ -252,6 +255,7 @@ impl Status {
             received,
             delivered,
             newest_node: NodeId(newest_node),
+            pause: read_numbers::<3>(reader)?.into(),
             losses: read_rows(reader)?.into_iter().map(loss).collect(),
             markers: read_rows(reader)?.into_iter().map(marker).collect(),
         })
@@ -287,10 +291,16 @@ mod tests {
 
     #[test]
     fn a_status_has_these_bytes() {
-        let bytes = [1, 2, 26, 3, 4, 5, 6, 7, 8, 9, 1, 2, 1, 3, 0, 1, 9, 8, 7];
+        let bytes = [
+            1, 2, 26, 3, 4, 5, 6, 7, 8, 9, 6, 5, 1, 1, 2, 1, 3, 0, 1, 9, 8, 7,
+        ];
         let status = Status::decode(&bytes).unwrap();
         assert!(status.has_left && status.wants_key_events && !status.wants_answer);
         assert_eq!((status.last, status.delivered), (4, 8));
+        assert_eq!(
+            (status.pause.remaining_ms, status.pause.holds_reads),
+            (5, true)
+        );
         assert_eq!((status.has_stranger, status.newest_node), (true, NodeId(9)));
         assert_eq!(
             (status.losses[0].messages, status.markers[0].index),

@@ -1,6 +1,6 @@
 //! The way of a message from its publisher into the [streams](super::streams), and of the reply back.
 
-use kvorum_base::GroupId;
+use kvorum_base::{GroupId, NodeId};
 use kvorum_kv::{Keys, Transaction};
 use kvorum_resp::{Args, ArgsBuf};
 
@@ -29,6 +29,11 @@ const UNCONFIRMED: Outcome<'_> = Outcome::Unknown(
 impl PubSub {
     pub(crate) fn set_member(&mut self, member: Member) {
         self.streams.member = member;
+    }
+
+    /// Returns this node's id, and those of the other nodes that it takes for alive.
+    pub(crate) fn live_nodes(&self) -> (NodeId, impl Iterator<Item = NodeId>) {
+        (self.streams.member.node, self.streams.live_nodes())
     }
 
     /// Delivers a message to the local subscribers, and queues it for the other nodes.
@@ -118,6 +123,7 @@ impl PubSub {
         if cx.env.catalog.version() == 0 && status.notifications != 0 {
             self.notifications = Notifications(status.notifications);
         }
+        cx.clients.follow_pause(&cx.env, status.pause);
         if status.wants_key_events {
             self.wanted_until_tick = cx.env.now_tick + KEY_EVENTS_TICKS;
         }
@@ -280,6 +286,7 @@ impl PubSub {
         let own = || Own {
             wants_key_events: self.listeners.wants_key_events(),
             notifications: self.notifications.0,
+            pause: cx.clients.pause.notice(&cx.env),
             markers: self.unrouted.is_empty().then(|| self.terms.own_markers()),
         };
         for (reply, is_confirmed) in self.streams.end_turn(&cx.env, own, deliveries) {

@@ -36,6 +36,7 @@ use super::outbox::{Batch, Outbox};
 use super::rounds::{Reply, Rounds};
 use super::{BATCH, STATUS};
 use crate::bugs;
+use crate::connection::pause::PauseNotice;
 use crate::env::Env;
 use crate::limits::{
     CONFIRMATION_MS_MAX, MESSAGE_BATCH_BYTES, MESSAGE_OUTBOX_BYTES_MAX, MESSAGE_STALL_MS,
@@ -78,6 +79,7 @@ impl Stream {
 pub(super) struct Own {
     pub(super) wants_key_events: bool,
     pub(super) notifications: u16,
+    pub(super) pause: PauseNotice,
     /// `None` while some of the messages that they cover are not yet assigned to nodes.
     pub(super) markers: Option<Vec<Marker>>,
 }
@@ -395,6 +397,7 @@ impl Streams {
                 received: position.received,
                 delivered: position.delivered(),
                 newest_node: self.newest_node,
+                pause: own.pause,
                 losses: losses.map(|(loss, _)| *loss).collect(),
                 markers: markers.cloned().unwrap_or_default(),
             };
@@ -467,6 +470,18 @@ impl Streams {
     pub(super) fn is_full(&self, env: &Env) -> bool {
         let bytes_max = env.config.buffer_limit(MESSAGE_OUTBOX_BYTES_MAX);
         (self.peers.values()).any(|peer| peer.outbox.bytes() > bytes_max)
+    }
+
+    /// Yields the other nodes that are in service, and of a version that sends statuses.
+    pub(super) fn live_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let is_live = |peer: &Stream| {
+            peer.has_streams && peer.silent_since.is_none() && !peer.status.has_left
+        };
+        let live = self
+            .peers
+            .iter()
+            .filter(move |(_, peer)| peer.is_member && is_live(peer));
+        live.map(|(node, _)| *node)
     }
 
     pub(super) fn is_alone(&self) -> bool {

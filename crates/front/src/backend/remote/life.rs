@@ -34,8 +34,8 @@ pub(crate) enum Received<'a> {
     AboutClients(ArgsBuf),
     /// Lines for MONITOR.
     Monitored(&'a [u8]),
-    /// The remaining milliseconds of a CLIENT PAUSE, and whether reads wait too.
-    Paused((u64, bool)),
+    /// A stamp, the remaining milliseconds of a CLIENT PAUSE, and 1 if reads wait too.
+    Paused([u64; 3]),
     /// A pub/sub message or the confirmation of a subscription: its first element, and the rest.
     Published(&'a [u8], Elements<'a>),
 }
@@ -48,7 +48,7 @@ impl Remote {
         let is_outdated = self.is_password_outdated && env.config.links.key.is_some();
         self.introduce(env, id.index, !is_outdated);
         let link = self.touch(id.index);
-        link.state = State::Greeting;
+        (link.state, link.is_unreachable) = (State::Greeting, false);
         let incarnation = env.config.incarnation.to_string();
         let args = ["KVORUM.LINK", "CHALLENGE", "TAGGED", &incarnation];
         link.put_text(&args, Awaited::Challenge, env.now_tick);
@@ -230,12 +230,12 @@ impl Remote {
         elements.array()?;
         Some(match elements.text()? {
             wire::READY => Received::Ready(elements.integer()? as u64),
-            wire::OFFER => pair(elements).map(|(id, at)| Received::Offer(id, at as usize))?,
+            wire::OFFER => numbers(elements).map(|[id, at]| Received::Offer(id, at as usize))?,
             wire::CATALOG => Received::Catalog(elements.text()?),
             wire::RANGES => Received::Ranges(elements.text()?),
             wire::CHANGED => Received::Changed(elements.text()?),
             wire::MONITORED => Received::Monitored(elements.text()?),
-            wire::PAUSED => pair(elements).map(|(ms, all)| Received::Paused((ms, all == 1)))?,
+            wire::PAUSED => Received::Paused(numbers(elements)?),
             wire::OUTCOME => {
                 *self[index].tag.as_mut()? = elements
                     .text()
@@ -307,8 +307,12 @@ impl Remote {
     }
 }
 
-/// Reads an array of two integers.
-fn pair(mut elements: Elements<'_>) -> Option<(u64, u64)> {
+/// Reads an array of `N` integers.
+fn numbers<const N: usize>(mut elements: Elements<'_>) -> Option<[u64; N]> {
     elements.array()?;
-    Some((elements.integer()? as u64, elements.integer()? as u64))
+    let mut numbers = [0; N];
+    for number in &mut numbers {
+        *number = elements.integer()? as u64;
+    }
+    Some(numbers)
 }

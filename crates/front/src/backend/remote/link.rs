@@ -127,6 +127,8 @@ pub(crate) struct Link {
     pub(super) failures: u32,
     pub(super) reason: String,
     pub(super) dial_tick: u64,
+    /// True if the last attempt to connect has failed. A frozen process still accepts connections.
+    pub(super) is_unreachable: bool,
     pub(super) is_touched: bool,
 }
 
@@ -240,6 +242,7 @@ impl Link {
             way: self.way,
             version: self.version,
             failures: self.failures + 1,
+            is_unreachable: self.state == State::Dialling,
             reason: reason.to_owned(),
             dial_tick: now_tick + (1 << self.failures.min(10)).min(DIAL_TICKS_MAX),
             ..Self::default()

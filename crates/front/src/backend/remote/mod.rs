@@ -192,7 +192,7 @@ impl Remote {
     }
 
     fn address(&self, index: u32) -> &str {
-        &self.nodes[usize::from(self[index].node.0)].address
+        self.address_of(self[index].node)
     }
 
     pub(crate) fn is_optional(&self, link: &Link) -> bool {
@@ -275,6 +275,21 @@ impl Remote {
             .map(|link| link.node)
             .filter(|node| !self.nodes[usize::from(node.0)].is_alias)
             .collect()
+    }
+
+    /// Yields the addresses of the other nodes, except those that accept no connection. Those count too
+    /// unless they are a minority, since it may be this process that is cut off.
+    pub(crate) fn existing_nodes(&self) -> impl Iterator<Item = &str> {
+        let links =
+            || (self.main_links()).filter(|link| !self.nodes[usize::from(link.node.0)].is_alias);
+        let unreachable = links().filter(|link| link.is_unreachable).count();
+        let is_cut_off = 2 * unreachable >= links().count() + usize::from(self.own.is_some());
+        let existing = links().filter(move |link| is_cut_off || !link.is_unreachable);
+        existing.map(|link| self.address_of(link.node))
+    }
+
+    pub(crate) fn address_of(&self, node: NodeAt) -> &str {
+        &self.nodes[usize::from(node.0)].address
     }
 
     /// Returns a link to a node that is up or connecting. `Err` says why there is none now.
@@ -416,7 +431,7 @@ impl Remote {
 
     /// Returns the client address of this process's node. A router has none.
     pub(crate) fn own_address(&self) -> Option<&str> {
-        Some(&self.nodes[usize::from(self.own?.0)].address)
+        Some(self.address_of(self.own?))
     }
 }
 

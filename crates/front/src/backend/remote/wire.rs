@@ -60,7 +60,7 @@ pub(crate) const OUTCOME: &[u8] = b"kvorum.outcome";
 pub(crate) const OFFER: &[u8] = b"kvorum.offer";
 /// A push with a batch of changed keys, for client tracking.
 pub(crate) const CHANGED: &[u8] = b"kvorum.changed";
-/// A push to a new router with the rest of a CLIENT PAUSE: its milliseconds, and 1 if reads wait too.
+/// A push to a router about the last CLIENT PAUSE: a stamp, the remaining milliseconds, and 1 if reads wait.
 pub(crate) const PAUSED: &[u8] = b"kvorum.paused";
 /// The pushes on a router's subscription link. `GAP`: messages may be lost. `MOVE`: the node shuts down.
 /// `MOVED`: it has handed over, at these positions.
