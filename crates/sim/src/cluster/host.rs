@@ -117,6 +117,8 @@ struct State {
     suspended_us: u64,
     /// True if a firewall refuses new connections to the port that cluster clients, nodes and routers use.
     is_port_blocked: bool,
+    /// True if log entries fill the queues to the other nodes, so that best-effort frames are dropped.
+    is_congested: bool,
     /// The newest cluster map, received from the shard manager, that the node has saved to its disk.
     remembered: Option<Arc<kvorum_cluster::State>>,
     /// This node's saved record of how far each node has synced its log, to detect rolled-back disks.
@@ -177,6 +179,7 @@ impl Host {
                 cpu: None,
                 suspended_us: 0,
                 is_port_blocked: false,
+                is_congested: false,
                 remembered: None,
                 evidence: Evidence::default(),
                 is_put_back: false,
@@ -482,6 +485,11 @@ impl Host {
     /// Blocks or allows new connections to the port that cluster clients, nodes and routers use.
     pub fn block_port(&self, is_blocked: bool) {
         self.state.borrow_mut().is_port_blocked = is_blocked;
+    }
+
+    /// Drops this node's best-effort frames from now on, as the real server does behind many log entries.
+    pub fn congest(&self) {
+        self.state.borrow_mut().is_congested = true;
     }
 
     /// Opens a connection to this node; `None` if it is down or the port is blocked.

@@ -210,7 +210,7 @@ impl RouterHost {
         process.sockets.close_all();
     }
 
-    fn pause(&self) {
+    pub fn pause(&self) {
         if let Some(process) = &mut self.state.borrow_mut().process {
             process.is_paused = true;
         }

@@ -1,9 +1,11 @@
 //! CLIENT PAUSE, MONITOR, ACL LOG and CONFIG RESETSTAT at a one-Redis port cover all nodes and routers.
 
+use kvorum_sim::cluster::host::End;
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Port, Ring, Session};
 use kvorum_sim::on_seeds;
+use kvorum_sim::world::ms;
 
 fn options(seed: u64) -> Options {
     Options {
@@ -28,10 +30,8 @@ fn no_write_takes_effect_between_the_replies_of_pause_and_unpause() {
                 let (operator, writers) = (ring.connect_at(port), everywhere(ring));
                 assert_eq!(operator.say("SET {b} 0").await, "OK");
                 // These writes are under way when the pause begins.
-                ring.host(2)
-                    .hang_disk(ring.cluster.world.now() + kvorum_sim::world::ms(100));
-                ring.host(3)
-                    .hang_disk(ring.cluster.world.now() + kvorum_sim::world::ms(100));
+                ring.host(2).hang_disk(ring.cluster.world.now() + ms(100));
+                ring.host(3).hang_disk(ring.cluster.world.now() + ms(100));
                 writers
                     .iter()
                     .for_each(|writer| writer.tell(&["INCR {b}"; WRITES]));
@@ -67,6 +67,105 @@ fn a_router_that_starts_during_a_pause_joins_it_and_a_cluster_client_pauses_only
         let node = ring.connect_at(Port::Cluster(2));
         assert_eq!(node.say("CLIENT PAUSE 60000 WRITE").await, "OK");
         assert_eq!(operator.say("INCR k").await, "2");
+    });
+}
+
+/// Returns what a new client at this port has got for a command after so long.
+async fn reply_within(ring: &Ring, port: Port, line: &str, milliseconds: u64) -> String {
+    let client = ring.connect_at(port);
+    client.tell(&[line]);
+    ring.sent_within(milliseconds).await;
+    Reply::Array(client.received().await).args()
+}
+
+#[test]
+fn a_short_pause_is_answered_only_after_the_earlier_writes() {
+    Ring::run(options(1), async |ring| {
+        (1..=3).for_each(|node| (ring.host(node)).hang_disk(ring.cluster.world.now() + ms(400)));
+        assert_eq!(reply_within(ring, Port::Redis(2), "SET k 1", 20).await, "");
+        let operator = ring.connect(1);
+        operator.tell(&["CLIENT PAUSE 50 WRITE"]);
+        ring.sent_within(300).await;
+        assert_eq!(operator.received().await, []);
+        assert_eq!(operator.say("GET k").await.split(' ').next(), Some("OK"));
+    });
+}
+
+#[test]
+fn pause_and_unpause_name_a_silent_node_or_router() {
+    for port in [Port::Redis(1), Port::Router(0)] {
+        Ring::run(options(1), async |ring| {
+            let (node, router) = (ring.host(3), &ring.cluster.routers()[1]);
+            let lines = ["CLIENT PAUSE 600000 WRITE", "CLIENT UNPAUSE"];
+            let expect = async |name: &str| {
+                for line in lines {
+                    let reply = reply_within(ring, port, line, 7_000).await;
+                    let is_named = reply.starts_with("UNKNOWN") && reply.contains(name);
+                    assert!(is_named, "{line} at {port:?}: {reply}");
+                }
+            };
+            node.pause();
+            expect("except perhaps those of the node at ").await;
+            node.resume();
+            ring.sent_within(3_000).await;
+            router.pause();
+            expect("except perhaps those of the router at ").await;
+            router.resume();
+            ring.sent_within(3_000).await;
+            // This node is alive, although the command cannot reach it.
+            node.block_port(true);
+            ring.break_connections(3);
+            expect("except perhaps those of node 3").await;
+            // Now the command's own process may be the one that is cut off.
+            for other in 1..=2 {
+                ring.host(other).block_port(true);
+                ring.break_connections(other);
+            }
+            expect("except perhaps those of the node at ").await;
+            (1..=3).for_each(|node| ring.host(node).block_port(false));
+            for line in lines {
+                assert_eq!(reply_within(ring, port, line, 3_000).await, "OK");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_node_that_is_down_does_not_prevent_a_pause_and_joins_it_when_it_starts() {
+    for port in [Port::Redis(1), Port::Router(0)] {
+        Ring::run(options(1), async |ring| {
+            ring.host(3).end(End::Killed);
+            let operator = ring.connect_at(port);
+            assert_eq!(operator.say("CLIENT PAUSE 60000 WRITE").await, "OK");
+            ring.host(3).start();
+            ring.sent_within(100).await;
+            let reply = reply_within(ring, Port::Redis(3), "SET k 1", 5_000).await;
+            assert_eq!([reply, operator.say("GET k").await], ["", "nil"]);
+            assert_eq!(operator.say("CLIENT UNPAUSE").await, "OK");
+            ring.sent_within(500).await;
+            assert_eq!(operator.say("GET k").await, "1");
+        });
+    }
+}
+
+#[test]
+fn a_node_that_was_cut_off_learns_of_a_pause_and_of_its_end() {
+    Ring::run(options(1), async |ring| {
+        let connect = |is_connected: bool| {
+            for (from, to) in [(3, 1), (3, 2), (1, 3), (2, 3)] {
+                ring.enable(from, to, is_connected);
+            }
+            ring.host(3).block_port(!is_connected);
+            ring.break_connections(3);
+        };
+        for (line, expected) in [("CLIENT PAUSE 60000 WRITE", ""), ("CLIENT UNPAUSE", "OK")] {
+            connect(false);
+            assert_eq!(ring.connect(1).say(line).await, "OK");
+            connect(true);
+            ring.sent_within(1_000).await;
+            let reply = reply_within(ring, Port::Redis(3), "SET k 1", 3_000).await;
+            assert_eq!(reply, expected, "after {line}");
+        }
     });
 }
 

@@ -1,8 +1,12 @@
 //! What subscribers get, and who is closed, when nodes restart, crash or lose contact.
 
-use kvorum_base::{Bug, Planted};
+use kvorum_base::{Bug, NodeId, Planted};
+use kvorum_cluster::{Capacity, Command, MANAGER};
+use kvorum_node::format::peer::PeerMessage;
+use kvorum_raft::Body;
+use kvorum_sim::cluster::founding::{CLUSTER, directory_of};
 use kvorum_sim::cluster::host::End;
-use kvorum_sim::cluster::options::Options;
+use kvorum_sim::cluster::options::{Options, addresses_of};
 use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Port, Ring, Session};
 use kvorum_sim::{bugs, on_seeds, planted};
@@ -134,6 +138,149 @@ fn a_witness_closes_the_subscriber_of_a_message_whose_node_has_crashed() {
     assert!(!Ring::run(with_bug(bugs::LOSS_UNTOLD), is_closed));
 }
 
+/// Runs a test on three nodes, and a fourth machine that has yet to [`join`].
+fn run_with_spare(test: impl AsyncFnOnce(&Ring)) {
+    let options = Options {
+        spares: 1,
+        ..options(1)
+    };
+    Ring::run(options, async |ring| {
+        ring.host(4).end(End::Killed);
+        test(ring).await;
+    });
+}
+
+async fn join(ring: &Ring) {
+    let command = Command::RegisterNode {
+        cluster: CLUSTER,
+        directory: directory_of(3),
+        addresses: addresses_of(NodeId(4)),
+        capacity: Capacity::default(),
+    };
+    assert!(ring.manage(command).await);
+    ring.host(4).start();
+}
+
+async fn primary_of_manager(ring: &Ring) -> u64 {
+    ring.sent_within(0).await;
+    let sent = ring.sent_within(500).await;
+    let heartbeat = sent.iter().find(|sent| {
+        matches!(&sent.message, PeerMessage::Raft { group: MANAGER, message, .. }
+            if matches!(message.body, Body::Heartbeat { .. }))
+    });
+    heartbeat.expect("a heartbeat").from.get()
+}
+
+#[test]
+fn a_new_node_closes_its_subscribers_if_a_node_that_does_not_know_it_publishes_and_crashes() {
+    run_with_spare(async |ring| {
+        let primary = primary_of_manager(ring).await;
+        let unaware = if primary == 3 { 2 } else { 3 };
+        // A node without a manager asks the others for news at every other second. Begin just after that.
+        let now_ms = ring.cluster.world.now().0 / 1000;
+        ring.sent_within(2_050 - now_ms % 2_000).await;
+        ring.enable(primary, unaware, false);
+        // A real node accepts no link from an unknown one.
+        ring.enable(4, unaware, false);
+        join(ring).await;
+        ring.sent_within(100).await;
+        let missing = subscriber(ring, Port::Redis(4), "news").await;
+        assert_eq!(ring.connect(unaware).say("PUBLISH news 1").await, "0");
+        ring.host(unaware).end(End::Killed);
+        ring.sent_within(5_000).await;
+        assert!(missing.is_closed());
+
+        let later = subscriber(ring, Port::Redis(4), "news").await;
+        assert_eq!(ring.connect(1).say("PUBLISH news 2").await, "1");
+        ring.sent_within(5_000).await;
+        assert_eq!(texts(&later).await, ["2"]);
+        assert!(!later.is_closed());
+    });
+}
+
+#[test]
+fn a_join_and_the_restarts_after_it_close_no_subscriber_of_the_new_node() {
+    run_with_spare(async |ring| {
+        assert_eq!(ring.connect(1).say("PUBLISH news 0").await, "0");
+        join(ring).await;
+        let subscriber = subscriber(ring, Port::Redis(4), "news").await;
+        for node in 1..=3 {
+            ring.shut_down(node);
+            while ring.host(node).is_up() {
+                ring.sent_within(1).await;
+            }
+            ring.host(node).start();
+            ring.connect(node).tell(&[&format!("PUBLISH news {node}")]);
+            ring.sent_within(2_000).await;
+        }
+        assert_eq!(texts(&subscriber).await, ["1", "2", "3"]);
+        assert!(!subscriber.is_closed());
+    });
+}
+
+#[test]
+fn messages_pass_on_a_link_that_is_busy_with_log_entries() {
+    Ring::run(options(1), async |ring| {
+        let subscriber = subscriber(ring, Port::Redis(2), "news").await;
+        ring.host(1).congest();
+        let publisher = ring.connect(1);
+        publisher.tell(&["PUBLISH news 1"]);
+        ring.sent_within(5_000).await;
+        assert_eq!(publisher.received().await, [Reply::Int(1)]);
+        assert_eq!(texts(&subscriber).await, ["1"]);
+        assert!(!subscriber.is_closed());
+    });
+}
+
+#[test]
+fn a_handover_whose_new_link_breaks_late_closes_the_subscribers() {
+    // The router subscribes at one of the nodes.
+    for old in 1..=3 {
+        Ring::run(options(1), async |ring| {
+            let subscriber = subscriber(ring, Port::Router(0), "news").await;
+            let others = [old % 3 + 1, (old + 1) % 3 + 1];
+            ring.shut_down(old);
+            ring.sent_within(3).await;
+            // The router asks for the handover, but gets its answer only after it could have dialled again.
+            ring.stall_answers(old, 150);
+            ring.sent_within(50).await;
+            assert_eq!(ring.connect(others[0]).say("PUBLISH news 1").await, "1");
+            for node in others {
+                ring.break_connections(node);
+            }
+            ring.sent_within(5_000).await;
+            assert!(subscriber.is_closed() || texts(&subscriber).await == ["1"]);
+        });
+    }
+}
+
+#[test]
+fn letters_whose_events_never_come_are_refused() {
+    Ring::run(options(1), async |ring| {
+        let client = ring.connect(1);
+        let set = async |letters| {
+            let line = format!("CONFIG SET notify-keyspace-events {letters}");
+            client.say(&line).await
+        };
+        for letters in ["KEA", "AKE", "g$lshzxetdKE", "Egx"] {
+            assert_eq!(set(letters).await, "OK");
+        }
+        for (letters, refused) in [
+            ("KEAn", 'n'),
+            ("Em", 'm'),
+            ("oK", 'o'),
+            ("Ecx", 'c'),
+            ("KEa", 'a'),
+        ] {
+            let reply = set(letters).await;
+            let why = format!("kvorum has no events for '{refused}'");
+            assert!(reply.starts_with("ERR") && reply.contains(&why), "{reply}");
+        }
+        let setting = client.say("CONFIG GET notify-keyspace-events").await;
+        assert_eq!(setting, "notify-keyspace-events gxE");
+    });
+}
+
 #[test]
 fn a_node_that_is_cut_off_acknowledges_no_message_and_closes_its_subscribers() {
     Ring::run(options(1), async |ring| {
@@ -143,13 +290,13 @@ fn a_node_that_is_cut_off_acknowledges_no_message_and_closes_its_subscribers() {
             ring.enable(from, to, false);
         }
         let publisher = ring.connect(1);
-        for (line, code) in [
-            ("PUBLISH news 1", "UNKNOWN"),
-            ("PUBLISH news 2", "CLUSTERDOWN"),
-            ("SUBSCRIBE news", "CLUSTERDOWN"),
+        for (line, code, wait_ms) in [
+            ("PUBLISH news 1", "UNKNOWN", 2_000),
+            ("PUBLISH news 2", "CLUSTERDOWN", 8_000),
+            ("SUBSCRIBE news", "CLUSTERDOWN", 8_000),
         ] {
             publisher.tell(&[line]);
-            ring.sent_within(8_000).await;
+            ring.sent_within(wait_ms).await;
             let reply = Reply::Array(publisher.received().await).args();
             assert!(reply.starts_with(code), "{line}: {reply}");
         }

@@ -99,6 +99,24 @@ fn play_all(options: Options) -> Result<(), String> {
     })
 }
 
+#[test]
+fn a_script_in_a_session_that_may_read_undeclared_keys_empties_the_cache() {
+    Ring::run(Options::draw(1).about_ports(), async |ring| {
+        let token = ring.connect(1).say("KVORUM.SESSION").await;
+        for (number, port) in ring.ports().into_iter().enumerate() {
+            let once = |step| format!("KVORUM.ONCE {token} {}", 2 * number + step);
+            let scene = format!(
+                "> CLIENT TRACKING on; {} EVAL_RO return(redis.call('GET',KEYS[1])) 1 @a
+                 OK | nil | invalidate @a
+                 > {} EVAL_RO return(redis.call('GET',ARGV[1])) 1 @b @c | nil | invalidate nil",
+                once(1),
+                once(2)
+            );
+            assert_eq!(play(ring, &scene, port, Port::Redis(2)).await, Ok(()));
+        }
+    });
+}
+
 /// The ports and sources at which a client that is woken in BLMOVE gets the invalidation first.
 fn early_invalidations(options: Options) -> Vec<(Port, &'static str)> {
     Ring::run(options, async |ring| {

@@ -177,6 +177,7 @@ impl Host {
                     cluster.hit(Mark::Recycled);
                     state.free_segment(segment);
                 }
+                Effect::Notify { .. } if state.is_congested => {}
                 Effect::Send { to, frame, .. } | Effect::Notify { to, frame } => {
                     self.send(state, to, &frame);
                 }
