@@ -518,8 +518,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["client|pause", "client|unpause"],
-        "Covers the clients of all nodes and routers that answer within a second; for a cluster client, those \
-         of its node. Keys still expire, and a node that restarts is no longer paused.",
+        "Covers the clients of all nodes and routers, or gets [`-UNKNOWN`](availability.md); for a cluster \
+         client, those of its node. Keys still expire.",
     ),
     (
         &["slowlog|get"],

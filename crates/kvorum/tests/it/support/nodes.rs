@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use kvorum_node::LEVEL_MAX;
 use kvorum_server::control::client::get;
 use kvorum_server::control::membership::init::InitState;
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
@@ -242,10 +241,9 @@ pub(crate) fn cluster_of(
 pub(crate) fn wait_for_newest_level(nodes: &[Node]) {
     for node in nodes {
         wait_for("the newest level", || {
-            let groups = node.status()?.status?.groups;
-            groups
-                .iter()
-                .all(|group| group.level == u32::from(LEVEL_MAX))
+            let status = node.status()?.status?;
+            (status.groups.iter())
+                .all(|group| group.level == status.level_max)
                 .then_some(())
         });
     }
