@@ -171,7 +171,7 @@ pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> 
     }
 }
 
-/// Admission has not seen that the script counts subscribers. If it ran again, later requests would overtake it.
+/// Admission has not seen that the script counts subscribers, so later requests would overtake its rerun.
 const PIPELINED_COUNT: &str = "ERR this script computes the name of PUBLISH or PUBSUB, and so a cluster \
     client cannot pipeline it; nothing was done. Send it by itself";
 

@@ -205,8 +205,7 @@ impl Store {
             }
             Err(admission) => return admission,
         };
-        let is_leaving = || group.raft.transferring() || self.stopping.is_some();
-        if is_write && (is_leaving() || group.moves.holds_back(slot, self.env.now_tick)) {
+        if is_write && self.defers_writes(group, slot) {
             return NO_PRIMARY_YET;
         }
         if let Some(admission) = self.turn_away(group, request, way) {
@@ -220,11 +219,11 @@ impl Store {
         if way == Way::Epoch {
             return self.take_for_epoch(request, at, slot);
         }
-        let group = &self.groups[at];
+        let (group, forecast) = (&self.groups[at], &mut self.shared.forecast);
         let has_reads = (order.as_ref()).is_some_and(|order| order.reads.contains(&group.id));
         if (is_write || is_behind_write || queries_usage(request.operation.spec))
             && must_go_alone(group, request, has_reads)
-            || may_count_subscribers(group, request, &mut self.shared.forecast)
+            || may_count_subscribers(group, request, forecast)
         {
             return Admission::Alone;
         }
@@ -235,6 +234,14 @@ impl Store {
             is_behind_write,
         };
         self.take(request, order, route)
+    }
+
+    /// Returns true if the group's primary or the slot is about to leave this node.
+    #[inline]
+    fn defers_writes(&self, group: &Replica, slot: Slot) -> bool {
+        group.raft.transferring()
+            || self.stopping.is_some()
+            || group.moves.holds_back(slot, self.env.now_tick)
     }
 
     /// Counts a request in the load of its first key's range. Delays it if the range has left this shard.
