@@ -180,13 +180,7 @@ pub struct NodeOptions {
     /// Which keys are evicted at the memory limit: noeviction, allkeys-lru, allkeys-lfu, allkeys-random,
     /// volatile-lru, volatile-lfu, volatile-random or volatile-ttl. Give all nodes the same value [default:
     /// noeviction]
-    #[arg(
-        long,
-        alias = "max-memory-policy",
-        env = "KVORUM_MAXMEMORY_POLICY",
-        value_name = "POLICY"
-    )]
-    #[serde(alias = "max-memory-policy")]
+    #[arg(long, env = "KVORUM_MAXMEMORY_POLICY", value_name = "POLICY")]
     pub maxmemory_policy: Option<String>,
 
     /// Eviction policies for individual databases, such as 1=noeviction,2=allkeys-lfu. Give all nodes the

@@ -73,9 +73,6 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
     let shared = Arc::new(http::Shared::new(settings.stop_with_stdin));
     http::start(shared.clone(), http, logs.clone(), settings.http_login)
         .map_err(|error| format!("cannot start the HTTP interface: {error}"))?;
-    if settings.splits_transactions {
-        tracing::warn!("--split-transactions has no effect: a transaction is atomic over any keys");
-    }
     tracing::info!(
         "routing {} to {}",
         clients.address,

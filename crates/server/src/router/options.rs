@@ -74,10 +74,6 @@ pub struct RouterOptions {
     )]
     deadline_ms: u64,
 
-    /// This flag has no effect: a transaction is atomic over any keys
-    #[arg(long, env = "KVORUM_ROUTER_SPLIT_TRANSACTIONS")]
-    split_transactions: bool,
-
     /// Maximum number of client connections
     #[arg(long, like_node(), default_value_t = CLIENTS_MAX_DEFAULT)]
     max_clients: u32,
@@ -148,8 +144,6 @@ pub struct RouterSettings {
     pub tls: Tls,
     /// How long a request may take, in milliseconds.
     pub deadline_ms: u64,
-    /// True if `--split-transactions` was given. That flag has no effect on transactions.
-    pub splits_transactions: bool,
     /// The maximum number of client connections; at least 1.
     pub max_clients: u32,
     /// The number of cores that the router uses; at least 1.
@@ -216,7 +210,6 @@ impl RouterOptions {
             http_login: self.http_login,
             tls: kvorum_tls::settings::for_server(files, self.tls_mode)?,
             deadline_ms: self.deadline_ms,
-            splits_transactions: self.split_transactions,
             max_clients: self.max_clients.max(1),
             threads: crate::threads::settle(self.threads, 1)?,
             threads_on_demand: self.threads.is_none(),
@@ -251,7 +244,6 @@ mod tests {
             tls_ca: None,
             tls_mode: None,
             deadline_ms: 5000,
-            split_transactions: false,
             max_clients: 1,
             threads: None,
             log_level: None,

@@ -381,24 +381,3 @@ fn once_up_is_ready_only_cluster_clients_get_crossslot() {
     assert_eq!(eventually(port + 1, &["GET", "b"]), bulk("2"));
     up.interrupt();
 }
-
-#[test]
-fn split_transactions_is_accepted_and_changes_nothing() {
-    let dir = TempDir::new();
-    let nodes = cluster_of(&dir, 1, 3, |_| Vec::new(), &[]);
-    let router = Router::start(&dir, &nodes, &["--split-transactions"]);
-    let mut client = connect(router.port);
-    for line in ["MULTI", "SET a 1", "RENAME a b", "INCR b", "DBSIZE"] {
-        say(&mut client, line);
-    }
-    assert_eq!(say(&mut client, "EXEC"), "OK OK 2 1");
-    wait_for("the line in the log", || {
-        router.said().find("--split-transactions")
-    });
-    assert_eq!(
-        router.said().matches("has no effect").count(),
-        1,
-        "{}",
-        router.said()
-    );
-}
