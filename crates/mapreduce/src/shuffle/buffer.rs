@@ -115,7 +115,6 @@ impl<'a> MapBuffer<'a> {
     }
 
     fn flush_sums(&mut self) -> Result<()> {
-        self.sums.settle();
         let sums = std::mem::take(&mut self.sums);
         for (key, sum) in sums.iter() {
             self.push(key, decimal(sum, &mut [0; 20]))?;
