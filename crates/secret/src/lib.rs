@@ -125,19 +125,14 @@ pub fn random_id() -> u64 {
 
 #[must_use]
 pub fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// Parses exactly `N` bytes from twice as many hexadecimal digits.
 #[must_use]
 pub fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    if text.len() != 2 * N || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
     let mut bytes = [0; N];
-    for (place, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(2 * place..2 * place + 2)?, 16).ok()?;
-    }
+    hex::decode_to_slice(text, &mut bytes).ok()?;
     Some(bytes)
 }
 
@@ -159,7 +154,8 @@ mod tests {
     #[test]
     fn hexadecimal_comes_back_and_nothing_else_is_taken() {
         let bytes: [u8; 4] = [0, 255, 16, 9];
-        assert_eq!(from_hex(&to_hex(&bytes)), Some(bytes));
+        assert_eq!(to_hex(&bytes), "00ff1009");
+        assert_eq!(from_hex("00fF1009"), Some(bytes));
         for bad in ["", "00ff10", "00ff100g", "00ff10090", "+0ff1009"] {
             assert_eq!(from_hex::<4>(bad), None, "{bad}");
         }

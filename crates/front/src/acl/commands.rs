@@ -12,7 +12,7 @@ use crate::catalog::Change;
 use crate::context::Context;
 use crate::proof::proof;
 use crate::request::Call;
-use crate::users::user::{User, hexadecimal};
+use crate::users::user::User;
 use crate::users::{DEFAULT, file};
 
 const NO_INTEGER: &str = "ERR value is not an integer or out of range";
@@ -111,7 +111,7 @@ impl Acl {
         while 4 * digits.len() < bits {
             self.passwords_drawn += 1;
             let drawn = [&b"password"[..], &self.passwords_drawn.to_le_bytes()].concat();
-            digits += &hexadecimal(&proof(&cx.env.config.links.salt, &drawn));
+            digits += &hex::encode(proof(&cx.env.config.links.salt, &drawn));
         }
         digits.truncate(bits.div_ceil(4));
         digits

@@ -45,11 +45,7 @@ impl Default for User {
 }
 
 pub(crate) fn hash_of(password: &[u8]) -> Vec<u8> {
-    hexadecimal(&Sha256::digest(password)).into()
-}
-
-pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(password)).into()
 }
 
 fn checked_hash(hash: &[u8]) -> Result<Vec<u8>, WrongRule> {

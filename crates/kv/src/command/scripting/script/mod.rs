@@ -180,8 +180,7 @@ pub fn check_script(text: &[u8]) -> Result<(), String> {
 /// Returns the SHA1 of a script in hexadecimal, as EVALSHA uses it.
 #[must_use]
 pub fn digest(text: &[u8]) -> String {
-    let hash = Sha1::digest(text);
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha1::digest(text))
 }
 
 /// Parses a script's `#!` line, if any. Only the flag `no-writes` matters here.
