@@ -18,7 +18,7 @@ use std::path::Path;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-pub use urls::without_credentials;
+pub use urls::{percent_decoded, without_credentials};
 
 pub const MAC_LEN: usize = 32;
 

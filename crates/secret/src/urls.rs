@@ -1,4 +1,5 @@
-//! Removes the credentials from URLs in messages, which end up in logs and bug reports.
+//! Decodes the parts of URLs, and removes their credentials from messages, which end up in logs and bug
+//! reports.
 
 /// A query parameter holds a credential if its name contains one of these.
 const SECRET_NAMES: [&str; 6] = ["pass", "secret", "sig", "token", "credential", "key"];
@@ -48,9 +49,34 @@ fn is_secret(name: &str) -> bool {
     SECRET_NAMES.iter().any(|part| name.contains(part))
 }
 
+/// Decodes each `%XX`; `None` if a `%` lacks its two digits. The crate `percent-encoding` would pass such a
+/// mistake on, as a wrong password or pattern.
+#[must_use]
+pub fn percent_decoded(text: &str) -> Option<Vec<u8>> {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.extend(crate::from_hex::<1>(digits)?);
+        bytes.extend_from_slice(rest.as_bytes());
+    }
+    Some(bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_percent_sign_needs_two_digits() {
+        assert_eq!(
+            percent_decoded("a%2fb%FF%2541+"),
+            Some(b"a/b\xff%41+".into())
+        );
+        for wrong in ["%", "a%4", "%4g", "%%41", "%+1", "%4ä"] {
+            assert_eq!(percent_decoded(wrong), None, "{wrong}");
+        }
+    }
 
     #[test]
     fn logins_and_signatures_go_and_the_rest_stays() {

@@ -88,16 +88,8 @@ fn login_of(mut words: Vec<String>) -> Login {
     Login::new(words.pop(), password)
 }
 
-/// Decodes percent-encoded text.
 fn unescaped(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    String::from_utf8(kvorum_secret::percent_decoded(text)?).ok()
 }
 
 #[cfg(test)]

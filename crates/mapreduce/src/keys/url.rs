@@ -6,10 +6,19 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use kvorum_base::name::DATABASES;
+use kvorum_secret::percent_decoded;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use crate::error::{Error, Result};
 
 const SCHEME: &str = "kv://";
+/// The bytes of a value that are written as `%XX`.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b':')
+    .remove(b'*');
 
 pub(crate) fn is_url(name: &Path) -> bool {
     name.to_str().is_some_and(|name| name.starts_with(SCHEME))
@@ -58,8 +67,8 @@ impl Url {
             if !names.contains(&name) || url.get(name).is_some() {
                 return Err(wrong(&format!("{name:?} is not expected")));
             }
-            let value =
-                decode(value).ok_or_else(|| wrong("two hexadecimal digits must follow each %"))?;
+            let value = percent_decoded(value)
+                .ok_or_else(|| wrong("two hexadecimal digits must follow each %"))?;
             url.params.push((name.to_owned(), value));
         }
         if url
@@ -96,14 +105,7 @@ impl std::fmt::Display for Url {
         write!(f, "{SCHEME}{}/", self.nodes.join(","))?;
         for (location, (name, value)) in self.params.iter().enumerate() {
             f.write_char(if location == 0 { '?' } else { '&' })?;
-            write!(f, "{name}=")?;
-            for byte in value {
-                match byte {
-                    b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' => f.write_char(char::from(*byte))?,
-                    b'-' | b'_' | b'.' | b':' | b'*' => f.write_char(char::from(*byte))?,
-                    _ => write!(f, "%{byte:02X}")?,
-                }
-            }
+            write!(f, "{name}={}", percent_encode(value, ESCAPED))?;
         }
         Ok(())
     }
@@ -117,21 +119,6 @@ fn database_of(number: &[u8]) -> Option<u8> {
         .filter(|number| *number < DATABASES)
 }
 
-fn decode(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = text.bytes();
-    let mut decoded = Vec::new();
-    while let Some(byte) = bytes.next() {
-        decoded.push(match byte {
-            b'%' => {
-                let digits = [bytes.next()?, bytes.next()?];
-                u8::from_str_radix(std::str::from_utf8(&digits).ok()?, 16).ok()?
-            }
-            other => other,
-        });
-    }
-    Some(decoded)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -143,6 +130,10 @@ mod tests {
             .with("view", b"v:1")
             .with("match", "ä&b=c%* ".as_bytes());
         let text = url.to_string();
+        assert_eq!(
+            text,
+            "kv://a:1,[::1]:2/?view=v:1&match=%C3%A4%26b%3Dc%25*%20"
+        );
         assert_eq!(Url::parse(&text, &["match", "view"]).expect("a URL"), url);
         assert!(is_url(Path::new(&text)) && !is_url(Path::new("kv/a")));
         assert!(Url::parse(&text, &["match"]).is_err(), "view is unknown");

@@ -12,6 +12,7 @@ use axum::http::StatusCode;
 use kvorum_base::name::name_of;
 use kvorum_resp::answer::Elements;
 use kvorum_secret::to_hex;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
@@ -81,11 +82,8 @@ pub(super) struct Wanted {
 /// Returns the HTTP path that lists the top `count` hot keys, large keys and prefixes under `prefix`.
 #[must_use]
 pub fn path(count: usize, prefix: &str) -> String {
-    format!("{PATH}?count={count}&prefix={}", percent_encoded(prefix))
-}
-
-fn percent_encoded(text: &str) -> String {
-    Vec::from_iter(text.bytes().map(|byte| format!("%{byte:02x}"))).concat()
+    let prefix = utf8_percent_encode(prefix, NON_ALPHANUMERIC);
+    format!("{PATH}?count={count}&prefix={prefix}")
 }
 
 pub(super) async fn of_cluster(
@@ -185,7 +183,7 @@ async fn sizes_at(http: String, shards: &[u64], filter: &Filter) -> Result<Top, 
     let path = format!(
         "{}?shards={shards}&prefix={}{user}",
         sizes::PATH,
-        percent_encoded(&filter.prefix)
+        utf8_percent_encode(&filter.prefix, NON_ALPHANUMERIC)
     );
     // Do not use `query_all`: its timeout is too short for the other node to scan its keys.
     let asked =
