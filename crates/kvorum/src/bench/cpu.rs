@@ -1,6 +1,7 @@
 //! The CPU time of this process and of the servers under test, as Linux reports it.
 
-use std::fs;
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 
 /// The unit of CPU times in `/proc`.
 const SECONDS_PER_TICK: f64 = 0.01;
@@ -15,12 +16,9 @@ pub(crate) struct Spent {
 impl Spent {
     /// Reads the CPU time spent so far by this process and by the processes `servers`.
     pub(crate) fn now(servers: &[u32]) -> Self {
-        let of =
-            |process: &str| seconds(&fs::read_to_string(format!("/proc/{process}/stat")).ok()?);
-        let servers = servers.iter().map(|id| of(&id.to_string()));
         Self {
-            own: of("self").unwrap_or_default(),
-            servers: servers.map(Option::unwrap_or_default).collect(),
+            own: seconds(std::process::id()),
+            servers: servers.iter().copied().map(seconds).collect(),
         }
     }
 
@@ -33,22 +31,31 @@ impl Spent {
     }
 }
 
-/// Sums user and system time, fields 14 and 15 of `stat`. Field 2, the name in parentheses, may hold spaces.
-fn seconds(stat: &str) -> Option<f64> {
-    let (_, behind_name) = stat.rsplit_once(')')?;
-    let mut fields = behind_name.split_whitespace().skip(11);
-    let mut ticks = || fields.next()?.parse::<u32>().ok();
-    Some(f64::from(ticks()? + ticks()?) * SECONDS_PER_TICK)
+/// Returns a process's user and system time; 0 if it is unknown.
+fn seconds(process: u32) -> f64 {
+    let stat = Stat::from_file(format!("/proc/{process}/stat"));
+    stat.map_or(0.0, |stat| {
+        (stat.utime + stat.stime) as f64 * SECONDS_PER_TICK
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, Instant};
+
     use super::*;
 
     #[test]
-    fn user_and_system_time_are_added() {
-        let stat = "7 (a b) c) S 1 7 7 0 -1 4194560 1 2 3 4 250 31 0 0 20 0 1 0 5 6 7";
-        assert_eq!(seconds(stat), Some(2.81));
-        assert_eq!(seconds("7 (x) S 1"), None);
+    fn a_busy_process_spends_time_and_an_absent_one_none() {
+        let (servers, began) = ([std::process::id(), u32::MAX], Instant::now());
+        while Spent::now(&servers).own == 0.0 {
+            assert!(
+                began.elapsed() < Duration::from_secs(60),
+                "no time is spent"
+            );
+        }
+        let spent = Spent::now(&servers);
+        assert!(spent.servers[0] >= spent.own, "{spent:?}");
+        assert_eq!(spent.servers[1], 0.0);
     }
 }
