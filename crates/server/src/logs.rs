@@ -4,11 +4,10 @@
 //! heartbeats, so lines go into a bounded queue; when that is full they are counted and dropped.
 
 use std::io::Write;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
-
-use tracing_subscriber::fmt::MakeWriter;
 
 use crate::config::{LogFormat, LogLevel};
 
@@ -27,12 +26,6 @@ enum Line {
 #[derive(Clone, Debug)]
 pub struct Logs {
     queue: SyncSender<Line>,
-}
-
-impl std::fmt::Debug for Line {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Line")
-    }
 }
 
 impl Logs {
@@ -54,9 +47,7 @@ impl Logs {
             .with_max_level(level)
             .with_target(false)
             .with_ansi(false)
-            .with_writer(Writer {
-                queue: queue.clone(),
-            });
+            .with_writer(Arc::new(Writer(queue.clone())));
         let subscriber: Box<dyn tracing::Subscriber + Send + Sync> = match format {
             LogFormat::Text => Box::new(builder.finish()),
             LogFormat::Json => Box::new(builder.json().flatten_event(true).finish()),
@@ -96,44 +87,18 @@ fn write_lines(lines: &Receiver<Line>) {
     }
 }
 
-#[derive(Debug)]
-struct Writer {
-    queue: SyncSender<Line>,
-}
+/// Queues lines. The subscriber formats a whole line first, and writes it with one call.
+struct Writer(SyncSender<Line>);
 
-/// Collects one line and queues it when dropped.
-#[derive(Debug)]
-struct LineWriter<'a> {
-    queue: &'a SyncSender<Line>,
-    text: Vec<u8>,
-}
-
-impl<'a> MakeWriter<'a> for Writer {
-    type Writer = LineWriter<'a>;
-    fn make_writer(&'a self) -> LineWriter<'a> {
-        LineWriter {
-            queue: &self.queue,
-            text: Vec::new(),
+impl Write for &Writer {
+    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+        if self.0.try_send(Line::Text(line.to_vec())).is_err() {
+            DROPPED.fetch_add(1, Ordering::Relaxed);
         }
-    }
-}
-
-impl Write for LineWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.text.extend_from_slice(bytes);
-        Ok(bytes.len())
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
         Ok(())
-    }
-}
-
-impl Drop for LineWriter<'_> {
-    fn drop(&mut self) {
-        let text = std::mem::take(&mut self.text);
-        if !text.is_empty() && self.queue.try_send(Line::Text(text)).is_err() {
-            DROPPED.fetch_add(1, Ordering::Relaxed);
-        }
     }
 }
