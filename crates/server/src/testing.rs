@@ -1,35 +1,29 @@
 //! For tests only: directories that clean up after themselves.
 
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use kvorum_secret::Secret;
 
 use crate::config::Advertised;
 use crate::identity::{Manifest, Plan, Shape};
 
+/// A directory that only its owner can enter, like a data directory.
 #[derive(Debug)]
-pub(crate) struct TempDir(PathBuf);
-
-static NEXT: AtomicU32 = AtomicU32::new(0);
+pub(crate) struct TempDir(tempfile::TempDir);
 
 impl TempDir {
     pub(crate) fn new(name: &str) -> Self {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path =
-            std::env::temp_dir().join(format!("kvorum-{name}-{}-{number}", std::process::id()));
-        crate::disk::make_dir(&path).expect("a temporary directory");
-        Self(path)
+        let dir = tempfile::Builder::new()
+            .prefix(&format!("kvorum-{name}-"))
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir();
+        Self(dir.expect("a temporary directory"))
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+        self.0.path()
     }
 }
 

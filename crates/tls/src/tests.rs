@@ -3,8 +3,7 @@
 use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::os::unix::fs::PermissionsExt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -16,17 +15,17 @@ const LONG: Duration = Duration::from_secs(60);
 
 /// A folder with the files of an authority and of a server at 127.0.0.1.
 struct Folder {
-    dir: PathBuf,
+    dir: tempfile::TempDir,
     authority: Authority,
 }
 
 impl Folder {
     fn new(name: &str) -> Self {
-        let dir = std::env::temp_dir().join(format!("kvorum-tls-{}-{name}", std::process::id()));
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&dir)
+        let private = std::fs::Permissions::from_mode(0o700);
+        let dir = tempfile::Builder::new()
+            .suffix(&format!("-{name}"))
+            .permissions(private)
+            .tempdir()
             .expect("a folder");
         let authority = Authority::new(name).expect("an authority");
         let folder = Self { dir, authority };
@@ -36,7 +35,7 @@ impl Folder {
     }
 
     fn write(&self, file: &str, text: &str) {
-        std::fs::write(self.dir.join(file), text).expect("written");
+        std::fs::write(self.dir.path().join(file), text).expect("written");
     }
 
     fn put(&self, name: &str, issued: &Issued) {
@@ -50,9 +49,9 @@ impl Folder {
 
     fn settings(&self, own: Option<&str>, role: Role) -> Settings {
         Settings {
-            ca: Some(self.dir.join("ca.crt")),
-            cert: own.map(|name| self.dir.join(format!("{name}.crt"))),
-            key: own.map(|name| self.dir.join(format!("{name}.key"))),
+            ca: Some(self.dir.path().join("ca.crt")),
+            cert: own.map(|name| self.dir.path().join(format!("{name}.crt"))),
+            key: own.map(|name| self.dir.path().join(format!("{name}.key"))),
             mode: Mode::Require,
             role,
         }
@@ -65,12 +64,6 @@ impl Folder {
 
     fn tool(&self, own: Option<&str>) -> Tls {
         Tls::load(self.settings(own, Role::Tool)).expect("loaded")
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -146,7 +139,7 @@ fn a_mistake_is_named_with_its_file() {
     folder.server().expect("loaded");
     folder.write("ca.crt", "");
     refused(&["ca.crt (--tls-ca) holds no certificate"]);
-    std::fs::remove_file(folder.dir.join("ca.crt")).expect("removed");
+    std::fs::remove_file(folder.dir.path().join("ca.crt")).expect("removed");
     refused(&["cannot read", "ca.crt"]);
 }
 
@@ -196,7 +189,7 @@ fn both_sides_check_each_other() {
         }
 
         let mut stranger = foreign.settings(Some("anna"), Role::Tool);
-        stranger.ca = Some(folder.dir.join("ca.crt"));
+        stranger.ca = Some(folder.dir.path().join("ca.crt"));
         let (near, far) = meet(&Tls::load(stranger).expect("loaded"), here, &server).await;
         assert_says(&far.expect_err("refused").to_string(), &["not signed"]);
         let told = near.expect("it learns later").read_u8().await;

@@ -313,25 +313,17 @@ mod tests {
     use super::*;
     use crate::input::split::{Plan, plan};
 
-    struct Scratch(PathBuf);
+    struct Scratch(tempfile::TempDir);
 
     impl Scratch {
-        fn new(name: &str) -> Self {
-            let path = std::env::temp_dir().join(format!("kvorum-{name}-{}", std::process::id()));
-            std::fs::create_dir_all(&path).expect("a directory");
-            Self(path)
+        fn new() -> Self {
+            Self(tempfile::tempdir().expect("a directory"))
         }
 
         fn file(&self, name: &str, content: &[u8]) -> PathBuf {
-            let path = self.0.join(name);
+            let path = self.0.path().join(name);
             std::fs::write(&path, content).expect("a file");
             path
-        }
-    }
-
-    impl Drop for Scratch {
-        fn drop(&mut self) {
-            let _ = std::fs::remove_dir_all(&self.0);
         }
     }
 
@@ -357,7 +349,7 @@ mod tests {
 
     #[test]
     fn wherever_a_file_is_cut_each_line_is_read_once() {
-        let scratch = Scratch::new("cuts");
+        let scratch = Scratch::new();
         let mut prng = Prng::new(11);
         for case in 0..60 {
             let mut content = Vec::new();
@@ -386,7 +378,7 @@ mod tests {
 
     #[test]
     fn packed_files_are_read_and_small_ones_share_a_split() {
-        let scratch = Scratch::new("packed");
+        let scratch = Scratch::new();
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         gzip.write_all(b"one\ntwo\n").expect("packing");
         let mut two_members = gzip.finish().expect("packing");
@@ -410,7 +402,7 @@ mod tests {
 
     #[test]
     fn a_line_longer_than_its_share_is_a_bad_record_and_the_next_is_read() {
-        let scratch = Scratch::new("long");
+        let scratch = Scratch::new();
         let mut content = vec![b'x'; 3 << 20];
         content.extend_from_slice(b"\nshort\n");
         let path = scratch.file("long", &content);

@@ -263,8 +263,10 @@ mod tests {
     use super::*;
 
     /// Reads `text` in chunks of `chunk_bytes`. Returns each row's offset, with its cells unless it is bad.
-    fn read(name: &str, text: &str, chunk_bytes: usize) -> Vec<(u64, Option<Vec<String>>)> {
-        let path = std::env::temp_dir().join(format!("kvorum-rows-{name}-{}", std::process::id()));
+    fn read(text: &str, chunk_bytes: usize) -> Vec<(u64, Option<Vec<String>>)> {
+        let path = tempfile::NamedTempFile::new()
+            .expect("a file")
+            .into_temp_path();
         std::fs::write(&path, text).expect("a file");
         let body = Body {
             dialect: &Dialect::default(),
@@ -273,7 +275,10 @@ mod tests {
         };
         let (mut found, mut bytes) = (Vec::new(), 0);
         for start in (0..text.len()).step_by(chunk_bytes) {
-            let mut chunk = Chunk::plain(path.clone(), text.len().min(start + chunk_bytes) as u64);
+            let mut chunk = Chunk::plain(
+                path.to_path_buf(),
+                text.len().min(start + chunk_bytes) as u64,
+            );
             chunk.start = start as u64;
             let read = body.read(&chunk, 64 << 20, |rows| {
                 found.push((
@@ -284,7 +289,6 @@ mod tests {
             });
             bytes += read.expect("rows");
         }
-        std::fs::remove_file(path).expect("removed");
         assert_eq!(bytes, text.len() as u64);
         found
     }
@@ -310,9 +314,9 @@ mod tests {
                 .map(|_| *prng.pick(parts).expect("a part"))
                 .collect();
             let text = text.replace(',', [",", "\t"][case % 2]);
-            let whole = read("cuts", &text, text.len());
+            let whole = read(&text, text.len());
             for chunk_bytes in [3, 41] {
-                assert_eq!(read("cuts", &text, chunk_bytes), whole, "{text:?}");
+                assert_eq!(read(&text, chunk_bytes), whole, "{text:?}");
             }
         }
     }
@@ -322,7 +326,7 @@ mod tests {
         let line = "x".repeat(1 << 20) + "\n";
         for (lines, expected) in [(3, vec![true]), (4, vec![false, true, true, true, true])] {
             let text = format!("\"{}end\"\n", line.repeat(lines));
-            let rows = read("long", &text, 2 << 20);
+            let rows = read(&text, 2 << 20);
             assert_eq!(
                 rows.iter()
                     .map(|(_, cells)| cells.is_some())

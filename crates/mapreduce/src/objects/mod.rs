@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn names_patterns_and_folders() {
-        let root = std::env::temp_dir().join(format!("kvorum-find-{}", std::process::id()));
+        let dir = tempfile::TempDir::with_prefix("kvorum-find-").expect("a folder");
+        let root = dir.path();
         let files = [
             "logs/a/1.txt",
             "logs/a/2.gz",
@@ -198,6 +199,5 @@ mod tests {
         }
         let error = find(&format!("{base}/logs/**/1.txt"), None).expect_err("refused");
         assert!(error.to_string().contains("name the folder"), "{error}");
-        std::fs::remove_dir_all(&root).expect("removed");
     }
 }

@@ -284,8 +284,8 @@ mod tests {
 
     #[test]
     fn a_partition_comes_as_it_was_written_and_what_is_missing_is_told_from_who_is() {
-        let dir =
-            std::env::temp_dir().join(format!("kvorum-mr-map-outputs-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a directory");
+        let dir = scratch.path().to_owned();
         let job = folder(&dir, &JobId::parse("wc-1").expect("a name"));
         std::fs::create_dir_all(&job).expect("a directory");
         let mut run = RunWriter::create(&job.join(map(1).to_string()), 2).expect("a file");
@@ -315,6 +315,5 @@ mod tests {
         let other = Secret::draw();
         let stranger = station(&dir, "127.0.0.1:1", &other);
         assert_eq!(fetch(&stranger, &place, map(1), 1), Err(false));
-        std::fs::remove_dir_all(&dir).expect("removed");
     }
 }

@@ -4,30 +4,25 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
 use kvorum_mapreduce::{apps, sequential};
+use tempfile::TempDir;
 
 /// How long anything may take before the test fails.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A directory of its own, in which jobs run; removed when dropped, unless the test failed.
-pub(crate) struct TestDirectory(PathBuf);
+pub(crate) struct TestDirectory(TempDir);
 
 impl TestDirectory {
     pub(crate) fn new() -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path = std::env::temp_dir().join(format!("kvorum-mr-{}-{number}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).expect("a directory");
-        Self(path)
+        Self(TempDir::with_prefix("kvorum-mr-").expect("a directory"))
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
+        self.0.path().join(name)
     }
 
     pub(crate) fn file(&self, name: &str, content: &[u8]) -> PathBuf {
@@ -140,7 +135,7 @@ impl TestDirectory {
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
         let bytes = sequential::run(app, &inputs, None, &params).expect("a sequential run");
-        let prefix = format!("{}/", self.0.to_str().expect("UTF-8"));
+        let prefix = format!("{}/", self.0.path().to_str().expect("UTF-8"));
         String::from_utf8(bytes)
             .expect("UTF-8")
             .replace(&prefix, "")
@@ -150,9 +145,7 @@ impl TestDirectory {
 
 impl Drop for TestDirectory {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
-            let _ = fs::remove_dir_all(&self.0);
-        }
+        self.0.disable_cleanup(std::thread::panicking());
     }
 }
 

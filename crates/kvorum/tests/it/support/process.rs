@@ -1,9 +1,10 @@
 //! Starting the program and waiting for what it does.
 
+use std::fs::Permissions;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -12,28 +13,25 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A directory below the system's temporary one, removed when dropped. Only its owner can enter it, so it may
 /// hold secrets.
-pub(crate) struct TempDir(PathBuf);
+pub(crate) struct TempDir(tempfile::TempDir);
 
 impl TempDir {
     pub(crate) fn new() -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path =
-            std::env::temp_dir().join(format!("kvorum-process-{}-{number}", std::process::id()));
-        kvorum_server::disk::make_dir(&path).expect("a temporary directory");
-        Self(path)
+        let dir = tempfile::Builder::new()
+            .prefix("kvorum-process-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir();
+        Self(dir.expect("a temporary directory"))
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.0
+        self.0.path()
     }
 }
 
 impl Drop for TempDir {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
-            let _ = std::fs::remove_dir_all(&self.0);
-        }
+        self.0.disable_cleanup(std::thread::panicking());
     }
 }
 
