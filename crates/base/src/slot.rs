@@ -1,5 +1,8 @@
 //! Key to slot: CRC16 of the key, or of its `{tag}`, modulo 16384 (Redis Cluster specification,
 //! "Key distribution model" and "Hash tags").
+//!
+//! This is the first half of consistent hashing: a key's slot never changes. The second half is the shard
+//! manager's map from slots to shards.
 
 use crate::ids::Slot;
 use crate::name::{key_of, name_of};

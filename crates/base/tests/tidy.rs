@@ -25,12 +25,12 @@ const HOUSE: &[(&str, &[&str])] = &[
             "base", "resp", "rdb", "lua", "keyspace", "json", "vectors", "search",
         ],
     ),
-    ("kvorum-cluster", &["base"]),
+    ("kvorum-manager", &["base"]),
     ("kvorum-front", &["base", "resp", "kv"]),
-    ("kvorum-shard", &["base", "resp", "raft", "kv", "cluster"]),
+    ("kvorum-shard", &["base", "resp", "raft", "kv", "manager"]),
     (
         "kvorum-node",
-        &["base", "resp", "raft", "kv", "front", "cluster", "shard"],
+        &["base", "resp", "raft", "kv", "front", "manager", "shard"],
     ),
     ("kvorum-secret", &[]),
     ("kvorum-tls", &["secret"]),
@@ -45,7 +45,7 @@ const HOUSE: &[(&str, &[&str])] = &[
     (
         "kvorum-server",
         &[
-            "base", "resp", "raft", "kv", "cluster", "node", "front", "secret", "tls", "client",
+            "base", "resp", "raft", "kv", "manager", "node", "front", "secret", "tls", "client",
             "transfer",
         ],
     ),
@@ -58,7 +58,7 @@ const HOUSE: &[(&str, &[&str])] = &[
     (
         "kvorum-sim",
         &[
-            "base", "resp", "raft", "kv", "cluster", "shard", "node", "front", "history",
+            "base", "resp", "raft", "kv", "manager", "shard", "node", "front", "history",
         ],
     ),
     (
@@ -85,7 +85,7 @@ const HOUSE: &[(&str, &[&str])] = &[
 /// No socket, file, thread, clock or randomness of their own.
 const PURE: &[&str] = &[
     "base", "resp", "rdb", "raft", "lua", "keyspace", "json", "vectors", "search", "kv", "front",
-    "cluster", "shard", "node",
+    "manager", "shard", "node",
 ];
 
 /// Rooms that are as pure, in crates that are not.

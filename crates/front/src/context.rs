@@ -10,18 +10,18 @@ use kvorum_resp::ArgsBuf;
 
 use crate::bugs;
 use crate::connection::Clients;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::table::{Class, Owner, Replica, SubRequest};
 use crate::division::Division;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::request::{Call, Cause, RequestId};
-use crate::router::Router;
-use crate::router::table::{Class, Owner, Replica, SubRequest};
 
 #[derive(Default, Debug)]
 pub(crate) struct Context {
     pub(crate) env: Env,
     pub(crate) clients: Clients,
-    pub(crate) router: Router,
+    pub(crate) dispatcher: Dispatcher,
     pub(crate) division: Division,
 }
 
@@ -29,7 +29,7 @@ impl Context {
     /// Returns true while this process has started too recently to know the cluster's feature level.
     #[inline]
     pub(crate) fn is_level_unknown(&self) -> bool {
-        self.env.is_level_guessed || !self.router.remote.was_reached && self.env.is_router()
+        self.env.is_level_guessed || !self.dispatcher.remote.was_reached && self.env.is_router()
     }
 
     pub(crate) fn send(&mut self, call: &Call<'_>, slot: Slot, owner: Owner) {
@@ -80,7 +80,7 @@ impl Context {
         if let Some(client) = self.clients.get_mut(request_id.conn) {
             client.request_bytes += request.args.memory_bytes();
             if matches!(owner, Owner::Speculation(..)) {
-                return self.router.push(request, self.env.now_tick);
+                return self.dispatcher.push(request, self.env.now_tick);
             }
             // The front end parses the replies to these kinds of sub-requests itself, so they stay in RESP2.
             if !matches!(
@@ -109,7 +109,7 @@ impl Context {
                 _ => Replica::Primary,
             };
         }
-        self.router.push(request, self.env.now_tick);
+        self.dispatcher.push(request, self.env.now_tick);
     }
 
     /// Returns a finished sub-request's bytes to its client's quota. Call it before replying to the client.
@@ -119,7 +119,7 @@ impl Context {
             client.request_bytes -= request.args.memory_bytes();
         }
         if let Owner::Message { number, .. } = request.owner {
-            self.router.open_messages.remove(&number);
+            self.dispatcher.open_messages.remove(&number);
         }
         if self.clients.stamps.is_on() && !request.is_read_here {
             self.stamp(request);
@@ -179,7 +179,7 @@ impl Context {
         let before = self.env.ranges.changes;
         Arc::make_mut(&mut self.env.ranges).learn(report);
         if self.env.ranges.changes != before {
-            self.router.follow_ranges();
+            self.dispatcher.follow_ranges();
         }
     }
 }

@@ -11,7 +11,7 @@
 //! | `local_reads`, `links`, `status` | more parts, and their status |
 //! | `validation` | makes a read of all keys atomic over shards |
 //! | `context` | the state that the parts share |
-//! | `router` | sub-requests in flight, retries, deadlines |
+//! | `dispatch` | sub-requests in flight, retries, deadlines |
 //! | `connection` | protocol state, login, database, MULTI queue, order of replies |
 //! | `backend` | delivery: to the groups here, or over links |
 //! | `env`, `catalog`, `users`, `scripts`, `sentinel` | the known state of the process and the cluster |
@@ -41,6 +41,7 @@ mod catalog;
 mod config;
 mod connection;
 mod context;
+mod dispatch;
 mod division;
 mod env;
 mod event;
@@ -63,7 +64,6 @@ mod pubsub;
 mod ranges;
 mod receipt;
 mod request;
-mod router;
 mod router_core;
 mod scripts;
 mod search;
@@ -76,7 +76,7 @@ mod users;
 mod validation;
 
 pub use acl::first::FirstUsers;
-pub use backend::legacy::outcome_of;
+pub use backend::error_texts::outcome_of;
 pub use backend::local::{Admission, Groups, LocalRead, Order, Request};
 pub use backend::remote::wire::put_slots;
 pub use backend::wait_queues::is_nothing;

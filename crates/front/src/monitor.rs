@@ -170,13 +170,13 @@ impl Monitors {
         self.push(cx, None, &lines);
         if let Some((id, lease)) = &mut self.node {
             let has_room = cx
-                .router
+                .dispatcher
                 .remote
                 .link(*id)
                 .is_some_and(|link| link.has_room());
             if let Some(text) = lease.text(&cx.env, &lines, has_room) {
                 let args: [&[u8]; 3] = [b"KVORUM.LINK", b"MONITORED", &text];
-                let link = cx.router.remote.touch(id.index);
+                let link = cx.dispatcher.remote.touch(id.index);
                 link.put(args.into_iter(), Awaited::Nobody, cx.env.now_tick);
             }
         }

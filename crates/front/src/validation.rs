@@ -36,11 +36,11 @@ use kvorum_resp::covered::Covered;
 
 use crate::bugs;
 use crate::context::Context;
+use crate::dispatch::table::Owner;
 use crate::event::PortMode;
 use crate::limits::{SWEEP_TRIES_MAX, UNPAUSED_TRIES_MAX};
 use crate::outcome::Outcome;
 use crate::request::Call;
-use crate::router::table::Owner;
 
 const MALFORMED: &[u8] = b"ERR a node does not say when its keys last changed";
 const RESTLESS: &[u8] =

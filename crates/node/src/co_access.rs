@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::name::database_of;
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{NodeId, Slot};
-use kvorum_cluster::{MANAGER, Mode, Reason, ReportedState, State};
 use kvorum_kv::ranges::is_among;
+use kvorum_manager::{MANAGER, Mode, Reason, ReportedState, State};
 
 use crate::env::Env;
 use crate::format::manager::{ManagerMessage, Meeting};

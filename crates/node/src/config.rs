@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{ClusterId, GroupId, NodeId, Planted, ReplicaId, SlotSet};
-use kvorum_cluster::Addresses;
 use kvorum_front::LinkKeys;
+use kvorum_manager::Addresses;
 use kvorum_shard::precautions::Precautions;
 
 use crate::limits::{
@@ -36,9 +36,9 @@ pub struct Config {
     /// True if cluster clients get the addresses of followers, and proxied clients read from a local replica.
     pub announces_replicas: bool,
     /// The cluster's initial layout, for nodes that hold a replica of the shard manager from the beginning.
-    pub founding: Option<Arc<kvorum_cluster::Plan>>,
+    pub founding: Option<Arc<kvorum_manager::Plan>>,
     /// The shard manager's state as this node saved it before its restart. It may be outdated.
-    pub known: Option<Arc<kvorum_cluster::State>>,
+    pub known: Option<Arc<kvorum_manager::State>>,
     /// The saved record of how far each node has reported its log as synced.
     pub evidence: crate::format::evidence::Evidence,
     /// New node addresses. Each overrides the one in the shard manager's state until that state has it too.

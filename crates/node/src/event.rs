@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, NodeId, Term, UnixMillis};
-use kvorum_cluster::Request;
+use kvorum_manager::Request;
 use kvorum_shard::precautions::LogPosition;
 
 pub use crate::background::CpuTime;
@@ -119,7 +119,7 @@ pub enum Control {
     /// Lift the suspension of a node that was started with outdated data, so that it can be recovered.
     Pardon,
     /// A copy of the shard manager's state. It is ignored if the node knows a newer one.
-    Cluster(Arc<kvorum_cluster::State>),
+    Cluster(Arc<kvorum_manager::State>),
     /// Take a snapshot of this group now.
     Snapshot { group: GroupId },
     /// Stop applying the log before this command, unless its entry is already being applied. Older binaries

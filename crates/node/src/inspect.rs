@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, Index};
-use kvorum_cluster::{Command, OrderNumber, Outcome};
 use kvorum_kv::Keyspace;
+use kvorum_manager::{Command, OrderNumber, Outcome};
 use kvorum_raft::Raft;
 use kvorum_shard::moves::Moves;
 use kvorum_shard::precautions::LogPosition;
@@ -28,7 +28,7 @@ pub struct Inspection<'a> {
     /// The shard manager's last order for a membership change that the group accepted or refused.
     pub taken: Option<Taken>,
     /// The shard manager's state, if this is the manager's group.
-    pub manager: Option<&'a Arc<kvorum_cluster::State>>,
+    pub manager: Option<&'a Arc<kvorum_manager::State>>,
 }
 
 impl Node {

@@ -378,7 +378,7 @@ impl Node {
     }
 
     #[must_use]
-    pub fn cluster(&self) -> Option<&Arc<kvorum_cluster::State>> {
+    pub fn cluster(&self) -> Option<&Arc<kvorum_manager::State>> {
         self.store.env.topology.cluster.as_ref()
     }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use kvorum_base::GroupId;
-use kvorum_cluster::MANAGER;
+use kvorum_manager::MANAGER;
 use kvorum_shard::Shard;
 
 use crate::config::{Config, preferred_node};

@@ -102,7 +102,7 @@ impl Shared {
 
     /// Adopts a state of the shard manager, unless a newer one is known. The source does not matter: all
     /// nodes have the same state at the same entry.
-    pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_cluster::State>, env: &mut Env) {
+    pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_manager::State>, env: &mut Env) {
         let known = env.cluster();
         if known.is_none_or(|known| known.newness() < cluster.newness()) {
             self.moving.orders = MoveOrders::of(cluster);
@@ -112,7 +112,7 @@ impl Shared {
         }
     }
 
-    fn learn_nodes(&mut self, cluster: &kvorum_cluster::State, env: &mut Env) {
+    fn learn_nodes(&mut self, cluster: &kvorum_manager::State, env: &mut Env) {
         let own = env.config.node;
         env.config
             .moved

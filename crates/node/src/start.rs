@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::GroupId;
-use kvorum_cluster::OrderNumber;
+use kvorum_manager::OrderNumber;
 
 use crate::bugs;
 use crate::config::Config;

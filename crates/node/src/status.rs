@@ -36,7 +36,7 @@ pub struct Status {
     /// At the shard manager's primary: a description of the space shortage that blocks slot moves, if any.
     pub waits_for_room: Option<String>,
     /// At the shard manager's primary: the reason why the load balancer is not moving any load.
-    pub verdict: Option<kvorum_cluster::Verdict>,
+    pub verdict: Option<kvorum_manager::Verdict>,
     pub symptoms: Symptoms,
     /// Ticks for which the oldest sync has been outstanding.
     pub sync_outstanding_ticks: u64,
@@ -56,7 +56,7 @@ pub struct Status {
     /// True if the node keeps all shards at their feature level, so that a downgrade stays possible.
     pub holds_upgrade: bool,
     /// The node's CPU load, by shard and slot; `None` where the system reports no CPU time.
-    pub load: Option<kvorum_cluster::NodeLoad>,
+    pub load: Option<kvorum_manager::NodeLoad>,
     pub peers: Vec<PeerStatus>,
     /// The slot moves out of groups that this node leads.
     pub moves: Vec<MoveStatus>,

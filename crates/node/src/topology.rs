@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{Epoch, GroupId, NodeId, Planted, ReplicaId, SlotSet};
-use kvorum_cluster::{MANAGER, Stage};
+use kvorum_manager::{MANAGER, Stage};
 use kvorum_raft::Raft;
 
 use crate::bugs;
@@ -19,7 +19,7 @@ pub(crate) struct KnownShard {
 
 #[derive(Debug)]
 pub(crate) struct Topology {
-    pub(crate) cluster: Option<Arc<kvorum_cluster::State>>,
+    pub(crate) cluster: Option<Arc<kvorum_manager::State>>,
     /// All shards: at first the cluster's initial ones, later those in the shard manager's state.
     pub(crate) shards: BTreeMap<GroupId, KnownShard>,
     replica_counts: BTreeMap<NodeId, u64>,
@@ -48,7 +48,7 @@ impl Topology {
     }
 
     /// Adopts a newer state of the shard manager. Returns whether the set of nodes may have changed.
-    pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_cluster::State>, planted: Planted) -> bool {
+    pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_manager::State>, planted: Planted) -> bool {
         self.cluster = Some(Arc::clone(cluster));
         let is_new = std::mem::replace(&mut self.learnt_epoch, cluster.epoch()) != cluster.epoch();
         // Check for removed shards too: a removal changes no slot's owner, so the epoch stays the same.
@@ -60,7 +60,7 @@ impl Topology {
         is_new
     }
 
-    fn learn_shards(&mut self, cluster: &kvorum_cluster::State) {
+    fn learn_shards(&mut self, cluster: &kvorum_manager::State) {
         let mut runs: BTreeMap<GroupId, Vec<(u16, u16)>> = BTreeMap::new();
         for (first, last, owner) in cluster.owners() {
             if let Some(owner) = owner {
@@ -85,7 +85,7 @@ impl Topology {
     }
 }
 
-fn is_retired(cluster: &kvorum_cluster::State, group: GroupId) -> bool {
+fn is_retired(cluster: &kvorum_manager::State, group: GroupId) -> bool {
     let shard = cluster.shards().get(&group);
     shard.is_none_or(|shard| shard.stage == Stage::Retired)
 }

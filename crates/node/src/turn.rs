@@ -1,9 +1,9 @@
 //! The work budget of one turn of the event loop, and the output that goes to the shell at its end.
 
 use kvorum_base::{GroupId, Index, Term, UnixMillis};
-use kvorum_cluster::Reply;
 use kvorum_front::{Front, Outcome, ReplyTo};
 use kvorum_kv::Spec;
+use kvorum_manager::Reply;
 use kvorum_resp::{Args, ArgsBuf};
 
 use crate::effect::{Discarded, Effect, Level, Note};

@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 
 use kvorum_base::NodeId;
-use kvorum_cluster::{Addresses, State};
+use kvorum_manager::{Addresses, State};
 
 use crate::config::Advertised;
 use crate::control::membership::remembered::recall;

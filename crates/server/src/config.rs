@@ -260,7 +260,7 @@ impl Advertised {
         let is_plain = |letter: char| letter.is_alphanumeric() || "-_.:/".contains(letter);
         for (flag, name, bytes_max) in [
             ("zone", &self.zone, 63),
-            ("host", &self.host, kvorum_cluster::HOST_BYTES_MAX),
+            ("host", &self.host, kvorum_manager::HOST_BYTES_MAX),
         ] {
             if let Some(name) = name
                 && (name.len() > bytes_max || !name.chars().all(is_plain))
@@ -284,15 +284,15 @@ impl Advertised {
     ///
     /// # Errors
     /// If an address is not HOST:PORT.
-    pub fn to_cluster(&self) -> Result<kvorum_cluster::Addresses, String> {
+    pub fn to_cluster(&self) -> Result<kvorum_manager::Addresses, String> {
         let address = |text: &str| {
             let (host, port) = split_address(text)?;
-            Ok::<_, String>(kvorum_cluster::Address {
+            Ok::<_, String>(kvorum_manager::Address {
                 host: host.to_owned(),
                 port,
             })
         };
-        Ok(kvorum_cluster::Addresses {
+        Ok(kvorum_manager::Addresses {
             client: address(&self.client)?,
             replica: address(&self.replica)?,
             peer: address(&self.peer)?,
@@ -304,7 +304,7 @@ impl Advertised {
     }
 
     #[must_use]
-    pub fn from_cluster(addresses: &kvorum_cluster::Addresses) -> Self {
+    pub fn from_cluster(addresses: &kvorum_manager::Addresses) -> Self {
         Self {
             client: addresses.client.to_string(),
             replica: addresses.replica.to_string(),

@@ -29,8 +29,8 @@ use kvorum_base::crc::crc32c;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::words::counted;
 use kvorum_base::{ClusterId, GroupId, NodeId, ReplicaId, SlotSet};
-use kvorum_cluster as founding;
-use kvorum_cluster::MANAGER;
+use kvorum_manager as founding;
+use kvorum_manager::MANAGER;
 use kvorum_node::{GroupSpec, LEVEL_FIRST, LEVEL_MAX};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! A group's logged decisions on the shard manager's orders to change its members.
 
-use kvorum_cluster::{Members, OrderNumber};
+use kvorum_manager::{Members, OrderNumber};
 use kvorum_raft::Membership;
 
 /// The last membership change requested by the shard manager (an order) that a group has accepted or refused.

@@ -12,7 +12,7 @@
 //! - [`cluster`]: whole nodes checked entry by entry, and [`planted`]: injected bugs that test the checkers;
 //! - [`labs`]: the scenarios of MIT's 6.824 course.
 //!
-//! The course's scenarios are `tests/it/lab_2a.rs` to `tests/it/lab_5.rs`; 4A is in the crate `cluster`.
+//! The course's scenarios are `tests/it/lab_2a.rs` to `tests/it/lab_5.rs`; 4A is in the crate `manager`.
 //! Those about sharding run several groups on nodes of their own, under the real shard manager.
 //! `tests/it/move_crashes.rs` kills each participant of a move at each moment of it.
 

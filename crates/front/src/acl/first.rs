@@ -16,11 +16,11 @@ use kvorum_kv::catalog::{USER_ROW, rows_of};
 
 use super::Acl;
 use crate::context::Context;
+use crate::dispatch::table::SubRequest;
 use crate::event::Effect;
 use crate::limits::{FIRST_USERS_DEADLINE_TICKS, FIRST_USERS_TICKS};
 use crate::outcome::Outcome;
 use crate::request::RequestId;
-use crate::router::table::SubRequest;
 use crate::users::user::User;
 use crate::users::{DEFAULT, Users, file};
 

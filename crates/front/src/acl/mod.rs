@@ -61,7 +61,7 @@ impl Acl {
 
     /// Returns the users; `None` at a router that has not yet received them from a node.
     pub(crate) fn known_users(&self, cx: &Context) -> Option<&Arc<Users>> {
-        (cx.router.remote.was_reached || !cx.env.is_router()).then_some(&self.users)
+        (cx.dispatcher.remote.was_reached || !cx.env.is_router()).then_some(&self.users)
     }
 
     /// Reloads the ACL users from the current catalog (the cluster's replicated metadata).
@@ -70,7 +70,7 @@ impl Acl {
         self.users = Arc::new(self.users.of(&cx.env.catalog));
         self.anticipate_first_users();
         let password = self.users.given_password();
-        cx.router.remote.is_password_outdated = password == GivenPassword::Replaced;
+        cx.dispatcher.remote.is_password_outdated = password == GivenPassword::Replaced;
         if password != before && cx.env.config.password.is_some() {
             cx.env.effects.extend(
                 password

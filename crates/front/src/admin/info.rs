@@ -265,7 +265,7 @@ pub(crate) fn put_clients(cx: &Context, blocking: &Blocking, mode: PortMode, tex
         "client_recent_max_output_buffer": most(|client| client.connection.output_bytes()),
         "blocked_clients": cx.clients.held_count() as usize + match mode {
             PortMode::Redis => blocking.len(),
-            _ => cx.router.wait_queues.len(),
+            _ => cx.dispatcher.wait_queues.len(),
         },
         "tracking_clients": cx.clients.tracked.clients(),
         "pubsub_clients": cx.clients.seen_at(mode).filter(|one| one.is_listening()).count(),
@@ -307,10 +307,10 @@ pub(crate) fn put_stats(cx: &Context, pubsub: &PubSub, acl: &Acl, text: &mut Str
 }
 
 pub(crate) fn put_router(cx: &Context, pipelines: &Pipelines, text: &mut String) {
-    let nodes = cx.router.remote.status();
+    let nodes = cx.dispatcher.remote.status();
     info_lines!(text,
         "nodes": nodes.len(),
-        "slots_known": cx.router.remote.map.known(),
+        "slots_known": cx.dispatcher.remote.map.known(),
         "requests_waiting": pipelines.all_requests(cx),
         "request_bytes_waiting": pipelines.all_bytes(cx),
         "redirects": cx.env.counters.redirects,
@@ -318,7 +318,7 @@ pub(crate) fn put_router(cx: &Context, pipelines: &Pipelines, text: &mut String)
         "outcomes_unknown": cx.env.counters.unknown,
     );
     // kvorum's MapReduce jobs read INFO to discover the nodes, so list this node even if it is the only one.
-    if let Some(address) = cx.router.remote.own_address() {
+    if let Some(address) = cx.dispatcher.remote.own_address() {
         info_lines!(text, "this_node": format!("address={address}"));
     }
     for (number, node) in nodes.iter().enumerate() {

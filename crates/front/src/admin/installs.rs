@@ -25,10 +25,10 @@ use kvorum_resp::ArgsBuf;
 use kvorum_resp::covered::{Covered, slot_args};
 
 use crate::context::{Context, own_call};
+use crate::dispatch::table::Owner;
 use crate::limits::CATALOG_REPAIR_TICKS;
 use crate::outcome::Outcome;
 use crate::request::RequestId;
-use crate::router::table::Owner;
 use crate::settings::is_of_shards;
 
 const UNFINISHED: &[u8] =

@@ -2,9 +2,9 @@
 //!
 //! - [`local`]: the groups in this process, with their keys' [`wait_queues`] and probes ([`probe`]);
 //! - [`remote`]: links to other nodes;
-//! - [`legacy`]: outcomes that come only as the text of an error.
+//! - [`error_texts`]: outcomes that come only as the text of an error.
 
-pub(crate) mod legacy;
+pub(crate) mod error_texts;
 pub(crate) mod local;
 pub(crate) mod probe;
 pub(crate) mod remote;

@@ -43,11 +43,11 @@ use crate::backend::remote::link::Awaited;
 use crate::backend::remote::wire;
 use crate::connection::client::Client;
 use crate::context::Context;
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::event::PortMode;
 use crate::limits::{STILL_TICKS, WAITING_BYTES_MAX, WAITS_MAP_TICKS};
 use crate::outcome::{Outcome, Reason};
 use crate::request::{Call, Ran, RequestId, pop_due};
-use crate::router::table::{Owner, SubRequest};
 use probes::{Part, Parts};
 use registrations::Registrations;
 use shared::SharedTries;
@@ -199,7 +199,7 @@ impl Blocking {
         let conn = sub_request.request_id.conn;
         let at = sub_request.via().filter(|_| sub_request.home.is_none());
         let Some(wait) = self.clients.get_mut(&conn) else {
-            return cx.router.leave_queue(&cx.env, at, conn, number);
+            return cx.dispatcher.leave_queue(&cx.env, at, conn, number);
         };
         if matches!(outcome, Outcome::Unknown(_)) && wait.may_span_shards(cx) {
             cx.clients[conn]
@@ -214,15 +214,15 @@ impl Blocking {
         wait.is_tried = false;
         if is_nothing {
             match probes {
-                true => cx.router.leave_queue(&cx.env, at, conn, number),
+                true => cx.dispatcher.leave_queue(&cx.env, at, conn, number),
                 false => wait.at = at,
             }
             wait.found_nothing(cx.env.now_tick);
         }
-        cx.router.leave_queue(&cx.env, before, conn, number);
+        cx.dispatcher.leave_queue(&cx.env, before, conn, number);
         if !is_nothing || at != Some(Via::Groups) {
             // The client may still be in a local wait queue, if its command was first tried at this node.
-            cx.router.wait_queues.leave((conn, number));
+            cx.dispatcher.wait_queues.leave((conn, number));
         }
         if is_nothing && !is_over && !probes {
             self.register_at_keys(cx, sub_request);
@@ -268,7 +268,7 @@ impl Blocking {
         self.due.remove(&(wait.until_tick, conn));
         for (number, at) in wait.registrations() {
             self.numbers.remove(&number);
-            cx.router.leave_queue(&cx.env, at, conn, number);
+            cx.dispatcher.leave_queue(&cx.env, at, conn, number);
         }
         Some((wait.request_id, wait.spec))
     }
@@ -295,7 +295,11 @@ impl Blocking {
         for wait in self.clients.values() {
             for (number, at) in wait.registrations() {
                 let Some(Via::Link(link)) = at else { continue };
-                let serves = |key| cx.router.remote.serves(link, cx.env.ranges.slot_of(key));
+                let serves = |key| {
+                    cx.dispatcher
+                        .remote
+                        .serves(link, cx.env.ranges.slot_of(key))
+                };
                 if !wait.keys_under(number).into_iter().all(serves) {
                     lost.push((Via::Link(link), number));
                 }
@@ -368,8 +372,8 @@ impl Blocking {
             }
             for (number, at) in wait.registrations() {
                 let Some(Via::Link(link)) = at else { continue };
-                cx.router.remote.want_map();
-                if is_due && let Some(link) = cx.router.remote.touch_if_up(link) {
+                cx.dispatcher.remote.want_map();
+                if is_due && let Some(link) = cx.dispatcher.remote.touch_if_up(link) {
                     let args = ["KVORUM.AWAIT", &number.to_string(), "STILL"];
                     link.put_text(&args, Awaited::Still(number), now_tick);
                 }
@@ -417,10 +421,10 @@ impl Blocking {
 
     /// Wakes the blocked clients that can be served now, and those whose primary is now another node.
     pub(crate) fn wake_waiters(&mut self, cx: &mut Context, groups: &dyn Groups) {
-        if std::mem::take(&mut cx.router.routes_changed) {
+        if std::mem::take(&mut cx.dispatcher.routes_changed) {
             self.move_waits(cx);
         }
-        for ((conn, number), offer) in cx.router.wait_queues.take_woken(&cx.env, groups) {
+        for ((conn, number), offer) in cx.dispatcher.wait_queues.take_woken(&cx.env, groups) {
             let clients = &mut cx.clients;
             match offer {
                 _ if !clients.is_link(conn) => self.woken(cx, Via::Groups, number, offer),

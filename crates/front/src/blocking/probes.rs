@@ -24,9 +24,9 @@ use crate::backend::Via;
 use crate::backend::probe::{Finding, Probe};
 use crate::bugs;
 use crate::context::Context;
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::limits::{OFFER_TICKS, SHARED_TRIES_REFUSED_MAX};
 use crate::outcome::Outcome;
-use crate::router::table::{Owner, SubRequest};
 
 /// A blocked client's progress at one shard. Key indexes refer to the whole command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,9 +97,12 @@ impl Wait {
             match part.stage {
                 Stage::Probing => continue,
                 Stage::Ready(index) if reads_all || index == offered => {}
-                _ => cx
-                    .router
-                    .leave_queue(&cx.env, part.at.take(), self.request_id.conn, *number),
+                _ => cx.dispatcher.leave_queue(
+                    &cx.env,
+                    part.at.take(),
+                    self.request_id.conn,
+                    *number,
+                ),
             }
             part.stage = Stage::Due;
         }
@@ -111,7 +114,7 @@ impl Blocking {
     pub(super) fn divide(&mut self, cx: &Context, conn: ConnId) {
         let mut by_shard = BTreeMap::<_, Vec<usize>>::new();
         for (index, key) in self.clients[&conn].blocked().keys().enumerate() {
-            let shard = cx.router.remote.group_of(cx.env.ranges.slot_of(key));
+            let shard = cx.dispatcher.remote.group_of(cx.env.ranges.slot_of(key));
             by_shard.entry(shard).or_default().push(index);
         }
         for indexes in by_shard.into_values() {
@@ -177,18 +180,20 @@ impl Blocking {
         let (conn, at) = (sub_request.request_id.conn, sub_request.via());
         if at != Some(Via::Groups) {
             // The reply came from another node. Drop any wait queue entry from an earlier check at this node.
-            cx.router.wait_queues.leave((conn, number));
+            cx.dispatcher.wait_queues.leave((conn, number));
         }
         let wait = self.clients.get_mut(&conn);
         let Some(wait) = wait.filter(|wait| wait.parts.contains_key(&number)) else {
-            return cx.router.leave_queue(&cx.env, at, conn, number);
+            return cx.dispatcher.leave_queue(&cx.env, at, conn, number);
         };
         let part = wait.parts.get_mut(&number).expect("just seen");
         let before = std::mem::replace(&mut part.at, at).filter(|before| Some(*before) != at);
-        cx.router.leave_queue(&cx.env, before, conn, number);
+        cx.dispatcher.leave_queue(&cx.env, before, conn, number);
         part.stage = Stage::Due;
         match outcome {
-            _ if wait.is_tried => cx.router.leave_queue(&cx.env, part.at.take(), conn, number),
+            _ if wait.is_tried => cx
+                .dispatcher
+                .leave_queue(&cx.env, part.at.take(), conn, number),
             Outcome::Done(reply) => match Probe::parse(reply, part.indexes.len()) {
                 Some(probe) => self.take_probe(cx, conn, number, probe),
                 None => self.stop_probing(cx, conn),
@@ -231,7 +236,7 @@ impl Blocking {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         for (number, part) in std::mem::take(&mut wait.parts) {
             self.numbers.remove(&number);
-            cx.router.leave_queue(&cx.env, part.at, conn, number);
+            cx.dispatcher.leave_queue(&cx.env, part.at, conn, number);
         }
         wait.request_pins();
     }

@@ -18,8 +18,8 @@ use kvorum_resp::ArgsBuf;
 use super::Blocking;
 use crate::backend::Via;
 use crate::context::Context;
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::outcome::Outcome;
-use crate::router::table::{Owner, SubRequest};
 
 #[derive(Debug)]
 pub(super) struct Registration {
@@ -96,12 +96,12 @@ impl Blocking {
         let conn = sub_request.request_id.conn;
         let at = sub_request.via().filter(|_| outcome.value().is_ok());
         let Some(registration) = self.registration(conn, number) else {
-            return cx.router.leave_queue(&cx.env, at, conn, number);
+            return cx.dispatcher.leave_queue(&cx.env, at, conn, number);
         };
         registration.is_on_its_way = false;
         let before =
             std::mem::replace(&mut registration.at, at).filter(|before| Some(*before) != at);
-        cx.router.leave_queue(&cx.env, before, conn, number);
+        cx.dispatcher.leave_queue(&cx.env, before, conn, number);
         // Retry unless the node gave a final answer. A final error is harmless: it comes only from kvorum's
         // first release, which needs no queue entry per key, since all the keys are then in one shard.
         if !outcome.is_definite() {

@@ -19,13 +19,13 @@ use kvorum_resp::{Replies, Version};
 use super::{Blocking, End, Wait};
 use crate::backend::wait_queues::is_nothing;
 use crate::context::Context;
+use crate::dispatch::table::Owner;
 use crate::limits::{
     ARG_COST, BURST_COST_MAX, BURST_GROWTH, SHARED_TRIES_MAX, SHARED_TRIES_REFUSED_MAX,
     SHARED_TRY_TICKS,
 };
 use crate::outcome::Outcome;
 use crate::request::Call;
-use crate::router::table::Owner;
 
 /// A retry of a blocked client's multi-shard command, which waits to be batched with those of other clients.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl SharedTries {
     pub(super) fn join(&mut self, cx: &Context, wait: &Wait, offered: usize) {
         let keys = wait.blocked().keys().take(wait.tried_indexes.end);
         let slots: Vec<Slot> = keys.map(|key| cx.env.ranges.slot_of(key)).collect();
-        let home = cx.router.remote.group_of(slots[offered]);
+        let home = cx.dispatcher.remote.group_of(slots[offered]);
         let version = cx.clients[wait.request_id.conn]
             .connection
             .version(wait.request_id.seq);

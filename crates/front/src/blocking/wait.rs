@@ -11,10 +11,10 @@ use super::registrations::Registrations;
 use crate::backend::Via;
 use crate::backend::wait_queues::is_nothing;
 use crate::context::Context;
+use crate::dispatch::table::Owner;
 use crate::event::PortMode;
 use crate::limits::OFFER_TICKS;
 use crate::request::{Call, RequestId};
-use crate::router::table::Owner;
 
 #[derive(Debug)]
 pub(super) struct Wait {

@@ -23,11 +23,11 @@ use super::rows::{Rows, needs_routers};
 use crate::backend::remote::map::NodeAt;
 use crate::connection::client::Client;
 use crate::context::{Context, own_call};
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::info::{field, number, sections};
 use crate::limits::{BROADCAST_SCRIPTS_MAX, BROADCAST_TICKS_MAX};
 use crate::outcome::Outcome;
 use crate::request::{Call, Cause, NO_CLIENT, Ran, RequestId};
-use crate::router::table::{Owner, SubRequest};
 use crate::scripts::Scripts;
 use crate::settings::OF_NODES;
 
@@ -218,7 +218,7 @@ impl Fanout {
         let last_tick = cx.env.now_tick + BROADCAST_TICKS_MAX;
         let call = call.until(call.deadline_tick.min(last_tick));
         let questions = needs.questions();
-        let nodes = cx.router.remote.reachable_nodes(cx.env.now_tick);
+        let nodes = cx.dispatcher.remote.reachable_nodes(cx.env.now_tick);
         for question in &questions {
             for node in &nodes {
                 cx.send_generated(&call, question, Slot::default(), Owner::Broadcast(*node));
@@ -262,7 +262,7 @@ impl Fanout {
         // Every process is to take the catalog, so the slots have no meaning.
         let head = kvorum_kv::installing(cx.env.catalog.encoded());
         let args: ArgsBuf = head.into_iter().chain([&b"0"[..]; 2]).collect();
-        let nodes = cx.router.remote.reachable_nodes(cx.env.now_tick);
+        let nodes = cx.dispatcher.remote.reachable_nodes(cx.env.now_tick);
         let findings = Findings {
             seq: request_id.seq,
             awaited: nodes.len() + usize::from(!cx.env.is_router()),
@@ -287,7 +287,7 @@ impl Fanout {
             &args,
             now_tick + BROADCAST_TICKS_MAX,
         );
-        let nodes = cx.router.remote.reachable_nodes(now_tick);
+        let nodes = cx.dispatcher.remote.reachable_nodes(now_tick);
         self.request_rows(cx, &call, true, &nodes);
     }
 
@@ -308,7 +308,7 @@ impl Fanout {
             &args,
             now_tick + BROADCAST_TICKS_MAX,
         );
-        for node in cx.router.remote.reachable_nodes(now_tick) {
+        for node in cx.dispatcher.remote.reachable_nodes(now_tick) {
             cx.send(&call, Slot::default(), Owner::Broadcast(node));
         }
     }
@@ -352,7 +352,7 @@ impl Fanout {
             if let (Some(rows), Owner::Broadcast(node)) = (&mut rows, sub_request.owner)
                 && has_roll_call(args.skip(3))
             {
-                rows.note_present(Process::Address(cx.router.remote.address_of(node)));
+                rows.note_present(Process::Address(cx.dispatcher.remote.address_of(node)));
             }
             return self.found(cx, sub_request.request_id, |findings| {
                 rows.into_iter()

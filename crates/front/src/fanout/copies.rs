@@ -14,10 +14,10 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 use super::Fanout;
 use crate::backend::remote::wire::read_slots;
 use crate::context::Context;
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::limits::BROADCAST_TICKS_MAX;
 use crate::outcome::Outcome;
 use crate::request::{Call, Ran};
-use crate::router::table::{Owner, SubRequest};
 
 const NOT_UPGRADED: &str = "ERR this command works here once all nodes run this version (see 'kvorum ctl \
     status'); every acknowledged write is already on the disks of a majority";

@@ -9,10 +9,10 @@ use kvorum_resp::answer::Elements;
 
 use crate::bugs;
 use crate::context::{Context, spec_of};
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::event::PortMode;
 use crate::outcome::Outcome;
 use crate::request::Call;
-use crate::router::table::{Owner, SubRequest};
 
 /// Returns true if a flush is one transaction: for a one-Redis client, once an upgrade is finished.
 pub(super) fn is_atomic(cx: &Context, call: &Call<'_>) -> bool {

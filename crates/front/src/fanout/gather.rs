@@ -17,11 +17,11 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::Fanout;
 use crate::context::Context;
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::limits::READ_TRIES_MAX;
 use crate::merge::{merge, merge_of};
 use crate::outcome::{Outcome, RequestRefusal};
 use crate::request::Call;
-use crate::router::table::{Owner, SubRequest};
 
 /// The result that the parts of a split request are gathered for.
 #[derive(Clone, Copy, Debug)]

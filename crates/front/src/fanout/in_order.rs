@@ -15,10 +15,10 @@ use kvorum_resp::{ArgsBuf, Replies};
 
 use super::Fanout;
 use crate::context::Context;
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::event::PortMode;
 use crate::outcome::{Outcome, RequestRefusal};
 use crate::request::{Call, Ran};
-use crate::router::table::{Owner, SubRequest};
 use crate::validation::{Progress, Validation};
 
 const MALFORMED: &[u8] = b"ERR a node does not say how far its part of the range went";

@@ -34,11 +34,11 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 use super::{Fanout, flush};
 use crate::bugs;
 use crate::context::Context;
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::event::PortMode;
 use crate::limits::SWEEP_TRIES_MAX;
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::request::{Call, Cause, Ran};
-use crate::router::table::{Owner, SubRequest};
 use crate::validation::{Progress, Validation};
 
 const MALFORMED: &[u8] = b"ERR a node does not say which slots it covered, or how to go on";
@@ -458,7 +458,7 @@ impl Fanout {
         };
         sweep.failure = sweep.failure.take().or(failure);
         if cx.env.config.planted.has(bugs::MOVING_SLOT_MISSED) {
-            let (map, slots) = (&cx.router.remote.map, (0..SLOT_COUNT).map(Slot));
+            let (map, slots) = (&cx.dispatcher.remote.map, (0..SLOT_COUNT).map(Slot));
             for slot in slots.filter(|slot| map.owner(*slot) == map.owner(sub_request.slot)) {
                 sweep.left.remove(slot);
             }

@@ -24,10 +24,10 @@ use crate::backend::remote::wire::read_slots;
 use crate::bugs;
 use crate::connection::tracking::Writer;
 use crate::context::{Context, own_call};
+use crate::dispatch::table::Owner;
 use crate::limits::{FEED_LINGER_TICKS, FEED_RENEW_TICKS, FEED_SILENCE_TICKS};
 use crate::outcome::Outcome;
 use crate::request::{Call, RequestId};
-use crate::router::table::Owner;
 use batch::{Author, Batch, Content, FeedPosition};
 
 #[derive(Default, Debug)]
@@ -79,7 +79,7 @@ impl Feeds {
             return;
         }
         cx.clients.send_overdue_invalidations();
-        cx.router
+        cx.dispatcher
             .writers
             .retain(|_, (_, until_tick)| now_tick < *until_tick);
         let before = self.followed.len();
@@ -167,7 +167,7 @@ impl Feeds {
         let changes = keys.into_iter().map(|(key, (author, has_named))| {
             let writer = match author {
                 Author::Receipt(sender, number) if sender == own => {
-                    match cx.router.writers.get(&(position.group, number)) {
+                    match cx.dispatcher.writers.get(&(position.group, number)) {
                         Some(&(Some(conn), _)) => Writer::Client { conn, has_named },
                         Some((None, _)) => Writer::Unknown,
                         None => Writer::Other,

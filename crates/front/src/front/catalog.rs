@@ -88,7 +88,7 @@ impl Front {
             };
             let is_in = client.connection.is_authenticated();
             if is_first && (!is_in || !user.permissions.allows_all()) {
-                self.cx.router.withdraw(conn, &USERS_CHANGED);
+                self.cx.dispatcher.withdraw(conn, &USERS_CHANGED);
                 self.settle();
                 self.refuse_held(conn, |_, _| true);
             }
@@ -140,7 +140,7 @@ impl Front {
         for conn in (self.cx.clients).select(|link| link.link_key.is_some_and(is_ended)) {
             self.expel(conn);
         }
-        self.cx.router.remote.renew_links(&self.cx.env);
+        self.cx.dispatcher.remote.renew_links(&self.cx.env);
         self.settle();
     }
 }
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn nopass_changes_the_rights_and_keeps_the_given_password() {
         let mut router = router();
-        router.front().cx.router.remote.was_reached = true;
+        router.front().cx.dispatcher.remote.was_reached = true;
         tell(&mut router, 2000, "default", 0, "on nopass +ping");
         let replies = send(
             &mut router,
@@ -243,7 +243,7 @@ mod tests {
             ("[::ffff:127.0.0.1]:1", ["+PONG", "+OK", "+PONG"]),
         ] {
             let mut router = router_with(None, address);
-            router.front().cx.router.remote.was_reached = true;
+            router.front().cx.dispatcher.remote.was_reached = true;
             send(&mut router, "PING\r\nAUTH default any\r\n");
             tell(&mut router, 2000, "default", 0, "on nopass +@all");
             assert_eq!(codes(&send(&mut router, "PING\r\n")), expected, "{address}");

@@ -111,7 +111,7 @@ impl Front {
         let Call {
             request_id, args, ..
         } = *call;
-        let (clients, queues) = (&mut self.cx.clients, &mut self.cx.router.wait_queues);
+        let (clients, queues) = (&mut self.cx.clients, &mut self.cx.dispatcher.wait_queues);
         if !clients.is_link(request_id.conn) {
             return clients.reply_error(request_id, NO_LINK);
         }

@@ -12,13 +12,13 @@ use crate::admin::config;
 use crate::admin::info::{self, Nodes};
 use crate::backend::local::{Groups, NO_CLUSTER};
 use crate::connection::{command, handshake};
+use crate::dispatch::table::Owner;
 use crate::event::PortMode;
 use crate::info::sections;
 use crate::limits::TIME_WAVER_MS_MAX;
 use crate::outcome::SYNTAX;
 use crate::pipeline::answer_order;
 use crate::request::{Call, RequestId};
-use crate::router::table::Owner;
 
 impl Front {
     /// Runs a command that needs no shard. This function itself handles the commands that change the protocol
@@ -144,7 +144,7 @@ impl Front {
 
     /// Returns the time for TIME: the cluster's time, so that a wrong local clock does not show.
     fn time(&mut self, groups: &dyn Groups) -> UnixMillis {
-        let (env, bounds) = (&mut self.cx.env, &self.cx.router.remote.time);
+        let (env, bounds) = (&mut self.cx.env, &self.cx.dispatcher.remote.time);
         let now = groups.cluster_time().unwrap_or_else(|| bounds.clamp(env));
         if !(1..=TIME_WAVER_MS_MAX).contains(&(env.reported_time - now)) {
             env.reported_time = now;

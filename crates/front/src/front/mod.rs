@@ -3,7 +3,7 @@
 //!
 //! | part | owns |
 //! |---|---|
-//! | [`Context`] | settings and time, the connections, and the router with its sub-requests |
+//! | [`Context`] | settings and time, the connections, and the dispatcher with its sub-requests |
 //! | [`Pipelines`] | the queues and bursts that keep a connection's commands in order |
 //! | [`LocalReads`] | reads that need no ReadIndex round |
 //! | [`Fanout`], [`Searches`] | requests that need several shards or nodes |
@@ -47,6 +47,7 @@ use crate::blocking::Blocking;
 use crate::config::Config;
 use crate::connection::Clients;
 use crate::context::Context;
+use crate::dispatch::Dispatcher;
 use crate::division::Division;
 use crate::env::Env;
 use crate::event::{Effect, LinkId};
@@ -59,7 +60,6 @@ use crate::local_reads::LocalReads;
 use crate::monitor::Monitors;
 use crate::pipeline::Pipelines;
 use crate::pubsub::PubSub;
-use crate::router::Router;
 use crate::scripts::Scripts;
 use crate::search::Searches;
 use crate::sentinel::Sentinel;
@@ -102,7 +102,7 @@ impl Front {
             searches: Searches::new(&config),
             acl: Acl::new(&config),
             cx: Context {
-                router: Router::new(&config),
+                dispatcher: Dispatcher::new(&config),
                 clients: Clients::new(config.buffer_bytes),
                 division: Division::default(),
                 env: Env {
@@ -137,13 +137,17 @@ impl Front {
 
     /// Returns the unsent output of a connection to a node; `None` if that connection has ended.
     pub fn link_output(&mut self, link: LinkId) -> Option<&mut OutBuf> {
-        self.cx.router.remote.link(link).map(|link| &mut link.out)
+        self.cx
+            .dispatcher
+            .remote
+            .link(link)
+            .map(|link| &mut link.out)
     }
 
     /// Returns the addresses of the nodes to which this front end has failed to connect.
     #[must_use]
     pub fn failed_links(&self) -> Vec<&str> {
-        self.cx.router.remote.failed_links()
+        self.cx.dispatcher.remote.failed_links()
     }
 
     /// Returns the newest catalog (users, settings, indexes) that the front end has received.
@@ -196,7 +200,7 @@ impl Front {
             commands: self.cx.clients.statistics.commands(Since::Start),
             refusals: self.cx.clients.statistics.refusals(),
             blocked: self.blocking.len(),
-            waiters: self.cx.router.wait_queues.len() as u64,
+            waiters: self.cx.dispatcher.wait_queues.len() as u64,
             held: self.held(),
             routers: self.cx.clients.router_addresses(),
             node_links: links.filter(|link| link.router_http.is_none()).count() as u64,
@@ -204,10 +208,10 @@ impl Front {
             listened: self.pubsub.listeners().totals(),
             requests: self.pipelines.all_requests(&self.cx),
             request_bytes: self.pipelines.all_bytes(&self.cx),
-            slots_known: self.cx.router.remote.map.known(),
-            connected: self.cx.router.remote.trouble().is_none(),
-            link_trouble: self.cx.router.remote.trouble(),
-            nodes: self.cx.router.remote.status(),
+            slots_known: self.cx.dispatcher.remote.map.known(),
+            connected: self.cx.dispatcher.remote.trouble().is_none(),
+            link_trouble: self.cx.dispatcher.remote.trouble(),
+            nodes: self.cx.dispatcher.remote.status(),
             counters: self.cx.env.counters,
             process: self.cx.env.process,
         }
@@ -236,7 +240,7 @@ impl Front {
     /// If one does not hold.
     pub fn check(&self) {
         self.pipelines.check();
-        self.cx.router.check();
+        self.cx.dispatcher.check();
         self.cx.clients.check();
     }
 }

@@ -83,9 +83,9 @@ impl Front {
     pub fn groups_changed(&mut self) {
         self.cx.void_rounds();
         self.cx.clients.retries_held = true;
-        self.cx.router.remote.want_map();
-        self.cx.router.wait_queues.signal_all_ready();
-        self.cx.router.wake_all();
+        self.cx.dispatcher.remote.want_map();
+        self.cx.dispatcher.wait_queues.signal_all_ready();
+        self.cx.dispatcher.wake_all();
     }
 
     /// Sets how much memory the process has free for requests; `None` for no limit.
@@ -133,12 +133,12 @@ impl Front {
     #[must_use]
     #[inline]
     pub fn has_waiters(&self) -> bool {
-        !self.cx.router.wait_queues.is_empty()
+        !self.cx.dispatcher.wait_queues.is_empty()
     }
 
     #[must_use]
     pub fn is_awaited(&self, name: &[u8]) -> bool {
-        self.cx.router.wait_queues.has_queue(name)
+        self.cx.dispatcher.wait_queues.has_queue(name)
     }
 
     /// Signals to blocked clients that a log entry may have added elements to these keys.
@@ -148,13 +148,13 @@ impl Front {
         keys: impl FnOnce() -> Keys,
     ) {
         if self.has_waiters() {
-            self.cx.router.wait_queues.signal_ready(keys());
+            self.cx.dispatcher.wait_queues.signal_ready(keys());
         }
     }
 
     /// Rechecks the keys of blocked clients, after another thread has finished using a shard's data.
     pub fn keys_are_back(&mut self) {
-        self.cx.router.wait_queues.signal_hidden_ready();
+        self.cx.dispatcher.wait_queues.signal_hidden_ready();
     }
 
     /// Returns true if this process publishes the messages and keyspace events of a log entry. Call it before
@@ -191,7 +191,7 @@ impl Front {
     /// messages.
     pub fn apply_side_effects(&mut self, group: GroupId, effects: &SideEffects, publishes: bool) {
         if effects.removed_unnamed {
-            self.cx.router.wait_queues.signal_all_ready();
+            self.cx.dispatcher.wait_queues.signal_all_ready();
         }
         self.signal_ready(|| effects.touched.iter().map(|name| &name[..]));
         (self.pubsub).publish_logged(&mut self.cx, group, &effects.messages, publishes);
@@ -340,7 +340,7 @@ impl Front {
     /// Returns the IP address at which some node last had a link to a host.
     #[must_use]
     pub fn last_ip_of(&self, host: &str) -> Option<&str> {
-        self.cx.router.remote.ips.get(host).map(String::as_str)
+        self.cx.dispatcher.remote.ips.get(host).map(String::as_str)
     }
 
     /// Records the highest feature level that any shard is known to have enabled, and the `expected` one that

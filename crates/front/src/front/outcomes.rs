@@ -11,16 +11,16 @@ use super::Front;
 use crate::admin::changes::read_answer;
 use crate::backend::local::Groups;
 use crate::backend::wait_queues::is_nothing;
-use crate::backend::{Ticket, legacy};
+use crate::backend::{Ticket, error_texts};
 use crate::connection::held::Held;
 use crate::connection::replies::Answered;
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::fanout::flush;
 use crate::limits::{OUTPUT_BYTES_MAX, SMALL_READ_BYTES};
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::pipeline::speculation::long::LongSpeculation;
 use crate::pubsub::publishing::report_doubtful_messages;
 use crate::request::{Cause, Origin, ReplyTo};
-use crate::router::table::{Owner, SubRequest};
 
 /// The error for a cross-shard transaction during an upgrade. It adds advice to Redis' CROSSSLOT text.
 const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: transactions over shards \
@@ -34,7 +34,7 @@ impl Front {
     /// left.
     #[inline]
     pub fn answer(&mut self, to: ReplyTo, write: impl FnOnce(&mut Replies<'_>)) {
-        if self.cx.router.wait_queues.trying(to).is_none() {
+        if self.cx.dispatcher.wait_queues.trying(to).is_none() {
             return self.pass_on(to, write);
         }
         let stored = store(write);
@@ -49,8 +49,8 @@ impl Front {
         stored: &[u8],
         write: impl FnOnce(&mut Replies<'_>),
     ) {
-        if let Some(waiter) = self.cx.router.wait_queues.trying(to) {
-            self.cx.router.wait_queues.tried(waiter, stored);
+        if let Some(waiter) = self.cx.dispatcher.wait_queues.trying(to) {
+            self.cx.dispatcher.wait_queues.tried(waiter, stored);
         }
         self.pass_on(to, write);
     }
@@ -58,7 +58,7 @@ impl Front {
     /// Answers a [`kvorum_kv::PROBE`]: a read that checks whether a blocked client's keys have an element.
     pub fn answer_probe(&mut self, to: ReplyTo, keyspace: &Keyspace) {
         let now_tick = self.cx.env.now_tick;
-        match self.cx.router.wait_queues.probe(to, keyspace, now_tick) {
+        match self.cx.dispatcher.wait_queues.probe(to, keyspace, now_tick) {
             Some(probe) => self.pass_on(to, |replies| probe.write_reply(replies)),
             None => self.refuse(to, UNREAD),
         }
@@ -67,8 +67,8 @@ impl Front {
     /// Runs [`kvorum_kv::speculation::CONFIRM`]: after a ReadIndex round, checks that the keys which a script
     /// has read outside the Raft log are unchanged.
     pub fn confirm(&mut self, to: ReplyTo, replica: Replica<'_>) {
-        if let Some((ticket, _)) = self.cx.router.take_attempt(to.seq) {
-            let request = self.cx.router.finish(ticket);
+        if let Some((ticket, _)) = self.cx.dispatcher.take_attempt(to.seq) {
+            let request = self.cx.dispatcher.finish(ticket);
             self.cx.release(&request);
             if let Owner::Speculation(number, index) = request.owner {
                 (self.pipelines).confirm_speculations(&mut self.cx, (number, index), replica);
@@ -98,14 +98,14 @@ impl Front {
     #[inline]
     fn pass_on(&mut self, to: ReplyTo, write: impl FnOnce(&mut Replies<'_>)) {
         let request_id = match to.origin {
-            Origin::SubRequest => match self.cx.router.take_attempt(to.seq) {
+            Origin::SubRequest => match self.cx.dispatcher.take_attempt(to.seq) {
                 None => return write(&mut Replies::nobody()),
                 Some((ticket, request))
                     if request.owner == Owner::Client
                         && request.spec.keys != Keys::None
                         && request.open_question().is_none() =>
                 {
-                    let request = self.cx.router.finish(ticket);
+                    let request = self.cx.dispatcher.finish(ticket);
                     self.cx.release(&request);
                     request.request_id
                 }
@@ -143,7 +143,7 @@ impl Front {
         };
         drop(out);
         self.pass(&reply, |front| {
-            front.attempt_ended(ticket, &legacy::outcome_of_run(spec, &reply));
+            front.attempt_ended(ticket, &error_texts::outcome_of_run(spec, &reply));
         });
         self.settle();
     }
@@ -166,10 +166,10 @@ impl Front {
 
     /// Ends a request that a group has refused, or whose outcome the group does not know.
     pub fn refuse<'a>(&mut self, to: ReplyTo, outcome: impl Into<Outcome<'a>>) {
-        self.cx.router.wait_queues.not_tried(to);
+        self.cx.dispatcher.wait_queues.not_tried(to);
         if to.origin != Origin::SubRequest {
             self.cx.clients.conclude(to.request_id(), &outcome.into());
-        } else if let Some((ticket, _)) = self.cx.router.take_attempt(to.seq) {
+        } else if let Some((ticket, _)) = self.cx.dispatcher.take_attempt(to.seq) {
             self.attempt_ended(ticket, &outcome.into());
         }
         self.settle();
@@ -178,7 +178,7 @@ impl Front {
     /// Requeues a request that a Raft group returns without having run it. It arrived at `since_tick`.
     pub fn give_back(&mut self, to: ReplyTo, spec: &'static Spec, args: Args<'_>, since_tick: u64) {
         if to.origin == Origin::SubRequest {
-            self.cx.router.given_back(&mut self.cx.env, to.seq);
+            self.cx.dispatcher.given_back(&mut self.cx.env, to.seq);
             return self.settle();
         }
         if to.origin != Origin::Client && !spec.is_write() {
@@ -197,9 +197,16 @@ impl Front {
     }
 
     pub(super) fn attempt_ended(&mut self, ticket: Ticket, outcome: &Outcome<'_>) {
-        let verdict = self.cx.router.verdict_in(&mut self.cx.env, ticket, outcome);
+        let verdict = self
+            .cx
+            .dispatcher
+            .verdict_in(&mut self.cx.env, ticket, outcome);
         let outcome = verdict.as_ref().unwrap_or(outcome);
-        if let Some(request) = self.cx.router.answered(&mut self.cx.env, ticket, outcome) {
+        if let Some(request) = self
+            .cx
+            .dispatcher
+            .answered(&mut self.cx.env, ticket, outcome)
+        {
             if matches!(verdict, Some(Outcome::Done(reply)) if !is_nothing(reply)) {
                 report_doubtful_messages(&mut self.cx, &request);
             }
@@ -231,7 +238,7 @@ impl Front {
                 );
                 self.pipelines.maybe_end_flight(&self.cx, request_id, kind);
             }
-            match self.cx.router.next_ended() {
+            match self.cx.dispatcher.next_ended() {
                 Some((request, outcome)) => self.notify_owner(&request, &outcome),
                 None => return,
             }
@@ -252,7 +259,7 @@ impl Front {
             Owner::Message { heard, .. }
                 if request
                     .via()
-                    .is_some_and(|via| cx.router.remote.led_at(via).is_none())
+                    .is_some_and(|via| cx.dispatcher.remote.led_at(via).is_none())
                     && let Some(there) =
                         Elements::new(outcome.value().unwrap_or_default()).integer() =>
             {

@@ -40,7 +40,7 @@ impl Front {
             let rows = self.run_for_other(Watcher::Node(link), args.skip(1), &NoGroups);
             let rows = store(|replies| rows.write_reply(replies));
             let answer: [&[u8]; 4] = [b"KVORUM.LINK", b"ROWS", args.get(0), &rows];
-            let link = self.cx.router.remote.touch(link.index);
+            let link = self.cx.dispatcher.remote.touch(link.index);
             link.put(answer.into_iter(), Awaited::Nobody, self.cx.env.now_tick);
         }
     }
@@ -139,7 +139,7 @@ impl Front {
         let findings = self.fanout.findings(call.request_id.conn);
         let others = findings.and_then(|found| found.rows(call.args));
         rows.add(others.cloned().unwrap_or_default());
-        for address in self.cx.router.remote.existing_nodes() {
+        for address in self.cx.dispatcher.remote.existing_nodes() {
             rows.expect(Process::Address(address));
         }
         let Some(absent) = rows.first_absent() else {

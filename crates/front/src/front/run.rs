@@ -19,6 +19,7 @@ use super::Front;
 use crate::admin::changes::{changes_indexes, flushes_indexes};
 use crate::backend::local::{Admission, Groups};
 use crate::bugs;
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::event::PortMode;
 use crate::fanout::gather::Goal;
 use crate::limits::{MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX};
@@ -27,7 +28,6 @@ use crate::outcome::RequestRefusal;
 use crate::pipeline::queue::Member;
 use crate::pubsub::listeners::Kind;
 use crate::request::{Call, Cause, Origin, Ran, ReplyTo};
-use crate::router::table::{Owner, SubRequest};
 use crate::search::check_level;
 
 const OF_NODES: &str =
@@ -262,7 +262,11 @@ impl Front {
         {
             self.cx.clients[to.conn].tries.insert(to.seq, id);
         }
-        match self.cx.router.admit(&mut self.cx.clients, to, call, groups) {
+        match self
+            .cx
+            .dispatcher
+            .admit(&mut self.cx.clients, to, call, groups)
+        {
             Admission::Taken => {}
             Admission::Answered(reply) => self
                 .cx

@@ -12,12 +12,12 @@ use crate::bugs;
 use crate::connection::command::select;
 use crate::connection::transaction::{ABORTED, Queued};
 use crate::context::Context;
+use crate::dispatch::table::Owner;
 use crate::event::PortMode;
 use crate::fanout::gather::Goal;
 use crate::limits::{ANSWERS_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::pubsub::listeners::Message;
 use crate::request::{Call, Cause, Ran};
-use crate::router::table::Owner;
 
 const TOO_MANY_WATCHED: &str = "ERR too many keys or bytes of keys are watched";
 const ACL_CHANGED: &str = "NOPERM ACLs rules changed between the moment the transaction was accumulated \

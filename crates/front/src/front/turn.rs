@@ -56,13 +56,15 @@ impl Front {
             }
             Event::LinkUp { link } => {
                 self.cx.division.forget_points();
-                self.cx.router.remote.link_up(&self.cx.env, link);
+                self.cx.dispatcher.remote.link_up(&self.cx.env, link);
             }
             Event::LinkDown { link, reason } => {
-                self.cx.router.link_down(&mut self.cx.env, link, reason);
+                self.cx.dispatcher.link_down(&mut self.cx.env, link, reason);
             }
             Event::LinkBytes { link, data } => self.link_bytes(link, data),
-            Event::LinkDrained { link } => self.cx.router.pump_link(&mut self.cx.env, link.index),
+            Event::LinkDrained { link } => {
+                self.cx.dispatcher.pump_link(&mut self.cx.env, link.index)
+            }
             Event::Tick => self.tick(),
             Event::Moment(now_us) => {
                 self.cx.env.now_us = self.cx.env.widen_us(now_us);
@@ -95,7 +97,7 @@ impl Front {
         !self.cx.clients.resumed.is_empty()
             || self.pipelines.has_work(self.cx.env.now_us)
             || self.blocking.has_work()
-            || self.cx.router.has_work()
+            || self.cx.dispatcher.has_work()
     }
 
     /// Returns true if [`Self::flush`] has left messages, invalidations or scripts for the next iteration.
@@ -126,12 +128,12 @@ impl Front {
             let Context {
                 env,
                 clients,
-                router,
+                dispatcher,
                 ..
             } = &mut self.cx;
-            router.remote.headroom =
+            dispatcher.remote.headroom =
                 (clients.memory.headroom).filter(|bytes| *bytes < REPORTED_HEADROOM_BYTES_MAX);
-            router.send_due(env, clients, groups, |conn, owner| {
+            dispatcher.send_due(env, clients, groups, |conn, owner| {
                 self.blocking.is_needless(conn, owner)
             });
             self.settle();
@@ -145,7 +147,7 @@ impl Front {
     }
 
     fn link_bytes(&mut self, id: LinkId, data: &[u8]) {
-        let Some(link) = self.cx.router.remote.link(id) else {
+        let Some(link) = self.cx.dispatcher.remote.link(id) else {
             return;
         };
         link.contact_tick = self.cx.env.now_tick;
@@ -154,19 +156,21 @@ impl Front {
         memory.passing_bytes = memory.passing_bytes.saturating_sub(reader.partial_bytes());
         let read = self.read_replies(id, &mut reader, data);
         self.cx.clients.memory.passing_bytes += reader.partial_bytes();
-        let Context { env, router, .. } = &mut self.cx;
+        let Context {
+            env, dispatcher, ..
+        } = &mut self.cx;
         if reader.is_long() {
             // Postpone deadlines while a large reply arrives, or its request and later ones could time out.
             env.pause.note_busy();
         }
-        let Some(link) = router.remote.link(id) else {
+        let Some(link) = dispatcher.remote.link(id) else {
             // One of its pushes has ended the link.
             return;
         };
         link.reader = reader;
         match read {
-            Ok(()) => router.pump_link(env, id.index),
-            Err(reason) => router.hang_up(env, id.index, &reason),
+            Ok(()) => dispatcher.pump_link(env, id.index),
+            Err(reason) => dispatcher.hang_up(env, id.index, &reason),
         }
     }
 
@@ -181,7 +185,7 @@ impl Front {
         if let Some(reply) = reader.finish(&mut data, room)? {
             self.pass(&reply, |front| front.take_reply(id, &reply))?;
         }
-        while self.cx.router.remote.link(id).is_some()
+        while self.cx.dispatcher.remote.link(id).is_some()
             && let Some(reply) = reader.next(&mut data)?
         {
             self.take_reply(id, reply)?;
@@ -190,8 +194,10 @@ impl Front {
     }
 
     fn take_reply(&mut self, id: LinkId, reply: &[u8]) -> Result<(), String> {
-        let Context { env, router, .. } = &mut self.cx;
-        let heard = router.remote.replied(env, id.index, reply)?;
+        let Context {
+            env, dispatcher, ..
+        } = &mut self.cx;
+        let heard = dispatcher.remote.replied(env, id.index, reply)?;
         self.take_received(id, heard);
         Ok(())
     }
@@ -203,8 +209,10 @@ impl Front {
             Received::Opened if link.index < SUBSCRIPTION_LINKS => {
                 self.pubsub.subscription_link_opened(&mut self.cx, link);
             }
-            Received::Opened => self.cx.router.wake_all(),
-            Received::Map { has_changed } => self.cx.router.follow_map(&self.cx.env, has_changed),
+            Received::Opened => self.cx.dispatcher.wake_all(),
+            Received::Map { has_changed } => {
+                self.cx.dispatcher.follow_map(&self.cx.env, has_changed)
+            }
             Received::Ready(number) => {
                 self.blocking
                     .woken(&mut self.cx, Via::Link(link), number, None);
@@ -239,7 +247,7 @@ impl Front {
             self.blocking.kill(&mut self.cx, conn);
         }
         self.cx.clients.flush(&mut self.cx.env.effects);
-        self.cx.router.remote.flush(&mut self.cx.env.effects);
+        self.cx.dispatcher.remote.flush(&mut self.cx.env.effects);
     }
 
     fn tick(&mut self) {
@@ -248,11 +256,11 @@ impl Front {
             self.pubsub.announce_pause(stall);
         }
         // Recount the bytes of partly received replies, since a broken connection to a node discards some.
-        self.cx.clients.memory.passing_bytes = self.cx.router.remote.arriving_bytes();
+        self.cx.clients.memory.passing_bytes = self.cx.dispatcher.remote.arriving_bytes();
         self.cx.clients.tick();
         self.cx.clients.pass_permits_on(&self.cx.env);
         self.pipelines.tick(&self.cx);
-        self.cx.router.tick(&mut self.cx.env);
+        self.cx.dispatcher.tick(&mut self.cx.env);
         self.settle();
         let env = &mut self.cx.env;
         if env.ms_since(0) % 1000 < env.config.tick_ms {
@@ -260,7 +268,7 @@ impl Front {
             self.pubsub.request_key_events(&self.cx);
             self.close_idle();
             self.cx.clients.check_soft_limits();
-            self.cx.router.remote.renew_links(&self.cx.env);
+            self.cx.dispatcher.remote.renew_links(&self.cx.env);
             links::announce_ranges(&mut self.cx);
             links::announce_client_pause(&mut self.cx);
         }
@@ -287,7 +295,7 @@ impl Front {
             .clients
             .open(profile, self.cx.env.config.client_ids_above)
             .log_out(self.acl.users().default_user());
-        self.cx.router.remote.are_needed |= is_one_redis;
+        self.cx.dispatcher.remote.are_needed |= is_one_redis;
         if is_refused || is_one_redis && self.stopping.is_some() {
             self.blocking.kill(&mut self.cx, conn);
         }
@@ -303,7 +311,7 @@ impl Front {
         self.changes.closed(conn);
         self.monitors.end(conn);
         self.blocking.forget_wait(&mut self.cx, conn);
-        self.cx.router.wait_queues.closed(conn);
+        self.cx.dispatcher.wait_queues.closed(conn);
     }
 
     /// Begins a shutdown. Non-cluster clients are answered and closed, so that they go to another address.
@@ -318,7 +326,7 @@ impl Front {
     /// Returns true if all non-cluster clients are closed, and no request to a shard is in flight.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        self.cx.router.len() == 0
+        self.cx.dispatcher.len() == 0
             && self.pipelines.is_empty()
             && !self.cx.clients.iter().any(Client::is_one_redis)
     }
@@ -341,7 +349,7 @@ impl Front {
         self.cx.clients.give_up_held();
         // Do this twice, since failing one part of a multi-slot read may cause further parts to be sent.
         for _ in 0..2 {
-            self.cx.router.give_up_all(&mut self.cx.env);
+            self.cx.dispatcher.give_up_all(&mut self.cx.env);
             self.settle();
         }
         self.pipelines

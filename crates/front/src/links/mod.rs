@@ -29,8 +29,8 @@ impl Links {
     /// Records the Raft groups that this node leads. Connected front ends are told at once if a term or a
     /// group's slots have changed, but only periodically if a log has grown.
     pub(crate) fn set_led(&mut self, cx: &mut Context, led: Vec<Led>) {
-        self.has_unreported_index |= cx.router.remote.own_led.as_ref() != Some(&led);
-        let is_news = cx.router.follow_own_lead(&cx.env, led);
+        self.has_unreported_index |= cx.dispatcher.remote.own_led.as_ref() != Some(&led);
+        let is_news = cx.dispatcher.follow_own_lead(&cx.env, led);
         if is_news || self.has_unreported_index && cx.env.now_tick.is_multiple_of(LED_INDEX_TICKS) {
             self.has_unreported_index = false;
             for conn in cx.clients.links.clone() {
@@ -42,7 +42,7 @@ impl Links {
 
 /// Adopts the addresses and ports in `config`, and pushes the list of members to the routers.
 pub(crate) fn readdress(cx: &mut Context, config: &Config) {
-    (cx.router.remote).learn(config.own_address.as_deref(), &config.seeds);
+    (cx.dispatcher.remote).learn(config.own_address.as_deref(), &config.seeds);
     let own = &mut cx.env.config;
     (own.port, own.http_port, own.seeds) = (config.port, config.http_port, config.seeds.clone());
     push_to_routers(cx, push_members);
@@ -54,7 +54,7 @@ pub(crate) fn take_ranges(cx: &mut Context, table: &Arc<RangeTable>) {
         && std::mem::replace(&mut cx.env.ranges, Arc::clone(table)).changes != table.changes
     {
         cx.void_rounds();
-        cx.router.follow_ranges();
+        cx.dispatcher.follow_ranges();
         announce_ranges(cx);
     }
 }
@@ -156,7 +156,7 @@ fn push_led(cx: &mut Context, conn: ConnId, has_slots: bool) {
     let link = &cx.clients[conn];
     if link.incarnation.is_some()
         && link.profile.mode == PortMode::Primary
-        && let Some(led) = &cx.router.remote.own_led
+        && let Some(led) = &cx.dispatcher.remote.own_led
     {
         cx.clients.push_on_link(conn, wire::LEADS, |replies| {
             wire::put_led(led, has_slots, replies);
@@ -170,7 +170,7 @@ pub(crate) fn note_peer(cx: &mut Context, host: &str, ip: Option<String>) {
         cx.env.peer_ips.remove(host);
         return;
     };
-    cx.router.remote.learn_ip(host, &ip);
+    cx.dispatcher.remote.learn_ip(host, &ip);
     if cx.env.peer_ips.insert(host.to_owned(), ip.clone()) != Some(ip) {
         for conn in cx.clients.links.clone() {
             push_hosts(cx, conn);

@@ -33,8 +33,8 @@ impl Epochs {
     pub(super) fn home(&self, cx: &Context) -> Option<Slot> {
         let is_on = Rule::Epochs.holds_at(cx.env.level)
             && cx.env.now_tick >= self.paused_until_tick
-            && !cx.router.remote.has_far_node();
-        cx.router.remote.slot_of_first_group().filter(|_| is_on)
+            && !cx.dispatcher.remote.has_far_node();
+        cx.dispatcher.remote.slot_of_first_group().filter(|_| is_on)
     }
 
     /// Stops for a while sending batches to the shard that merges those of all front ends, after it has

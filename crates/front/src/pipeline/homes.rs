@@ -35,7 +35,7 @@ impl Contention {
         mut keys: impl Iterator<Item = (&'a [u8], QueueId)> + Clone,
         cx: &Context,
     ) -> Option<&[u8]> {
-        let (recent, remote) = (&mut self.recent, &cx.router.remote);
+        let (recent, remote) = (&mut self.recent, &cx.dispatcher.remote);
         if recent.len() >= CONTENDED_KEYS_SEEN {
             recent.clear();
         }

@@ -27,6 +27,7 @@ use super::window::Window;
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
+use crate::dispatch::table::{Owner, SubRequest};
 use crate::env::Env;
 use crate::limits::{
     EPOCH_BURSTS_MAX, EPOCH_TRIES_MAX, FAR_BURST_US, POSTPONED_TICKS_MAX, SHARED_BURST_TICKS,
@@ -35,7 +36,6 @@ use crate::limits::{
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::pacer::Pacer;
 use crate::request::Call;
-use crate::router::table::{Owner, SubRequest};
 
 const REPLIES_LOST: &[u8] =
     b"UNKNOWN it may or may not have happened: a command that was sent with it has a \
@@ -162,7 +162,7 @@ impl Pipelines {
         (bursts.windows).retain(|_, window| window.tick(|tick| env.has_passed(tick)));
         (bursts.ahead).retain(|_, (_, until_tick)| env.now_tick < *until_tick);
         bursts.was_epoch_refused = false;
-        if cx.router.remote.are_all_slots_led() {
+        if cx.dispatcher.remote.are_all_slots_led() {
             bursts.postpones_until_tick = env.now_tick + POSTPONED_TICKS_MAX;
         }
         for id in bursts.postponed.drain(..) {

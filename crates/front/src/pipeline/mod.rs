@@ -359,15 +359,15 @@ impl Pipelines {
     /// Returns the number of requests in the pipeline queues or on their way to shards.
     pub(crate) fn all_requests(&self, cx: &Context) -> usize {
         let queues = self.queues.ids().map(|id| &self.queues[id]);
-        // Subtract one for a batch in flight, since `cx.router.len()` already counts it as one request.
+        // Subtract one for a batch in flight, since `cx.dispatcher.len()` already counts it as one request.
         let queued = queues.map(|queue| queue.members.len() - queue.in_flight().min(1));
-        cx.router.len() + queued.sum::<usize>()
+        cx.dispatcher.len() + queued.sum::<usize>()
     }
 
     /// Returns the total bytes of the requests in the pipeline queues or on their way to shards.
     #[inline]
     pub(crate) fn all_bytes(&self, cx: &Context) -> usize {
-        cx.router.bytes() + self.queues.bytes()
+        cx.dispatcher.bytes() + self.queues.bytes()
     }
 }
 
@@ -394,10 +394,10 @@ fn shard_of(cx: &Context, name: &[u8], groups: &dyn Groups) -> Shard {
 
 #[inline]
 fn shard_of_slot(cx: &Context, slot: Slot, groups: &dyn Groups) -> Shard {
-    match cx.router.remote.group_of(slot) {
+    match cx.dispatcher.remote.group_of(slot) {
         Some(group) => Shard::Led(group),
         None if let Some(place) = groups.replica_of(slot) => Shard::Here(place),
-        None => Shard::Elsewhere(cx.router.remote.map.run_of(slot)),
+        None => Shard::Elsewhere(cx.dispatcher.remote.map.run_of(slot)),
     }
 }
 

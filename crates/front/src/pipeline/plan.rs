@@ -104,7 +104,7 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Ou
 fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> Option<Sharing> {
     let members = || (queue.members.range(..prefix.len)).filter(|member| member.role.is_some());
     let keys = || members().flat_map(Member::keys);
-    let (remote, ranges) = (&cx.router.remote, &cx.env.ranges);
+    let (remote, ranges) = (&cx.dispatcher.remote, &cx.env.ranges);
     // If a key's shard has no primary, do not batch this client with others, who would have to wait too. If
     // the primary was only just lost, postpone the commands until an election is over. Sent separately, the
     // commands of many clients on one hot key would block each other for seconds.

@@ -32,10 +32,10 @@ use super::{Pipelines, versions};
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
+use crate::dispatch::table::{Owner, Replica, SubRequest};
 use crate::limits::BURST_COST_MAX;
 use crate::outcome::Outcome;
 use crate::request::{Call, RequestId};
-use crate::router::table::{Owner, Replica, SubRequest};
 
 /// One shard's share of a batch of reads: the request to that shard, and its answer.
 #[derive(Default, Debug)]
@@ -331,7 +331,7 @@ impl Pipelines {
                     reading.split.parts[at].shard,
                     reading.take_answer(at, &answers),
                 );
-                cx.router
+                cx.dispatcher
                     .remote
                     .points
                     .extend(point.map(|point| (shard, point)));
@@ -434,7 +434,7 @@ impl Pipelines {
 
 /// Returns the newest entry known to be applied at a shard: from its last reply, or from the local replica.
 fn point_of(part: &split::Part, cx: &Context, groups: Option<&dyn Groups>) -> Point {
-    let remote = &cx.router.remote;
+    let remote = &cx.dispatcher.remote;
     if cx.env.config.planted.has(bugs::POINT_UNCOMMITTED) {
         return remote.end_of_log(part.slot).unwrap_or_default();
     }

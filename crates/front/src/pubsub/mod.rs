@@ -61,13 +61,13 @@ use kvorum_resp::{Args, Outcome as ReplyKind, Replies};
 use crate::bugs;
 use crate::connection::client::Client;
 use crate::context::Context;
+use crate::dispatch::table::{self, Owner, SubRequest};
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{KEY_EVENTS_TICKS, MESSAGE_STEPS_PER_TURN, SUBSCRIBER_COUNTS_HEARTBEAT_MS};
 use crate::outcome::RequestRefusal;
 use crate::pause::Stall;
 use crate::request::{Call, Cause, Ran, RequestId};
-use crate::router::table::{self, Owner, SubRequest};
 use crate::scripts::Scripts;
 use crate::sentinel::Sentinel;
 use crate::settings::notifications::Notifications;
@@ -204,7 +204,7 @@ impl PubSub {
                 slot_of_key(call.args.get(1)),
                 Owner::Message {
                     heard,
-                    number: cx.router.number_message(),
+                    number: cx.dispatcher.number_message(),
                 },
             );
             let mut request = SubRequest::new(call, call.args.into(), slot, owner);

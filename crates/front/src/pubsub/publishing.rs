@@ -17,9 +17,9 @@ use crate::backend::Via;
 use crate::backend::remote::link::Awaited;
 use crate::bugs;
 use crate::context::Context;
+use crate::dispatch::table::SubRequest;
 use crate::limits::{KEY_EVENTS_TICKS, ROUTED_MESSAGES_PER_TURN};
 use crate::outcome::Outcome;
-use crate::router::table::SubRequest;
 use crate::settings::notifications::Notifications;
 
 const UNCONFIRMED: Outcome<'_> = Outcome::Unknown(
@@ -349,7 +349,8 @@ pub(crate) fn report_doubtful_messages(cx: &mut Context, request: &SubRequest) {
             .collect(),
         ..Gap::default()
     };
-    if let Some(link) = (cx.router.remote.touch_if_up(id)).filter(|_| !gap.channels.is_empty()) {
+    if let Some(link) = (cx.dispatcher.remote.touch_if_up(id)).filter(|_| !gap.channels.is_empty())
+    {
         let args: [&[u8]; 3] = [b"KVORUM.LINK", b"GAP", &gap.encode()];
         link.put(args.into_iter(), Awaited::Nobody, cx.env.now_tick);
     }

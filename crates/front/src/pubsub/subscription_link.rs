@@ -72,7 +72,7 @@ impl SubscriptionLink {
             .or_default()
             .entry(name)
             .or_insert_with_key(|name| {
-                cx.router
+                cx.dispatcher
                     .remote
                     .touch(self.index)
                     .say([name.0.word(true).as_bytes(), &name.1].into_iter());
@@ -140,7 +140,7 @@ impl PubSub {
         if id.index == state.index {
             (state.id, cx.clients.retries_held) = (Some(id), true);
         } else if state.moving.is_some() {
-            let link = cx.router.remote.touch(id.index);
+            let link = cx.dispatcher.remote.touch(id.index);
             link.put_text(
                 &["KVORUM.LINK", "STANDBY"],
                 Awaited::Nobody,
@@ -151,7 +151,7 @@ impl PubSub {
             }
             self.note_unconfirmed(cx, id, self.subscription_link.counts.values().sum());
         } else {
-            (cx.router).hang_up(&mut cx.env, id.index, "the handover has failed");
+            (cx.dispatcher).hang_up(&mut cx.env, id.index, "the handover has failed");
         }
     }
 
@@ -159,7 +159,7 @@ impl PubSub {
     fn note_unconfirmed(&mut self, cx: &mut Context, id: LinkId, count: u64) {
         self.subscription_link.moving = Some(Move::Subscribed(id, count));
         if count == 0 {
-            let old = cx.router.remote.touch(self.subscription_link.index);
+            let old = cx.dispatcher.remote.touch(self.subscription_link.index);
             old.put_text(
                 &["KVORUM.LINK", "HANDOVER"],
                 Awaited::Nobody,
@@ -173,20 +173,20 @@ impl PubSub {
         let state = &mut self.subscription_link;
         let old = state.index;
         if let Some(Move::Subscribed(id, 0)) = state.moving
-            && let Some(link) = cx.router.remote.touch_if_up(id)
+            && let Some(link) = cx.dispatcher.remote.touch_if_up(id)
         {
             let args: [&[u8]; 3] = [b"KVORUM.LINK", b"RESUME", positions];
             link.put(args.into_iter(), Awaited::Nobody, cx.env.now_tick);
             (state.index, state.id, state.moving) = (id.index, Some(id), None);
             (state.confirmed, cx.clients.retries_held) = (state.requested, true);
         }
-        cx.router
+        cx.dispatcher
             .hang_up(&mut cx.env, old, "its node is shutting down");
     }
 
     /// Closes the subscribers if their link has broken, and begins a move again if the new link has.
     pub(super) fn watch_subscription_links(&mut self, cx: &mut Context) {
-        let (state, remote) = (&mut self.subscription_link, &mut cx.router.remote);
+        let (state, remote) = (&mut self.subscription_link, &mut cx.dispatcher.remote);
         // Once the old node was asked to hand over, it may have stopped listening, and a retry leaves a gap.
         if matches!(state.moving, Some(Move::Subscribed(id, 1..)) if remote.link(id).is_none()) {
             state.moving = Some(Move::Dialling);
@@ -195,7 +195,7 @@ impl PubSub {
             return;
         }
         if remote[state.spare()].is_up() {
-            (cx.router).hang_up(&mut cx.env, state.spare(), "the handover has failed");
+            (cx.dispatcher).hang_up(&mut cx.env, state.spare(), "the handover has failed");
         }
         *state = SubscriptionLink {
             index: state.index,
@@ -228,7 +228,7 @@ impl PubSub {
             // Nodes before 0.3.0 do not count a router's subscribers, so send them an unsubscribe only when
             // the last subscriber leaves.
             for id in id.iter().chain(&new) {
-                if let Some(link) = cx.router.remote.touch_if_up(*id)
+                if let Some(link) = cx.dispatcher.remote.touch_if_up(*id)
                     && (left == 0 || link.led.is_some())
                 {
                     link.say([name.0.word(false).as_bytes(), &name.1].into_iter());
@@ -280,7 +280,7 @@ impl PubSub {
                 self.maybe_dial_subscription_link(cx, self.subscription_link.spare());
             }
             (wire::MOVE, _) if !is_current => {
-                (cx.router).hang_up(&mut cx.env, from.index, "its node is shutting down");
+                (cx.dispatcher).hang_up(&mut cx.env, from.index, "its node is shutting down");
             }
             (wire::MOVED, _) if is_current => self.finish_move(cx, text),
             _ if !Kind::of(arg)?.1 => {}
@@ -297,7 +297,7 @@ impl PubSub {
 
     /// Connects the subscription link with this index to the next node, unless that one is shutting down.
     fn maybe_dial_subscription_link(&mut self, cx: &mut Context, index: u32) {
-        let (remote, now_tick) = (&mut cx.router.remote, cx.env.now_tick);
+        let (remote, now_tick) = (&mut cx.dispatcher.remote, cx.env.now_tick);
         let state = &mut self.subscription_link;
         let old = state.moving.map(|_| remote[state.index].node);
         let mut nodes = (0..2).filter_map(|ahead| remote.usable_node(state.turn + ahead, now_tick));
@@ -321,9 +321,9 @@ impl PubSub {
         self.subscription_link.early.retain(waits);
         for index in 0..SUBSCRIPTION_LINKS {
             let ticks = SUBSCRIPTION_SILENCE_TICKS + cx.env.pause.ticks();
-            if cx.router.remote[index].is_silent(now_tick, ticks) {
+            if cx.dispatcher.remote[index].is_silent(now_tick, ticks) {
                 let reason = "the node that sends messages to this router is silent";
-                cx.router.hang_up(&mut cx.env, index, reason);
+                cx.dispatcher.hang_up(&mut cx.env, index, reason);
             }
         }
         self.watch_subscription_links(cx);
@@ -332,7 +332,7 @@ impl PubSub {
             && !state.places.is_empty()
             && now_tick.is_multiple_of(SUBSCRIPTION_PING_TICKS)
         {
-            cx.router.remote.ping(state.index, now_tick);
+            cx.dispatcher.remote.ping(state.index, now_tick);
         }
         if matches!(state.moving, Some(Move::Dialling)) {
             self.maybe_dial_subscription_link(cx, state.spare());

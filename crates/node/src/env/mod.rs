@@ -75,7 +75,7 @@ impl Env {
         self.now_tick < 2 * u64::from(self.config.election_ticks_max)
     }
 
-    pub(crate) fn cluster(&self) -> Option<&kvorum_cluster::State> {
+    pub(crate) fn cluster(&self) -> Option<&kvorum_manager::State> {
         self.topology.cluster.as_deref()
     }
 

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Malformed, Reader, Slot};
-use kvorum_cluster::limits::BUCKET_SLOTS;
-use kvorum_cluster::{HotSlot, NodeLoad, ShardLoad, Work};
+use kvorum_manager::limits::BUCKET_SLOTS;
+use kvorum_manager::{HotSlot, NodeLoad, ShardLoad, Work};
 
 use super::put_numbers;
 

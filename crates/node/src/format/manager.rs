@@ -24,7 +24,7 @@ use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Index, Malformed, NodeId, Reader, Slot, Term};
-use kvorum_cluster::{NodeLoad, Reason, Reply, Request};
+use kvorum_manager::{NodeLoad, Reason, Reply, Request};
 
 use super::load::{put_load, read_load};
 use super::put_numbers;

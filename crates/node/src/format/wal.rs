@@ -54,7 +54,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_base::{GroupId, Index, Malformed, Reader, ReplicaId, Term};
-use kvorum_cluster::OrderNumber;
+use kvorum_manager::OrderNumber;
 use kvorum_raft::{Entry, HardState, Membership};
 
 use super::entry;

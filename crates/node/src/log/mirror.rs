@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, Index, ReplicaId};
-use kvorum_cluster::OrderNumber;
+use kvorum_manager::OrderNumber;
 use kvorum_raft::{Entry, HardState, Membership};
 
 use super::frame::Spot;

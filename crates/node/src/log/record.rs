@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, Index, ReplicaId};
-use kvorum_cluster::OrderNumber;
+use kvorum_manager::OrderNumber;
 use kvorum_raft::{Entry, HardState, Membership, Persist, PersistSeq};
 
 use super::segments::{Log, Pending, Recorded};

@@ -42,7 +42,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, Index, ReplicaId};
-use kvorum_cluster::OrderNumber;
+use kvorum_manager::OrderNumber;
 use kvorum_raft::{Entry, HardState, Membership};
 
 use super::frame::{Batch, Proofs, SegmentReader, Spot, Stop};

@@ -4,7 +4,7 @@
 //! order. So the next segment's head always matches the records before it.
 
 use kvorum_base::GroupId;
-use kvorum_cluster::OrderNumber;
+use kvorum_manager::OrderNumber;
 use kvorum_raft::{HardState, PersistSeq};
 
 use super::frame::{self, BatchAddress, FrameWriter};

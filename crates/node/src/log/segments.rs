@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, Index, Term};
-use kvorum_cluster::OrderNumber;
+use kvorum_manager::OrderNumber;
 use kvorum_raft::{Membership, PersistSeq};
 
 use super::frame::{self, Spot};

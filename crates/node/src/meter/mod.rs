@@ -24,10 +24,10 @@ mod report;
 use std::collections::VecDeque;
 
 use kvorum_base::{GroupId, Prng, Slot};
-use kvorum_cluster::NodeLoad;
-use kvorum_cluster::limits::LOAD_WINDOW_MS;
 use kvorum_front::Origin;
 use kvorum_kv::{Command, Keys, Keyspace, Spec, burst, keys_of};
+use kvorum_manager::NodeLoad;
+use kvorum_manager::limits::LOAD_WINDOW_MS;
 use kvorum_resp::Args;
 use kvorum_shard::limits::ENTRY_UNITS_PER_BYTE;
 

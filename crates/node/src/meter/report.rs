@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::{GroupId, Slot};
-use kvorum_cluster::limits::BUCKET_SLOTS;
-use kvorum_cluster::{HotSlot, NodeLoad, ShardLoad, Work};
+use kvorum_manager::limits::BUCKET_SLOTS;
+use kvorum_manager::{HotSlot, NodeLoad, ShardLoad, Work};
 
 use super::{Sample, Span, Units};
 

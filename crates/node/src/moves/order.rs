@@ -23,8 +23,8 @@ pub struct MoveOrders {
 
 impl MoveOrders {
     #[must_use]
-    pub fn of(cluster: &kvorum_cluster::State) -> Self {
-        let order = |(id, open): (&MoveId, &kvorum_cluster::Move)| {
+    pub fn of(cluster: &kvorum_manager::State) -> Self {
+        let order = |(id, open): (&MoveId, &kvorum_manager::Move)| {
             Some(MoveOrder {
                 id: *id,
                 slots: SlotSet::of_runs(open.slots.runs().iter().copied()),

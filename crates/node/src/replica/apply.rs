@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use kvorum_base::{Index, ReplicaId};
-use kvorum_cluster::MANAGER;
 use kvorum_front::AppliedEntry;
+use kvorum_manager::MANAGER;
 use kvorum_raft::Entry;
 use kvorum_shard::{ApplyJob, Decision, Shard};
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use kvorum_base::texts::KeptTexts;
 use kvorum_base::{GroupId, Index, NodeId, Prng, ReplicaId, SessionId, SlotSet, Term};
-use kvorum_cluster::MANAGER;
 use kvorum_kv::Keyspace;
+use kvorum_manager::MANAGER;
 use kvorum_raft::{Membership, Payload, Raft, Restored};
 use kvorum_shard::{Rope, Shard, Taken};
 
@@ -195,7 +195,7 @@ pub(crate) fn empty_state(
     let keyspace = Keyspace::serving(hash_key, slots.clone(), first_session_of(group));
     let founding = config.founding.as_ref();
     let manager = founding.filter(|_| group == MANAGER).map(|plan| {
-        let state = kvorum_cluster::State::initial(plan);
+        let state = kvorum_manager::State::initial(plan);
         Arc::new(state.expect("a cluster was made by a plan that was looked at"))
     });
     let header = SnapshotHeader {

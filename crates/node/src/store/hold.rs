@@ -12,8 +12,8 @@
 //! A majority of the manager's replicas has the row in its logs, and reports `Unsure` until they are applied.
 
 use kvorum_base::Index;
-use kvorum_cluster::MANAGER;
 use kvorum_kv::Catalog;
+use kvorum_manager::MANAGER;
 
 use super::replicas::Replicas;
 use crate::bugs;

@@ -34,8 +34,8 @@ mod suspension;
 use std::sync::Arc;
 
 use kvorum_base::{NodeId, ReplicaId, UnixMillis};
-use kvorum_cluster::{MANAGER, NodeLoad, OrderNumber, Reply, Request};
 use kvorum_front::Front;
+use kvorum_manager::{MANAGER, NodeLoad, OrderNumber, Reply, Request};
 use kvorum_shard::Summary;
 
 use crate::bugs;

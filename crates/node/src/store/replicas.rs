@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, MoveId, NodeId, ReplicaId, Slot, SlotSet};
-use kvorum_cluster::MANAGER;
+use kvorum_manager::MANAGER;
 use kvorum_shard::Summary;
 use kvorum_shard::moves::Whereabouts;
 

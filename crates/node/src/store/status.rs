@@ -1,8 +1,8 @@
 //! Reports the condition of this node: its status to the operator, and its health to the front end.
 
 use kvorum_base::{GroupId, NodeId};
-use kvorum_cluster::MANAGER;
 use kvorum_front::{Front, Health, Observation, address};
+use kvorum_manager::MANAGER;
 
 use super::Store;
 use crate::config::{LEVEL_FIRST, Member};

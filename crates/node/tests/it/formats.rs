@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_base::texts::SentTexts;
 use kvorum_base::{GroupId, Index, NodeId, Prng, Reader, ReplicaId, Slot, Term, UnixMillis};
-use kvorum_cluster::{
+use kvorum_manager::{
     Command, ConfigNumber, HotSlot, NodeLoad, OrderNumber, Reason, Reply, Request, ShardLoad, Work,
 };
 use kvorum_node::format::entry::{self, Content, EntryBuilder};

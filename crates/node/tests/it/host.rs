@@ -25,9 +25,9 @@ use bytes::Bytes;
 use kvorum_base::{
     ClusterId, ConnId, GroupId, Index, NodeId, Planted, ReplicaId, Slot, SlotSet, Term, UnixMillis,
 };
-use kvorum_cluster as cluster;
 use kvorum_front::policy::Policies;
 use kvorum_front::{self as front, LinkKeys, PortMode};
+use kvorum_manager as cluster;
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::format::entry::{self, EntryBuilder};
 use kvorum_node::format::patch::Progress;

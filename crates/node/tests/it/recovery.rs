@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, NodeId, ReplicaId, Term, UnixMillis};
-use kvorum_cluster::{
+use kvorum_manager::{
     Capacity, Command, NewShard, OrderNumber, Outcome, Refusal, Reply, ShardRef, Task,
 };
 use kvorum_node::Event;

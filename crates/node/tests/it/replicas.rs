@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::{ClusterId, ConnId, GroupId, NodeId, ReplicaId, SlotSet, UnixMillis};
-use kvorum_cluster::{
+use kvorum_front::PortMode;
+use kvorum_manager::{
     Address, Addresses, Capacity, Command, NewShard, OrderNumber, Outcome, Plan, PlannedGroup,
     PlannedNode, Reply, Settings, ShardRef, State,
 };
-use kvorum_front::PortMode;
 use kvorum_node::log::{LogOptions, Recovery};
 use kvorum_node::start::Snapshots;
 use kvorum_node::{BatchSeq, Config, Control, Effect, Event, GroupSpec, Node, SegmentId};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, Index, NodeId, Prng, ReplicaId, Slot, Term, UnixMillis};
-use kvorum_cluster::OrderNumber;
 use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::{Keyspace, Versions, apply, find, resolve};
+use kvorum_manager::OrderNumber;
 use kvorum_node::format::chunk::{self, ChunkReader, ChunkWriter, Loaded, SnapshotHeader};
 use kvorum_node::format::framing::{ChunkChecker, ChunkError, chunk_len};
 use kvorum_node::format::patch::{PatchWriter, Progress};

@@ -72,7 +72,7 @@ pub struct Shared {
     pub(crate) manifest: OnceLock<Arc<Mutex<crate::identity::KeptManifest>>>,
     phase: Mutex<Phase>,
     published: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
-    cluster: Mutex<Option<Arc<kvorum_cluster::State>>>,
+    cluster: Mutex<Option<Arc<kvorum_manager::State>>>,
     /// Saves the shard manager's state, users and settings to disk. Set once this node is a cluster member.
     memory: OnceLock<Memory>,
     moved: Mutex<Moved>,
@@ -178,7 +178,7 @@ impl Shared {
     }
 
     /// Publishes the event loop's status.
-    pub fn publish(&self, mut status: NodeStatus, cluster: Option<&Arc<kvorum_cluster::State>>) {
+    pub fn publish(&self, mut status: NodeStatus, cluster: Option<&Arc<kvorum_manager::State>>) {
         lock(&self.vitals).add_to(&mut status);
         if let (Some(memory), Some(cluster)) = (self.memory.get(), cluster) {
             memory.keep(cluster);

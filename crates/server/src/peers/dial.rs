@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use kvorum_base::NodeId;
-use kvorum_cluster::NodeState;
+use kvorum_manager::NodeState;
 use kvorum_node::Link;
 use kvorum_secret::Secret;
 use kvorum_tls::Arrival;

@@ -73,7 +73,7 @@ pub struct SnapshotHeader {
     /// The replicated state of slot moves.
     pub moves: Arc<Moves>,
     /// The shard manager's state; `None` in all groups but the manager's.
-    pub manager: Option<Arc<kvorum_cluster::State>>,
+    pub manager: Option<Arc<kvorum_manager::State>>,
     /// The parts so far of a batch of commands that spans several entries, until its last part arrives.
     pub parts: Rope,
     /// The script texts that later entries refer to by number; see [`short`](super::short).
@@ -526,7 +526,7 @@ fn read_header(reader: &mut Reader<'_>) -> Result<SnapshotHeader, Malformed> {
         moves: Arc::new(read_moves(reader)?),
         manager: match reader.block("shard manager")? {
             [] => None,
-            bytes => Some(Arc::new(kvorum_cluster::State::decode(bytes)?)),
+            bytes => Some(Arc::new(kvorum_manager::State::decode(bytes)?)),
         },
         parts: match reader.is_empty() {
             true => Rope::default(),

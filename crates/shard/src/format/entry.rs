@@ -56,8 +56,8 @@ use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_base::receipt::ReceiptId;
 use kvorum_base::texts::ShortForm;
 use kvorum_base::{Index, Malformed, Reader, Term, UnixMillis};
-use kvorum_cluster::{OrderNumber, Request};
 use kvorum_kv::{Headroom, LEVEL_FIRST, LEVEL_MAX};
+use kvorum_manager::{OrderNumber, Request};
 use kvorum_raft::{Entry, Payload};
 
 use super::loans::is_step;

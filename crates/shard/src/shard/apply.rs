@@ -18,9 +18,9 @@
 
 use std::sync::Arc;
 
-use kvorum_cluster::{Command, MANAGER, Reply, Request};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::{Keyspace, Rule};
+use kvorum_manager::{Command, MANAGER, Reply, Request};
 use kvorum_raft::{Entry, Membership, Payload};
 
 use super::{Shard, Whole};

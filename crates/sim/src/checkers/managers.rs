@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::{Index, ReplicaId, Term};
-use kvorum_cluster::{IssuerId, Mode, Plan, Refusal, Reply, Request, State};
+use kvorum_manager::{IssuerId, Mode, Plan, Refusal, Reply, Request, State};
 
 /// Identifies an admin request to the shard manager: the client's session id and a sequence number.
 pub type OrderName = (IssuerId, u64);
@@ -235,7 +235,7 @@ fn differ(before: &State, after: &State) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_cluster::Command;
+    use kvorum_manager::Command;
 
     use super::*;
     use crate::cluster::options::Options;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use kvorum_base::cursor::Reader;
 use kvorum_base::{Index, Malformed, ReplicaId, Term};
-use kvorum_cluster::Request;
 use kvorum_kv::Command;
+use kvorum_manager::Request;
 use kvorum_node::format::entry::{self, Commands, Content};
 use kvorum_node::format::short::outline;
 use kvorum_raft::{Entry, Membership, Payload, Raft};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{ClusterId, GroupId, NodeId, ReplicaId, SlotSet};
-use kvorum_cluster::limits::REPLICAS_MAX;
-use kvorum_cluster::{Capacity, MANAGER, Plan, PlannedGroup, PlannedNode, Settings, State};
+use kvorum_manager::limits::REPLICAS_MAX;
+use kvorum_manager::{Capacity, MANAGER, Plan, PlannedGroup, PlannedNode, Settings, State};
 use kvorum_node::GroupSpec;
 
 use super::options::{Options, addresses_of, node_id};

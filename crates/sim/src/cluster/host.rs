@@ -120,7 +120,7 @@ struct State {
     /// True if log entries fill the queues to the other nodes, so that best-effort frames are dropped.
     is_congested: bool,
     /// The newest cluster map, received from the shard manager, that the node has saved to its disk.
-    remembered: Option<Arc<kvorum_cluster::State>>,
+    remembered: Option<Arc<kvorum_manager::State>>,
     /// This node's saved record of how far each node has synced its log, to detect rolled-back disks.
     evidence: Evidence,
     /// True if a test has rolled this machine's disk back, so that synced data is gone.

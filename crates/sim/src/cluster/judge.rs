@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, Index, MoveId, NodeId, ReplicaId};
-use kvorum_cluster::{Command, Evidence, MANAGER, Outcome, Reply};
+use kvorum_manager::{Command, Evidence, MANAGER, Outcome, Reply};
 use kvorum_node::Node;
 use kvorum_node::format::peer::PeerMessage;
 use kvorum_node::inspect::Inspection;

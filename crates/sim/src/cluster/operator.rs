@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kvorum_cluster::Request;
+use kvorum_manager::Request;
 use kvorum_node::Control;
 use kvorum_node::format::manager::Answer;
 

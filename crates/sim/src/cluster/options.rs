@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_base::{GroupId, NodeId, Planted, Prng};
-use kvorum_cluster::{Address, Addresses};
 use kvorum_front::{LinkKeys, PortMode};
+use kvorum_manager::{Address, Addresses};
 use kvorum_node::limits::{LARGE_STATE_BYTES, MEETING_TICKS, MEETINGS_MIN, ROUND_TRIP_BYTES};
 use kvorum_node::log::LogOptions;
 use kvorum_node::{Config, RangeLimits};

@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use kvorum_base::NodeId;
-use kvorum_cluster::Command;
 use kvorum_front::PortMode;
+use kvorum_manager::Command;
 use kvorum_node::Control;
 use kvorum_node::format::manager::Answer;
 use kvorum_node::format::peer::{self, PeerMessage};

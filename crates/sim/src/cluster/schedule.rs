@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_base::{GroupId, Prng};
-use kvorum_cluster::MANAGER;
+use kvorum_manager::MANAGER;
 use kvorum_node::Control;
 
 use super::Cluster;

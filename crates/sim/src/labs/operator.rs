@@ -9,7 +9,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use kvorum_cluster::{Command, IssuerId, Reply, Request};
+use kvorum_manager::{Command, IssuerId, Reply, Request};
 use kvorum_node::format::manager::Answer;
 
 use super::kv_cluster::KvCluster;

@@ -15,7 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use kvorum_cluster::{Command, Reply};
+use kvorum_manager::{Command, Reply};
 
 use super::operator::Operator;
 use super::shard_work::Table;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use kvorum_base::slot::slot_of;
 use kvorum_base::{ClusterId, GroupId, NodeId, ReplicaId, SlotSet};
-use kvorum_cluster::{
+use kvorum_manager::{
     Capacity, Command, MANAGER, NewShard, Plan, PlannedGroup, PlannedNode, Settings, State,
 };
 use kvorum_node::{Config, GroupSpec};

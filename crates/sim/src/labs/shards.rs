@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_base::{GroupId, NodeId, Slot};
-use kvorum_cluster::{Command, ConfigNumber, MANAGER, Reply, ShardRef, SlotRuns, Stage, State};
+use kvorum_manager::{Command, ConfigNumber, MANAGER, Reply, ShardRef, SlotRuns, Stage, State};
 use kvorum_node::{Config, Control};
 
 use super::kv_cluster::{KvCluster, Setup, run_configured};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use kvorum_base::slot::slot_of;
 use kvorum_base::{GroupId, NodeId};
-use kvorum_cluster::{Action, Cause, State, Step, Verdict};
+use kvorum_manager::{Action, Cause, State, Step, Verdict};
 use kvorum_sim::cluster::Cluster;
 use kvorum_sim::cluster::client::{Answer, Client};
 use kvorum_sim::cluster::host::{Cpu, End};

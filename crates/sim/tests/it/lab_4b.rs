@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_cluster::{Command, State};
+use kvorum_manager::{Command, State};
 use kvorum_sim::labs::clerk::Clerk;
 use kvorum_sim::labs::shard_ground::Ground;
 use kvorum_sim::labs::shard_work::Table;

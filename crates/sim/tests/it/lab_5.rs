@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kvorum_cluster::{ConfigNumber, State};
+use kvorum_manager::{ConfigNumber, State};
 use kvorum_sim::labs::shard_controllers::{Controller, Race, fail_over, take_over};
 use kvorum_sim::labs::shard_ground::{Ground, name_of};
 use kvorum_sim::labs::shard_work::Table;

@@ -1,7 +1,7 @@
 //! What subscribers get, and who is closed, when nodes restart, crash or lose contact.
 
 use kvorum_base::{Bug, NodeId, Planted};
-use kvorum_cluster::{Capacity, Command, MANAGER};
+use kvorum_manager::{Capacity, Command, MANAGER};
 use kvorum_node::format::peer::PeerMessage;
 use kvorum_raft::Body;
 use kvorum_sim::cluster::founding::{CLUSTER, directory_of};

@@ -20,7 +20,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use kvorum_base::{GroupId, MoveId, Slot};
-use kvorum_cluster::{Command, MANAGER, ShardRef, SlotRuns};
+use kvorum_manager::{Command, MANAGER, ShardRef, SlotRuns};
 use kvorum_node::Node;
 use kvorum_node::format::entry::{Content, content};
 use kvorum_node::format::moves::MoveEntry;

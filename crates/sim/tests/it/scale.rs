@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{GroupId, NodeId};
-use kvorum_cluster::Command;
 use kvorum_front::limits::CONFIRMATION_MS_MAX;
+use kvorum_manager::Command;
 use kvorum_node::format::eviction::Hint;
 use kvorum_node::format::manager::ManagerMessage;
 use kvorum_node::format::peer::PeerMessage;

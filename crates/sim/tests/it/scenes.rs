@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, GroupId, Planted, Term};
-use kvorum_cluster::{Command, ShardRef, SlotRuns};
+use kvorum_manager::{Command, ShardRef, SlotRuns};
 use kvorum_node::status::Counters;
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::reply::Reply;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvorum_base::{GroupId, Planted, Slot};
-use kvorum_cluster::{Command, ShardRef, SlotRuns};
+use kvorum_manager::{Command, ShardRef, SlotRuns};
 use kvorum_sim::checkers::time::{Span, WALL_START_MS};
 use kvorum_sim::cluster::host::End;
 use kvorum_sim::cluster::options::Options;

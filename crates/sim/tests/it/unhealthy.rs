@@ -1,7 +1,7 @@
 //! A node with a wrong clock, a full disk or an unreachable port harms neither deadlines nor writers.
 
 use kvorum_base::{Bug, GroupId, NodeId, Planted, Slot};
-use kvorum_cluster::{Command, ShardRef, SlotRuns};
+use kvorum_manager::{Command, ShardRef, SlotRuns};
 use kvorum_node::status::Symptoms;
 use kvorum_sim::cluster::host::End;
 use kvorum_sim::cluster::options::Options;

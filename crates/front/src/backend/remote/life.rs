@@ -6,7 +6,7 @@ use kvorum_resp::answer::Elements;
 use super::link::{Awaited, State};
 use super::wire::Tag;
 use super::{Remote, SUBSCRIPTION_LINKS, wire};
-use crate::backend::{Ticket, legacy};
+use crate::backend::{Ticket, error_texts};
 use crate::env::Env;
 use crate::event::{Effect, LinkId};
 use crate::outcome::Outcome;
@@ -164,8 +164,8 @@ impl Remote {
         match link.sent.take(number).ok_or_else(unasked)?.0 {
             Awaited::Request(ticket, spec) => {
                 let outcome = match tag {
-                    None => legacy::outcome_of(spec, reply),
-                    Some(Tag::Done) => legacy::outcome_of_run(spec, reply),
+                    None => error_texts::outcome_of(spec, reply),
+                    Some(Tag::Done) => error_texts::outcome_of_run(spec, reply),
                     Some(tag) => tag.with(reply),
                 };
                 return Ok(Received::Outcome(ticket, outcome));

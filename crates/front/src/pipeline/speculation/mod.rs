@@ -63,6 +63,7 @@ use super::{shard_of, shard_of_slot};
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
+use crate::dispatch::table::{self, Owner, SubRequest};
 use crate::event::PortMode;
 use crate::limits::{
     BURST_COST_MAX, FETCH_ROUNDS_MAX, GATHERED_BYTES_MAX, READ_TRIES_MAX,
@@ -70,7 +71,6 @@ use crate::limits::{
 };
 use crate::outcome::{Outcome, Reason};
 use crate::request::{Call, RequestId};
-use crate::router::table::{self, Owner, SubRequest};
 use long::{LongRuns, Views};
 pub(super) use requesters::Prospect;
 use requesters::{GivenUp, Requester};

@@ -1,7 +1,7 @@
 //! Decides whether a replica should lead: when it campaigns, transfers the leadership, or requests it.
 
 use kvorum_base::{NodeId, ReplicaId};
-use kvorum_cluster::MANAGER;
+use kvorum_manager::MANAGER;
 use kvorum_raft::Membership;
 
 use super::Consensus;

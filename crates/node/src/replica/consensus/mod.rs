@@ -13,9 +13,9 @@ use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
-use kvorum_cluster::Request;
 use kvorum_front::ReplyTo;
 use kvorum_kv::LEVEL_FIRST;
+use kvorum_manager::Request;
 use kvorum_raft::{Body, Entry, Message, ProposeRefused, Raft};
 
 use super::executor::Executor;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{Index, ReplicaId};
-use kvorum_cluster::{Order, OrderNumber, Outcome, State, Task};
+use kvorum_manager::{Order, OrderNumber, Outcome, State, Task};
 use kvorum_raft::{Membership, MembershipRefused, Target};
 use kvorum_shard::{Taken, members_of};
 

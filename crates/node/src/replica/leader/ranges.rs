@@ -19,10 +19,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kvorum_base::name::key_of;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_cluster::limits::RANGE_SMALL_DIVISOR;
 use kvorum_front::{RangeNote, ReplyTo};
 use kvorum_kv::Keyspace;
 use kvorum_kv::ranges::{KeyPosition, Range, Step};
+use kvorum_manager::limits::RANGE_SMALL_DIVISOR;
 
 use crate::config::RangeLimits;
 use crate::env::Env;

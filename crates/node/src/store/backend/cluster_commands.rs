@@ -21,9 +21,9 @@ use std::sync::Arc;
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
 use kvorum_base::{GroupId, NodeId, ReplicaId, Slot, SlotSet, Term};
-use kvorum_cluster::MANAGER;
 use kvorum_front::{PortMode, info_lines};
 use kvorum_kv::{NodeCommand as Is, printed};
+use kvorum_manager::MANAGER;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, OutBuf, Replies};
 

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use kvorum_base::{Slot, SlotSet};
-use kvorum_cluster::MANAGER;
 use kvorum_front::{Admission, Order, PortMode, Request, RequestRefusal};
 use kvorum_kv::mark::{self, Wish};
 use kvorum_kv::ranges::position_of;
 use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
+use kvorum_manager::MANAGER;
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::admission::NO_PRIMARY_YET;

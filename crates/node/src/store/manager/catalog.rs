@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::NodeId;
-use kvorum_cluster::MANAGER;
 use kvorum_front::{Front, Setting, Tuning};
 use kvorum_kv::Catalog;
+use kvorum_manager::MANAGER;
 
 use crate::effect::Level;
 use crate::env::Env;

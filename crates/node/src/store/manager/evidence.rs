@@ -4,7 +4,7 @@
 //! reflects it. A duplicate is refused, which is harmless.
 
 use kvorum_base::{MoveId, Planted};
-use kvorum_cluster::{Command, Evidence, OrderNumber};
+use kvorum_manager::{Command, Evidence, OrderNumber};
 use kvorum_shard::moves::Ended;
 
 use crate::bugs;

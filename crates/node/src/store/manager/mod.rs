@@ -37,7 +37,7 @@ mod watch;
 use std::sync::Arc;
 
 use kvorum_base::NodeId;
-use kvorum_cluster::{MANAGER, State};
+use kvorum_manager::{MANAGER, State};
 
 use super::orders::hosting::Hosting;
 use super::replicas::Replicas;

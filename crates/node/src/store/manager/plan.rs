@@ -11,12 +11,12 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, ReplicaId};
-use kvorum_cluster::{
+use kvorum_front::RangeNote;
+use kvorum_kv::Rule;
+use kvorum_manager::{
     BalanceMode, Balancer, Command, Mode, Range, Ranges, Reply, ReportedState, SlotRuns, State,
     Verdict, next_commands, wait_for_room,
 };
-use kvorum_front::RangeNote;
-use kvorum_kv::Rule;
 
 use super::reports::Reports;
 use super::requests::ManagerRequests;

@@ -8,8 +8,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use kvorum_base::{Index, NodeId, Slot, SlotSet};
-use kvorum_cluster::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
-use kvorum_cluster::{
+use kvorum_manager::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
+use kvorum_manager::{
     BalanceMode, Command, Health, MANAGER, Mode, NodeLoad, ReportedState, State, Witness,
     reported_slot_bytes,
 };

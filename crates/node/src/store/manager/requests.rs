@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{Index, NodeId, Term};
-use kvorum_cluster::{MANAGER, Refusal, Reply, Request};
+use kvorum_manager::{MANAGER, Refusal, Reply, Request};
 
 use crate::env::Env;
 use crate::format::manager::{Answer, ManagerMessage};
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn only_who_was_asked_can_answer_and_a_refusal_goes_on_waiting() {
-        let request = Request::from(kvorum_cluster::Command::Rebalance);
+        let request = Request::from(kvorum_manager::Command::Rebalance);
         let held = |token| WaitingRequest {
             request: request.clone(),
             who: Who::Operator(token),

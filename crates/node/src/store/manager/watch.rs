@@ -3,7 +3,7 @@
 //! A node with a replica of the manager uses that replica's applied state. To all other nodes the primary
 //! sends it when it has changed, at most ten times a second, and again until they report that they hold it.
 //! Of two states the one with more entries in it is newer, unless entries were lost meanwhile
-//! ([`kvorum_cluster::State::newness`]).
+//! ([`kvorum_manager::State::newness`]).
 //!
 //! A state grows with the cluster, up to hundreds of kilobytes. So a node of feature level 4 that was sent
 //! the last state gets only the changes ([`crate::format::changes`]). In any doubt it gets the whole state:
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_base::{Index, NodeId};
-use kvorum_cluster::{MANAGER, State};
+use kvorum_manager::{MANAGER, State};
 
 use super::reports::Reports;
 use crate::env::Env;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, NodeId, ReplicaId, SlotSet};
-use kvorum_cluster::{Order, OrderNumber, Outcome, Stage, State, Task};
+use kvorum_manager::{Order, OrderNumber, Outcome, Stage, State, Task};
 use kvorum_raft::Membership;
 
 use super::recovery::recover_group;

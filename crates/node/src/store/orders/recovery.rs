@@ -16,7 +16,7 @@
 //! state until any node of the cluster tells them of the recovery. Then they step down and delete their data.
 
 use kvorum_base::{GroupId, ReplicaId, Term};
-use kvorum_cluster::{Command, MANAGER, Refusal};
+use kvorum_manager::{Command, MANAGER, Refusal};
 use kvorum_raft::RecoveryRefused;
 use kvorum_shard::members_of;
 

@@ -1,7 +1,7 @@
 //! What a node reports of its load, for each way that a request can take.
 
 use kvorum_base::slot::slot_of;
-use kvorum_cluster::{NodeLoad, ShardLoad};
+use kvorum_manager::{NodeLoad, ShardLoad};
 use kvorum_node::event::CpuTime;
 
 use super::*;

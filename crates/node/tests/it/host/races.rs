@@ -3,7 +3,7 @@
 
 use kvorum_base::Bug;
 use kvorum_base::slot::slot_of;
-use kvorum_cluster::{Command, Members, NewShard, Outcome, Reply, ShardRef};
+use kvorum_manager::{Command, Members, NewShard, Outcome, Reply, ShardRef};
 use kvorum_node::LEVEL_MAX;
 use kvorum_node::bugs;
 

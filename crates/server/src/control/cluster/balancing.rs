@@ -1,6 +1,6 @@
 //! The settings and the last steps of balancing, as `kvorum ctl` and the dashboard read them.
 
-use kvorum_cluster::{BalanceMode, State, Step};
+use kvorum_manager::{BalanceMode, State, Step};
 use serde::{Deserialize, Serialize};
 
 /// The error for a request to change load balancing during an upgrade. A node that still runs 0.4.0 could not

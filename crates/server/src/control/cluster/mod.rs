@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, MoveId, NodeId, ReplicaId, Slot, Term};
-use kvorum_cluster::{
+use kvorum_manager::{
     self as cluster, Command, IssuerId, MANAGER, NewShard, Reply, Request, ShardRef, SlotRuns,
     State,
 };

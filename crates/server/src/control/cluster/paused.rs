@@ -150,7 +150,7 @@ impl Shared {
         };
         let reason = if has_reached || records.all.iter().any(is_later) {
             "it has applied the command, or is running it. If that replica serves, the paused ones copy its state"
-        } else if !crash.skippable || position.group == kvorum_cluster::MANAGER {
+        } else if !crash.skippable || position.group == kvorum_manager::MANAGER {
             "this is not a client's command, and other shards may rely on it"
         } else if deals && !crash.panicked {
             "a skip could tear a transaction across shards, or a slot move"

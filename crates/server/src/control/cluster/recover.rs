@@ -5,7 +5,7 @@
 //! observed term or incarnation, so that a replay is refused once the replica has moved on.
 
 use kvorum_base::Term;
-use kvorum_cluster::Reply;
+use kvorum_manager::Reply;
 use kvorum_node::Control;
 use serde::{Deserialize, Serialize};
 

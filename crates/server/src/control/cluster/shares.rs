@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, NodeId};
-use kvorum_cluster::{self as cluster, MANAGER, State};
+use kvorum_manager::{self as cluster, MANAGER, State};
 
 #[derive(Debug, Default)]
 pub(crate) struct Shares {

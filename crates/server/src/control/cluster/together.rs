@@ -1,8 +1,8 @@
 //! Which slots the shard manager keeps together and why, as `kvorum ctl` and the dashboard read it.
 
 use kvorum_base::{GroupId, Slot};
-use kvorum_cluster::limits::BUNDLED_SLOTS_MAX;
-use kvorum_cluster::{Bundle, Mode, Reason, State};
+use kvorum_manager::limits::BUNDLED_SLOTS_MAX;
+use kvorum_manager::{Bundle, Mode, Reason, State};
 use serde::{Deserialize, Serialize};
 
 /// The error for a request about keeping slots together during an upgrade. A node that still runs the first

@@ -11,7 +11,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use kvorum_base::name::parts_of;
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_cluster::limits::BUCKET_SLOTS;
+use kvorum_manager::limits::BUCKET_SLOTS;
 use kvorum_secret::to_hex;
 use serde::{Deserialize, Serialize};
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
 use kvorum_client::Login;
-use kvorum_cluster::Addresses;
+use kvorum_manager::Addresses;
 use kvorum_transfer::Connector;
 use kvorum_transfer::topology::{Node, Shard, Topology};
 use serde::Serialize;

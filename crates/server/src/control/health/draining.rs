@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_cluster::limits::NEW_REPLICA_PERCENT_MAX;
+use kvorum_manager::limits::NEW_REPLICA_PERCENT_MAX;
 use kvorum_transfer::units::amount;
 
 use super::{Facts, group_name};

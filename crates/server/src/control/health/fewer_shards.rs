@@ -13,7 +13,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use kvorum_cluster::limits::SHARD_BYTES_TARGET;
+use kvorum_manager::limits::SHARD_BYTES_TARGET;
 
 use super::Facts;
 use crate::control::cluster::ShardInfo;

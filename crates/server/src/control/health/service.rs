@@ -8,7 +8,7 @@ use crate::control::status::{GroupStatus, last_contact};
 /// A replica counts as out of sync if its primary has received nothing from it for this long.
 pub const SILENT_MS: u64 = 1000;
 
-const MANAGER: u64 = kvorum_cluster::MANAGER.0;
+const MANAGER: u64 = kvorum_manager::MANAGER.0;
 
 impl Facts<'_> {
     pub(super) fn service(&self) -> [Option<Fault>; 8] {

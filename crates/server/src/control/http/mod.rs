@@ -240,7 +240,7 @@ pub(super) async fn process_status(shared: &Shared) -> ProcessStatus {
 
 /// Returns the cluster's nodes from the shard manager's `state` if known, or else from the initial `plan`.
 pub(crate) fn members(
-    state: Option<&Arc<kvorum_cluster::State>>,
+    state: Option<&Arc<kvorum_manager::State>>,
     plan: Option<Plan>,
 ) -> Vec<Member> {
     if let Some(state) = state {
@@ -279,7 +279,7 @@ async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Respon
 }
 
 /// Returns the shard manager's state. Fails on a node that was removed, since its copy is outdated.
-async fn current_state(shared: &Shared) -> Result<Arc<kvorum_cluster::State>, String> {
+async fn current_state(shared: &Shared) -> Result<Arc<kvorum_manager::State>, String> {
     shared.check_member()?;
     shared.status_from_now().await;
     let unheard = || "this node has no state from the shard manager yet".to_owned();

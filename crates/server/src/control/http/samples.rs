@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use kvorum_base::{GroupId, Index, NodeId, Slot};
-use kvorum_cluster::{
+use kvorum_manager::{
     Action, Cause, Command, HotSlot, NodeLoad, Reason, ReportedState, ShardLoad, ShardRef,
     SlotRuns, State, Step, Verdict, Work, next_commands,
 };

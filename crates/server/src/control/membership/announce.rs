@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_base::NodeId;
-use kvorum_cluster::{Addresses, Capacity, Command, Refusal, Reply};
+use kvorum_manager::{Addresses, Capacity, Command, Refusal, Reply};
 use serde::{Deserialize, Serialize};
 
 use super::standing::Standing;

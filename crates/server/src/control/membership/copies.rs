@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvorum_cluster::State;
+use kvorum_manager::State;
 
 use super::remembered::recall;
 use super::standing::process_at;

@@ -22,7 +22,7 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use kvorum_base::NodeId;
-use kvorum_cluster::{Command, Reply};
+use kvorum_manager::{Command, Reply};
 use kvorum_secret::random_id;
 use serde::{Deserialize, Serialize};
 

@@ -18,8 +18,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use kvorum_base::ClusterId;
 use kvorum_base::crc::crc32c;
-use kvorum_cluster::State;
 use kvorum_kv::Catalog;
+use kvorum_manager::State;
 
 use crate::disk::replace_file;
 

@@ -6,7 +6,7 @@
 //! affect only this node's messages to the operator, never what a replica does.
 
 use kvorum_base::NodeId;
-use kvorum_cluster::{NodeState, State};
+use kvorum_manager::{NodeState, State};
 
 use super::copies::already_runs;
 use crate::control::cluster::ClusterLayout;

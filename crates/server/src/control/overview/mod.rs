@@ -12,7 +12,7 @@ pub mod traffic;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::GroupId;
-use kvorum_cluster::{self as cluster, MANAGER, MoveId, State};
+use kvorum_manager::{self as cluster, MANAGER, MoveId, State};
 use kvorum_node::status::CatchUpStatus;
 use kvorum_resp::Reason;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_cluster::NodeLoad;
+use kvorum_manager::NodeLoad;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use kvorum_cluster::limits::BUSY_PERCENT;
+use kvorum_manager::limits::BUSY_PERCENT;
 use serde::{Deserialize, Serialize};
 
 use super::NodeStatus;

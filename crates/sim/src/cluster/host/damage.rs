@@ -20,7 +20,7 @@ const RECORDS_LEN_AT: usize = 32;
 pub struct Directory {
     disk: Disk,
     evidence: Evidence,
-    remembered: Option<Arc<kvorum_cluster::State>>,
+    remembered: Option<Arc<kvorum_manager::State>>,
 }
 
 impl Host {

@@ -21,7 +21,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kvorum_base::{Epoch, GroupId, NodeId, Prng, ReplicaId};
-use kvorum_cluster::{
+use kvorum_manager::{
     Command, MANAGER, Order, OrderNumber, Outcome, Reply, ReportedState, Shard, Stage, State, Task,
     next_commands,
 };

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{GroupId, MoveId, Prng, Slot};
-use kvorum_cluster::{Command, Evidence, MANAGER, Mode, Reply, ShardRef, SlotRuns};
+use kvorum_manager::{Command, Evidence, MANAGER, Mode, Reply, ShardRef, SlotRuns};
 use kvorum_shard::moves::Ended;
 
 use super::Manager;

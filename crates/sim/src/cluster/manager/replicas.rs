@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use kvorum_base::{GroupId, NodeId, Prng, ReplicaId};
-use kvorum_cluster::{
+use kvorum_manager::{
     Capacity, Command, Health, MANAGER, NewShard, ReportedState, Shard, ShardRef, Stage, State,
     Task, next_commands,
 };

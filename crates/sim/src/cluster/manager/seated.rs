@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kvorum_base::{MoveId, Term};
-use kvorum_cluster::{
+use kvorum_manager::{
     Command, IssuerId, MANAGER, Refusal, Reply, ReportedState, Request, Task, next_commands,
 };
 use kvorum_node::format::manager::Answer;

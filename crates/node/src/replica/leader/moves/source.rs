@@ -13,8 +13,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use kvorum_base::cursor::put_block;
 use kvorum_base::{GroupId, MoveId, NodeId, Slot, SlotSet};
-use kvorum_cluster::{Action, Cause, SlotRuns, State};
 use kvorum_kv::{Delta, Frozen, LEVEL_FIRST};
+use kvorum_manager::{Action, Cause, SlotRuns, State};
 use kvorum_shard::Summary;
 use kvorum_shard::moves::{Outgoing, Sealed};
 

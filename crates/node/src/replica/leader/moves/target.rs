@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, MoveId, NodeId, Reader};
-use kvorum_cluster::limits::MOVE_OVERDRAFT_DIVISOR;
+use kvorum_manager::limits::MOVE_OVERDRAFT_DIVISOR;
 
 use super::Mover;
 use crate::bugs;

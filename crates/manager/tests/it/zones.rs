@@ -1,7 +1,7 @@
 //! Groups are spread over zones and hosts, and stay so while nodes come and go.
 
 use kvorum_base::NodeId;
-use kvorum_cluster::{Command, place};
+use kvorum_manager::{Command, place};
 
 use crate::support::{World, addresses, plan, spread};
 

@@ -1,7 +1,7 @@
 //! Lost, added and drained nodes, new and leaving shards: where everything is once all has come to rest.
 
 use kvorum_base::{GroupId, NodeId, Slot};
-use kvorum_cluster::{
+use kvorum_manager::{
     Command, Health, NewShard, NodeState, Refusal, Reply, ShardRef, Stage, State, Witness,
     next_commands, place,
 };
@@ -360,7 +360,7 @@ fn shards_come_are_filled_and_go_and_nobody_is_left_behind() {
     let early = world.apply(Command::OpenMove {
         from: Some(GroupId(1)),
         to: groups[0],
-        slots: kvorum_cluster::SlotRuns::run(0, 3),
+        slots: kvorum_manager::SlotRuns::run(0, 3),
     });
     assert_eq!(early, Reply::Refused(Refusal::NotServing(groups[0])));
     world.settle();

@@ -1,12 +1,12 @@
 //! Whether an outcome goes to its owner, or the sub-request is sent again.
 //!
 //! A refused sub-request is retried until its deadline. One that may have happened is sent again only if it
-//! is a read or has a session; see [`super::doubts`] for a write.
+//! is a read or has a session; see [`super::lost_answers`] for a write.
 
 use kvorum_base::ConnId;
 use kvorum_kv::burst;
 
-use super::Router;
+use super::Dispatcher;
 use super::table::{Class, Id, Owner, Replica, SubRequest};
 use crate::backend::Ticket;
 use crate::env::Env;
@@ -25,7 +25,7 @@ const UNANSWERED: Outcome<'_> = Outcome::Unknown(
     b"UNKNOWN it may or may not have happened, now or later: no answer came in time",
 );
 
-impl Router {
+impl Dispatcher {
     /// Looks up the sub-request that a local Raft group has answered; `None` if it has ended or was resent.
     #[inline]
     pub(crate) fn take_attempt(&mut self, number: u32) -> Option<(Ticket, &SubRequest)> {

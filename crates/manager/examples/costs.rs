@@ -1,5 +1,5 @@
 //! Measures what the shard manager's state costs: time of commands and plans, bytes of the whole. Run it
-//! with `cargo run --release --example costs -p kvorum-cluster`. Each time is the least of several, since
+//! with `cargo run --release --example costs -p kvorum-manager`. Each time is the least of several, since
 //! a measuring machine is seldom alone; figures of different hours do not compare.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{ClusterId, GroupId, Index, NodeId, ReplicaId};
-use kvorum_cluster::{
+use kvorum_manager::{
     Address, Addresses, Capacity, Command, NewShard, Plan, PlannedGroup, PlannedNode,
     ReportedState, Settings, ShardRef, SlotRuns, State, next_commands, place,
 };

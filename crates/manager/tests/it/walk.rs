@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{ClusterId, Epoch, GroupId, Index, NodeId, Prng, ReplicaId, Slot, Term};
-use kvorum_cluster::{
+use kvorum_manager::{
     Address, Capacity, Command, Config, Evidence, IssuerId, Members, MoveId, NewShard, NodeState,
     OrderNumber, Outcome, Reply, ReportedState, Request, Settings, ShardRef, SlotRuns, State,
     Witness, next_commands,
@@ -371,8 +371,8 @@ impl Walker {
         Command::CloseOrder { order, outcome }
     }
 
-    fn fitting(&mut self, order: &kvorum_cluster::Order) -> Outcome {
-        use kvorum_cluster::Task;
+    fn fitting(&mut self, order: &kvorum_manager::Order) -> Outcome {
+        use kvorum_manager::Task;
         let shard = &self.world.state.shards()[&order.group];
         let mut members = Members {
             id: Index(shard.membership.get() + 1),

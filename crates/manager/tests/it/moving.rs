@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::collections::BTreeSet;
 
 use kvorum_base::{GroupId, Index, ReplicaId, Slot};
-use kvorum_cluster::{
+use kvorum_manager::{
     Command, Evidence, Members, MoveId, NewShard, Phase, Progress, Refusal, Reply, Settings,
     ShardRef, SlotRuns, State, next_commands, place,
 };
@@ -117,7 +117,7 @@ fn only_the_log_of_who_decides_closes_a_move() {
     let order = world.state.moves()[&id].order;
     let closed = world.apply(Command::CloseOrder {
         order,
-        outcome: kvorum_cluster::Outcome::Refused,
+        outcome: kvorum_manager::Outcome::Refused,
     });
     assert_eq!(closed, Reply::Refused(Refusal::WrongEvidence));
     let epoch = world.state.epoch();
@@ -355,7 +355,7 @@ fn the_last_shard_stays_and_a_shard_that_is_not_founded_can_leave() {
         .expect("to be made");
     world.settle();
     assert!(world.state.is_gone(B));
-    let outcome = kvorum_cluster::Outcome::Created;
+    let outcome = kvorum_manager::Outcome::Created;
     let reply = world.apply(Command::CloseOrder {
         order: late,
         outcome,

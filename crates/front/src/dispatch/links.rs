@@ -1,6 +1,6 @@
 //! What becomes of sub-requests when their link breaks, falls silent, or leads to the wrong node.
 
-use super::Router;
+use super::Dispatcher;
 use super::table::Owner;
 use crate::backend::remote::wire::is_other_lead;
 use crate::env::Env;
@@ -8,7 +8,7 @@ use crate::event::{Effect, LinkId};
 use crate::limits::{LINK_DOUBT_TICKS, LINK_SILENCE_TICKS, UNUSED_LINK_SILENCE_TICKS};
 use crate::receipt::Led;
 
-impl Router {
+impl Dispatcher {
     pub(crate) fn link_down(&mut self, env: &mut Env, id: LinkId, reason: &str) {
         let lost = self.remote.link_down(env, id, reason);
         self.routes_changed |= lost.is_some();

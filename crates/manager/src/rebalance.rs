@@ -1,4 +1,5 @@
-//! Assigns slots to shards as evenly as possible, with the fewest slots moved.
+//! Assigns slots to shards as evenly as possible, with the fewest slots moved. With keys' fixed slots, that
+//! is consistent hashing: a new shard takes its share from each of the others, and no other key moves.
 //!
 //! With `n` slots and `k` shards an even plan gives `n % k` shards one slot more than `n / k`. A slot has to
 //! move if its shard is gone, or has more than its share; a shard keeps at most the smaller of its count and

@@ -2,7 +2,7 @@
 
 use kvorum_base::crc::crc32c;
 use kvorum_base::{GroupId, Index, NodeId, Prng};
-use kvorum_cluster::{
+use kvorum_manager::{
     Action, Capacity, Cause, Command, Evidence, IssuerId, MoveId, NewShard, Outcome, Reason,
     Refusal, Reply, Request, ShardRef, SlotRuns, State, Step, VERSION, fuzz, next_commands,
 };

@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{GroupId, NodeId, Prng, ReplicaId};
-use kvorum_cluster::{
+use kvorum_manager::{
     Command, NewShard, NodeState, PlannedGroup, Reply, ReportedState, ShardRef, State, Witness,
     place, preferred_primaries,
 };

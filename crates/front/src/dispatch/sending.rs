@@ -4,8 +4,8 @@ use kvorum_base::ConnId;
 use kvorum_kv::{Keys, Operation, PROBE, Spec, burst, keys_of, names_all_keys};
 use kvorum_resp::{Args, Version};
 
-use super::Router;
-use super::doubts::{MANAGER, args_of};
+use super::Dispatcher;
+use super::lost_answers::{MANAGER, args_of};
 use super::table::{Id, Owner, Replica, Stage, SubRequest};
 use crate::backend::Via;
 use crate::backend::local::{Admission, Groups, Request};
@@ -21,7 +21,7 @@ const NO_PRIMARY: &str = "CLUSTERDOWN no primary of this shard is known";
 const WITHDRAWN: RequestRefusal =
     RequestRefusal::unavailable("TRYAGAIN the client waits no more; nothing was done");
 
-impl Router {
+impl Dispatcher {
     /// Sends all ready sub-requests, except those that `is_needless` says a blocked client no longer needs.
     pub(crate) fn send_due(
         &mut self,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{ClusterId, GroupId, Index, NodeId, ReplicaId, Term};
-use kvorum_cluster::{
+use kvorum_manager::{
     Address, Addresses, Capacity, Command, Evidence, Members, MoveId, OrderNumber, Outcome, Plan,
     PlannedGroup, PlannedNode, Reply, ReportedState, Request, Settings, SlotRuns, Stage, State,
     Task, next_commands,
@@ -142,7 +142,7 @@ impl World {
         self.state
             .nodes()
             .get(&node)
-            .is_some_and(|node| matches!(node.health, kvorum_cluster::Health::Alive))
+            .is_some_and(|node| matches!(node.health, kvorum_manager::Health::Alive))
     }
 
     /// Whether a majority of a group's voters works.

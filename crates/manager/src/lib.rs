@@ -38,7 +38,7 @@
 //!
 //! ```
 //! use kvorum_base::{ClusterId, GroupId, Index, NodeId, ReplicaId};
-//! use kvorum_cluster::*;
+//! use kvorum_manager::*;
 //!
 //! let address = |port| Address { host: "10.0.0.1".to_owned(), port };
 //! let node = PlannedNode {

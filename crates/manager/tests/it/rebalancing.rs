@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Prng};
-use kvorum_cluster::rebalance;
+use kvorum_manager::rebalance;
 
 type Slots = Vec<Option<GroupId>>;
 

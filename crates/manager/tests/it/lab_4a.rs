@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{Index, Prng};
-use kvorum_cluster::{
+use kvorum_manager::{
     Command, Config, ConfigNumber, IssuerId, NewShard, NoConfig, Reply, Request, ShardRef,
     SlotRuns, State,
 };

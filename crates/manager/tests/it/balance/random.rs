@@ -1,7 +1,7 @@
 //! Steps by chance among other commands: the invariants hold, a refusal changes nothing, and the plan ends.
 
 use kvorum_base::{GroupId, NodeId, Prng, ReplicaId};
-use kvorum_cluster::{
+use kvorum_manager::{
     Action, Cause, Command, NewShard, Reason, Reply, ShardRef, SlotRuns, State, Step, next_commands,
 };
 

@@ -1,16 +1,16 @@
 //! Sub-requests whose answer may never come: their link has broken, or their shard has another primary.
 //!
-//! For a write the router then sends a query for its receipt, the stored reply ([`crate::receipt`]), and
+//! For a write the dispatcher then sends a query for its receipt, the stored reply ([`crate::receipt`]), and
 //! retries that until there is a verdict. A refusal of the query says nothing about the write.
 
 use kvorum_base::GroupId;
 use kvorum_resp::ArgsBuf;
 
-use super::Router;
+use super::Dispatcher;
 use super::table::{Class, Id, Owner, SubRequest};
 use crate::backend::remote::map::NodeAt;
 use crate::backend::wait_queues::is_nothing;
-use crate::backend::{Ticket, Via, legacy};
+use crate::backend::{Ticket, Via, error_texts};
 use crate::bugs;
 use crate::env::Env;
 use crate::event::{LinkId, PortMode};
@@ -35,7 +35,7 @@ pub(super) fn args_of(question: &Question) -> ArgsBuf {
         .collect()
 }
 
-impl Router {
+impl Dispatcher {
     /// Records the Raft group and term that an attempt goes to. For a write, returns the id under which
     /// replicas will store its reply.
     #[inline]
@@ -176,7 +176,7 @@ impl Router {
             Verdict::Ran(reply) if matches!(request.owner, Owner::Wait(_)) && is_nothing(reply) => {
                 NOT_RUN.into()
             }
-            Verdict::Ran(reply) => legacy::outcome_of_run(request.spec, reply),
+            Verdict::Ran(reply) => error_texts::outcome_of_run(request.spec, reply),
             Verdict::NotRun => NOT_RUN.into(),
             Verdict::Gone => RECEIPT_GONE,
         };

@@ -6,7 +6,7 @@ mod traffic;
 use std::assert_matches;
 
 use kvorum_base::{GroupId, NodeId, Slot};
-use kvorum_cluster::{
+use kvorum_manager::{
     Action, Balancer, Cause, Command, Range, Ranges, Reason, Refusal, Reply, ShardRef, SlotRuns,
     Step, Verdict,
 };

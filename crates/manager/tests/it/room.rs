@@ -2,7 +2,7 @@
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, NodeId, Slot};
-use kvorum_cluster::{
+use kvorum_manager::{
     Balancer, Command, Ranges, Settings, ShardRef, SlotRuns, next_commands, wait_for_room,
 };
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, NodeId, Prng, Slot};
-use kvorum_cluster::limits::BUCKET_SLOTS;
-use kvorum_cluster::{Balancer, NodeLoad, Ranges, Reply, Step, Work, next_commands};
+use kvorum_manager::limits::BUCKET_SLOTS;
+use kvorum_manager::{Balancer, NodeLoad, Ranges, Reply, Step, Work, next_commands};
 
 use crate::support::{World, plan, register};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Index, NodeId, Prng, Slot};
-use kvorum_cluster::limits::{BUNDLE_SLOTS_MAX, BUNDLED_SLOTS_MAX};
-use kvorum_cluster::{
+use kvorum_manager::limits::{BUNDLE_SLOTS_MAX, BUNDLED_SLOTS_MAX};
+use kvorum_manager::{
     Command, Evidence, NewShard, Plan, Reason, Refusal, Reply, ShardRef, SlotRuns, State,
     next_commands,
 };
@@ -189,7 +189,7 @@ fn nothing_is_remembered_before_the_beginning_which_finds_what_was_placed() {
     meet(&mut world, &[(10, 210)]);
     let refused = Reply::Refused(Refusal::NotBringing);
     assert_eq!(world.apply(Command::SetTogether { is_on: true }), refused);
-    assert_eq!(*world.state.together(), kvorum_cluster::Together::default());
+    assert_eq!(*world.state.together(), kvorum_manager::Together::default());
     world.apply(Command::BeginTogether);
     assert_eq!(world.state.together().placed.to_string(), "10");
     world.settle();

@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::collections::BTreeSet;
 
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term};
-use kvorum_cluster::{
+use kvorum_manager::{
     Addressee, Command, Members, OrderNumber, Outcome, Refusal, Reply, Role, State, Task, Witness,
 };
 
@@ -308,7 +308,7 @@ fn a_change_towards_a_node_that_dies_is_given_up_and_made_elsewhere() {
         );
         for _ in 0..20 {
             world.elect();
-            for command in kvorum_cluster::next_commands(&world.state, &world.reported) {
+            for command in kvorum_manager::next_commands(&world.state, &world.reported) {
                 world.apply(command);
             }
             // A step that the dead node has a part in is refused by the group, since it was withdrawn.
@@ -503,7 +503,7 @@ fn a_new_shard_serves_with_a_majority_of_its_founders() {
     let mut world = five();
     let nodes = vec![NodeId(3), NodeId(4), NodeId(5)];
     world.apply(Command::Join {
-        shards: vec![kvorum_cluster::NewShard {
+        shards: vec![kvorum_manager::NewShard {
             name: "new".to_owned(),
             nodes,
             wanted: 3,
@@ -514,9 +514,9 @@ fn a_new_shard_serves_with_a_majority_of_its_founders() {
     assert_eq!(orders.len(), 3);
     let stage = |state: &State| state.shards()[&group].stage;
     close(&mut world, orders[1], Outcome::Created);
-    assert_eq!(stage(&world.state), kvorum_cluster::Stage::Founding);
+    assert_eq!(stage(&world.state), kvorum_manager::Stage::Founding);
     close(&mut world, orders[0], Outcome::Created);
-    assert_eq!(stage(&world.state), kvorum_cluster::Stage::Serving);
+    assert_eq!(stage(&world.state), kvorum_manager::Stage::Serving);
     assert_eq!(
         world.state.orders_for_node(NodeId(5)).count(),
         1,

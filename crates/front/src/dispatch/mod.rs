@@ -1,4 +1,4 @@
-//! The router delivers *sub-requests* to their shards, and retries each until its owner has an outcome.
+//! The dispatcher delivers *sub-requests* to their shards, and retries each until its owner has an outcome.
 //!
 //! All requests of one-Redis clients go this way. A cluster client's do only if their reply needs processing:
 //! WATCH, blocking commands and sweeps. Those stay in this process, and the client gets their redirects.
@@ -7,10 +7,10 @@
 //!
 //! - [`table`]: the sub-requests in flight; [`sending`]: to which back end they go;
 //! - [`retries`]: handling of outcomes and deadlines; [`links`]: handling of broken or silent links;
-//! - [`doubts`]: recovery when an answer may be lost.
+//! - [`lost_answers`]: recovery when an answer may be lost.
 
-mod doubts;
 mod links;
+mod lost_answers;
 mod retries;
 mod sending;
 pub(crate) mod table;
@@ -30,11 +30,11 @@ use crate::outcome::Outcome;
 use table::{Id, SubRequest, Table};
 
 #[derive(Default, Debug)]
-pub(crate) struct Router {
+pub(crate) struct Dispatcher {
     table: Table,
     /// The unanswered attempts that were submitted to the Raft groups in this process.
     at_groups: Numbered<Ticket>,
-    /// The sub-requests that the router has ended itself, whose outcome has yet to be passed on.
+    /// The sub-requests that the dispatcher has ended itself, whose outcome has yet to be passed on.
     ended: VecDeque<(SubRequest, Outcome<'static>)>,
     /// True if blocked clients must be rerouted, since a node's connection has closed or a key has moved.
     pub(crate) routes_changed: bool,
@@ -51,7 +51,7 @@ pub(crate) struct Router {
     pub(crate) wait_queues: WaitQueues,
 }
 
-impl Router {
+impl Dispatcher {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             remote: Remote::new(config),
