@@ -24,7 +24,7 @@ use kvorum_manager::{MANAGER, Mode, Reason, ReportedState, State};
 use crate::env::Env;
 use crate::format::manager::{ManagerMessage, Meeting};
 use crate::limits::{
-    BUSY_SLOTS_MAX, HAUL_WINDOWS, HAULS_MIN, MEETING_PAIRS_MAX, MEETING_SHARE_DIVISOR,
+    BUSY_SLOTS_MAX, LARGE_COPIES_MIN, LARGE_COPY_WINDOWS, MEETING_PAIRS_MAX, MEETING_SHARE_DIVISOR,
     MEETING_SLOTS_MAX, MEETINGS_REPORTED_MAX,
 };
 use crate::peers::Peers;
@@ -47,7 +47,7 @@ pub(crate) struct CoAccess {
     often: BTreeSet<Pair>,
     /// For each pair of slots: how often a large value was copied between them, and the number of counting
     /// windows left until that count is dropped.
-    hauls: BTreeMap<Pair, (u32, u32)>,
+    large_copies: BTreeMap<Pair, (u32, u32)>,
     slots: Vec<Slot>,
     /// On the shard manager's primary: each node's last report of slots used together, and its arrival tick.
     reports: BTreeMap<NodeId, (Vec<Meeting>, u64)>,
@@ -56,17 +56,21 @@ pub(crate) struct CoAccess {
 }
 
 impl CoAccess {
-    /// Counts a cross-shard request's slots. `hauled` is the slot of a large value that it had to copy, if
+    /// Counts a cross-shard request's slots. `copied_slot` is the slot of a large value that it had to copy, if
     /// any.
     pub(crate) fn count<'a>(
         &mut self,
         names: impl Iterator<Item = &'a [u8]>,
-        hauled: Option<Slot>,
+        copied_slot: Option<Slot>,
     ) {
-        self.count_slots(slots_of(names, self.ordered), hauled);
+        self.count_slots(slots_of(names, self.ordered), copied_slot);
     }
 
-    pub(crate) fn count_slots(&mut self, slots: impl Iterator<Item = Slot>, hauled: Option<Slot>) {
+    pub(crate) fn count_slots(
+        &mut self,
+        slots: impl Iterator<Item = Slot>,
+        copied_slot: Option<Slot>,
+    ) {
         if !self.take_slots(slots) {
             return;
         }
@@ -74,8 +78,8 @@ impl CoAccess {
         for slot in &self.slots {
             self.uses[usize::from(slot.get())] += 1;
         }
-        if let Some(slot) = hauled.filter(|slot| self.slots.contains(slot)) {
-            self.haul(slot, 1);
+        if let Some(slot) = copied_slot.filter(|slot| self.slots.contains(slot)) {
+            self.count_large_copy(slot, 1);
         }
         let rank = |slot: &Slot| self.ranks.get(usize::from(slot.get())).copied();
         let busy = self.slots.iter().copied();
@@ -94,7 +98,7 @@ impl CoAccess {
     /// move its slots onto one shard, where it could run.
     pub(crate) fn count_too_large<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) {
         if self.take_slots(slots_of(names, self.ordered)) {
-            self.haul(self.slots[0], HAULS_MIN);
+            self.count_large_copy(self.slots[0], LARGE_COPIES_MIN);
         }
     }
 
@@ -112,11 +116,12 @@ impl CoAccess {
         self.slots.len() > 1
     }
 
-    fn haul(&mut self, slot: Slot, times: u32) {
+    fn count_large_copy(&mut self, slot: Slot, times: u32) {
         for pair in pairs_with(slot, self.slots.iter().copied()) {
-            if self.hauls.len() < MEETING_PAIRS_MAX || self.hauls.contains_key(&pair) {
-                let (count, windows) = self.hauls.entry(pair).or_default();
-                (*count, *windows) = (count.saturating_add(times), HAUL_WINDOWS);
+            if self.large_copies.len() < MEETING_PAIRS_MAX || self.large_copies.contains_key(&pair)
+            {
+                let (count, windows) = self.large_copies.entry(pair).or_default();
+                (*count, *windows) = (count.saturating_add(times), LARGE_COPY_WINDOWS);
             }
         }
     }
@@ -138,8 +143,8 @@ impl CoAccess {
             let per_second = (u64::from(*count) * 1000).div_ceil(window_ms) as u32;
             found.insert(*pair, Reason::Often { per_second });
         }
-        self.hauls.retain(|pair, (count, windows)| {
-            if *count >= HAULS_MIN {
+        self.large_copies.retain(|pair, (count, windows)| {
+            if *count >= LARGE_COPIES_MIN {
                 found.insert(*pair, Reason::Large);
             }
             *windows -= 1;
@@ -192,7 +197,7 @@ impl CoAccess {
             return;
         }
         let found = self.end_window(config.meetings_min, config.meeting_ticks * config.tick_ms);
-        self.hauls
+        self.large_copies
             .retain(|(one, other), _| !cluster.together().unites(*one, *other));
         let news = news_of(found, cluster);
         match peers.primary_of(MANAGER) {
@@ -342,12 +347,12 @@ mod tests {
     fn a_large_value_counts_at_its_third_journey_or_first_refusal_and_is_forgotten() {
         let (mut meetings, keys) = (counting(), || [&b"a"[..], b"b"].into_iter());
         let large = BTreeMap::from([(pair("a", "b"), Reason::Large)]);
-        for journey in 1..=HAULS_MIN {
+        for journey in 1..=LARGE_COPIES_MIN {
             meetings.count(keys(), Some(slot_of(b"b")));
             let found = meetings.end_window(MEETINGS_MIN, 1000);
-            assert_eq!(found == large, journey == HAULS_MIN);
+            assert_eq!(found == large, journey == LARGE_COPIES_MIN);
         }
-        for _ in 1..HAUL_WINDOWS {
+        for _ in 1..LARGE_COPY_WINDOWS {
             assert_eq!(meetings.end_window(MEETINGS_MIN, 1000), large);
         }
         assert!(meetings.end_window(MEETINGS_MIN, 1000).is_empty());

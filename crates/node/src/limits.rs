@@ -262,10 +262,10 @@ pub const MEETINGS_REPORTED_MAX: usize = 1024;
 
 /// Two slots are moved onto one shard once values of [`TRIAL_BYTES`] or more were copied between them this
 /// many times. A single RENAME should not be enough.
-pub const HAULS_MIN: u32 = 3;
+pub const LARGE_COPIES_MIN: u32 = 3;
 
 /// The count of large values copied between two slots is reset after this many counting windows without one.
-pub const HAUL_WINDOWS: u32 = 60;
+pub const LARGE_COPY_WINDOWS: u32 = 60;
 
 /// The most commands that the shard manager proposes in one round of planning.
 pub const PLAN_COMMANDS_MAX: usize = 64;

@@ -22,7 +22,7 @@ use kvorum_front::{self as front, Front};
 use kvorum_kv::Rule;
 
 use crate::background::{Chore, Foreground, WINDOW_TICKS};
-use crate::clients::{Clients, OrElse};
+use crate::clients::{Clients, NoPrimaryReply};
 use crate::compactor::Compactions;
 use crate::effect::{Discarded, Effect, StopReason};
 use crate::event::{Control, Event};
@@ -340,7 +340,11 @@ impl Node {
             return;
         }
         for group in self.store.groups.iter_mut() {
-            group.give_up_writes(OrElse::Fail, &self.store.env, &mut self.store.shared);
+            group.give_up_writes(
+                NoPrimaryReply::Fail,
+                &self.store.env,
+                &mut self.store.shared,
+            );
         }
         self.hand_over_notices();
         self.clients.front.give_up_all();

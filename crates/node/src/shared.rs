@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     pub(crate) co_access: CoAccess,
     pub(crate) meter: Meter,
     /// The tick at which a transfer of lent keys in several chunks last made progress.
-    pub(crate) hauling_tick: Option<u64>,
+    pub(crate) large_copy_tick: Option<u64>,
 }
 
 /// The node-wide numbering of snapshot files, and the state that decides when a large one may begin.
@@ -82,7 +82,7 @@ impl Shared {
             moving: Moving::default(),
             co_access: CoAccess::default(),
             meter: Meter::new(),
-            hauling_tick: None,
+            large_copy_tick: None,
             log,
         };
         if let Some(known) = env.config.known.take() {

@@ -73,10 +73,14 @@ pub(super) fn request_of<'a>(
         });
         // Send each multi-key command's slots to the shard that runs the batch, since it does not parse keys.
         // It counts which slots are used together, so that they can later be moved into one shard.
-        let spots = split.spots(split.len() - 1..split.len());
-        if (2..=SHARED_KEYS_MAX).contains(&spots.len()) {
-            put_varint(&mut meetings, 2 * spots.len() as u64);
-            meetings.extend(spots.iter().flat_map(|spot| spot.slot.get().to_le_bytes()));
+        let placements = split.placements(split.len() - 1..split.len());
+        if (2..=SHARED_KEYS_MAX).contains(&placements.len()) {
+            put_varint(&mut meetings, 2 * placements.len() as u64);
+            meetings.extend(
+                placements
+                    .iter()
+                    .flat_map(|placement| placement.slot.get().to_le_bytes()),
+            );
         }
     }
     (epoch::request(home, &parts, &meetings), split)

@@ -19,10 +19,10 @@ use kvorum_resp::Version;
 use super::Pipelines;
 use super::epochs::{Epochs, request_of};
 use super::homes::{Contention, own_home};
-use super::plan::{Outlook, Sharing};
+use super::plan::{PlanHints, Sharing};
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
-use super::split::{Split, Spot};
+use super::split::{Placement, Split};
 use super::window::Window;
 use crate::backend::local::Groups;
 use crate::bugs;
@@ -98,8 +98,8 @@ impl Bursts {
         self.windows.get(&route).is_none_or(Window::has_room)
     }
 
-    pub(super) fn outlook(&self, env: &Env) -> Outlook {
-        Outlook {
+    pub(super) fn hints(&self, env: &Env) -> PlanHints {
+        PlanHints {
             // Batch different clients' scripts only once the cluster has enabled `Rule::Epochs`. Without it,
             // one shard that is out of memory makes every script in the batch fail.
             shares_scripts: env.now_tick >= self.scripts_alone_until_tick
@@ -344,8 +344,8 @@ impl Pipelines {
         let parts: Vec<&[&[u8]]> = (split.parts.iter())
             .map(|part| rest.split_off(..part.len as usize).unwrap_or_default())
             .collect();
-        let reply_to = |spot: Spot| {
-            let reply = parts[spot.part as usize].get(spot.fragment as usize);
+        let reply_to = |placement: Placement| {
+            let reply = parts[placement.part as usize].get(placement.fragment as usize);
             reply.copied().unwrap_or(FRAGMENT_LOST)
         };
         let mut numbers = 0..;

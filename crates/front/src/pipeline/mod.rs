@@ -53,7 +53,7 @@ use queue::{Flight, Member, cost_of};
 use queues::{QueueId, Queues, Scope};
 use reads::Readings;
 use speculation::long::LongSpeculation;
-use speculation::{Prospect, Speculations};
+use speculation::{Eligibility, Speculations};
 
 const LATE: RequestRefusal = RequestRefusal::unavailable(
     "TRYAGAIN an earlier command of this connection was not answered in time; nothing was done",
@@ -107,7 +107,7 @@ impl Pipelines {
             spec,
             args: args.into(),
             role,
-            prospect: Prospect::of(call, role),
+            eligibility: Eligibility::of(call, role),
             learnt: None,
             has_messages,
             deadline_tick,
@@ -166,7 +166,7 @@ impl Pipelines {
                 must_borrow = own.members[0].must_borrow(cx, groups) && own.window > 0;
                 queue = own;
             }
-            match plan::next(queue, cx, groups, self.bursts.outlook(&cx.env)) {
+            match plan::next(queue, cx, groups, self.bursts.hints(&cx.env)) {
                 Plan::Alone(_) if must_borrow => self.log_burst(cx, id, 1, None, groups),
                 Plan::Reads(count, is_shared) => self.read(cx, id, count, is_shared, groups),
                 Plan::Logged(count, sharing) => self.log_burst(cx, id, count, sharing, groups),

@@ -38,7 +38,7 @@ pub(super) enum Sharing {
 
 /// Recent history that limits how the next batch of commands is planned.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Outlook {
+pub(super) struct PlanHints {
     /// True unless a batch with several clients' scripts was refused recently.
     pub(super) shares_scripts: bool,
     /// True if all slots had a primary a moment ago, so that one without is likely to get one soon.
@@ -65,8 +65,8 @@ fn splits(member: &Member) -> bool {
     member.role == Some(Role::Transaction { splits: true }) || merge_of(member.spec).is_some()
 }
 
-pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Outlook) -> Plan {
-    let (first, shares_scripts) = (&queue.members[0], outlook.shares_scripts);
+pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, hints: PlanHints) -> Plan {
+    let (first, shares_scripts) = (&queue.members[0], hints.shares_scripts);
     let alone = || Plan::Alone(shard_of(cx, first.first_key(), groups));
     let borrows = matches!(first.role, Some(Role::Finding | Role::Transaction { .. }));
     let may_share = || splits(first) || shares_scripts && borrows && first.keys().nth(1).is_some();
@@ -89,7 +89,7 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Ou
         return Plan::Reads(prefix.len, !prefix.has_long_reads && !queue.reads_alone);
     }
     let sharing = (spans
-        .then(|| sharing_of(queue, prefix, cx, outlook))
+        .then(|| sharing_of(queue, prefix, cx, hints))
         .flatten())
     .filter(|sharing| shares_scripts || *sharing != Sharing::Scripts);
     match prefix.len {
@@ -101,7 +101,7 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Ou
 }
 
 /// Decides which kind of multi-client batch these multi-shard commands may join; `None` for no sharing.
-fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> Option<Sharing> {
+fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, hints: PlanHints) -> Option<Sharing> {
     let members = || (queue.members.range(..prefix.len)).filter(|member| member.role.is_some());
     let keys = || members().flat_map(Member::keys);
     let (remote, ranges) = (&cx.dispatcher.remote, &cx.env.ranges);
@@ -110,7 +110,7 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
     // commands of many clients on one hot key would block each other for seconds.
     let is_led = |name| remote.group_of(ranges.slot_of(name)).is_some();
     if !remote.are_all_slots_led() && !keys().all(is_led) {
-        let may_wait = outlook.was_all_led && !cx.env.has_passed(queue.deadline_tick());
+        let may_wait = hints.was_all_led && !cx.env.has_passed(queue.deadline_tick());
         return may_wait.then_some(Sharing::Later);
     }
     let is_small_transaction =

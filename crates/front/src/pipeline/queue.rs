@@ -6,7 +6,7 @@ use kvorum_kv::burst::{Role, has_text};
 use kvorum_kv::{Spec, keys_of};
 use kvorum_resp::{Args, ArgsBuf, Reason, Version};
 
-use super::speculation::Prospect;
+use super::speculation::Eligibility;
 use crate::backend::Shard;
 use crate::event::PortMode;
 use crate::limits::{ARG_COST, BURST_GROWTH, BURST_MEMBERS_MAX, MAIN_QUEUE_GUESTS_MAX};
@@ -20,7 +20,7 @@ pub(crate) struct Member {
     /// How the command uses its keys; `None` if it cannot be batched. A PUBLISH has `None` too, but the
     /// commands before and after it can still share a batch.
     pub(super) role: Option<Role>,
-    pub(super) prospect: Prospect,
+    pub(super) eligibility: Eligibility,
     /// The undeclared keys that this script used in a trial run outside the Raft log.
     pub(super) learnt: Option<Box<ArgsBuf>>,
     /// True for a transaction with PUBLISH commands, whose messages are sent with its reply.

@@ -15,7 +15,7 @@ use kvorum_base::{ConnId, Slot};
 use kvorum_resp::Version;
 
 use super::queue::{Flight, Member, Queue};
-use super::speculation::Prospect;
+use super::speculation::Eligibility;
 use crate::backend::Shard;
 use crate::request::RequestId;
 
@@ -79,7 +79,8 @@ impl Queues {
             self.due.push_back(id);
             Box::new(Queue::new(version))
         });
-        queue.has_candidates |= !matches!(member.prospect, Prospect::None | Prospect::Read);
+        queue.has_candidates |=
+            !matches!(member.eligibility, Eligibility::None | Eligibility::Read);
         queue.members.push_back(member);
     }
 

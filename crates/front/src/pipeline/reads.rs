@@ -21,13 +21,13 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use kvorum_kv::burst::{Answers, Builder, Flag, READS, Wish};
+use kvorum_kv::burst::{Answers, Builder, Flag, READS, ReadMode};
 use kvorum_kv::{Point, Rule, keys_of};
 use kvorum_resp::{ArgsBuf, Version};
 
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
-use super::split::{self, Split, Spot, is_whole};
+use super::split::{self, Placement, Split, is_whole};
 use super::{Pipelines, versions};
 use crate::backend::local::Groups;
 use crate::bugs;
@@ -145,8 +145,11 @@ impl Reading {
     }
 
     /// Returns a shard's reply for a key, and whether the key has changed. `at` is the command's index.
-    fn fragment(&self, spot: Spot, at: usize) -> Result<(&[u8], Flag), Halt> {
-        let (part, fragment) = (&self.parts[spot.part as usize], spot.fragment as usize);
+    fn fragment(&self, placement: Placement, at: usize) -> Result<(&[u8], Flag), Halt> {
+        let (part, fragment) = (
+            &self.parts[placement.part as usize],
+            placement.fragment as usize,
+        );
         let replies = part.replies.as_ref().ok_or(Halt::Refused)?.as_args();
         match part.flags.get(fragment).copied().map(Flag::of) {
             _ if fragment >= replies.len() => Err(Halt::Missing(at)),
@@ -239,16 +242,18 @@ impl Pipelines {
         let spanning = spanning.count() as u64;
         cx.env.counters.splits += spanning;
         reading.has_points = spanning > 0 && Rule::Points.holds_at(cx.env.level);
-        let mut wish = Wish::REPLIES;
+        let mut mode = ReadMode::REPLIES;
         if spanning > 0 && !reading.has_points {
             let keys = self.queues[ids[0]].burst().flat_map(Member::keys);
             let local = versions::of_local_replicas(&reading.split, keys, groups);
-            wish = local.as_ref().map_or(Wish::Versions, |_| Wish::Both);
+            mode = local
+                .as_ref()
+                .map_or(ReadMode::Versions, |_| ReadMode::Both);
             for (part, versions) in reading.parts.iter_mut().zip(local.into_iter().flatten()) {
                 part.versions = Some(versions);
             }
         }
-        self.query_shards(cx, reading, wish, Some(groups));
+        self.query_shards(cx, reading, mode, Some(groups));
     }
 
     /// Sends a batch of reads to each shard whose values have not been requested yet.
@@ -256,7 +261,7 @@ impl Pipelines {
         &mut self,
         cx: &mut Context,
         mut reading: Reading,
-        wish: Wish,
+        mode: ReadMode,
         groups: Option<&dyn Groups>,
     ) {
         let (first, is_shared) = (reading.readers[0].id, reading.readers.len() > 1);
@@ -277,24 +282,24 @@ impl Pipelines {
         self.readings.last_number += 1;
         let (number, planted) = (self.readings.last_number, cx.env.config.planted);
         for (at, (part, own)) in (reading.parts.iter_mut().zip(&reading.split.parts)).enumerate() {
-            let request = match wish {
+            let request = match mode {
                 _ if planted.has(bugs::POINT_REFRESHED)
                     && reading.has_points
                     && reading.awaited > 0 =>
                 {
                     None
                 }
-                Wish::Versions => part.request.clone(),
+                ReadMode::Versions => part.request.clone(),
                 _ => part.request.take(),
             };
             let Some(request) = request else { continue };
             let since = reading.has_points.then(|| point_of(own, cx, groups));
-            let wish = match wish {
-                Wish::Replies { .. } => Wish::Replies { is_shared, since },
+            let mode = match mode {
+                ReadMode::Replies { .. } => ReadMode::Replies { is_shared, since },
                 other => other,
             };
             let owner = Owner::Reads(number, at as u32);
-            let mut request = SubRequest::new(&call, request.into_reads(wish), own.slot, owner);
+            let mut request = SubRequest::new(&call, request.into_reads(mode), own.slot, owner);
             request.version = self.queues[first].version;
             request.replica = if is_readonly {
                 Replica::Follower
@@ -349,12 +354,12 @@ impl Pipelines {
         if reading.awaited > 0 {
             self.readings.all.insert(number, reading);
         } else if reading.parts.iter().any(|part| part.request.is_some()) {
-            let wish = if reading.has_points {
-                Wish::REPLIES
+            let mode = if reading.has_points {
+                ReadMode::REPLIES
             } else {
-                Wish::Both
+                ReadMode::Both
             };
-            self.query_shards(cx, reading, wish, None);
+            self.query_shards(cx, reading, mode, None);
         } else {
             self.readings.bytes -= reading.bytes;
         }
@@ -404,19 +409,19 @@ impl Pipelines {
             .clone()
             .enumerate()
             .try_for_each(|(at, number)| {
-                let spots = reading.split.spots(number..number + 1);
+                let placements = reading.split.placements(number..number + 1);
                 let mut has_changed = false;
-                for spot in spots {
-                    let (_, flag) = reading.fragment(*spot, at)?;
+                for placement in placements {
+                    let (_, flag) = reading.fragment(*placement, at)?;
                     has_changed |= is_checked && flag == Flag::Changed;
                 }
-                if has_changed && !is_whole(spots) {
+                if has_changed && !is_whole(placements) {
                     return Err(Halt::Conflict);
                 }
                 let member = members.pop_front().expect("a member");
-                let reply_to = |spot| {
+                let reply_to = |placement| {
                     reading
-                        .fragment(spot, at)
+                        .fragment(placement, at)
                         .map_or(&[][..], |(reply, _)| reply)
                 };
                 self.answer_member(cx, &member, |replies| {

@@ -29,7 +29,7 @@ pub(super) struct Part {
 
 /// Where a key went when a batch of commands was split into one part for each shard.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Spot {
+pub(super) struct Placement {
     pub(super) slot: Slot,
     pub(super) part: u32,
     /// The index of the key's command among the commands (whole or split) that are sent to the key's shard.
@@ -42,8 +42,8 @@ pub(super) struct Spot {
 pub(super) struct Split {
     pub(super) parts: Vec<Part>,
     /// For each key in the batch, the shard and sub-command that it went to. A keyless command has one entry.
-    spots: Vec<Spot>,
-    /// For each command, the end of its entries in `spots`.
+    placements: Vec<Placement>,
+    /// For each command, the end of its entries in `placements`.
     ends: Vec<u32>,
     /// This and `args` are scratch buffers that are reused between commands.
     order: Vec<(u32, usize)>,
@@ -51,14 +51,16 @@ pub(super) struct Split {
 }
 
 /// Returns true if these keys all go to one shard.
-pub(super) fn is_whole(spots: &[Spot]) -> bool {
-    spots.iter().all(|spot| spot.part == spots[0].part)
+pub(super) fn is_whole(placements: &[Placement]) -> bool {
+    placements
+        .iter()
+        .all(|placement| placement.part == placements[0].part)
 }
 
 impl Split {
     pub(super) fn with_capacity(members: usize) -> Self {
         Self {
-            spots: Vec::with_capacity(members),
+            placements: Vec::with_capacity(members),
             ends: Vec::with_capacity(members),
             ..Self::default()
         }
@@ -69,9 +71,9 @@ impl Split {
     }
 
     /// Returns where each key of these commands was sent: to which shard, and in which sub-command.
-    pub(super) fn spots(&self, members: Range<usize>) -> &[Spot] {
+    pub(super) fn placements(&self, members: Range<usize>) -> &[Placement] {
         let end_of = |count: usize| count.checked_sub(1).map_or(0, |at| self.ends[at] as usize);
-        &self.spots[end_of(members.start)..end_of(members.end)]
+        &self.placements[end_of(members.start)..end_of(members.end)]
     }
 
     /// Adds a command to the batch, split by shard if its keys span several. Calls `put` for each resulting
@@ -83,35 +85,44 @@ impl Split {
         groups: &dyn Groups,
         mut put: impl FnMut(usize, Slot, Fragment, Args<'_>),
     ) {
-        let (start, known_parts) = (self.spots.len(), self.parts.len());
+        let (start, known_parts) = (self.placements.len(), self.parts.len());
         let args = member.args.as_args();
         for name in member.keys() {
             self.add_key(cx.env.ranges.slot_of(name), cx, groups);
         }
-        if self.spots.len() == start {
+        if self.placements.len() == start {
             // Wrong arguments can leave a read without keys. Any shard can return its error.
             let slot = self.parts.first().map(|part| part.slot);
             self.add_key(slot.unwrap_or_default(), cx, groups);
-            self.spots[start].is_keyless = true;
+            self.placements[start].is_keyless = true;
         }
-        self.ends.push(self.spots.len() as u32);
-        let spots = &self.spots[start..];
+        self.ends.push(self.placements.len() as u32);
+        let placements = &self.placements[start..];
         let step = match member.spec.keys {
-            Keys::Range { step, .. } if !is_whole(spots) && merge_of(member.spec).is_some() => step,
+            Keys::Range { step, .. }
+                if !is_whole(placements) && merge_of(member.spec).is_some() =>
+            {
+                step
+            }
             // Send the whole command to its first key's shard, which checks that it owns all the keys.
             _ => {
-                let first = spots[0];
+                let first = placements[0];
                 self.parts
                     .truncate(known_parts.max(first.part as usize + 1));
-                self.spots[start..].iter_mut().for_each(|spot| {
-                    (spot.part, spot.fragment) = (first.part, first.fragment);
+                self.placements[start..].iter_mut().for_each(|placement| {
+                    (placement.part, placement.fragment) = (first.part, first.fragment);
                 });
                 self.parts[first.part as usize].len += 1;
                 return put(first.part as usize, first.slot, Fragment::Whole, args);
             }
         } as usize;
         self.order.clear();
-        (self.order).extend(spots.iter().zip(0..).map(|(spot, at)| (spot.part, at)));
+        (self.order).extend(
+            placements
+                .iter()
+                .zip(0..)
+                .map(|(placement, at)| (placement.part, at)),
+        );
         self.order.sort_unstable();
         let mut fragment = Fragment::First;
         for keys in self.order.chunk_by(|one, next| one.0 == next.0) {
@@ -120,7 +131,7 @@ impl Split {
             for (_, at) in keys {
                 (1 + at * step..=(at + 1) * step).for_each(|at| self.args.push(args.get(at)));
             }
-            let (part, slot) = (keys[0].0 as usize, spots[keys[0].1].slot);
+            let (part, slot) = (keys[0].0 as usize, placements[keys[0].1].slot);
             self.parts[part].len += 1;
             put(part, slot, fragment, self.args.as_args());
             fragment = Fragment::Further;
@@ -136,7 +147,7 @@ impl Split {
             self.parts.push(Part { shard, slot, len });
             self.parts.len() - 1
         });
-        self.spots.push(Spot {
+        self.placements.push(Placement {
             slot,
             part: part as u32,
             fragment: self.parts[part].len,
@@ -149,17 +160,22 @@ impl Split {
         &self,
         at: usize,
         spec: &Spec,
-        reply_to: impl Fn(Spot) -> &'a [u8],
+        reply_to: impl Fn(Placement) -> &'a [u8],
         replies: &mut Replies<'_>,
     ) {
-        let spots = self.spots(at..at + 1);
-        let Some(how) = merge_of(spec).filter(|_| !is_whole(spots)) else {
-            return Outcome::Done(reply_to(spots[0])).write_reply(replies);
+        let placements = self.placements(at..at + 1);
+        let Some(how) = merge_of(spec).filter(|_| !is_whole(placements)) else {
+            return Outcome::Done(reply_to(placements[0])).write_reply(replies);
         };
         let mut fragments: Vec<&[u8]> = vec![&[]; self.parts.len()];
-        for spot in spots {
-            fragments[spot.part as usize] = reply_to(*spot);
+        for placement in placements {
+            fragments[placement.part as usize] = reply_to(*placement);
         }
-        merge(how, &fragments, spots.iter().map(|spot| spot.part), replies);
+        merge(
+            how,
+            &fragments,
+            placements.iter().map(|placement| placement.part),
+            replies,
+        );
     }
 }

@@ -19,13 +19,13 @@ pub(super) fn of_local_replicas<'a>(
     groups: &dyn Groups,
 ) -> Option<Vec<Vec<u8>>> {
     let mut names = vec![Vec::new(); split.parts.len()];
-    for (name, spot) in keys.zip(
+    for (name, placement) in keys.zip(
         split
-            .spots(0..split.len())
+            .placements(0..split.len())
             .iter()
-            .filter(|spot| !spot.is_keyless),
+            .filter(|placement| !placement.is_keyless),
     ) {
-        names[spot.part as usize].push(name);
+        names[placement.part as usize].push(name);
     }
     let parts = split.parts.iter().zip(names);
     (parts.map(|(part, names)| groups.versions(part.slot, &names))).collect()
@@ -35,11 +35,11 @@ pub(super) fn of_local_replicas<'a>(
 pub(super) fn compare(split: &Split, part: usize, before: &[u8], after: &[u8]) -> Vec<u8> {
     let mut flags = vec![Flag::Unchanged as u8; split.parts[part].len as usize];
     let (mut before, mut after) = (before.chunks(VERSION_BYTES), after.chunks(VERSION_BYTES));
-    for spot in split.spots(0..split.len()) {
-        if spot.part as usize == part && !spot.is_keyless {
+    for placement in split.placements(0..split.len()) {
+        if placement.part as usize == part && !placement.is_keyless {
             let (before, after) = (before.next(), after.next());
             if before.is_none() || before != after {
-                flags[spot.fragment as usize] = Flag::Changed as u8;
+                flags[placement.fragment as usize] = Flag::Changed as u8;
             }
         }
     }

@@ -163,7 +163,9 @@ impl PubSub {
             self.handovers.forget(conn);
             self.close(cx, conn);
         }
-        if self.handovers.departures.is_empty() || self.backlog.has_own() || self.terms.has_doubts()
+        if self.handovers.departures.is_empty()
+            || self.backlog.has_own()
+            || self.terms.has_possible_gaps()
         {
             return;
         }

@@ -600,8 +600,8 @@ impl PubSub {
 
     pub(crate) fn request_key_events(&mut self, cx: &Context) {
         if !cx.env.is_router() && self.notifications.is_on() && self.listeners.wants_key_events() {
-            let wish = Message::new(WANTS_KEY_EVENTS, b"");
-            self.for_peers.push(wish);
+            let request = Message::new(WANTS_KEY_EVENTS, b"");
+            self.for_peers.push(request);
         }
     }
 

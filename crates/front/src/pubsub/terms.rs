@@ -67,7 +67,7 @@ struct Log {
 
 /// A succession whose previous primary has not yet vouched for its last entries.
 #[derive(Debug)]
-struct Doubt {
+struct PossibleGap {
     end: Marker,
     noted: Vec<Noted>,
     noted_from: Index,
@@ -77,7 +77,7 @@ struct Doubt {
 #[derive(Default, Debug)]
 pub(super) struct Terms {
     logs: BTreeMap<GroupId, Log>,
-    doubts: Vec<Doubt>,
+    possible_gaps: Vec<PossibleGap>,
 }
 
 fn raise(indexes: &mut BTreeMap<Term, Index>, term: Term, index: Index) {
@@ -179,7 +179,7 @@ impl Terms {
                 channel: (kind == 1, bytes.slice_ref(reader.block("channel")?)),
             });
         }
-        self.doubts.push(Doubt {
+        self.possible_gaps.push(PossibleGap {
             end: Marker {
                 group: GroupId(group),
                 term: Term(term),
@@ -193,29 +193,32 @@ impl Terms {
     }
 
     /// Returns true while a gap may yet be found in entries that are already applied.
-    pub(super) fn has_doubts(&self) -> bool {
-        !self.doubts.is_empty()
+    pub(super) fn has_possible_gaps(&self) -> bool {
+        !self.possible_gaps.is_empty()
     }
 
-    /// Ends the doubts that markers have removed, and returns the gaps of those that have timed out.
+    /// Drops the possible gaps that markers rule out, and returns the gaps of those that have timed out.
     pub(super) fn take_gaps(&mut self, env: &Env) -> Vec<Gap> {
         let mut gaps = Vec::new();
-        self.doubts.retain(|doubt| {
-            let log = self.logs.get(&doubt.end.group);
-            let marker = log.and_then(|log| log.published.range(..=doubt.end.term).next_back());
+        self.possible_gaps.retain(|possible| {
+            let log = self.logs.get(&possible.end.group);
+            let marker = log.and_then(|log| log.published.range(..=possible.end.term).next_back());
             let published = marker.map_or(Index::default(), |(_, index)| *index);
-            let age_ms = env.ms_since(doubt.tick);
+            let age_ms = env.ms_since(possible.tick);
             let is_over = age_ms >= CONFIRMATION_MS_MAX + env.pause.ticks() * env.config.tick_ms;
-            if published < doubt.end.index && is_over {
-                let missed = doubt.noted.iter().filter(|noted| noted.index > published);
+            if published < possible.end.index && is_over {
+                let missed = possible
+                    .noted
+                    .iter()
+                    .filter(|noted| noted.index > published);
                 gaps.push(Gap {
                     age_ms,
-                    has_all: published.next() < doubt.noted_from,
+                    has_all: published.next() < possible.noted_from,
                     has_events: true,
                     channels: missed.map(|noted| noted.channel.clone()).collect(),
                 });
             }
-            published < doubt.end.index && !is_over
+            published < possible.end.index && !is_over
         });
         gaps
     }

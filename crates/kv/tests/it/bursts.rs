@@ -2,7 +2,7 @@
 
 use kvorum_base::slot::slot_of;
 use kvorum_base::{GroupId, Prng, Term, UnixMillis};
-use kvorum_kv::burst::{self, Answers, Builder, LOGGED, READS, Role, Wish};
+use kvorum_kv::burst::{self, Answers, Builder, LOGGED, READS, ReadMode, Role};
 use kvorum_kv::loans::LoanId;
 use kvorum_kv::{Command, Keyspace, Part, Reach, Transaction, find, resolve, run_trial};
 use kvorum_resp::{ArgsBuf, OutBuf, Replies, Version};
@@ -296,7 +296,7 @@ fn a_damaged_request_is_refused_or_runs() {
         &["EVAL return 1 k", "MSET a 1 b 2", "KVORUM.EXEC 0 1 2 GET a"].map(args_from),
     );
     let reads = builder(&READS, &["GET a", "MGET a b"].map(args_from));
-    let (requests, mut refused) = ([writes.into_logged(), reads.into_reads(Wish::Both)], 0);
+    let (requests, mut refused) = ([writes.into_logged(), reads.into_reads(ReadMode::Both)], 0);
     for round in 0..5000 {
         let mut args: Vec<Vec<u8>> = requests[round % 2]
             .as_args()

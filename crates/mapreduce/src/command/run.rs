@@ -23,7 +23,7 @@ use crate::host::{self, Report, Request};
 use crate::input::format::{Dialect, Format};
 use crate::job::Program;
 use crate::keys::url::is_url;
-use crate::store::{TIMEOUT, tenure};
+use crate::store::{TIMEOUT, lease};
 use crate::table::query::Query;
 use crate::worker::serve::LOCAL_PURPOSE;
 use kvorum_base::words::counted;
@@ -196,10 +196,7 @@ fn run_shared(
     if let Some(given) = resumed
         && let Some(id) = shared::job_of(&given.output)?
     {
-        resume::check(
-            given,
-            &tenure::read(&mut site.store.open(TIMEOUT), &id)?.job,
-        )?;
+        resume::check(given, &lease::read(&mut site.store.open(TIMEOUT), &id)?.job)?;
         return shared::follow(&id, site);
     }
     let request = request.ok_or_else(nothing_to_run)?;

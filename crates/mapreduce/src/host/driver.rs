@@ -19,7 +19,7 @@ use crate::keys::view::Keeper;
 use crate::keys::write::Exporter;
 use crate::logs::{self, Logs};
 use crate::store::jobs::{Finish, Standing};
-use crate::store::tenure::News;
+use crate::store::lease::News;
 use crate::wire::{self, Input, ToCoordinator, ToWorker};
 use crate::worker::serve::Contact;
 use kvorum_base::Planted;
@@ -149,8 +149,8 @@ fn rules(job: &Job) -> Rules {
 impl Driver {
     /// Takes the job's lease, if it runs in a cluster, and carries out the new coordinator's first effects.
     fn take_over(&mut self, effects: Vec<Effect>) -> Result<()> {
-        if let Some(tenure) = self.ledger.tenure() {
-            tenure.claim(self.coordinator.epoch())?;
+        if let Some(lease) = self.ledger.lease() {
+            lease.claim(self.coordinator.epoch())?;
         }
         self.carry_out(effects)?;
         self.settle()?;
@@ -182,7 +182,7 @@ impl Driver {
                 self.events.push(Event::Tick);
                 self.workers.replace_dead()?;
                 self.progress.show(&self.coordinator.status());
-                if self.ledger.tenure().is_some_and(|tenure| tenure.is_due()) {
+                if self.ledger.lease().is_some_and(|lease| lease.is_due()) {
                     self.renew()?;
                 }
             }
@@ -202,10 +202,10 @@ impl Driver {
             seconds: self.began.elapsed().as_secs_f64(),
             ..Standing::of(self.coordinator.status())
         };
-        let Some(tenure) = self.ledger.tenure() else {
+        let Some(lease) = self.ledger.lease() else {
             return Ok(());
         };
-        match tenure.renew(&standing)? {
+        match lease.renew(&standing)? {
             News::Nothing => {}
             News::Kill => self.events.push(Event::Kill),
             News::Deposed => self.events.push(Event::Deposed),
@@ -265,9 +265,9 @@ impl Driver {
 
     /// Saves an attempt's log. No result depends on it, so a failure only causes a warning.
     fn keep_log(&mut self, attempt: AttemptId, text: &str, warnings: &str) {
-        let kept = match self.ledger.tenure() {
-            Some(tenure) => {
-                let (store, id) = tenure.store();
+        let kept = match self.ledger.lease() {
+            Some(lease) => {
+                let (store, id) = lease.store();
                 self.logs.store(store, id, attempt, text)
             }
             None => logs::write_file(self.results.layout(), attempt, text),
@@ -452,7 +452,7 @@ impl Driver {
 
     /// Removes an attempt's files, if any. Any that remain are deleted later with the job's working folders.
     fn discard(&mut self, attempt: AttemptId) {
-        let kept_by_workers = self.ledger.tenure().is_some() && attempt.task.phase == Phase::Map;
+        let kept_by_workers = self.ledger.lease().is_some() && attempt.task.phase == Phase::Map;
         if !kept_by_workers {
             self.results.discard(attempt);
             return;
@@ -556,7 +556,7 @@ impl Driver {
                 self.results.clear()?;
                 Ok(Some(report))
             }
-            Some(Outcome::Failed(reason)) if self.ledger.tenure().is_some() => Err(Error::new(
+            Some(Outcome::Failed(reason)) if self.ledger.lease().is_some() => Err(Error::new(
                 format!("{reason}\nThe job is over; remove {remains}"),
             )),
             Some(Outcome::Failed(reason)) => Err(Error::new(format!(
@@ -579,8 +579,8 @@ impl Driver {
             },
             Some(Outcome::Deposed) | None => return Ok(()),
         };
-        match self.ledger.tenure() {
-            Some(tenure) => tenure.finish(&finish),
+        match self.ledger.lease() {
+            Some(lease) => lease.finish(&finish),
             None => Ok(()),
         }
     }

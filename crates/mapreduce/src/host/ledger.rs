@@ -3,20 +3,20 @@
 use crate::coordinator::Record;
 use crate::error::Result;
 use crate::host::journal::Journal;
-use crate::store::tenure::Tenure;
+use crate::store::lease::JobLease;
 
 /// A job's journal, open for writing: a local file, or keys in the cluster.
 pub(crate) enum Ledger {
     File(Journal),
-    Store(Box<Tenure>),
+    Store(Box<JobLease>),
 }
 
 impl Ledger {
     pub(crate) fn append(&mut self, record: Record) -> Result<()> {
         match self {
             Self::File(journal) => journal.append(record),
-            Self::Store(tenure) => {
-                tenure.append(record);
+            Self::Store(lease) => {
+                lease.append(record);
                 Ok(())
             }
         }
@@ -26,14 +26,14 @@ impl Ledger {
     pub(crate) fn sync(&mut self) -> Result<bool> {
         match self {
             Self::File(journal) => journal.sync().map(|()| true),
-            Self::Store(tenure) => tenure.sync(),
+            Self::Store(lease) => lease.sync(),
         }
     }
 
-    pub(crate) fn tenure(&mut self) -> Option<&mut Tenure> {
+    pub(crate) fn lease(&mut self) -> Option<&mut JobLease> {
         match self {
             Self::File(_) => None,
-            Self::Store(tenure) => Some(tenure),
+            Self::Store(lease) => Some(lease),
         }
     }
 }

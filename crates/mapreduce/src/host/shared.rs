@@ -14,7 +14,7 @@ use crate::host::workers::Recipe;
 use crate::host::{Begun, Report, Request, driver, make_output, objects_of, plan, refuse_existing};
 use crate::job::Layout;
 use crate::store::jobs::{Finish, look};
-use crate::store::tenure::Tenure;
+use crate::store::lease::JobLease;
 use crate::store::{BRIEFLY, INDEX, JobId, StoreOptions, TIMEOUT};
 use crate::{keys, objects};
 use kvorum_secret::Secret;
@@ -69,11 +69,11 @@ pub(crate) fn begin(mut request: Request, apps: &[App], site: &Site) -> Result<(
         None => make_output(&request.output, |layout| write_id(&layout.id(), &id))?,
     }
     let store = site.store.open(TIMEOUT);
-    let tenure = Tenure::create(store, id.clone(), &job, &site.secret)?;
+    let lease = JobLease::create(store, id.clone(), &job, &site.secret)?;
     let begun = Begun {
         layout: Layout::new(&request.output),
         job,
-        ledger: Ledger::Store(Box::new(tenure)),
+        ledger: Ledger::Store(Box::new(lease)),
         records: Vec::new(),
     };
     Ok((begun, id))
@@ -138,18 +138,18 @@ pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
     if look(&mut store, id)?.is_over() {
         return Ok(None);
     }
-    let (mut tenure, job, records) = Tenure::open(store, id.clone())?;
-    if !tenure.is_sealed(&job, &site.secret)? {
+    let (mut lease, job, records) = JobLease::open(store, id.clone())?;
+    if !lease.is_sealed(&job, &site.secret)? {
         return Err(Error::new(format!(
             "skipping job {id}: the job was started with another secret or without a secret"
         )));
     }
-    if tenure.is_held(&records)? {
+    if lease.is_held(&records)? {
         return Ok(None);
     }
     // The job's first coordinator may have died before it added the job to the cluster's list of jobs.
     if records.is_empty() {
-        tenure.list()?;
+        lease.list()?;
     }
     let layout = Layout::new(&job.output);
     if job.objects.is_none() {
@@ -159,7 +159,7 @@ pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
     let begun = Begun {
         layout,
         job,
-        ledger: Ledger::Store(Box::new(tenure)),
+        ledger: Ledger::Store(Box::new(lease)),
         records,
     };
     coordinate(begun, id, site, Progress::new(true))

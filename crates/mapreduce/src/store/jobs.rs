@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::host::Report;
 use crate::logs::{self, AttemptLog};
 use crate::store::client::Store;
-use crate::store::tenure::{Tenure, epoch_of, lease_key, read};
+use crate::store::lease::{JobLease, epoch_of, lease_key, read};
 use crate::store::{INDEX, JobId};
 
 /// A job's progress, as its coordinator last reported it.
@@ -211,20 +211,20 @@ pub(crate) fn kill(mut store: Store, id: &JobId) -> Result<()> {
         return Err(Error::new(format!("job {id} has {}", seen.state)));
     }
     store.set(&id.key("kill"), b"killed")?;
-    let (mut tenure, _, records) = Tenure::open(store, id.clone())?;
-    if tenure.is_held(&records)? {
+    let (mut lease, _, records) = JobLease::open(store, id.clone())?;
+    if lease.is_held(&records)? {
         return Ok(());
     }
     let epoch = epoch_of(&records) + 1;
     let reason = "killed".to_owned();
-    tenure.claim(epoch)?;
-    tenure.append(Record::Epoch(epoch));
-    tenure.append(Record::Failed {
+    lease.claim(epoch)?;
+    lease.append(Record::Epoch(epoch));
+    lease.append(Record::Failed {
         reason: reason.clone(),
     });
     // The sync returns false if a coordinator has taken over meanwhile. That one will see the kill request.
-    if tenure.sync()? {
-        tenure.finish(&Finish::Failed { reason })?;
+    if lease.sync()? {
+        lease.finish(&Finish::Failed { reason })?;
     }
     Ok(())
 }

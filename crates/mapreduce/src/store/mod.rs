@@ -25,8 +25,8 @@
 
 pub(crate) mod client;
 pub(crate) mod jobs;
+pub(crate) mod lease;
 pub(crate) mod pages;
-pub(crate) mod tenure;
 
 use std::time::Duration;
 

@@ -171,7 +171,7 @@ pub(super) struct Verdict {
     /// The exit statuses of pipeline stages that may have died of a broken pipe. That is harmless only if the
     /// next stage turns out to have closed its input. Otherwise it is a failure: EPIPE can also come from a
     /// socket.
-    doubts: Vec<i32>,
+    suspect_statuses: Vec<i32>,
 }
 
 impl Verdict {
@@ -183,13 +183,17 @@ impl Verdict {
         let may_be_pipe = word == "mute" || BROKEN_PIPE.iter().any(|text| said.contains(text));
         match word {
             "unread" => {
-                if let Some(at) = self.doubts.iter().position(|doubt| *doubt == status) {
-                    self.doubts.remove(at);
+                if let Some(at) = self
+                    .suspect_statuses
+                    .iter()
+                    .position(|suspect| *suspect == status)
+                {
+                    self.suspect_statuses.remove(at);
                 }
             }
             // xargs exits with 123 both if `grep` finds nothing and if it fails, so check the error text.
             "greps" if !said.lines().any(is_error_of_grep) => {}
-            _ if may_be_pipe && !matches!(status, 126 | 127) => self.doubts.push(status),
+            _ if may_be_pipe && !matches!(status, 126 | 127) => self.suspect_statuses.push(status),
             _ => self.failed = self.failed.or(Some(status)),
         }
     }
@@ -200,7 +204,7 @@ impl Verdict {
 
     /// Returns the status of a stage that has failed, once the command has ended.
     pub(super) fn failure(&self) -> Option<i32> {
-        self.failed.or(self.doubts.first().copied())
+        self.failed.or(self.suspect_statuses.first().copied())
     }
 }
 

@@ -27,7 +27,7 @@
 //! | 6 | diverged | group, replica, index, hash 8 |
 //! | 7 | leads | group, term |
 //! | 8 | move | as in `moves` |
-//! | 9 | asked | group, replica, incarnation 8, number, wish (1 byte: 0 a read index, 1 the leadership) |
+//! | 9 | asked | group, replica, incarnation 8, number, kind (1 byte: 0 a read index, 1 the leadership) |
 //! | 10 | read index | group, replica, incarnation 8, number, index |
 //! | 11 | manager | as in `manager` |
 //! | 12, 13 | pub/sub message, sharded pub/sub message | channel, text, each as length and bytes |
@@ -163,8 +163,8 @@ pub enum PeerMessage {
     /// A message between the primaries of two groups, about slots that move between them.
     Move(MoveMessage),
     /// A replica's request to its primary.
-    ReplicaRequest(ReplicaRequestId, Wish),
-    /// The answer to [`Wish::ReadIndex`]: an index that covers all that was committed when the request came.
+    ReplicaRequest(ReplicaRequestId, ReplicaRequestKind),
+    /// The answer to [`ReplicaRequestKind::ReadIndex`]: an index that covers all that was committed when the request came.
     ReadIndex(ReplicaRequestId, Index),
     /// A message to or from the shard manager's primary.
     Manager(ManagerMessage),
@@ -210,7 +210,7 @@ pub struct ReplicaRequestId {
 
 /// The kind of a replica's request to its primary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wish {
+pub enum ReplicaRequestKind {
     /// ReadIndex: the index that the replica must apply before it serves a read.
     ReadIndex,
     /// A leadership transfer to this replica.
@@ -346,9 +346,9 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             head.push(14);
             loans::put_message(head, message);
         }
-        PeerMessage::ReplicaRequest(ask, wish) => {
+        PeerMessage::ReplicaRequest(ask, kind) => {
             put_request_id(head, 9, 18, ask);
-            head.push(*wish as u8);
+            head.push(*kind as u8);
         }
         PeerMessage::ReadIndex(ask, index) => {
             put_request_id(head, 10, 19, ask);
@@ -561,9 +561,10 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
             term: term(head)?,
         },
         8 => PeerMessage::Move(moves::read_message(head)?),
-        kind @ (9 | 18) => {
-            PeerMessage::ReplicaRequest(read_request_id(head, kind == 18)?, read_wish(head)?)
-        }
+        kind @ (9 | 18) => PeerMessage::ReplicaRequest(
+            read_request_id(head, kind == 18)?,
+            read_request_kind(head)?,
+        ),
         kind @ (10 | 19) => {
             PeerMessage::ReadIndex(read_request_id(head, kind == 19)?, index(head)?)
         }
@@ -598,12 +599,12 @@ fn read_request_id(head: &mut Reader<'_>, has_term: bool) -> Result<ReplicaReque
     })
 }
 
-fn read_wish(head: &mut Reader<'_>) -> Result<Wish, Malformed> {
-    match head.u8("wish")? {
-        0 => Ok(Wish::ReadIndex),
-        1 => Ok(Wish::Leadership),
-        2 => Ok(Wish::Home),
-        _ => Err(head.malformed("wish")),
+fn read_request_kind(head: &mut Reader<'_>) -> Result<ReplicaRequestKind, Malformed> {
+    match head.u8("kind")? {
+        0 => Ok(ReplicaRequestKind::ReadIndex),
+        1 => Ok(ReplicaRequestKind::Leadership),
+        2 => Ok(ReplicaRequestKind::Home),
+        _ => Err(head.malformed("kind")),
     }
 }
 

@@ -87,7 +87,7 @@ fn stamp(segment: SegmentId) -> [u8; STAMP_BYTES] {
 }
 
 /// The location of a batch: segment and byte offset. Segment 0 means "before the first batch of the log".
-pub(crate) type Spot = (SegmentId, u32);
+pub(crate) type BatchLocation = (SegmentId, u32);
 
 /// The location of a batch in a particular log. It seeds the batch's checksums.
 #[derive(Clone, Copy, Debug)]
@@ -127,7 +127,7 @@ impl FrameWriter {
         writer
     }
 
-    pub(crate) fn spot(&self) -> Spot {
+    pub(crate) fn location(&self) -> BatchLocation {
         (self.address.segment, self.address.offset)
     }
 
@@ -144,7 +144,12 @@ impl FrameWriter {
     }
 
     /// Fills in the header and pads to a whole sector.
-    pub(crate) fn finish(mut self, seq: BatchSeq, synced: BatchSeq, previous: Spot) -> Bytes {
+    pub(crate) fn finish(
+        mut self,
+        seq: BatchSeq,
+        synced: BatchSeq,
+        previous: BatchLocation,
+    ) -> Bytes {
         let mut header = [0; BATCH_HEADER_BYTES];
         let length = (self.position - BATCH_HEADER_BYTES) as u32;
         header[4] = VERSION;
@@ -218,7 +223,7 @@ pub(crate) struct BatchHeader {
     pub(crate) seq: BatchSeq,
     /// The last batch that was durable before this one was written.
     pub(crate) synced: BatchSeq,
-    pub(crate) previous: Spot,
+    pub(crate) previous: BatchLocation,
     /// The size of the records in bytes.
     pub(crate) length: usize,
     pub(crate) count: u32,

@@ -18,7 +18,7 @@ use kvorum_base::{Index, Term};
 use kvorum_raft::Entry;
 
 use super::SegmentId;
-use super::frame::Spot;
+use super::frame::BatchLocation;
 use crate::format::wal::SnapshotRef;
 
 /// Consecutive entries of a group that lie close enough in one segment to be fetched by one disk read.
@@ -69,12 +69,12 @@ impl EntryIndex {
     /// on. Writes that begin within `run_bytes` of each other are grouped, to be read from the disk together.
     pub(super) fn append(
         &mut self,
-        spot: Spot,
+        location: BatchLocation,
         entries: &[Entry],
         snapshot: SnapshotRef,
         run_bytes: u32,
     ) {
-        let (segment, offset) = spot;
+        let (segment, offset) = location;
         let Some(first) = entries.first() else { return };
         match first.index.prev() {
             previous if self.term_at(previous).is_some() => self.truncate(previous),

@@ -12,7 +12,7 @@ use kvorum_base::{GroupId, Index, ReplicaId};
 use kvorum_manager::OrderNumber;
 use kvorum_raft::{Entry, HardState, Membership};
 
-use super::frame::Spot;
+use super::frame::BatchLocation;
 use super::index::EntryIndex;
 use super::{LogOptions, SegmentId};
 use crate::format::wal::{Checkpoint, Placed, Record, SnapshotRef};
@@ -134,8 +134,13 @@ impl GroupMirror {
     }
 
     /// Updates this in-memory summary of a Raft group's log with one more record of that log.
-    fn apply(&mut self, spot: Spot, record: &Record, run_bytes: u32) -> Result<(), &'static str> {
-        let (segment, _) = spot;
+    fn apply(
+        &mut self,
+        location: BatchLocation,
+        record: &Record,
+        run_bytes: u32,
+    ) -> Result<(), &'static str> {
+        let (segment, _) = location;
         match record {
             Record::Head { .. } | Record::Orders(_) | Record::Created { .. } => {}
             Record::Checkpoint(_) | Record::Removed => {}
@@ -161,7 +166,8 @@ impl GroupMirror {
             Record::Commit(index) => self.commit = self.commit.max(*index),
         }
         if let Record::Append(entries) | Record::Carry { entries, .. } = record {
-            self.index.append(spot, entries, self.snapshot, run_bytes);
+            self.index
+                .append(location, entries, self.snapshot, run_bytes);
         }
         Ok(())
     }
@@ -296,11 +302,15 @@ impl Mirror {
         self.run_bytes = options.segment_bytes / RUNS_PER_SEGMENT;
     }
 
-    /// Updates the summary with a record of the batch at `spot`. `Head` records are ignored.
+    /// Updates the summary with a record of the batch at `location`. `Head` records are ignored.
     ///
     /// # Errors
     /// If the record cannot follow the earlier ones. In the writer that is a bug; in recovery it is damage.
-    pub(crate) fn apply(&mut self, spot: Spot, placed: &Placed) -> Result<(), &'static str> {
+    pub(crate) fn apply(
+        &mut self,
+        location: BatchLocation,
+        placed: &Placed,
+    ) -> Result<(), &'static str> {
         let Placed {
             group,
             sequence,
@@ -338,7 +348,7 @@ impl Mirror {
             {
                 return Err("a checkpoint that is not the group's state");
             }
-            _ => mirror.apply(spot, record, self.run_bytes)?,
+            _ => mirror.apply(location, record, self.run_bytes)?,
         }
         Ok(())
     }

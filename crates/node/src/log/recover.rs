@@ -45,7 +45,7 @@ use kvorum_base::{GroupId, Index, ReplicaId};
 use kvorum_manager::OrderNumber;
 use kvorum_raft::{Entry, HardState, Membership};
 
-use super::frame::{Batch, Proofs, SegmentReader, Spot, Stop};
+use super::frame::{Batch, BatchLocation, Proofs, SegmentReader, Stop};
 use super::mirror::Mirror;
 use super::{BatchSeq, LogOptions, SegmentId};
 use crate::bugs;
@@ -141,15 +141,15 @@ pub(super) struct Resume {
     /// The log's state up to the last batch that is known to have been synced.
     pub(super) mirror: Mirror,
     /// The records that may not have been synced, with their locations. Segment headers are left out.
-    pub(super) tail: Vec<(Spot, Placed)>,
+    pub(super) tail: Vec<(BatchLocation, Placed)>,
     /// The number of the next batch to write. Batches that may not have been synced are rewritten from it on.
     pub(super) next: BatchSeq,
     /// The sequence number that follows that of the last batch found in the log.
     pub(super) end: BatchSeq,
     /// The location of the batch before `next`.
-    pub(super) previous: Spot,
+    pub(super) previous: BatchLocation,
     /// The location of the last batch found, whose number is just below `end`.
-    pub(super) last: Spot,
+    pub(super) last: BatchLocation,
     /// All segments up to the last one that was written.
     pub(super) segments: Vec<SegmentId>,
     pub(super) next_segment: SegmentId,
@@ -167,8 +167,8 @@ impl Recovered {
                 tail: Vec::new(),
                 next: BatchSeq(1),
                 end: BatchSeq(1),
-                previous: Spot::default(),
-                last: Spot::default(),
+                previous: BatchLocation::default(),
+                last: BatchLocation::default(),
                 segments: Vec::new(),
                 next_segment: SegmentId(1),
             },
@@ -194,9 +194,9 @@ struct Image {
 }
 
 impl Image {
-    fn apply(&mut self, spot: Spot, placed: Placed) -> Result<(), String> {
+    fn apply(&mut self, location: BatchLocation, placed: Placed) -> Result<(), String> {
         self.mirror
-            .apply(spot, &placed)
+            .apply(location, &placed)
             .map_err(|broken| format!("{broken}: {placed}"))?;
         let group = placed.group;
         match placed.record {
@@ -280,7 +280,7 @@ pub struct Recovery {
     /// The number that the next batch must have; `None` before the first batch is read.
     next: Option<BatchSeq>,
     /// The location of the last batch known to be synced. Initially, the one before the oldest batch on disk.
-    proven: Spot,
+    proven: BatchLocation,
     proofs: Proofs,
     /// For each segment since the last valid batch: the batch number expected, and where and why reading
     /// stopped.
@@ -308,7 +308,7 @@ impl Recovery {
             image,
             held: VecDeque::new(),
             next: None,
-            proven: Spot::default(),
+            proven: BatchLocation::default(),
             proofs: Proofs::default(),
             stops: Vec::new(),
             incarnation: 0,
@@ -412,7 +412,7 @@ impl Recovery {
             }
             None => self.begin(&mut batch),
             Some(next) if next == seq => {
-                let last = self.last_spot();
+                let last = self.last_location();
                 if batch.header.previous != last {
                     return Err(format!(
                         "batch {seq} follows one at {:?}, and the last one read is at {last:?}",
@@ -428,7 +428,7 @@ impl Recovery {
         Ok(())
     }
 
-    fn last_spot(&self) -> Spot {
+    fn last_location(&self) -> BatchLocation {
         let last = self.held.back();
         last.map_or(self.proven, |(segment, batch)| (*segment, batch.offset))
     }
@@ -516,7 +516,7 @@ impl Recovery {
         self.apply_proven().map_err(anywhere)?;
         let end = self.next.unwrap_or(BatchSeq(1));
         let next = self.held.front().map_or(end, |(_, batch)| batch.header.seq);
-        let (previous, last) = (self.proven, self.last_spot());
+        let (previous, last) = (self.proven, self.last_location());
         let mirror = self.image.mirror.clone();
         let mut tail = Vec::new();
         for (segment, batch) in std::mem::take(&mut self.held) {

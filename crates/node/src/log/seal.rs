@@ -195,7 +195,7 @@ impl Log {
             sequence,
             record,
         };
-        if let Err(broken) = self.mirror.apply(writer.spot(), &placed) {
+        if let Err(broken) = self.mirror.apply(writer.location(), &placed) {
             panic!("{broken}: {placed}");
         }
     }

@@ -35,7 +35,7 @@ use kvorum_base::{GroupId, Index, Term};
 use kvorum_manager::OrderNumber;
 use kvorum_raft::{Membership, PersistSeq};
 
-use super::frame::{self, Spot};
+use super::frame::{self, BatchLocation};
 use super::mirror::Mirror;
 use super::recover::{Recovered, RecoveredGroup};
 use super::{BatchSeq, LogEffect, LogOptions, SegmentId};
@@ -135,7 +135,7 @@ pub struct Log {
     /// The number of the last order from the shard manager that this node has executed or finally refused.
     pub(super) orders: OrderNumber,
     pub(super) next: BatchSeq,
-    pub(super) previous: Spot,
+    pub(super) previous: BatchLocation,
     pub(super) outstanding: Option<BatchSeq>,
     /// True if writing the batch of records that is in flight failed because the disk is full.
     pub(super) waits_for_room: bool,
@@ -219,13 +219,13 @@ impl Log {
             };
             log.recorded.insert(*group, recorded);
         }
-        for (spot, placed) in resume.tail {
+        for (location, placed) in resume.tail {
             if !log.options.planted.has(bugs::RECOVERED_TAIL_NOT_SYNCED) {
                 log.push(placed.group, placed.record, None);
             } else {
                 log.note_recorded(placed.group, &placed.record);
                 log.mirror
-                    .apply(spot, &placed)
+                    .apply(location, &placed)
                     .expect("recovery has applied it");
                 (log.next, log.previous) = (resume.end, resume.last);
             }

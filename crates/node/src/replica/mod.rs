@@ -36,12 +36,12 @@ use kvorum_raft::{self as raft, Persist};
 use kvorum_shard::Summary;
 
 use crate::bugs;
-use crate::clients::{Clients, OrElse};
+use crate::clients::{Clients, NoPrimaryReply};
 use crate::effect::Effect;
 use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::format::entry;
-use crate::format::peer::{ReplicaRequestId, Wish};
+use crate::format::peer::{ReplicaRequestId, ReplicaRequestKind};
 use crate::limits::{INDEX_WAIT_MS_MAX, RECEIPT_DEADLINES};
 use crate::replica::executor::Executor;
 use crate::replica::leader::catch_up::CatchUps;
@@ -176,7 +176,7 @@ impl Replica {
         raft.watch_fitness(executor, env);
         raft.watch_majority(env, peers, out);
         if !is_cold && raft.wants_to_lead(executor, env) {
-            requests.send_request(Wish::Home, raft, executor, env, peers);
+            requests.send_request(ReplicaRequestKind::Home, raft, executor, env, peers);
         }
         self.loans.requests.refuse_overdue(env, out);
         requests.refuse_overdue(raft, executor, env, out);
@@ -430,7 +430,7 @@ impl Replica {
         if !leading && env.config.planted.has(bugs::DEPOSED_REDIRECTS) {
             let pending = self.requests.batches.take_all_pending();
             self.raft
-                .redirect(&pending, OrElse::ComeBack, env, &mut shared.out);
+                .redirect(&pending, NoPrimaryReply::ComeBack, env, &mut shared.out);
         }
     }
 
@@ -440,18 +440,18 @@ impl Replica {
         &mut self,
         from: NodeId,
         ask: ReplicaRequestId,
-        wish: Wish,
+        kind: ReplicaRequestKind,
         env: &Env,
         shared: &mut Shared,
     ) {
         if !self.leading() {
-            if matches!(wish, Wish::Home) {
+            if matches!(kind, ReplicaRequestKind::Home) {
                 self.raft.pass_on(Some(ask.replica), &self.executor);
             }
             return;
         }
-        match wish {
-            Wish::ReadIndex => match ask.term {
+        match kind {
+            ReplicaRequestKind::ReadIndex => match ask.term {
                 // Ignore a request from another term: the follower may have another entry at the read index.
                 Some(term) if term != self.raft.term() => {}
                 Some(term) if let Some(index) = self.raft.read_index_for(ask.replica, term) => {
@@ -459,8 +459,8 @@ impl Replica {
                 }
                 _ => self.requests.reads.push_request(from, ask, env.now_tick),
             },
-            Wish::Home => self.serve_homecoming(ask.replica, env),
-            Wish::Leadership => {
+            ReplicaRequestKind::Home => self.serve_homecoming(ask.replica, env),
+            ReplicaRequestKind::Leadership => {
                 // A refused transfer is harmless. The operator sees the result in the status.
                 let _ = self.raft.transfer(Some(ask.replica));
             }
@@ -479,18 +479,23 @@ impl Replica {
     }
 
     /// Fails all waiting writes: proposed ones with an unknown outcome, the others as certainly not done.
-    pub(crate) fn give_up_writes(&mut self, or_else: OrElse, env: &Env, shared: &mut Shared) {
+    pub(crate) fn give_up_writes(
+        &mut self,
+        no_primary: NoPrimaryReply,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
         self.loans
-            .refuse_waiting(&self.raft, or_else, env, &mut shared.out);
+            .refuse_waiting(&self.raft, no_primary, env, &mut shared.out);
         let unknown = self.requests.batches.take_all_pending();
         self.requests.answer_unknown(&unknown, &mut shared.out);
         self.requests
-            .refuse_unproposed(&self.raft, or_else, env, &mut shared.out);
+            .refuse_unproposed(&self.raft, no_primary, env, &mut shared.out);
     }
 
     /// Answers or redirects all waiting clients before the replica is deleted.
     pub(crate) fn dismiss(&mut self, env: &Env, shared: &mut Shared) {
-        self.give_up_writes(OrElse::ComeBack, env, shared);
+        self.give_up_writes(NoPrimaryReply::ComeBack, env, shared);
         self.requests.give_up_reads(&mut shared.out);
         shared.peers.local_primaries.remove(&self.id);
         shared.out.groups_changed = true;

@@ -21,7 +21,7 @@ use super::leader::loans::primary::Primary;
 use super::leader::moves::Mover;
 use super::requests::batch::{OpenBatch, PendingBatch};
 use crate::bugs;
-use crate::clients::OrElse;
+use crate::clients::NoPrimaryReply;
 use crate::config::{batch_bytes, command_bytes_max};
 use crate::env::Env;
 use crate::format::entry::EntryBuilder;
@@ -61,8 +61,12 @@ impl Replica {
         if !self.leading() {
             // While no primary is known, the batches wait for one or for their deadline.
             if self.raft.primary().is_some() {
-                self.requests
-                    .refuse_unproposed(&self.raft, OrElse::ComeBack, env, &mut shared.out);
+                self.requests.refuse_unproposed(
+                    &self.raft,
+                    NoPrimaryReply::ComeBack,
+                    env,
+                    &mut shared.out,
+                );
             }
             return;
         }
@@ -117,8 +121,12 @@ impl Replica {
                     self.requests.batches.proposed(pending, env.now());
                 }
                 Err(_) => {
-                    self.raft
-                        .redirect(&batch.replies, OrElse::ComeBack, env, &mut shared.out);
+                    self.raft.redirect(
+                        &batch.replies,
+                        NoPrimaryReply::ComeBack,
+                        env,
+                        &mut shared.out,
+                    );
                 }
             }
         }
@@ -315,7 +323,7 @@ impl Replica {
             headrooms: &shared.headrooms,
             peers: &mut shared.peers,
             co_access: &mut shared.co_access,
-            hauling_tick: &mut shared.hauling_tick,
+            large_copy_tick: &mut shared.large_copy_tick,
             out: &mut shared.out,
         })
     }

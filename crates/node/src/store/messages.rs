@@ -100,10 +100,10 @@ impl Store {
             }
             PeerMessage::Move(message) => self.move_message(from, &message),
             PeerMessage::Loan(message) => self.loan_message(from, message),
-            PeerMessage::ReplicaRequest(ask, wish) => {
+            PeerMessage::ReplicaRequest(ask, kind) => {
                 // Ignore non-members: their state may be stale, so they must not serve reads.
                 if let Some(group) = groups.with_member(ask.group, ask.replica, from) {
-                    group.serve_follower(from, ask, wish, env, shared);
+                    group.serve_follower(from, ask, kind, env, shared);
                 }
             }
             PeerMessage::ReadIndex(ask, index) => self.receive_read_index(&ask, index),

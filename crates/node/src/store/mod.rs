@@ -155,7 +155,7 @@ impl Store {
     /// Returns whether requests may be delayed by a slow command on a worker thread, or by a large transfer.
     pub(crate) fn is_busy(&self) -> bool {
         (self.groups.iter()).any(|group| group.executor.pauses_deadlines(self.env.now_tick))
-            || (self.shared.hauling_tick)
+            || (self.shared.large_copy_tick)
                 .is_some_and(|tick| self.env.now_tick < tick + LOAN_RETRY_TICKS)
     }
 

@@ -15,7 +15,9 @@ use kvorum_node::format::entry::{self, Content, EntryBuilder};
 use kvorum_node::format::evidence::{SyncReport, Watermark};
 use kvorum_node::format::manager::{Answer, Led, ManagerMessage, Report};
 use kvorum_node::format::membership::{membership_len, put_membership, read_membership};
-use kvorum_node::format::peer::{self, PeerHeader, PeerMessage, ReplicaRequestId, Wish};
+use kvorum_node::format::peer::{
+    self, PeerHeader, PeerMessage, ReplicaRequestId, ReplicaRequestKind,
+};
 use kvorum_node::format::short::{outline, seal_short};
 use kvorum_node::format::wal::{self, Checkpoint, Record, SnapshotRef};
 use kvorum_raft::{
@@ -562,7 +564,7 @@ fn messages() -> Vec<(PeerMessage, String)> {
     };
     messages.extend([
         (
-            PeerMessage::ReplicaRequest(in_term, Wish::ReadIndex),
+            PeerMessage::ReplicaRequest(in_term, ReplicaRequestKind::ReadIndex),
             "12 08 ac02 0807060504030201 9003 05 00".to_owned(),
         ),
         (
@@ -582,13 +584,13 @@ fn messages() -> Vec<(PeerMessage, String)> {
         (PeerMessage::PortUnreachable, "18".to_owned()),
         (PeerMessage::ClockWrong, "19".to_owned()),
     ]);
-    for (wish, byte) in [
-        (Wish::ReadIndex, "00"),
-        (Wish::Leadership, "01"),
-        (Wish::Home, "02"),
+    for (kind, byte) in [
+        (ReplicaRequestKind::ReadIndex, "00"),
+        (ReplicaRequestKind::Leadership, "01"),
+        (ReplicaRequestKind::Home, "02"),
     ] {
         messages.push((
-            PeerMessage::ReplicaRequest(ask, wish),
+            PeerMessage::ReplicaRequest(ask, kind),
             format!("09 08 ac02 0807060504030201 9003 {byte}"),
         ));
     }

@@ -34,7 +34,7 @@ pub(super) struct Peer {
 
 /// The kind of synchronisation that a replica has requested.
 #[derive(Clone, Copy)]
-pub(super) struct Wish {
+pub(super) struct SyncRequest {
     pub(super) is_psync: bool,
     /// True if the replica wants no stream after the snapshot.
     pub(super) is_snapshot_only: bool,
@@ -43,7 +43,10 @@ pub(super) struct Wish {
 
 impl Peer {
     /// Answers requests until one asks for the data. `None` if the other side leaves before that.
-    pub(super) fn greet(socket: TcpStream, options: &Options) -> io::Result<Option<(Self, Wish)>> {
+    pub(super) fn greet(
+        socket: TcpStream,
+        options: &Options,
+    ) -> io::Result<Option<(Self, SyncRequest)>> {
         socket.set_read_timeout(Some(HANDSHAKE_TIME))?;
         socket.set_write_timeout(Some(HANDSHAKE_TIME))?;
         let stream = match options.tls.accept_blocking(socket)? {
@@ -59,7 +62,7 @@ impl Peer {
             scratch: Scratch::new(),
             deadline: Some(Instant::now() + HANDSHAKE_TIME),
         };
-        let mut wish = Wish {
+        let mut request = SyncRequest {
             is_psync: false,
             is_snapshot_only: false,
             server: options.server,
@@ -78,10 +81,10 @@ impl Peer {
                 }
                 _ if !is_admitted => "-NOAUTH Authentication required.",
                 (b"PING", _) => "+PONG",
-                (b"REPLCONF", options) => wish.configure(options),
+                (b"REPLCONF", options) => request.configure(options),
                 (name @ (b"SYNC" | b"PSYNC"), _) => {
-                    (wish.is_psync, peer.deadline) = (name == b"PSYNC", None);
-                    return Ok(Some((peer, wish)));
+                    (request.is_psync, peer.deadline) = (name == b"PSYNC", None);
+                    return Ok(Some((peer, request)));
                 }
                 _ => "-ERR this port serves only replicas: use REPLICAOF, or redis-cli --rdb",
             };
@@ -118,7 +121,7 @@ impl Peer {
     }
 }
 
-impl Wish {
+impl SyncRequest {
     /// Applies the options of REPLCONF, and returns its reply.
     fn configure(&mut self, options: &[Vec<u8>]) -> &'static str {
         for [name, value] in options.as_chunks().0 {

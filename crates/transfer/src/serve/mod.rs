@@ -109,7 +109,7 @@ fn serve(
     connector: &Connector,
     options: &Options,
 ) -> Result<()> {
-    let Some((mut peer, wish)) = Peer::greet(socket, options).map_err(replica::lost)? else {
+    let Some((mut peer, request)) = Peer::greet(socket, options).map_err(replica::lost)? else {
         return Ok(());
     };
     let counted = Arc::clone(replicas);
@@ -118,5 +118,5 @@ fn serve(
             .say(&format!("-ERR at most {REPLICAS_MAX} replicas can attach"))
             .map_err(replica::lost);
     }
-    replica::feed(peer, name, wish, connector, options)
+    replica::feed(peer, name, request, connector, options)
 }

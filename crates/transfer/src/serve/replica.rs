@@ -16,7 +16,7 @@ use kvorum_secret::{random, to_hex};
 use kvorum_tls::blocking::Stream;
 
 use super::confirmations::{Confirmations, REQUESTS};
-use super::handshake::{Peer, Wish};
+use super::handshake::{Peer, SyncRequest};
 use super::{Options, whole};
 use crate::dump::{Dump, Server, needs_server, scratch_file};
 use crate::error::{Error, Result, failed};
@@ -108,7 +108,7 @@ pub(super) fn lost(error: io::Error) -> Error {
 pub(super) fn feed(
     mut peer: Peer,
     name: &str,
-    wish: Wish,
+    request: SyncRequest,
     connector: &Connector,
     options: &Options,
 ) -> Result<()> {
@@ -118,7 +118,7 @@ pub(super) fn feed(
         name,
         out: BufWriter::with_capacity(64 << 10, peer.stream.get_ref().try_clone().map_err(lost)?),
         pattern: options.pattern.as_deref(),
-        server: wish.server,
+        server: request.server,
         modules: &options.modules,
         accepts_loss: options.accepts_loss,
         confirmations: &Mutex::default(),
@@ -138,13 +138,13 @@ pub(super) fn feed(
     let written = keeping_alive(empty_line, || {
         let mark = Arc::new(next_mark(&mut tracker)?.0);
         tracker.accept(Some(Arc::clone(&mark)));
-        replica.write_snapshot(&file, &mark, &mut find_nodes()?, wish)
+        replica.write_snapshot(&file, &mark, &mut find_nodes()?, request)
     });
     let written = written
         .inspect_err(|why| drop(peer.say(&format!("-ERR {why}").replace(['\r', '\n'], " "))));
     let fed = written.and_then(|len| {
-        replica.send_snapshot(file, len, wish).map_err(lost)?;
-        match wish.is_snapshot_only {
+        replica.send_snapshot(file, len, request).map_err(lost)?;
+        match request.is_snapshot_only {
             true => Ok(()),
             false => replica.stream(peer, &mut tracker, &find_nodes),
         }
@@ -195,7 +195,7 @@ impl Replica<'_> {
         file: &File,
         mark: &Mark,
         nodes: &mut Nodes<'_>,
-        wish: Wish,
+        request: SyncRequest,
     ) -> Result<u64> {
         self.check_indexes(mark)?;
         let total = self.pattern.is_none().then_some(mark.moment.keys);
@@ -229,7 +229,7 @@ impl Replica<'_> {
             Some(_) if self.modules.skips_others => self.omit(MODULE_KEYS),
             // A missing module is only a warning if the client just saves the RDB file. For a replica it is
             // an error, since the replica would delete its keys and then fail to load the file.
-            Some(name) if wish.is_snapshot_only => notice(&format!(
+            Some(name) if request.is_snapshot_only => notice(&format!(
                 "{}: warning: a server needs modules to load this snapshot, for keys such as {name}",
                 self.name
             )),
@@ -239,12 +239,12 @@ impl Replica<'_> {
         dump.finish()
     }
 
-    fn send_snapshot(&mut self, mut file: File, len: u64, wish: Wish) -> io::Result<()> {
+    fn send_snapshot(&mut self, mut file: File, len: u64, request: SyncRequest) -> io::Result<()> {
         self.out
             .get_ref()
             .socket()
             .set_write_timeout(Some(SILENCE_MAX))?;
-        if wish.is_psync {
+        if request.is_psync {
             write!(self.out, "+FULLRESYNC {} 0\r\n", to_hex(&random::<20>()))?;
         }
         write!(self.out, "${len}\r\n")?;

@@ -17,7 +17,7 @@ use kvorum_base::{GroupId, Index, Slot, UnixMillis};
 use kvorum_kv::speculation::{Fetched, LocalReads, Replica, Replicas, Requests, Run};
 use kvorum_kv::{Keyspace, Pace};
 
-use super::{GivenUp, Speculations};
+use super::{Fallback, Speculations};
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
@@ -133,7 +133,7 @@ impl Speculations {
             slot = Slot(slot.get() + 1);
         }
         if views.before.is_empty() {
-            return self.end(number, Err(GivenUp::default()));
+            return self.end(number, Err(Fallback::default()));
         }
         one.round.views = Some(views);
         self.long.active.insert(number, false);
@@ -162,7 +162,7 @@ impl Speculations {
         let number = job.number;
         self.free_thread(number);
         let (Some(one), Some((mut run, holds))) = (self.all.get_mut(&number), job.result) else {
-            return self.end(number, Err(GivenUp::default()));
+            return self.end(number, Err(Fallback::default()));
         };
         one.count_work(&run, groups);
         one.fetched = job.fetched;

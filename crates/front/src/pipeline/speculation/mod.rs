@@ -72,8 +72,8 @@ use crate::limits::{
 use crate::outcome::{Outcome, Reason};
 use crate::request::{Call, RequestId};
 use long::{LongRuns, Views};
-pub(super) use requesters::Prospect;
-use requesters::{GivenUp, Requester};
+pub(super) use requesters::Eligibility;
+use requesters::{Fallback, Requester};
 use sharing::{SharedRounds, Waiter};
 use writers::Writers;
 
@@ -111,7 +111,7 @@ struct Round {
 }
 
 /// The result of trying requests without the Raft log: the replies of those that ran, or why none could.
-type Ending = Result<Vec<Vec<u8>>, GivenUp>;
+type Ending = Result<Vec<Vec<u8>>, Fallback>;
 
 #[derive(Default, Debug)]
 pub(super) struct Speculations {
@@ -213,7 +213,7 @@ impl Speculations {
             one.requests.may_grow = may_grow;
             let room = GATHERED_BYTES_MAX.min(cx.clients.room_for_large_reads());
             if self.bytes >= room || cx.env.has_passed(one.deadline_tick) {
-                self.end(number, Err(GivenUp::default()));
+                self.end(number, Err(Fallback::default()));
             } else if one.is_long {
                 self.freeze(cx, number, groups);
             } else {
@@ -308,7 +308,7 @@ impl Speculations {
         let fits = |reply: &&[u8]| cx.clients.may_gather(self.bytes + reply.len());
         let (reply, failure) = (
             outcome.value().ok().filter(fits),
-            GivenUp::blaming(!is_passing),
+            Fallback::blaming(!is_passing),
         );
         if std::ptr::eq(spec, &raw const TRIED) {
             let answers = reply.and_then(Answers::parse);
@@ -372,11 +372,11 @@ impl Speculations {
     }
 
     fn give_up(&mut self, number: u64, run: &Run) {
-        let given_up = GivenUp {
+        let fallback = Fallback {
             blames_script: true,
             learnt: run.learnt_keys(&self.all[&number].requests),
         };
-        self.end(number, Err(given_up));
+        self.end(number, Err(fallback));
     }
 
     fn end(&mut self, number: u64, ending: Ending) {

@@ -48,7 +48,7 @@ pub(super) enum Requester {
 
 /// Whether a pipelined command can run speculatively, outside the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Prospect {
+pub(crate) enum Eligibility {
     /// The command must go through the Raft log, perhaps because an attempt without the log has failed.
     None,
     /// A plain read. It may be grouped with other commands that run outside the Raft log.
@@ -63,13 +63,13 @@ pub(crate) enum Prospect {
 
 /// The details of a request that was tried as a read, but must go through the Raft log after all.
 #[derive(Default, Debug)]
-pub(super) struct GivenUp {
+pub(super) struct Fallback {
     pub(super) blames_script: bool,
     /// The undeclared keys that the run has used.
     pub(super) learnt: ArgsBuf,
 }
 
-impl Prospect {
+impl Eligibility {
     #[inline]
     pub(crate) fn of(call: &Call<'_>, role: Option<Role>) -> Self {
         let Call { spec, args, .. } = *call;
@@ -85,7 +85,7 @@ impl Prospect {
     }
 }
 
-impl GivenUp {
+impl Fallback {
     pub(super) fn blaming(blames_script: bool) -> Self {
         Self {
             blames_script,
@@ -109,7 +109,7 @@ pub(super) fn read_ending(Answers { replies, versions }: Answers<'_>) -> Ending 
         return Ok(replies.into_iter().map(<[u8]>::to_vec).collect());
     }
     let mut reader = Reader::new(versions);
-    Err(GivenUp {
+    Err(Fallback {
         blames_script: reader.u8("blame").is_ok_and(|blames| blames == 1),
         learnt: std::iter::from_fn(|| reader.block("learnt key").ok()).collect(),
     })
@@ -132,13 +132,13 @@ impl Pipelines {
         for member in queue.members.iter_mut().take(queue.window) {
             cost += member.cost();
             let is_apart = member.role.is_none() || leads_apart;
-            member.settle_prospect(is_lone, cx, groups);
-            let may_join = match member.prospect {
+            member.settle_eligibility(is_lone, cx, groups);
+            let may_join = match member.eligibility {
                 _ if count > 0 && (cost > BURST_COST_MAX || is_apart) => break,
-                Prospect::None | Prospect::Poll | Prospect::Combining => false,
-                Prospect::Read => true,
-                Prospect::Candidate(script) if admitted.contains(&script) => true,
-                Prospect::Candidate(script) => {
+                Eligibility::None | Eligibility::Poll | Eligibility::Combining => false,
+                Eligibility::Read => true,
+                Eligibility::Candidate(script) if admitted.contains(&script) => true,
+                Eligibility::Candidate(script) => {
                     admitted.push(script);
                     self.speculations.writers.admits(script)
                 }
@@ -236,7 +236,7 @@ impl Pipelines {
         is_watched: bool,
     ) {
         while is_watched && let Some(number) = self.speculations.due.pop_front() {
-            self.speculations.end(number, Err(GivenUp::default()));
+            self.speculations.end(number, Err(Fallback::default()));
         }
         if self.speculations.has_work() {
             self.speculations.run_due(cx, groups);
@@ -285,7 +285,7 @@ impl Pipelines {
 
     pub(crate) fn give_up_speculations(&mut self, cx: &mut Context) {
         while let Some(number) = self.speculations.all.keys().next().copied() {
-            self.speculations.end(number, Err(GivenUp::default()));
+            self.speculations.end(number, Err(Fallback::default()));
         }
         self.answer_requesters(cx);
     }
@@ -302,12 +302,12 @@ impl Pipelines {
             let writers = &mut self.speculations.writers;
             match (one.asker, ending) {
                 (Requester::Queue(id), Ok(replies)) => self.answer_flight(cx, id, &replies),
-                (Requester::Queue(id), Err(given_up)) => self.leave_to_log(id, given_up),
+                (Requester::Queue(id), Err(fallback)) => self.leave_to_log(id, fallback),
                 (Requester::Link(mut stamps), ending) => {
                     let note = ending
                         .as_ref()
                         .err()
-                        .map(GivenUp::encode)
+                        .map(Fallback::encode)
                         .unwrap_or_default();
                     let answered = ending.unwrap_or_default();
                     stamps.truncate(answered.len());
@@ -322,8 +322,8 @@ impl Pipelines {
                     writers.note_reply(script);
                     cx.clients.conclude(request_id, &Outcome::Done(&replies[0]));
                 }
-                (Requester::ClusterClient(script), Err(given_up)) => {
-                    if given_up.blames_script {
+                (Requester::ClusterClient(script), Err(fallback)) => {
+                    if fallback.blames_script {
                         writers.note_strike(script);
                     }
                     let (spec, args) = &one.requests.all[0];
@@ -347,7 +347,7 @@ impl Pipelines {
         }
         for reply in replies.iter().take(count) {
             let member = self.queues[id].members.pop_front().expect("a member");
-            if let (Prospect::Candidate(script), None) = (member.prospect, busy) {
+            if let (Eligibility::Candidate(script), None) = (member.eligibility, busy) {
                 self.speculations.writers.note_reply(script);
             }
             self.answer_member(cx, &member, |replies| {
@@ -360,21 +360,21 @@ impl Pipelines {
 
     /// Handles a failed attempt to run a queue's commands without the Raft log. They are requeued. The
     /// command that prompted the attempt, such as a script, will now go through the log.
-    fn leave_to_log(&mut self, id: QueueId, given_up: GivenUp) {
+    fn leave_to_log(&mut self, id: QueueId, fallback: Fallback) {
         let count = self.queues[id].in_flight();
         let mut flight = self.queues[id].members.range_mut(..count);
         let first = flight.find_map(|member| {
-            match std::mem::replace(&mut member.prospect, Prospect::None) {
-                Prospect::Candidate(script) => Some((member, script)),
+            match std::mem::replace(&mut member.eligibility, Eligibility::None) {
+                Eligibility::Candidate(script) => Some((member, script)),
                 _ => None,
             }
         });
         if let Some((member, script)) = first {
-            if given_up.blames_script {
+            if fallback.blames_script {
                 self.speculations.writers.note_strike(script);
             }
-            if member.role == Some(Role::Finding) && !given_up.learnt.as_args().is_empty() {
-                member.learnt = Some(Box::new(given_up.learnt));
+            if member.role == Some(Role::Finding) && !fallback.learnt.as_args().is_empty() {
+                member.learnt = Some(Box::new(fallback.learnt));
             }
         }
         self.queues.end_flight(id);
@@ -384,7 +384,7 @@ impl Pipelines {
 impl Member {
     /// Decides whether to try this command without the Raft log. A single-shard pop that is sent on its own
     /// (`is_lone`) goes to the primary instead, which can see directly whether there is an element.
-    fn settle_prospect(&mut self, is_lone: bool, cx: &Context, groups: &dyn Groups) {
+    fn settle_eligibility(&mut self, is_lone: bool, cx: &Context, groups: &dyn Groups) {
         let spans = |names: &mut dyn Iterator<Item = &[u8]>| {
             let mut shards = names.map(|name| shard_of(cx, name, groups));
             let first = shards.next();
@@ -393,16 +393,16 @@ impl Member {
         let is_worth_a_try = |poll: Poll<'_>| {
             (!is_lone || spans(&mut poll.sources())) && !poll.sources().any(|name| groups.has(name))
         };
-        let candidate = || Prospect::Candidate(fingerprint(&self.call()));
-        self.prospect = match self.prospect {
-            Prospect::Combining if spans(&mut self.keys()) => candidate(),
-            Prospect::Combining if self.role.is_some() => Prospect::Read,
-            Prospect::Poll
+        let candidate = || Eligibility::Candidate(fingerprint(&self.call()));
+        self.eligibility = match self.eligibility {
+            Eligibility::Combining if spans(&mut self.keys()) => candidate(),
+            Eligibility::Combining if self.role.is_some() => Eligibility::Read,
+            Eligibility::Poll
                 if Poll::of(self.spec, self.args.as_args()).is_some_and(is_worth_a_try) =>
             {
                 candidate()
             }
-            Prospect::Combining | Prospect::Poll => Prospect::None,
+            Eligibility::Combining | Eligibility::Poll => Eligibility::None,
             settled => settled,
         };
     }
@@ -410,7 +410,7 @@ impl Member {
     /// If this is a pop, makes it go through the Raft log, and returns its hash. Otherwise returns `None`.
     fn give_up_poll(&mut self) -> Option<Fingerprint> {
         Poll::of(self.spec, self.args.as_args())?;
-        self.prospect = Prospect::None;
+        self.eligibility = Eligibility::None;
         Some(fingerprint(&self.call()))
     }
 

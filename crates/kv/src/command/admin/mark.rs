@@ -82,7 +82,7 @@ const fn beginning<const OPERATION: u16>(name: &'static str) -> Spec {
 
 /// What KVORUM.MARK asks the primary to pause or resume, so that all shards can take a consistent snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wish {
+pub enum MarkPause {
     /// Stop lending keys to other shards and borrowing theirs, for at most `ms` milliseconds.
     NoLoans { ms: u64 },
     /// Stop proposing commands, for at most `ms` milliseconds.
@@ -103,11 +103,11 @@ pub(crate) fn passes_locks(spec: &Spec) -> bool {
 
 /// Returns the action that a request asks of the primary, if any.
 #[must_use]
-pub fn wish_of(spec: &Spec, args: Args<'_>) -> Option<Wish> {
+pub fn pause_of(spec: &Spec, args: Args<'_>) -> Option<MarkPause> {
     match spec.operation {
-        CALM => ms_of(args.get(2)).ok().map(|ms| Wish::NoLoans { ms }),
-        BEGIN | FORCE => ms_of(args.get(3)).ok().map(|ms| Wish::NoWrites { ms }),
-        END => Some(Wish::GoOn),
+        CALM => ms_of(args.get(2)).ok().map(|ms| MarkPause::NoLoans { ms }),
+        BEGIN | FORCE => ms_of(args.get(3)).ok().map(|ms| MarkPause::NoWrites { ms }),
+        END => Some(MarkPause::GoOn),
         _ => None,
     }
 }

@@ -8,7 +8,7 @@ use crate::encode::{Encoder, LoggedExpiry, as_it_is};
 use crate::refusal::{Refusal, WRONG_TYPE, fixed, wrong_arity};
 use crate::spec::{Clock, Event, Flags, Group, Keys, ONE_KEY, Spec, Traits};
 use crate::types::collections::at_least;
-use crate::types::strings::{Options, Taker, check_len, put_until, text, text_or_reply};
+use crate::types::strings::{Options, OptionsOf, check_len, put_until, text, text_or_reply};
 
 const DELEX: u16 = 312;
 const DELIFEQ: u16 = 313;
@@ -186,7 +186,7 @@ fn apply_delifeq(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
 fn parse_msetex(args: Args<'_>) -> Result<(Args<'_>, Option<bool>, LoggedExpiry), Refusal> {
     let count = i32::try_from(at_least(args.get(0), 1, NO_COUNT)?).map_err(|_| NO_COUNT)?;
     let pairs = args.part(1, 2 * count as usize).ok_or(TOO_FEW_PAIRS)?;
-    let options = Options::parse(args, 1 + pairs.len(), Taker::Msetex)?;
+    let options = Options::parse(args, 1 + pairs.len(), OptionsOf::Msetex)?;
     Ok((pairs, options.needs_keys(), options.expiry("msetex")?))
 }
 

@@ -328,7 +328,7 @@ fn encode_set(
 
 /// The commands that take [`Options`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Taker {
+pub(crate) enum OptionsOf {
     Getex,
     Msetex,
     /// SET. The flag says whether the feature level supports its comparison options, such as IFEQ.
@@ -346,8 +346,8 @@ pub(crate) struct Options<'a> {
 
 impl<'a> Options<'a> {
     /// Parses all options before their numbers, so that errors come in Redis's order.
-    pub(crate) fn parse(args: Args<'a>, from: usize, taker: Taker) -> Result<Self, Refusal> {
-        let (mut options, is_set) = (Self::default(), taker != Taker::Getex);
+    pub(crate) fn parse(args: Args<'a>, from: usize, command: OptionsOf) -> Result<Self, Refusal> {
+        let (mut options, is_set) = (Self::default(), command != OptionsOf::Getex);
         let mut rest = args.iter().skip(from);
         while let Some(arg) = rest.next() {
             let is = |name: &[u8]| arg.eq_ignore_ascii_case(name);
@@ -356,7 +356,7 @@ impl<'a> Options<'a> {
                 options.flags |= IF_ABSENT;
             } else if is_set && is(b"xx") && options.flags & IF_ABSENT == 0 {
                 options.flags |= IF_PRESENT;
-            } else if matches!(taker, Taker::Set(_)) && is(b"get") {
+            } else if matches!(command, OptionsOf::Set(_)) && is(b"get") {
                 options.flags |= REPLY_OLD;
             } else if is_set && is(b"keepttl") && no_time {
                 options.keep = true;
@@ -370,7 +370,7 @@ impl<'a> Options<'a> {
             {
                 options.time = Some((unit, value));
             } else if let Some(comparison) = Comparison::of(arg)
-                && taker == Taker::Set(true)
+                && command == OptionsOf::Set(true)
                 && options.flags & (IF_ABSENT | IF_PRESENT) == 0
                 && (options.comparison).is_none_or(|(other, _)| other == comparison)
                 && let Some(operand) = rest.next()
@@ -401,7 +401,7 @@ fn resolve_set(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     if args.len() == 3 {
         return encode_set(out, args.get(1), args.get(2), 0, LoggedExpiry::Never, None);
     }
-    let options = Options::parse(args, 3, Taker::Set(out.follows(Rule::NewerCommands)))?;
+    let options = Options::parse(args, 3, OptionsOf::Set(out.follows(Rule::NewerCommands)))?;
     let (flags, expiry) = (options.flags, options.expiry("set")?);
     encode_set(
         out,
@@ -537,7 +537,7 @@ mod getex {
 /// Encodes GETEX for the log: the key, then the change of expiry. The change is empty if the expiry stays,
 /// and sets `Never` for PERSIST.
 fn resolve_getex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let options = Options::parse(args, 2, Taker::Getex)?;
+    let options = Options::parse(args, 2, OptionsOf::Getex)?;
     let mut change = Vec::new();
     if let Some((unit, value)) = options.time {
         // Redis validates the time only if the key exists. So log any error, to be reported when applied.

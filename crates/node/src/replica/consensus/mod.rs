@@ -19,7 +19,7 @@ use kvorum_manager::Request;
 use kvorum_raft::{Body, Entry, Message, ProposeRefused, Raft};
 
 use super::executor::Executor;
-use crate::clients::OrElse;
+use crate::clients::NoPrimaryReply;
 use crate::effect::Level;
 use crate::env::Env;
 use crate::format::entry::{self, encode_request};
@@ -324,14 +324,14 @@ impl Consensus {
     pub(crate) fn redirect(
         &self,
         refused: &[ReplyTo],
-        or_else: OrElse,
+        no_primary: NoPrimaryReply,
         env: &Env,
         out: &mut Outbox,
     ) {
         let primary = self.primary();
         for write in refused.iter().filter(|to| to.is_awaited()) {
             out.counters.redirects += 1;
-            out.refuse(*write, or_else.redirect(&env.config, *write, primary));
+            out.refuse(*write, no_primary.redirect(&env.config, *write, primary));
         }
     }
 }

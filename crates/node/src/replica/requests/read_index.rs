@@ -28,7 +28,7 @@ use super::reads::By;
 use crate::bugs;
 use crate::effect::Link;
 use crate::env::Env;
-use crate::format::peer::{PeerMessage, ReplicaRequestId, Wish};
+use crate::format::peer::{PeerMessage, ReplicaRequestId, ReplicaRequestKind};
 use crate::limits::LAGGING_PAUSE_TICKS;
 use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
@@ -107,7 +107,7 @@ impl Requests {
             let nobody = |_, _| {};
             return (self.reads).confirmed(By::Primary, number, Index::ZERO, env.now(), nobody);
         }
-        self.send_request(Wish::ReadIndex, raft, executor, env, peers);
+        self.send_request(ReplicaRequestKind::ReadIndex, raft, executor, env, peers);
     }
 
     /// Resends the ReadIndex request if the primary has not answered within a heartbeat interval.
@@ -120,14 +120,14 @@ impl Requests {
     ) {
         let due_tick = self.read_index.sent_tick + u64::from(env.config.heartbeat_ticks);
         if self.reads.awaits_primary() && env.now_tick >= due_tick {
-            self.send_request(Wish::ReadIndex, raft, executor, env, peers);
+            self.send_request(ReplicaRequestKind::ReadIndex, raft, executor, env, peers);
         }
     }
 
-    /// Asks the primary for a read index or for the leadership, as `wish` says. Reuses the last request id.
+    /// Asks the primary for a read index or for the leadership, as `kind` says. Reuses the last request id.
     pub(crate) fn send_request(
         &mut self,
-        wish: Wish,
+        kind: ReplicaRequestKind,
         raft: &Consensus,
         executor: &Executor,
         env: &Env,
@@ -142,12 +142,13 @@ impl Requests {
             replica: raft.id(),
             incarnation: peers.incarnation(),
             number: self.read_index.number,
-            term: (wish == Wish::ReadIndex && executor.sends_term()).then(|| raft.term()),
+            term: (kind == ReplicaRequestKind::ReadIndex && executor.sends_term())
+                .then(|| raft.term()),
         };
         peers.push(
             primary,
             Link::Urgent,
-            PeerMessage::ReplicaRequest(ask, wish),
+            PeerMessage::ReplicaRequest(ask, kind),
         );
     }
 

@@ -30,7 +30,7 @@ use kvorum_resp::{Args, OutBuf, Replies};
 use super::slot_stats::slot_stats;
 use crate::config::{Config, node_name};
 use crate::env::Env;
-use crate::format::peer::Wish;
+use crate::format::peer::ReplicaRequestKind;
 use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::store::Store;
@@ -187,7 +187,13 @@ fn fail_over(
     for group in groups.iter_mut() {
         if group.id != MANAGER && group.follows(env.config.node) {
             let (raft, executor) = (&group.raft, &group.executor);
-            (group.requests).send_request(Wish::Leadership, raft, executor, env, peers);
+            (group.requests).send_request(
+                ReplicaRequestKind::Leadership,
+                raft,
+                executor,
+                env,
+                peers,
+            );
             result = Ok(());
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use kvorum_base::{Slot, SlotSet};
 use kvorum_front::{Admission, Order, PortMode, Request, RequestRefusal};
-use kvorum_kv::mark::{self, Wish};
+use kvorum_kv::mark::{self, MarkPause};
 use kvorum_kv::ranges::position_of;
 use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
 use kvorum_manager::MANAGER;
@@ -107,8 +107,8 @@ impl Store {
             operation,
             ..*request
         };
-        match mark::wish_of(spec, args) {
-            Some(wish) => self.admit_for_mark(request, order, slot, wish),
+        match mark::pause_of(spec, args) {
+            Some(pause) => self.admit_for_mark(request, order, slot, pause),
             None => self.admit_to_slot(request, order, slot, false),
         }
     }
@@ -121,7 +121,7 @@ impl Store {
         request: &Request<'_>,
         order: Option<&mut Order>,
         slot: Slot,
-        wish: Wish,
+        pause: MarkPause,
     ) -> Admission {
         let (now_tick, tick_ms) = (self.env.now_tick, self.env.config.tick_ms);
         let serving = self.groups.position_of(slot);
@@ -130,22 +130,22 @@ impl Store {
         };
         let group = &mut self.groups[at];
         let served = Arc::clone(group.served());
-        match wish {
-            Wish::NoLoans { ms } => {
+        match pause {
+            MarkPause::NoLoans { ms } => {
                 group.loans.calm(&served, now_tick, ms.div_ceil(tick_ms));
                 // The snapshot request would miss locks that are proposed but not applied, so retry later.
                 if ms > 0 && group.loans.is_lending(&served, &group.executor) {
                     return Admission::Later("TRYAGAIN keys of this shard are being lent", 0);
                 }
             }
-            Wish::NoWrites { .. } => {}
-            Wish::GoOn => {
+            MarkPause::NoWrites { .. } => {}
+            MarkPause::GoOn => {
                 group.loans.calm(&served, now_tick, 0);
                 group.requests.batches.release();
             }
         }
         let admission = self.admit_to_slot(request, order, slot, false);
-        if let (Admission::Taken, Wish::NoWrites { ms }) = (&admission, wish) {
+        if let (Admission::Taken, MarkPause::NoWrites { ms }) = (&admission, pause) {
             (self.groups[at].requests.batches).hold_until(now_tick + ms.div_ceil(tick_ms));
         }
         admission

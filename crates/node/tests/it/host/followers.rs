@@ -82,7 +82,10 @@ fn a_question_of_another_term_gets_no_answer() {
         };
         let frame = peer::encode(
             &header,
-            &[PeerMessage::ReplicaRequest(ask, peer::Wish::ReadIndex)],
+            &[PeerMessage::ReplicaRequest(
+                ask,
+                peer::ReplicaRequestKind::ReadIndex,
+            )],
         );
         bench
             .network

@@ -24,7 +24,7 @@ const FILLER_BYTES: usize = 500;
 
 /// The number of writes with an unknown outcome after which a history gets only reads. The search for an
 /// order is exponential in it.
-const DOUBTS_MAX: usize = 12;
+const UNKNOWN_WRITES_MAX: usize = 12;
 
 const SET_ALL: &str = "for _,k in ipairs(KEYS) do redis.call('HSET',k,'n',ARGV[1]) end return 0";
 
@@ -34,9 +34,9 @@ pub(super) struct Histories {
     all: [History<Input, Output>; 2],
     has_index: bool,
     /// For each history, the number of writes with an unknown outcome.
-    doubts: [usize; 2],
+    unknown_writes: [usize; 2],
     /// True from such a write until the next reply. Clients only read meanwhile, or one outage would use up
-    /// [`DOUBTS_MAX`].
+    /// [`UNKNOWN_WRITES_MAX`].
     is_failing: bool,
 }
 
@@ -145,8 +145,8 @@ impl Spanner {
         let spans = &mut *self.cluster.spans.borrow_mut();
         let (number, histories) = (&mut spans.number, &spans.databases);
         *number += 1;
-        let may_write =
-            !histories.is_failing && histories.doubts[usize::from(are_hashes)] < DOUBTS_MAX;
+        let may_write = !histories.is_failing
+            && histories.unknown_writes[usize::from(are_hashes)] < UNKNOWN_WRITES_MAX;
         let kind = if may_write {
             self.below(20)
         } else {
@@ -230,7 +230,7 @@ impl Spanner {
             Outcome::Done(_) => histories.is_failing = false,
             Outcome::Unknown if is_write => {
                 histories.is_failing = true;
-                histories.doubts[history] += 1;
+                histories.unknown_writes[history] += 1;
             }
             Outcome::Unknown | Outcome::Refused => {}
         }

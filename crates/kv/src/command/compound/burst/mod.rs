@@ -6,16 +6,16 @@
 //!
 //! ```text
 //! KVORUM.LINK BURST home member ... scripts     one command in the log
-//! KVORUM.LINK READS home member ... wish        one read
+//! KVORUM.LINK READS home member ... mode        one read
 //! KVORUM.LINK TRY home member ... scripts       a [speculation](super::speculation) at the node that gets it
-//! reply: one element per member, the number that have run, and for reads the answer to the wish
+//! reply: one element per member, the number that have run, and for reads what the mode asks for
 //! ```
 //!
 //! `home` is a key of the shard that runs the burst. A member has the arguments of its request, encoded like
 //! a logged command. Its operation number saves looking the name up, and may be 0. `scripts` has each
 //! script's text once, as a block, and a member has the offset of its block (8 bytes) in place of the text.
 //!
-//! - [`reads`]: a burst of reads, and its *wish* (what to reply); [`apply`]: the burst in the log;
+//! - [`reads`]: a burst of reads, and its *mode* (what to reply); [`apply`]: the burst in the log;
 //! - [`plan`]: which members of a burst over several shards run at their keys' shards;
 //! - [`epoch`]: bursts that a front end has split by shard.
 
@@ -48,7 +48,7 @@ use crate::state::Keyspace;
 pub(crate) use apply::{each_logged, keys_of_logged, logged_members, run_trial};
 pub use plan::Plan;
 pub(crate) use reads::has_long_reads;
-pub use reads::{Flag, Wish, is_shared, may_return_time, runs_members, versions};
+pub use reads::{Flag, ReadMode, is_shared, may_return_time, runs_members, versions};
 
 const OPERATION: u16 = 164;
 
@@ -204,18 +204,18 @@ impl Builder {
         self.args
     }
 
-    /// Finishes a batch of reads, and returns its arguments. `wish` asks for replies, key versions, or both.
+    /// Finishes a batch of reads, and returns its arguments. `mode` asks for replies, key versions, or both.
     #[must_use]
-    pub fn into_reads(mut self, wish: Wish) -> ArgsBuf {
-        self.args.push(&wish.encode(self.flags));
+    pub fn into_reads(mut self, mode: ReadMode) -> ArgsBuf {
+        self.args.push(&mode.encode(self.flags));
         self.args
     }
 
     /// Finishes a batch of reads that an optimistic run needs from another node, and returns its arguments.
     #[must_use]
     pub fn into_fetch(mut self) -> ArgsBuf {
-        self.flags |= reads::WISHES_TIMES;
-        self.into_reads(Wish::Both)
+        self.flags |= reads::WANTS_TIMES;
+        self.into_reads(ReadMode::Both)
     }
 }
 

@@ -1,9 +1,9 @@
 //! A burst of reads at its shard.
 //!
 //! ```text
-//! wish:    bits (1 byte); a point, if the reads are to be compared with one
+//! mode:    bits (1 byte); a point, if the reads are to be compared with one
 //! answer:  with flags:    a flag for each member that has run (1 byte); the shard's point, if one was given
-//!          with versions: that of each key (8 bytes); the times, if wished
+//!          with versions: that of each key (8 bytes); the times, if asked for
 //! ```
 
 use kvorum_keyspace::{Point, WARM_KEYS_MAX};
@@ -18,10 +18,10 @@ use crate::command::reach::finds_keys;
 use crate::spec::Spec;
 use crate::state::Keyspace;
 
-const WISHES_REPLIES: u8 = 1;
-const WISHES_VERSIONS: u8 = 2;
+const WANTS_REPLIES: u8 = 1;
+const WANTS_VERSIONS: u8 = 2;
 const HAS_LONG_READS: u8 = 4;
-pub(super) const WISHES_TIMES: u8 = 8;
+pub(super) const WANTS_TIMES: u8 = 8;
 /// This flag marks a batch that holds reads of several clients. Nodes below cluster feature level 6 ignore
 /// it, and also `RETURNS_TIME`.
 const IS_SHARED: u8 = 16;
@@ -29,7 +29,7 @@ const RETURNS_TIME: u8 = 32;
 
 /// What a batch of reads asks the shard to return: replies, key versions, or both.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wish {
+pub enum ReadMode {
     /// The reads' replies, with a [`Flag`] for each if `is_shared` or `since` is set.
     Replies {
         /// True if the reads come from several clients. None may then wait for a lock and delay the others.
@@ -54,7 +54,7 @@ pub enum Flag {
     Unavailable = 2,
 }
 
-impl Wish {
+impl ReadMode {
     /// Asks for the reads' replies without key versions, in a batch that serves a single client.
     pub const REPLIES: Self = Self::Replies {
         is_shared: false,
@@ -64,10 +64,10 @@ impl Wish {
     pub(super) fn encode(self, flags: u8) -> Vec<u8> {
         let (bits, point) = match self {
             Self::Replies { is_shared, since } => {
-                (WISHES_REPLIES | (IS_SHARED * u8::from(is_shared)), since)
+                (WANTS_REPLIES | (IS_SHARED * u8::from(is_shared)), since)
             }
-            Self::Versions => (WISHES_VERSIONS, None),
-            Self::Both => (WISHES_REPLIES | WISHES_VERSIONS, None),
+            Self::Versions => (WANTS_VERSIONS, None),
+            Self::Both => (WANTS_REPLIES | WANTS_VERSIONS, None),
         };
         let mut bytes = Vec::with_capacity(1 + Point::BYTES);
         bytes.push(bits | flags);
@@ -118,7 +118,7 @@ pub fn is_shared(spec: &Spec, args: Args<'_>) -> bool {
 /// Returns true if a batch runs its commands, which count as requests; false if it only fetches key versions.
 #[must_use]
 pub fn runs_members(spec: &Spec, args: Args<'_>) -> bool {
-    spec.is_write() || has(args, WISHES_REPLIES)
+    spec.is_write() || has(args, WANTS_REPLIES)
 }
 
 /// Encodes the keys' versions for the reply to a read batch; `None` if any key is not served by this shard.
@@ -136,7 +136,7 @@ pub fn versions(keyspace: &Keyspace, names: &[&[u8]]) -> Option<Vec<u8>> {
 }
 
 pub(super) fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (runs, tells_versions) = (has(args, WISHES_REPLIES), has(args, WISHES_VERSIONS));
+    let (runs, tells_versions) = (has(args, WANTS_REPLIES), has(args, WANTS_VERSIONS));
     let point = args.get(args.len() - 1).last_chunk().map(Point::decode);
     let has_changed = point.map(|point| keyspace.changes_since(point));
     let is_shared = has(args, IS_SHARED);
@@ -174,7 +174,7 @@ pub(super) fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     if point.is_some() {
         answer.extend(keyspace.point().encode());
     }
-    if has(args, WISHES_TIMES) {
+    if has(args, WANTS_TIMES) {
         let names = (members.iter()).flat_map(|member| keys_of(member.spec, member.args()));
         Times::of(keyspace, names).put(&mut answer);
     }

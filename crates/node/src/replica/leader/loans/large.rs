@@ -90,7 +90,7 @@ impl Primary<'_> {
             let fits = |trial: &Vec<u8>| trial.len() + name.len() <= self.step_bytes_max() / 2;
             let known = request.large.entry(name.clone());
             if known.or_insert(trial.filter(fits)).is_none() && is_for_trial {
-                request.hauled = Some(self.env.ranges.slot_of(name));
+                request.copied_slot = Some(self.env.ranges.slot_of(name));
             }
         }
         None

@@ -59,7 +59,7 @@ use kvorum_kv::loans::LoanId;
 use kvorum_shard::may_seal;
 
 use crate::bugs;
-use crate::clients::OrElse;
+use crate::clients::NoPrimaryReply;
 use crate::env::Env;
 use crate::format::entry;
 use crate::format::loans::{Age, LoanMessage};
@@ -160,7 +160,7 @@ impl LoanDriver {
         if led_term == Some(self.term) {
             return;
         }
-        self.refuse_waiting(raft, OrElse::ComeBack, env, out);
+        self.refuse_waiting(raft, NoPrimaryReply::ComeBack, env, out);
         let old = std::mem::take(self);
         let batch = old
             .proposed
@@ -181,12 +181,12 @@ impl LoanDriver {
     pub(crate) fn refuse_waiting(
         &mut self,
         raft: &Consensus,
-        or_else: OrElse,
+        no_primary: NoPrimaryReply,
         env: &Env,
         out: &mut Outbox,
     ) {
         let waiting = self.requests.take_unproposed();
-        raft.redirect(&waiting, or_else, env, out);
+        raft.redirect(&waiting, no_primary, env, out);
     }
 
     /// Queues a request that may need keys of other shards. `command` is in the log's encoding.

@@ -66,7 +66,7 @@ pub(crate) struct Primary<'a> {
     pub(crate) headrooms: &'a Headrooms,
     pub(crate) peers: &'a mut Peers,
     pub(crate) co_access: &'a mut CoAccess,
-    pub(crate) hauling_tick: &'a mut Option<u64>,
+    pub(crate) large_copy_tick: &'a mut Option<u64>,
     pub(crate) out: &'a mut Outbox,
 }
 
@@ -232,7 +232,7 @@ impl<'a> Primary<'a> {
             && offset < parcel.bytes.len()
             && std::mem::replace(&mut parcel.offset, offset) != offset
         {
-            *self.hauling_tick = Some(self.env.now_tick);
+            *self.large_copy_tick = Some(self.env.now_tick);
             self.send_chunk(id);
         }
     }

@@ -146,7 +146,7 @@ impl Primary<'_> {
         let RoundTrips { trial, sizes, .. } = &mut request.trips;
         for (name, bytes) in sizes.extract_if(.., |name, _| travels(name)) {
             if bytes >= self.scaled(TRIAL_BYTES) {
-                request.hauled = Some(self.env.ranges.slot_of(&name));
+                request.copied_slot = Some(self.env.ranges.slot_of(&name));
             }
             trial.commands.remove(&name);
             request.travelling_bytes += bytes;

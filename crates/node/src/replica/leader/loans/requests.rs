@@ -94,7 +94,7 @@ pub(super) struct Request {
     pub(super) trips: RoundTrips,
     /// The slot of a very large value that was copied here from another shard. To avoid such copies, the
     /// shard manager may move that slot and the request's other slots onto one shard.
-    pub(super) hauled: Option<Slot>,
+    pub(super) copied_slot: Option<Slot>,
     /// True if the request was redirected to this shard because a large value is here.
     pub(super) has_moved: bool,
     finds_keys: bool,
@@ -156,7 +156,7 @@ impl Request {
             large: LargeKeys::new(),
             travelling_bytes: 0,
             trips: RoundTrips::default(),
-            hauled: None,
+            copied_slot: None,
             has_moved: false,
             findings: 0,
             fixed: None,
@@ -293,7 +293,7 @@ impl Primary<'_> {
                         // such keys, so counting whole pipelines would pull all slots onto one shard.
                         true => Command::decode(&request.command)
                             .each_member(|names| meetings.count(names, None)),
-                        false => meetings.count(request.names(), request.hauled),
+                        false => meetings.count(request.names(), request.copied_slot),
                     }
                 }
                 requests.remove(age);

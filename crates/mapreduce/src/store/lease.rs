@@ -58,7 +58,7 @@ pub(crate) enum News {
 }
 
 /// A coordinator's lease on a job, with its access to the job's journal in the cluster.
-pub(crate) struct Tenure {
+pub(crate) struct JobLease {
     store: Store,
     id: JobId,
     by: String,
@@ -71,7 +71,7 @@ pub(crate) struct Tenure {
     renewed: Instant,
 }
 
-impl Tenure {
+impl JobLease {
     /// Creates a job with this name. Workers can find it once this returns.
     pub(crate) fn create(store: Store, id: JobId, job: &Job, secret: &Secret) -> Result<Self> {
         let mut this = Self::new(store, id, job.lease_ms);
