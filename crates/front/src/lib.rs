@@ -77,7 +77,7 @@ mod validation;
 
 pub use acl::first::FirstUsers;
 pub use backend::error_texts::outcome_of;
-pub use backend::local::{Admission, Groups, LocalRead, Order, Request};
+pub use backend::local::{Admission, Groups, LocalRead, PendingRequests, Request};
 pub use backend::remote::wire::put_slots;
 pub use backend::wait_queues::is_nothing;
 pub use config::{Config, LinkKeys, address};

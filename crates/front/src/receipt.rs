@@ -6,7 +6,8 @@
 //! 4. If the link breaks or the group has a higher term, the front end sends a [`Question`] to that group.
 //! 5. The [`Verdict`] is the reply, or that the write has not run and never will, or that nobody knows.
 //!
-//! `dispatch/lost_answers.rs` has the front end's part, and `requests/receipts.rs` of the crate `node` the replicas'.
+//! `dispatch/lost_answers.rs` has the front end's part, and `requests/receipts.rs` of the crate `node` the
+//! replicas'.
 //!
 //! Step 1 gives a front end the term before it sends, and announces a new primary immediately. A write to a
 //! group in the same process has an id too: that replica may be removed, or skip the write with a snapshot.

@@ -56,8 +56,8 @@ pub(crate) struct CoAccess {
 }
 
 impl CoAccess {
-    /// Counts a cross-shard request's slots. `copied_slot` is the slot of a large value that it had to copy, if
-    /// any.
+    /// Counts a cross-shard request's slots. `copied_slot` is the slot of a large value that it had to copy,
+    /// if any.
     pub(crate) fn count<'a>(
         &mut self,
         names: impl Iterator<Item = &'a [u8]>,

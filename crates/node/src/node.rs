@@ -22,7 +22,7 @@ use kvorum_front::{self as front, Front};
 use kvorum_kv::Rule;
 
 use crate::background::{Chore, Foreground, WINDOW_TICKS};
-use crate::clients::{Clients, NoPrimaryReply};
+use crate::clients::{Clients, NoPrimary};
 use crate::compactor::Compactions;
 use crate::effect::{Discarded, Effect, StopReason};
 use crate::event::{Control, Event};
@@ -340,11 +340,7 @@ impl Node {
             return;
         }
         for group in self.store.groups.iter_mut() {
-            group.give_up_writes(
-                NoPrimaryReply::Fail,
-                &self.store.env,
-                &mut self.store.shared,
-            );
+            group.give_up_writes(NoPrimary::Fail, &self.store.env, &mut self.store.shared);
         }
         self.hand_over_notices();
         self.clients.front.give_up_all();

@@ -11,7 +11,7 @@ pub const ROW: &[u8] = b"bupgrade";
 
 /// The operator's last decision through `kvorum ctl upgrade`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Order {
+pub enum UpgradeDecision {
     /// No group may raise its feature level, so a downgrade stays possible.
     Hold,
     /// Allows groups to upgrade to this feature level, even on nodes that were started with the option that
@@ -19,7 +19,7 @@ pub enum Order {
     Finish(u32),
 }
 
-impl Order {
+impl UpgradeDecision {
     #[must_use]
     pub fn of(catalog: &Catalog) -> Option<Self> {
         let row = std::str::from_utf8(catalog.rows().get(ROW)?).ok()?;

@@ -31,7 +31,7 @@ use crate::control::membership::copies::check_not_stale;
 use crate::control::membership::join;
 use crate::control::standby::{self, Standby};
 use crate::control::status::NodeStatus;
-use crate::control::{Shared, http};
+use crate::control::{ControlState, http};
 use crate::crashes::notes;
 use crate::credentials;
 use crate::disk::bulk::SNAPSHOT_DIR;
@@ -163,7 +163,7 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     }
     let clients_max = raise_descriptors(settings.max_clients);
 
-    let (shared, starts) = Shared::new(settings, manifest.clone());
+    let (shared, starts) = ControlState::new(settings, manifest.clone());
     shared.load_moved()?;
     http::start(shared.clone(), http_port, logs.clone(), jobs)
         .map_err(|error| format!("cannot start the HTTP interface: {error}"))?;
@@ -311,7 +311,7 @@ pub fn raise_descriptors(clients: u32) -> u32 {
 }
 
 fn run_event_loop(
-    shared: &Arc<Shared>,
+    shared: &Arc<ControlState>,
     manifest: &Manifest,
     ports: Ports,
     max_clients: u32,
@@ -379,7 +379,7 @@ fn run_event_loop(
 }
 
 /// Publishes the node's status, with the parts on backups, standby and missing files filled in.
-fn publish(node: &Node, status: NodeStatus, presence: &Presence, shared: &Shared) {
+fn publish(node: &Node, status: NodeStatus, presence: &Presence, shared: &ControlState) {
     standby::observe(node.catalog(), shared);
     let status = NodeStatus {
         backups: Backups::of(node.catalog(), shared),
@@ -404,7 +404,7 @@ fn peers_of(manifest: &Manifest, nodes: &BTreeMap<u64, Advertised>) -> Vec<PeerA
 }
 
 fn sentinel_config(
-    shared: &Shared,
+    shared: &ControlState,
     manifest: &Manifest,
     name: &str,
     bound: &Bound,
@@ -422,7 +422,7 @@ fn sentinel_config(
 
 /// Recovers the node's state from its data directory, and starts the disk threads.
 fn recover(
-    shared: &Shared,
+    shared: &ControlState,
     manifest: &Manifest,
     secrets: &Secrets,
     mailbox: &Mailbox,
@@ -469,7 +469,7 @@ fn recover(
 
 /// Binds the port that serves the cluster as a single Redis, if any, and records its address for the status.
 fn take_redis_port(
-    shared: &Shared,
+    shared: &ControlState,
     nodes: &BTreeMap<u64, Advertised>,
     chosen: Option<Bound>,
 ) -> Option<Bound> {

@@ -208,7 +208,7 @@ impl Installs {
                 }
                 Then::Rerun(args) => cx.run_again(&own_call(request_id, &args, deadline_tick)),
                 Then::Change(args, deadline_tick) => {
-                    cx.send_to_manager(request_id, &args, deadline_tick)
+                    cx.send_to_manager(request_id, &args, deadline_tick);
                 }
                 Then::Nothing => {}
             };

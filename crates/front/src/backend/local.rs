@@ -81,7 +81,7 @@ pub enum Admission {
 
 /// A cluster client's unanswered requests in each Raft group, tracked so that its requests run in order.
 #[derive(Default, Debug)]
-pub struct Order {
+pub struct PendingRequests {
     /// For each Raft group, the number of the latest batch of writes that includes one from this connection.
     pub writes: Vec<(GroupId, u64)>,
     /// The groups in which the connection may have unanswered reads.
@@ -96,7 +96,7 @@ impl Groups for NoGroups {
         false
     }
 
-    fn submit(&mut self, _: &Request<'_>, _: Option<&mut Order>) -> Admission {
+    fn submit(&mut self, _: &Request<'_>, _: Option<&mut PendingRequests>) -> Admission {
         unreachable!("a router has no address in the map, and no port for cluster clients")
     }
 }
@@ -175,7 +175,7 @@ pub trait Groups {
     fn warm(&self, _names: &[&[u8]]) {}
 
     /// Submits a request to its group. A cluster client's request comes with its connection's `order`.
-    fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission;
+    fn submit(&mut self, request: &Request<'_>, order: Option<&mut PendingRequests>) -> Admission;
 
     /// Returns how many elements `key` has for a blocking command; `None` unless this node leads its shard.
     fn supply(&self, _key: &[u8], _demand: &Demand) -> Option<u64> {

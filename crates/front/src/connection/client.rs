@@ -16,7 +16,7 @@ use super::backlog::Backlog;
 use super::held::Held;
 use super::profile::Profile;
 use super::tracking::Tracker;
-use crate::backend::local::Order;
+use crate::backend::local::PendingRequests;
 use crate::event::PortMode;
 use crate::limits::{
     CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX, LISTENER_BYTES_MAX,
@@ -80,7 +80,7 @@ pub(crate) struct Client {
     pub(super) queued_database: Option<u8>,
     /// The database that becomes selected if the EXEC that the client [awaits](Self::awaits) runs.
     pub(crate) database_after_exec: Option<u8>,
-    pub(crate) order: Order,
+    pub(crate) order: PendingRequests,
     pub(crate) tracker: Option<Box<Tracker>>,
     /// The sequence number of the last request that `CLIENT PAUSE WRITE` would hold.
     pub(super) last_write: Option<u32>,

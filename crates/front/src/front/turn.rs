@@ -63,7 +63,7 @@ impl Front {
             }
             Event::LinkBytes { link, data } => self.link_bytes(link, data),
             Event::LinkDrained { link } => {
-                self.cx.dispatcher.pump_link(&mut self.cx.env, link.index)
+                self.cx.dispatcher.pump_link(&mut self.cx.env, link.index);
             }
             Event::Tick => self.tick(),
             Event::Moment(now_us) => {
@@ -211,7 +211,7 @@ impl Front {
             }
             Received::Opened => self.cx.dispatcher.wake_all(),
             Received::Map { has_changed } => {
-                self.cx.dispatcher.follow_map(&self.cx.env, has_changed)
+                self.cx.dispatcher.follow_map(&self.cx.env, has_changed);
             }
             Received::Ready(number) => {
                 self.blocking

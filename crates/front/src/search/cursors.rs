@@ -8,7 +8,7 @@ use kvorum_kv::search::{Cursor, Definition, Synonyms};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::number::parse_integer;
 
-use super::Order;
+use super::SearchRequest;
 use super::definitions::{Done, check_permissions};
 use crate::context::Context;
 use crate::limits::{CURSORS_BYTES_MAX, CURSORS_MAX};
@@ -59,7 +59,7 @@ impl Cursors {
     pub(super) fn open(
         &mut self,
         cx: &mut Context,
-        order: &Order,
+        order: &SearchRequest,
         first: Cursor,
         second: Option<Cursor>,
         index: &Arc<Definition>,
@@ -113,7 +113,13 @@ impl Cursors {
             .map(|open| open.cursor.memory_bytes() + open.request.memory_bytes())
     }
 
-    fn add(&mut self, cx: &Context, order: &Order, cursor: Cursor, index: &Arc<Definition>) -> u64 {
+    fn add(
+        &mut self,
+        cx: &Context,
+        order: &SearchRequest,
+        cursor: Cursor,
+        index: &Arc<Definition>,
+    ) -> u64 {
         self.seed = Prng::new(self.seed).next_u64();
         // The id must fit the 53 bits of a JavaScript integer.
         let id = 1 + (self.seed >> 12);

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::Order;
+use super::SearchRequest;
 use crate::context::Context;
 use crate::limits::{SEARCH_BYTES_MAX, SMALL_READ_BYTES, UNREAD_REPLIES, UNREAD_SEARCH_TICKS_MAX};
 
@@ -17,7 +17,7 @@ pub(super) struct Memory {
     /// Set while clients' unread replies use up all memory for large reads: the tick at which that began.
     full_since_tick: Option<u64>,
     /// The searches that wait for memory, each with an estimate of its bytes.
-    waiting: VecDeque<(Order, usize)>,
+    waiting: VecDeque<(SearchRequest, usize)>,
 }
 
 impl Memory {
@@ -49,16 +49,16 @@ impl Memory {
         self.large.remove(&number);
     }
 
-    pub(super) fn put_aside(&mut self, order: Order, bytes: usize) {
+    pub(super) fn put_aside(&mut self, order: SearchRequest, bytes: usize) {
         self.waiting.push_back((order, bytes));
     }
 
-    pub(super) fn waiting(&self) -> impl Iterator<Item = &Order> + Clone {
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &SearchRequest> + Clone {
         self.waiting.iter().map(|(order, _)| order)
     }
 
     /// Returns the next waiting search that fits. Refuses all waiting ones if memory stays full for too long.
-    pub(super) fn next(&mut self, cx: &mut Context) -> Option<(Order, usize)> {
+    pub(super) fn next(&mut self, cx: &mut Context) -> Option<(SearchRequest, usize)> {
         cx.clients.allowance.search_bytes = self.large.values().sum();
         let (is_full, now) = (cx.clients.room_for_large_reads() == 0, cx.env.now_tick);
         self.full_since_tick = is_full.then(|| self.full_since_tick.unwrap_or(now));

@@ -68,7 +68,7 @@ pub(crate) struct Searches {
 
 /// A client's search command, which is kept so that the search can be restarted.
 #[derive(Debug)]
-struct Order {
+struct SearchRequest {
     request_id: RequestId,
     spec: &'static Spec,
     args: ArgsBuf,
@@ -82,7 +82,7 @@ struct Order {
 
 #[derive(Debug)]
 struct Search {
-    order: Order,
+    order: SearchRequest,
     number: u64,
     /// The cluster metadata, with the index definitions, that this attempt was planned with.
     catalog: Arc<Catalog>,
@@ -122,7 +122,7 @@ impl Searches {
     }
 
     pub(crate) fn begin(&mut self, cx: &mut Context, call: &Call<'_>, command: Is) {
-        let mut order = Order {
+        let mut order = SearchRequest {
             request_id: call.request_id,
             spec: call.spec,
             args: call.args.into(),
@@ -134,7 +134,7 @@ impl Searches {
         };
         if command == Is::Cursor {
             order = match self.cursors.run(cx, call) {
-                Ok(Some((args, refill))) => Order {
+                Ok(Some((args, refill))) => SearchRequest {
                     spec: spec_of(&args),
                     args,
                     command: Is::Aggregate,
@@ -167,7 +167,7 @@ impl Searches {
         Some(search)
     }
 
-    fn attempt(&mut self, cx: &mut Context, order: Order) {
+    fn attempt(&mut self, cx: &mut Context, order: SearchRequest) {
         let stage = self
             .plan(cx, &order)
             .unwrap_or_else(|text| confirming(|replies| replies.error_bytes(&text)));
@@ -194,7 +194,7 @@ impl Searches {
         self.running.insert(number, search);
     }
 
-    fn plan(&mut self, cx: &Context, order: &Order) -> Done<Stage> {
+    fn plan(&mut self, cx: &Context, order: &SearchRequest) -> Done<Stage> {
         let (catalog, args) = (&cx.env.catalog, order.args.as_args());
         let client = cx
             .clients
@@ -400,7 +400,7 @@ impl Searches {
     fn reply(
         &mut self,
         cx: &mut Context,
-        order: &Order,
+        order: &SearchRequest,
         mut answer: Answer,
         index: &Arc<Definition>,
     ) -> Done {
@@ -474,7 +474,7 @@ pub(crate) fn check_level(cx: &Context, is_known: bool) -> Done {
     }
 }
 
-impl Order {
+impl SearchRequest {
     /// Returns the parameters for a sub-request of this search: a fresh deadline, and access to any shard.
     fn call(&self, cx: &Context) -> Call<'_> {
         Call::new(

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
-use kvorum_front::{Admission, Groups, Order, ReplyTo, Request};
+use kvorum_front::{Admission, Groups, PendingRequests, ReplyTo, Request};
 use kvorum_kv::Demand;
 use kvorum_resp::ArgsBuf;
 
@@ -55,7 +55,7 @@ impl Groups for OwnGroups<'_> {
         self.node.is_some() && truth.primary[truth.owner[usize::from(slot.get())]] == self.node
     }
 
-    fn submit(&mut self, request: &Request<'_>, _: Option<&mut Order>) -> Admission {
+    fn submit(&mut self, request: &Request<'_>, _: Option<&mut PendingRequests>) -> Admission {
         if self.taken.len() >= self.cluster.room {
             return Admission::Later("TRYAGAIN there is no room", 0);
         }

@@ -11,7 +11,7 @@ use kvorum_resp::request::put_args;
 use tokio::time::{sleep, sleep_until};
 
 use super::load::Request;
-use super::run::Shared;
+use super::run::RunState;
 use super::tally::Class;
 use crate::login::LoginFlags;
 
@@ -52,7 +52,7 @@ enum Ended {
 }
 
 pub(crate) struct Client {
-    shared: Rc<Shared>,
+    shared: Rc<RunState>,
     source: Source,
     prng: Prng,
     /// The requests that are due, and have not been sent or must be sent again.
@@ -64,7 +64,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(shared: Rc<Shared>, source: Source, number: usize, prng: Prng) -> Self {
+    pub(crate) fn new(shared: Rc<RunState>, source: Source, number: usize, prng: Prng) -> Self {
         Self {
             shared,
             source,
@@ -322,7 +322,7 @@ pub(crate) async fn query_once(
     Ok(link.query(args).await?)
 }
 
-fn put_request(shared: &Shared, job: Job, prng: &mut Prng, out: &mut Vec<u8>) {
+fn put_request(shared: &RunState, job: Job, prng: &mut Prng, out: &mut Vec<u8>) {
     let key_bytes = shared.options.key_size as usize;
     let count = job.request.key_count() as usize;
     let mut names = Vec::with_capacity(key_bytes * count);
@@ -371,7 +371,7 @@ enum Settled {
 }
 
 /// Adds a reply to the statistics, or returns that its request must be sent again.
-fn settle(shared: &Shared, job: Job, reply: &[u8]) -> Settled {
+fn settle(shared: &RunState, job: Job, reply: &[u8]) -> Settled {
     let mut tally = shared.tally.borrow_mut();
     if let Some(text) = &kvorum_client::error_text(reply) {
         match Retry::of(text).filter(|_| shared.options.cluster) {

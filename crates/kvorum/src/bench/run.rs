@@ -29,7 +29,7 @@ const LAST_REPLIES: Duration = Duration::from_secs(5);
 const LEAD: Duration = Duration::from_millis(20);
 
 /// The state that all clients of a run share. One thread runs them all.
-pub(crate) struct Shared {
+pub(crate) struct RunState {
     pub(crate) options: RunOptions,
     pub(crate) keys: Keys,
     pub(crate) value: Vec<u8>,
@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     troubles: RefCell<BTreeSet<String>>,
 }
 
-impl Shared {
+impl RunState {
     /// Prints an error, but only the first of each kind.
     pub(crate) fn note_trouble(&self, text: &str) {
         let mut troubles = self.troubles.borrow_mut();
@@ -74,7 +74,7 @@ pub(super) fn measure(options: &RunOptions) -> Result<Totals, String> {
         _ => Vec::new(),
     };
     let now = Instant::now();
-    let shared = Rc::new(Shared {
+    let shared = Rc::new(RunState {
         script_sha,
         value: vec![b'x'; options.value_size as usize],
         routes: RefCell::new(Routes::new(&options.address)),
@@ -110,7 +110,7 @@ async fn load_script(options: &RunOptions) -> Result<Vec<u8>, String> {
 }
 
 /// Learns the owners of the slots from the first named server that answers CLUSTER SLOTS.
-async fn learn(shared: &Shared) -> Result<(), String> {
+async fn learn(shared: &RunState) -> Result<(), String> {
     let mut wrong = String::new();
     for address in &shared.options.address {
         let reply = query_once(address, &shared.options.login, &[b"CLUSTER", b"SLOTS"]).await;
@@ -130,7 +130,7 @@ async fn learn(shared: &Shared) -> Result<(), String> {
     Err(wrong)
 }
 
-async fn fill(shared: &Rc<Shared>) -> Result<(), String> {
+async fn fill(shared: &Rc<RunState>) -> Result<(), String> {
     // In effect no time limit: the fill ends when all keys are written.
     shared.end.set(Instant::now() + Duration::from_secs(86_400));
     let mut clients = JoinSet::new();
@@ -163,7 +163,7 @@ async fn fill(shared: &Rc<Shared>) -> Result<(), String> {
     Ok(())
 }
 
-async fn load(shared: &Rc<Shared>) -> Result<Totals, String> {
+async fn load(shared: &Rc<RunState>) -> Result<Totals, String> {
     let options = &shared.options;
     let count = options.clients;
     let mut chance = Prng::new(options.seed);
@@ -211,7 +211,7 @@ async fn load(shared: &Rc<Shared>) -> Result<Totals, String> {
 }
 
 /// Prints the statistics of each second until all clients have ended.
-async fn watch(shared: &Shared, mut clients: JoinSet<()>) {
+async fn watch(shared: &RunState, mut clients: JoinSet<()>) {
     let end = shared.end.get();
     let mut next = Instant::now() + Duration::from_secs(1);
     while !clients.is_empty() {

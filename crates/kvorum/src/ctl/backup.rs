@@ -12,7 +12,7 @@ use kvorum_server::control::discovery::survey::Survey;
 use kvorum_transfer::backup::record::is_late;
 use kvorum_transfer::backup::restore::advice_after_drop;
 use kvorum_transfer::backup::{
-    self, Backup, Folder, Order, Retention, name_of_moment, time_of, until_of,
+    self, Backup, BackupRequest, Folder, Retention, name_of_moment, time_of, until_of,
 };
 use kvorum_transfer::journal::{self, Span};
 use kvorum_transfer::units::{amount, now_ms, time};
@@ -188,7 +188,7 @@ fn base(cluster: &[String], login: &LoginFlags, as_json: bool) -> Result<(), Str
 }
 
 fn by_hand(cluster: &[String], options: &Writing) -> Result<(), String> {
-    let order = Order {
+    let order = BackupRequest {
         to: options.to.clone().ok_or("--to names no folder")?,
         full: options.full,
         hold: options.hold,

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use kvorum_server::control::client::{self, Error};
-use kvorum_server::control::cluster::Order;
+use kvorum_server::control::cluster::OperatorCommand;
 use kvorum_server::control::cluster::balancing::{Mode, NOT_BEGUN};
 use kvorum_server::control::data::balance::{Balance, HotKey, NodeLoad, PATH};
 use kvorum_server::control::health::group_name;
@@ -32,13 +32,17 @@ pub(super) fn run(nodes: &[String], command: &Command, access: &Access) -> Resul
             println!("{}", status_lines(&fetch(nodes)?).join("\n"));
             Ok(())
         }
-        Command::On => set(nodes, &Order::SetBalance { on: true }, access),
-        Command::Off => set(nodes, &Order::SetBalance { on: false }, access),
+        Command::On => set(nodes, &OperatorCommand::SetBalance { on: true }, access),
+        Command::Off => set(nodes, &OperatorCommand::SetBalance { on: false }, access),
     }
 }
 
 /// Changes a load balancing setting. If that fails because an upgrade from 0.4.0 is unfinished, says so.
-pub(super) fn set(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
+pub(super) fn set(
+    nodes: &[String],
+    order: &OperatorCommand,
+    access: &Access,
+) -> Result<(), String> {
     give(nodes, order, access).map_err(|error| match layout(nodes) {
         // A new cluster cannot balance for a moment either, which must not hide a lack of credentials.
         Ok(layout) if layout.balancing.mode == Mode::Unavailable && !error.is_denied() => {

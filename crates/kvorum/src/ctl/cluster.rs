@@ -7,7 +7,9 @@ use clap::{Args, Subcommand};
 use kvorum_base::words::counted;
 use kvorum_secret::Secret;
 use kvorum_server::control::client::{self, Error};
-use kvorum_server::control::cluster::{Carried, ClusterLayout, ConfigInfo, Given, Issuer, Order};
+use kvorum_server::control::cluster::{
+    Carried, ClusterLayout, ConfigInfo, Given, Issuer, OperatorCommand,
+};
 use kvorum_server::control::health::group_name;
 use kvorum_server::control::status::{MoveStatus, ProcessStatus};
 use kvorum_server::credentials;
@@ -130,7 +132,7 @@ impl Access {
 pub(super) fn shards(named: &[String], command: Shards, access: &Access) -> Result<(), String> {
     let order = match command {
         Shards::List => return list_shards(&entrances(named)?, access),
-        Shards::Add { names, replicas } => Order::AddShards {
+        Shards::Add { names, replicas } => OperatorCommand::AddShards {
             names: match names.is_empty() {
                 true => vec![None],
                 false => names.into_iter().map(Some).collect(),
@@ -142,21 +144,23 @@ pub(super) fn shards(named: &[String], command: Shards, access: &Access) -> Resu
         },
         Shards::Remove { shard: shards } => {
             let nodes = entrances(named)?;
-            let mut orders = shards.into_iter().map(|shard| Order::RemoveShard { shard });
+            let mut orders = shards
+                .into_iter()
+                .map(|shard| OperatorCommand::RemoveShard { shard });
             return Ok(orders.try_for_each(|order| give(&nodes, &order, access))?);
         }
-        Shards::Move { slots, shard } => Order::MoveSlots {
+        Shards::Move { slots, shard } => OperatorCommand::MoveSlots {
             slots: runs(&slots)?,
             shard,
         },
-        Shards::Rebalance => Order::Rebalance,
+        Shards::Rebalance => OperatorCommand::Rebalance,
         Shards::Auto { setting } => {
-            let order = Order::SetAutoShards {
+            let order = OperatorCommand::SetAutoShards {
                 on: setting == "on",
             };
             return super::balance::set(&entrances(named)?, &order, access);
         }
-        Shards::Replicas { shard, replicas } => Order::SetReplicas { shard, replicas },
+        Shards::Replicas { shard, replicas } => OperatorCommand::SetReplicas { shard, replicas },
     };
     Ok(give(&entrances(named)?, &order, access)?)
 }
@@ -164,9 +168,9 @@ pub(super) fn shards(named: &[String], command: Shards, access: &Access) -> Resu
 pub(super) fn moves(nodes: &[String], command: &Moves, access: &Access) -> Result<(), String> {
     let order = match *command {
         Moves::List => return list_moves(nodes, access),
-        Moves::Cancel { id } => Order::CancelMove { id },
-        Moves::Limit { per_node: true, .. } => Order::LIMITS_PER_NODE,
-        Moves::Limit { moves, changes, .. } => Order::Configure { moves, changes },
+        Moves::Cancel { id } => OperatorCommand::CancelMove { id },
+        Moves::Limit { per_node: true, .. } => OperatorCommand::LIMITS_PER_NODE,
+        Moves::Limit { moves, changes, .. } => OperatorCommand::Configure { moves, changes },
     };
     Ok(give(nodes, &order, access)?)
 }
@@ -175,7 +179,7 @@ pub(super) fn primary(nodes: &[String], command: Primary, access: &Access) -> Re
     let Primary::Transfer { shard, node } = command;
     Ok(give(
         nodes,
-        &Order::TransferPrimary { shard, node },
+        &OperatorCommand::TransferPrimary { shard, node },
         access,
     )?)
 }
@@ -222,7 +226,11 @@ fn list_shards(nodes: &[String], access: &Access) -> Result<(), String> {
 const GIVES_MAX: usize = 3;
 
 /// Submits an admin request, and prints the reply and a note on the work that remains.
-pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(), Error> {
+pub(super) fn give(
+    nodes: &[String],
+    order: &OperatorCommand,
+    access: &Access,
+) -> Result<(), Error> {
     let carried = submit(nodes, order, access)?;
     match access.json {
         true => print_json(&carried)?,
@@ -236,7 +244,11 @@ pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(
 
 /// Submits an admin request through any node that accepts it. The request has an idempotency token, so it can
 /// be retried after an unknown outcome, and is executed once.
-pub(super) fn submit(nodes: &[String], order: &Order, access: &Access) -> Result<Carried, Error> {
+pub(super) fn submit(
+    nodes: &[String],
+    order: &OperatorCommand,
+    access: &Access,
+) -> Result<Carried, Error> {
     let secret = access.secret()?;
     let secret = secret.as_ref();
     let nothing = serde_json::json!({});
@@ -262,7 +274,7 @@ pub(super) fn submit(nodes: &[String], order: &Order, access: &Access) -> Result
 }
 
 /// Returns a note on the work that remains after the shard manager has recorded `order`.
-fn outstanding(nodes: &[String], order: &Order) -> Option<String> {
+fn outstanding(nodes: &[String], order: &OperatorCommand) -> Option<String> {
     // Warn if the change needs more nodes than there are, since it would wait for ever.
     let shortage = |layout: &ClusterLayout, without: Option<u64>, replicas: u8| {
         let able = layout.nodes.iter();
@@ -279,7 +291,7 @@ fn outstanding(nodes: &[String], order: &Order) -> Option<String> {
         }
     };
     Some(match *order {
-        Order::DrainNode {
+        OperatorCommand::DrainNode {
             node,
             draining: true,
         } => {
@@ -295,19 +307,19 @@ fn outstanding(nodes: &[String], order: &Order) -> Option<String> {
                 shortage(&layout, Some(node), replicas.unwrap_or(0))
             )
         }
-        Order::SetReplicas { replicas, .. } => format!(
+        OperatorCommand::SetReplicas { replicas, .. } => format!(
             "Only the order is recorded: 'kvorum ctl shards list' shows the replicas.{}",
             layout(nodes).map_or_else(
                 |_| String::new(),
                 |layout| shortage(&layout, None, replicas)
             )
         ),
-        Order::RemoveShard { .. } => {
+        OperatorCommand::RemoveShard { .. } => {
             "The shard holds its keys until 'kvorum ctl shards list' shows it \
             without slots. Keep its nodes running."
                 .to_owned()
         }
-        Order::CancelMove { .. } => {
+        OperatorCommand::CancelMove { .. } => {
             "A move that is in its last step finishes nevertheless: 'kvorum ctl \
             shards list' shows where the slots are once the move has ended."
                 .to_owned()

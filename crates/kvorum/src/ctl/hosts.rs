@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use kvorum_server::control::cluster::Order;
+use kvorum_server::control::cluster::OperatorCommand;
 use kvorum_server::control::health::named;
 
 use super::MANAGER;
@@ -64,15 +64,18 @@ pub(super) fn drain(
         ));
     }
     for (done, &node) in nodes.iter().enumerate() {
-        submit(&entrances, &Order::DrainNode { node, draining }, access).map_err(
-            |why| match done {
-                0 => why.to_string(),
-                _ => format!(
-                    "{why}. The order holds for {} so far: repeat the command",
-                    named("node", &nodes[..done])
-                ),
-            },
-        )?;
+        submit(
+            &entrances,
+            &OperatorCommand::DrainNode { node, draining },
+            access,
+        )
+        .map_err(|why| match done {
+            0 => why.to_string(),
+            _ => format!(
+                "{why}. The order holds for {} so far: repeat the command",
+                named("node", &nodes[..done])
+            ),
+        })?;
     }
     match access.json {
         true => print_json(&serde_json::json!({ "text": "done", "nodes": nodes }))?,

@@ -205,7 +205,7 @@ fn follow(
     options: &Options,
     order: import::Options,
 ) -> Result<Report, String> {
-    let order = follow::Order {
+    let order = follow::FollowOptions {
         from: from.clone(),
         tls: source_tls(from, options)?,
         options: order,

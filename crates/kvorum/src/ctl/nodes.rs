@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use kvorum_base::words::counted;
-use kvorum_server::control::cluster::Order;
+use kvorum_server::control::cluster::OperatorCommand;
 
 use super::cluster::{Access, give, print_json};
 use super::survey::Survey;
@@ -54,7 +54,7 @@ pub(super) fn run(named: &[String], command: &Nodes, access: &Access) -> Result<
             note_shared_address(&survey, node);
             Ok(give(
                 &entrances,
-                &Order::DrainNode { node, draining },
+                &OperatorCommand::DrainNode { node, draining },
                 access,
             )?)
         }
@@ -103,7 +103,7 @@ fn remove(
     if let Some(running) = running.filter(|_| entrances.len() > 1) {
         entrances.retain(|http| *http != running.http);
     }
-    give(&entrances, &Order::RemoveNode { node }, access)?;
+    give(&entrances, &OperatorCommand::RemoveNode { node }, access)?;
     if let Some(status) = running.and_then(|running| running.status.as_ref()) {
         eprintln!(
             "Node {node} still runs at {} (pid {}). Stop it.",

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
-use kvorum_server::control::cluster::paused::{Order, PATH, Report, Step};
+use kvorum_server::control::cluster::paused::{PATH, PausedRequest, Report, Step};
 use kvorum_server::crashes::{Crash, Record, Stage};
 
 use super::cluster::{Access, print_json};
@@ -110,7 +110,7 @@ impl<'a> Nodes<'a> {
                 None => client::post(
                     &answer.http,
                     PATH,
-                    &Order { node, step: None },
+                    &PausedRequest { node, step: None },
                     secret.as_ref(),
                 )
                 .map_err(String::from),
@@ -192,7 +192,7 @@ impl<'a> Nodes<'a> {
     }
 
     fn order(&self, node: u64, step: Step, crash: &Crash) -> Result<Report, String> {
-        let order = Order {
+        let order = PausedRequest {
             node,
             step: Some((step, crash.clone())),
         };

@@ -10,7 +10,7 @@ use kvorum_base::words::counted;
 use kvorum_client::Runtime;
 use kvorum_client::credentials::login_of_operator;
 use kvorum_secret::to_hex;
-use kvorum_server::control::cluster::Order;
+use kvorum_server::control::cluster::OperatorCommand;
 use kvorum_server::control::status::ranges::{RangeInfo, text_of};
 use kvorum_transfer::Nodes;
 
@@ -93,7 +93,7 @@ pub(super) fn run(named: &[String], options: &Options, access: &Access) -> Resul
             let (slots, shard) = (vec![(slot, slot)], shard.clone());
             return Ok(give(
                 &entrances,
-                &Order::MoveSlots { slots, shard },
+                &OperatorCommand::MoveSlots { slots, shard },
                 access,
             )?);
         }

@@ -14,7 +14,7 @@ use kvorum_base::words::counted;
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
 use kvorum_server::control::cluster::recover::{PARDON_PATH, PATH, Pardon, RecoverManager};
-use kvorum_server::control::cluster::{Carried, ClusterLayout, Given, Order};
+use kvorum_server::control::cluster::{Carried, ClusterLayout, Given, OperatorCommand};
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
 use serde::Serialize;
 
@@ -436,7 +436,7 @@ fn recover(
                 client::post(&left.http, PATH, &order, secret)
             }
             number => {
-                let order = Order::Recover {
+                let order = OperatorCommand::Recover {
                     shard: number.to_string(),
                     node: left.node,
                     term: group.term(),

@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
-use kvorum_server::control::cluster::secret::{Order, PATH, Taken};
+use kvorum_server::control::cluster::secret::{PATH, RotationRequest, Taken};
 use kvorum_server::credentials;
 use kvorum_server::secrets::{Secrets, Step, fingerprint};
 
@@ -181,7 +181,7 @@ impl Change<'_> {
             .parse()
             .is_ok_and(|address: SocketAddr| address.ip().is_loopback());
         let is_safe = is_here || kvorum_tls::of_process().is_on();
-        let order = Order {
+        let order = RotationRequest {
             step,
             fingerprint: fingerprint(&self.new),
             overrides: !self.waits,

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use kvorum_base::words::counted;
 use kvorum_server::control::cluster::together::BundleInfo;
-use kvorum_server::control::cluster::{ClusterLayout, Order};
+use kvorum_server::control::cluster::{ClusterLayout, OperatorCommand};
 
 use super::cluster::{Access, give, layout, print_json, runs_text};
 
@@ -23,9 +23,9 @@ pub(super) enum Together {
 pub(super) fn run(nodes: &[String], command: &Together, access: &Access) -> Result<(), String> {
     let order = match command {
         Together::List => return list(&layout(nodes)?, access),
-        Together::On => Order::SetTogether { on: true },
-        Together::Off => Order::SetTogether { on: false },
-        Together::Forget => Order::ForgetTogether,
+        Together::On => OperatorCommand::SetTogether { on: true },
+        Together::Off => OperatorCommand::SetTogether { on: false },
+        Together::Forget => OperatorCommand::ForgetTogether,
     };
     Ok(give(nodes, &order, access)?)
 }

@@ -8,7 +8,7 @@ use kvorum_client::Runtime;
 use kvorum_client::credentials::login_of_operator;
 use kvorum_kv::catalog::STANDBY_WRITER;
 use kvorum_kv::{Catalog, Rule};
-use kvorum_node::upgrade::{LEVEL_HOLDS, Order, ROW};
+use kvorum_node::upgrade::{LEVEL_HOLDS, ROW, UpgradeDecision};
 use kvorum_transfer::Nodes;
 use serde::Serialize;
 
@@ -104,7 +104,7 @@ fn hold(named: &[String], before: &Report) -> Result<Report, String> {
                 .to_owned(),
         );
     }
-    catalog(named, Some(Order::Hold))?;
+    catalog(named, Some(UpgradeDecision::Hold))?;
     // Wait until all nodes know of the hold. Then `report` shows whether the feature level rose before it.
     let report = wait(
         named,
@@ -143,7 +143,7 @@ fn finish(named: &[String], before: &Report) -> Result<Report, String> {
         });
     }
     if before.has_catalog() {
-        catalog(named, Some(Order::Finish(newest)))?;
+        catalog(named, Some(UpgradeDecision::Finish(newest)))?;
     } else if before.held {
         return Err(
             "at level 1 the hold is a flag: restart the nodes without --hold-upgrade".to_owned(),
@@ -159,11 +159,11 @@ fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
     if !report.has_catalog() || report.holders().next().is_some() {
         return Ok(false);
     }
-    Ok(Order::of(&catalog(named, None)?) == Some(Order::Hold))
+    Ok(UpgradeDecision::of(&catalog(named, None)?) == Some(UpgradeDecision::Hold))
 }
 
 /// Stores the request to hold or finish the upgrade, if given, and returns the cluster's replicated settings.
-fn catalog(named: &[String], order: Option<Order>) -> Result<Catalog, String> {
+fn catalog(named: &[String], order: Option<UpgradeDecision>) -> Result<Catalog, String> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login_of_operator()))?;
     // A standby cluster refuses ordinary clients, so use the special client name that it accepts.

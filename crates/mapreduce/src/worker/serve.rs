@@ -54,13 +54,13 @@ pub(crate) enum AtEnd {
     Return,
 }
 
-struct Shared {
+struct WorkerState {
     stream: Mutex<Stream>,
     at_work: Mutex<Option<(AttemptId, Arc<Pulse>)>>,
     over: AtomicBool,
 }
 
-impl Shared {
+impl WorkerState {
     fn say(&self, message: &ToCoordinator) -> std::io::Result<()> {
         let mut stream = self.stream.lock().unwrap_or_else(PoisonError::into_inner);
         wire::send(&mut *stream, message)
@@ -198,7 +198,7 @@ pub(crate) fn session(
         stream,
         mut reader,
     } = joined;
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(WorkerState {
         stream: Mutex::new(stream),
         at_work: Mutex::new(None),
         over: AtomicBool::new(false),
@@ -234,7 +234,7 @@ pub(crate) fn session(
 /// Reads the coordinator's messages until the connection ends. Returns true if one said that the job is over.
 fn receive(
     reader: &mut BufReader<Stream>,
-    shared: &Shared,
+    shared: &WorkerState,
     station: &Station,
     tasks: &Sender<ToWorker>,
     timeout: Duration,
@@ -281,7 +281,7 @@ fn insist(pulse: Arc<Pulse>, timeout: Duration) {
     });
 }
 
-fn renew(shared: &Shared, pause: Duration) {
+fn renew(shared: &WorkerState, pause: Duration) {
     loop {
         std::thread::sleep(pause.max(Duration::from_millis(5)));
         if shared.is_over() {
@@ -304,7 +304,7 @@ fn work(
     job: &Job,
     apps: &[App],
     station: &Station,
-    shared: &Shared,
+    shared: &WorkerState,
     orders: &Receiver<ToWorker>,
 ) -> Result<()> {
     loop {

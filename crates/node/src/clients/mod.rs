@@ -177,14 +177,14 @@ const PIPELINED_COUNT: &str = "ERR this script computes the name of PUBLISH or P
 
 /// The reply that a cluster client gets while no primary is known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum NoPrimaryReply {
+pub(crate) enum NoPrimary {
     /// A redirect to this same node, which delays the retry. Clients handle that better than an error.
     ComeBack,
     /// An error: the request has waited long enough, or the node cannot hold it.
     Fail,
 }
 
-impl NoPrimaryReply {
+impl NoPrimary {
     /// Returns a redirect to the primary. If none is known, a cluster client gets the reply that `self`
     /// names, and a proxied request gets an error, after which the proxy retries.
     pub(crate) fn redirect(

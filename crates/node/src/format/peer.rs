@@ -164,7 +164,8 @@ pub enum PeerMessage {
     Move(MoveMessage),
     /// A replica's request to its primary.
     ReplicaRequest(ReplicaRequestId, ReplicaRequestKind),
-    /// The answer to [`ReplicaRequestKind::ReadIndex`]: an index that covers all that was committed when the request came.
+    /// The answer to [`ReplicaRequestKind::ReadIndex`]: an index that covers all that was committed when the
+    /// request came.
     ReadIndex(ReplicaRequestId, Index),
     /// A message to or from the shard manager's primary.
     Manager(ManagerMessage),

@@ -36,7 +36,7 @@ use kvorum_raft::{self as raft, Persist};
 use kvorum_shard::Summary;
 
 use crate::bugs;
-use crate::clients::{Clients, NoPrimaryReply};
+use crate::clients::{Clients, NoPrimary};
 use crate::effect::Effect;
 use crate::env::Env;
 use crate::eviction::Eviction;
@@ -430,7 +430,7 @@ impl Replica {
         if !leading && env.config.planted.has(bugs::DEPOSED_REDIRECTS) {
             let pending = self.requests.batches.take_all_pending();
             self.raft
-                .redirect(&pending, NoPrimaryReply::ComeBack, env, &mut shared.out);
+                .redirect(&pending, NoPrimary::ComeBack, env, &mut shared.out);
         }
     }
 
@@ -479,12 +479,7 @@ impl Replica {
     }
 
     /// Fails all waiting writes: proposed ones with an unknown outcome, the others as certainly not done.
-    pub(crate) fn give_up_writes(
-        &mut self,
-        no_primary: NoPrimaryReply,
-        env: &Env,
-        shared: &mut Shared,
-    ) {
+    pub(crate) fn give_up_writes(&mut self, no_primary: NoPrimary, env: &Env, shared: &mut Shared) {
         self.loans
             .refuse_waiting(&self.raft, no_primary, env, &mut shared.out);
         let unknown = self.requests.batches.take_all_pending();
@@ -495,7 +490,7 @@ impl Replica {
 
     /// Answers or redirects all waiting clients before the replica is deleted.
     pub(crate) fn dismiss(&mut self, env: &Env, shared: &mut Shared) {
-        self.give_up_writes(NoPrimaryReply::ComeBack, env, shared);
+        self.give_up_writes(NoPrimary::ComeBack, env, shared);
         self.requests.give_up_reads(&mut shared.out);
         shared.peers.local_primaries.remove(&self.id);
         shared.out.groups_changed = true;

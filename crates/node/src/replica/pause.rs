@@ -11,7 +11,7 @@ use kvorum_base::Index;
 use kvorum_shard::precautions::{LogPosition, concerns_other_shards, may_borrow};
 
 use super::Replica;
-use crate::clients::NoPrimaryReply;
+use crate::clients::NoPrimary;
 use crate::env::Env;
 use crate::log::Log;
 use crate::shared::Shared;
@@ -30,7 +30,7 @@ impl Replica {
         if paused_at.is_some() && self.executor.has_state() {
             // Fail the waiting writes. Otherwise, if the operator skipped a command, the later replies would
             // go to the wrong clients.
-            self.give_up_writes(NoPrimaryReply::ComeBack, env, shared);
+            self.give_up_writes(NoPrimary::ComeBack, env, shared);
             self.executor.unborrowed_at = self.unborrowed_at();
             if self.unload(shared) {
                 self.raft.step_down();

@@ -21,7 +21,7 @@ use super::leader::loans::primary::Primary;
 use super::leader::moves::Mover;
 use super::requests::batch::{OpenBatch, PendingBatch};
 use crate::bugs;
-use crate::clients::NoPrimaryReply;
+use crate::clients::NoPrimary;
 use crate::config::{batch_bytes, command_bytes_max};
 use crate::env::Env;
 use crate::format::entry::EntryBuilder;
@@ -61,12 +61,8 @@ impl Replica {
         if !self.leading() {
             // While no primary is known, the batches wait for one or for their deadline.
             if self.raft.primary().is_some() {
-                self.requests.refuse_unproposed(
-                    &self.raft,
-                    NoPrimaryReply::ComeBack,
-                    env,
-                    &mut shared.out,
-                );
+                let out = &mut shared.out;
+                (self.requests).refuse_unproposed(&self.raft, NoPrimary::ComeBack, env, out);
             }
             return;
         }
@@ -121,12 +117,8 @@ impl Replica {
                     self.requests.batches.proposed(pending, env.now());
                 }
                 Err(_) => {
-                    self.raft.redirect(
-                        &batch.replies,
-                        NoPrimaryReply::ComeBack,
-                        env,
-                        &mut shared.out,
-                    );
+                    self.raft
+                        .redirect(&batch.replies, NoPrimary::ComeBack, env, &mut shared.out);
                 }
             }
         }

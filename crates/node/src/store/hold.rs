@@ -20,7 +20,7 @@ use crate::bugs;
 use crate::config::Config;
 use crate::format::peer::Hold;
 use crate::peers::Peers;
-use crate::upgrade::{LEVEL_HOLDS, Order};
+use crate::upgrade::{LEVEL_HOLDS, UpgradeDecision};
 
 #[derive(Debug)]
 pub(crate) struct UpgradeHold {
@@ -50,9 +50,9 @@ impl UpgradeHold {
         }
         let own = groups.summaries().map(|state| &**state.catalog());
         let newest = own.chain([known]).max_by_key(|catalog| catalog.version());
-        let is_held = match newest.and_then(Order::of) {
-            Some(Order::Hold) => true,
-            Some(Order::Finish(level)) if level >= level_max => false,
+        let is_held = match newest.and_then(UpgradeDecision::of) {
+            Some(UpgradeDecision::Hold) => true,
+            Some(UpgradeDecision::Finish(level)) if level >= level_max => false,
             _ => config.holds_upgrade,
         };
         let manager = groups.by_id(MANAGER);

@@ -27,7 +27,6 @@ use kvorum_base::{
 };
 use kvorum_front::policy::Policies;
 use kvorum_front::{self as front, LinkKeys, PortMode};
-use kvorum_manager as cluster;
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::format::entry::{self, EntryBuilder};
 use kvorum_node::format::patch::Progress;
@@ -683,7 +682,7 @@ fn a_dead_node_is_not_asked_to_lead() {
     let (dead, primary) = (NodeId(1), NodeId(2));
     let replicas = (1..=3).map(|node| (ReplicaId(node), NodeId(node)));
     let mut manager = Manager::with_shard(3, replicas.collect());
-    manager.apply(cluster::Command::Transfer {
+    manager.apply(kvorum_manager::Command::Transfer {
         group: GROUP,
         to: ReplicaId(dead.get()),
     });

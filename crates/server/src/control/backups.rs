@@ -18,10 +18,10 @@ use kvorum_client::Login;
 use kvorum_kv::catalog::Catalog;
 use kvorum_transfer::backup::record::for_all_to_read;
 pub use kvorum_transfer::backup::record::{Failure, Good, Record, is_late};
-use kvorum_transfer::backup::{self, Audit, Order, Retention};
+use kvorum_transfer::backup::{self, Audit, BackupRequest, Retention};
 use serde::{Deserialize, Serialize};
 
-use super::{Shared, lock};
+use super::{ControlState, lock};
 use crate::control::discovery::survey::connector;
 use crate::control::http::auth::unix_ms;
 
@@ -75,7 +75,7 @@ pub struct Backups {
 impl Backups {
     /// Returns the backup status; `None` in a standby cluster, or if no backup is scheduled or was tried.
     #[must_use]
-    pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
+    pub fn of(catalog: &Catalog, shared: &ControlState) -> Option<Self> {
         let (mut record, schedule) = (Record::of(catalog), shared.settings.backups.as_ref());
         // Also consider this node's own last backup failure. `record` is replicated state, so it lacks a
         // failure that happened while the cluster was unreachable.
@@ -139,7 +139,7 @@ fn is_in_future(ms: u64, now_ms: u64) -> bool {
 }
 
 /// Starts the thread that makes scheduled backups, if the node has a backup schedule.
-pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
+pub fn start(shared: &Arc<ControlState>) -> Result<(), String> {
     let (shared, Some(schedule)) = (Arc::clone(shared), shared.settings.backups.clone()) else {
         return Ok(());
     };
@@ -147,7 +147,7 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
         .map_err(|error| format!("cannot start a thread: {error}"))
 }
 
-fn follow(shared: &Shared, schedule: &Schedule) {
+fn follow(shared: &ControlState, schedule: &Schedule) {
     // Keep the time of the last backup locally too, in case the cluster fails to record a backup's outcome.
     let (mut scheduled_pause, mut repair_pause) = (Duration::ZERO, Duration::ZERO);
     let (mut ended, mut audit_due) = (Instant::now(), Instant::now() + AUDIT_PAUSE_MIN);
@@ -199,7 +199,7 @@ fn follow(shared: &Shared, schedule: &Schedule) {
 }
 
 /// Checks that the last backup and the change log after it are still stored, and reports missing files.
-fn audit(shared: &Shared, schedule: &Schedule, record: &Record) -> Audit {
+fn audit(shared: &ControlState, schedule: &Schedule, record: &Record) -> Audit {
     let Some(last) = schedule.last_of(record) else {
         return Audit::default();
     };
@@ -228,13 +228,13 @@ fn audit(shared: &Shared, schedule: &Schedule, record: &Record) -> Audit {
 
 /// Makes a backup, and returns a summary.
 fn back_up(
-    shared: &Shared,
+    shared: &ControlState,
     schedule: &Schedule,
     needs_base: bool,
     request: Option<u64>,
 ) -> Result<String, String> {
     let settings = &shared.settings;
-    let order = Order {
+    let order = BackupRequest {
         to: schedule.location.clone().into(),
         full: false,
         hold: match schedule.every <= HELD_INTERVAL_MAX {

@@ -13,7 +13,7 @@ use kvorum_kv::catalog::Catalog;
 use kvorum_transfer::journal::{self, Duty, Producer};
 use serde::{Deserialize, Serialize};
 
-use super::Shared;
+use super::ControlState;
 use crate::config::Settings;
 use crate::control::discovery::survey::connector;
 use crate::control::http::auth::unix_ms;
@@ -35,7 +35,7 @@ pub struct Journal {
 impl Journal {
     /// Returns the journal's status; `None` without `--journal-every`, and in a standby cluster.
     #[must_use]
-    pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
+    pub fn of(catalog: &Catalog, shared: &ControlState) -> Option<Self> {
         let producer = shared.producer.as_ref().filter(|_| !catalog.is_standby())?;
         Some(Self {
             producer: producer.status(),
@@ -59,7 +59,7 @@ pub(super) fn producer(settings: &Settings) -> Option<Arc<Producer>> {
 }
 
 /// Starts the thread that writes the journal, if `--journal-every` is set.
-pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
+pub fn start(shared: &Arc<ControlState>) -> Result<(), String> {
     let Some(producer) = shared.producer.clone() else {
         return Ok(());
     };
@@ -70,7 +70,7 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
 
 /// Returns the inputs for writing the journal; `None` if this node does not lead the shard manager, or the
 /// cluster is a standby.
-fn duty(shared: &Shared) -> Option<Duty> {
+fn duty(shared: &ControlState) -> Option<Duty> {
     let status = shared
         .managing()
         .filter(|status| status.standby.is_none())?;
@@ -93,8 +93,8 @@ fn duty(shared: &Shared) -> Option<Duty> {
 /// Starts a thread that calls `work` periodically, passing it a means to open connections to this cluster.
 pub(super) fn spawn(
     name: &str,
-    shared: &Arc<Shared>,
-    work: impl Fn(&Shared, &kvorum_transfer::Connector) + Send + 'static,
+    shared: &Arc<ControlState>,
+    work: impl Fn(&ControlState, &kvorum_transfer::Connector) + Send + 'static,
 ) -> Result<(), String> {
     let shared = Arc::clone(shared);
     let run = move || {

@@ -60,7 +60,7 @@ const STATUS_POLLS: u32 = 50;
 
 /// The state that the control thread shares with the rest of the process.
 #[derive(Debug)]
-pub struct Shared {
+pub struct ControlState {
     pub settings: Settings,
     pub metrics: Arc<Metrics>,
     pub dir: PathBuf,
@@ -125,7 +125,7 @@ pub enum Phase {
     Started(Manifest),
 }
 
-impl Shared {
+impl ControlState {
     /// Creates the state of a process that has just read its directory. The receiver yields the manifest once
     /// the node may start: immediately, or when `kvorum ctl init` commits.
     #[must_use]

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::journal::{age_of, spawn};
-use super::{Shared, lock};
+use super::{ControlState, lock};
 
 /// How long a standby cluster's node pauses its replication after `kvorum ctl` has taken over that job.
 const YIELD: Duration = Duration::from_secs(3);
@@ -66,7 +66,7 @@ pub(crate) struct Observed {
 impl Standby {
     /// Returns the standby status, or `None` if the cluster is no standby.
     #[must_use]
-    pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
+    pub fn of(catalog: &Catalog, shared: &ControlState) -> Option<Self> {
         let follower = catalog
             .is_standby()
             .then(|| shared.follower.status())?
@@ -116,7 +116,7 @@ impl Role {
 }
 
 /// Records and logs when the cluster opens, closes or becomes a standby, and when its replication pauses.
-pub fn observe(catalog: &Catalog, shared: &Shared) {
+pub fn observe(catalog: &Catalog, shared: &ControlState) {
     let (role, follower) = (Role::of(catalog), shared.follower.status());
     let mut seen = lock(&shared.observed);
     if let Some(follower) = follower.filter(|follower| follower.is_paused != seen.is_paused) {
@@ -158,7 +158,7 @@ pub fn closed_row(catalog: &Catalog) -> Option<String> {
 
 /// Returns the hex SHA-256 of this node's `--password`, the form used in ACL rules; empty if there is none.
 #[must_use]
-pub fn password_hash(shared: &Shared) -> String {
+pub fn password_hash(shared: &ControlState) -> String {
     let password = shared.settings.password.as_ref();
     password.map_or_else(String::new, |password| {
         kvorum_secret::to_hex(&Sha256::digest(password.as_bytes()))
@@ -167,7 +167,7 @@ pub fn password_hash(shared: &Shared) -> String {
 
 /// Starts a standby's replication, and its test writes to the backup location. Each has its own thread, since
 /// it may hang on an unreachable object store.
-pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
+pub fn start(shared: &Arc<ControlState>) -> Result<(), String> {
     if shared.settings.backups.is_some() {
         spawn("kvorum-place", shared, test_location)?;
     }
@@ -189,7 +189,7 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
 }
 
 /// Keeps testing that the backup location is writable, for as long as the cluster is a standby.
-fn test_location(shared: &Shared, connector: &Connector) {
+fn test_location(shared: &ControlState, connector: &Connector) {
     let is_standby = || lock(&shared.observed).role == Role::Standby;
     let mut pause = Duration::from_millis(500);
     while let Some(schedule) = shared.settings.backups.as_ref().filter(|_| is_standby()) {

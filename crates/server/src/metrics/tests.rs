@@ -7,7 +7,7 @@ use kvorum_node::status::CatchUpStatus;
 use super::*;
 use crate::control::standby::Role;
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus};
-use crate::router::http::Shared;
+use crate::router::http::RouterState;
 
 #[test]
 fn buckets_are_cumulative() {
@@ -161,7 +161,7 @@ fn the_manual_has_every_metric_and_no_other() {
     process::write(&mut of_node);
     crate::control::health::write_metrics(&[], &mut of_node);
     crate::control::data::balance::Balance::default().write_metrics(&mut of_node);
-    let router = Shared::new(false);
+    let router = RouterState::new(false);
     router.publish(kvorum_front::Status::default(), Role::default());
     router.write_metrics(&mut of_router);
     let (of_node, of_router) = (of_node.finish(), of_router.finish());

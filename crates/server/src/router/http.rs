@@ -28,7 +28,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// The state that the router's control thread shares with its event loop.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct RouterState {
     pub(crate) metrics: Arc<SocketMetrics>,
     /// Notified when the process is to shut down.
     pub(crate) stop: Notify,
@@ -37,7 +37,7 @@ pub(crate) struct Shared {
     role: Mutex<Role>,
 }
 
-impl Shared {
+impl RouterState {
     pub(crate) fn new(stop_with_stdin: bool) -> Self {
         Self {
             metrics: Arc::default(),
@@ -114,7 +114,7 @@ pub struct RouterReport {
 }
 
 pub(crate) fn start(
-    shared: Arc<Shared>,
+    shared: Arc<RouterState>,
     bound: Bound,
     logs: Logs,
     needs_login: bool,
@@ -130,7 +130,7 @@ pub(crate) fn start(
 }
 
 /// The liveness probe: succeeds while the router's event loop runs, even if the cluster is down.
-async fn healthz(State(shared): State<Arc<Shared>>) -> Response {
+async fn healthz(State(shared): State<Arc<RouterState>>) -> Response {
     match shared.published() {
         Some((when, _)) if when.elapsed() > SILENCE_MAX => (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -142,7 +142,7 @@ async fn healthz(State(shared): State<Arc<Shared>>) -> Response {
 }
 
 /// The readiness probe: succeeds if the router reaches nodes that serve clients.
-async fn readyz(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
+async fn readyz(State(shared): State<Arc<RouterState>>, uri: Uri) -> Response {
     let refusal = lock(&shared.role).refusal(uri.query());
     match shared.trouble().or(refusal.map(str::to_owned)) {
         None => (StatusCode::OK, "ready\n".to_owned()).into_response(),
@@ -150,7 +150,7 @@ async fn readyz(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
     }
 }
 
-async fn status(State(shared): State<Arc<Shared>>) -> Response {
+async fn status(State(shared): State<Arc<RouterState>>) -> Response {
     let trouble = shared.trouble();
     let status = shared.published().map(|(_, status)| status);
     axum::Json(RouterReport {
@@ -171,7 +171,7 @@ async fn status(State(shared): State<Arc<Shared>>) -> Response {
     .into_response()
 }
 
-async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
+async fn metrics(State(shared): State<Arc<RouterState>>) -> Response {
     let mut page = Page::default();
     shared.write_metrics(&mut page);
     metrics::process::write(&mut page);
@@ -180,7 +180,7 @@ async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
 
 /// Shuts down gracefully at the first SIGTERM or SIGINT (or, if configured, at the end of standard input),
 /// and immediately at the second.
-async fn watch_signals(shared: Arc<Shared>, logs: Logs) {
+async fn watch_signals(shared: Arc<RouterState>, logs: Logs) {
     let Some(mut signals) = Signals::listen(shared.stop_with_stdin) else {
         return;
     };

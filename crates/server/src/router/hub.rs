@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use kvorum_front::{Effect, Event, Front, PortMode, RouterCore};
 use tokio::task::AbortHandle;
 
-use super::http::Shared;
+use super::http::RouterState;
 use crate::control::standby::Role;
 use crate::sockets::accept::{Bound, accept_clients};
 use crate::sockets::{Host, Keeper, Options, Sockets, relay_input, run_driver, runtime, tick};
@@ -18,7 +18,7 @@ const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
 
 struct Hub {
     sockets: RefCell<Sockets<RouterCore>>,
-    shared: Arc<Shared>,
+    shared: Arc<RouterState>,
 }
 
 impl Host for RouterCore {
@@ -49,7 +49,7 @@ pub(crate) fn run(
     router: RouterCore,
     clients: Bound,
     options: Options,
-    shared: Arc<Shared>,
+    shared: Arc<RouterState>,
 ) -> io::Result<()> {
     let runtime = runtime()?;
     let end = runtime.block_on(async {

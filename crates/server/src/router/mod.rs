@@ -70,7 +70,7 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
     });
     let _allocator =
         Allocator::start(1, drop).map_err(|error| format!("cannot start a thread: {error}"))?;
-    let shared = Arc::new(http::Shared::new(settings.stop_with_stdin));
+    let shared = Arc::new(http::RouterState::new(settings.stop_with_stdin));
     http::start(shared.clone(), http, logs.clone(), settings.http_login)
         .map_err(|error| format!("cannot start the HTTP interface: {error}"))?;
     tracing::info!(

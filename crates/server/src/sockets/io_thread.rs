@@ -43,7 +43,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An instruction from the event loop about one connection.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum SocketCommand {
     Open(Stream),
     Write(OutBuf),
     /// Opens the input window: this many more bytes may be read.
@@ -63,7 +63,7 @@ pub(super) enum Report {
     /// This many more bytes were written to the socket.
     Written(usize),
     Failed,
-    /// The answer to [`Order::Recall`]; `None` if the thread keeps the socket.
+    /// The answer to [`SocketCommand::Recall`]; `None` if the thread keeps the socket.
     Recalled(Option<Box<Stream>>),
 }
 
@@ -73,7 +73,7 @@ pub(super) struct Reports {
     pub(super) bytes: Vec<u8>,
 }
 
-pub(super) type Orders = Vec<(ConnId, Order)>;
+pub(super) type Orders = Vec<(ConnId, SocketCommand)>;
 
 /// The event loop's handle on an I/O thread. The thread ends when it has executed its last instructions.
 #[derive(Debug)]
@@ -175,10 +175,10 @@ async fn report(
 }
 
 impl Connections {
-    fn carry_out(&mut self, shared: &Rc<RefCell<Self>>, conn: ConnId, order: Order) {
+    fn carry_out(&mut self, shared: &Rc<RefCell<Self>>, conn: ConnId, order: SocketCommand) {
         let at = conn.index as usize;
         match order {
-            Order::Open(Stream { reader, writer }) => {
+            SocketCommand::Open(Stream { reader, writer }) => {
                 let shared = shared.clone();
                 let read = poll_fn(move |context| shared.borrow_mut().poll_read(at, context));
                 self.open.resize_with(self.open.len().max(at + 1), || None);
@@ -196,10 +196,10 @@ impl Connections {
             }
             // Ignore an instruction for a socket that this thread has meanwhile returned to the event loop.
             _ if !matches!(self.open.get(at), Some(Some(open)) if open.conn == conn) => {}
-            Order::Recall if self.get(at).writing.is_some() => {
+            SocketCommand::Recall if self.get(at).writing.is_some() => {
                 self.report(at, Report::Recalled(None));
             }
-            Order::Recall => {
+            SocketCommand::Recall => {
                 let Connection {
                     reader,
                     writer,
@@ -211,8 +211,10 @@ impl Connections {
                 self.batch.reports.push((conn, Report::Recalled(stream)));
                 self.wakeup.notify();
             }
-            Order::Write(out) if self.get(at).writing.is_some() => self.get(at).out.append(out),
-            Order::Write(out) => {
+            SocketCommand::Write(out) if self.get(at).writing.is_some() => {
+                self.get(at).out.append(out);
+            }
+            SocketCommand::Write(out) => {
                 self.get(at).out = out;
                 if !self.write(at) {
                     let shared = shared.clone();
@@ -220,7 +222,7 @@ impl Connections {
                     self.get(at).writing = Some(spawn_local(write).abort_handle());
                 }
             }
-            Order::Read(bytes) => {
+            SocketCommand::Read(bytes) => {
                 self.get(at).readable_bytes += bytes;
                 self.get(at)
                     .waiting_reader
@@ -228,7 +230,7 @@ impl Connections {
                     .into_iter()
                     .for_each(Waker::wake);
             }
-            Order::Close => self.open[at]
+            SocketCommand::Close => self.open[at]
                 .take()
                 .expect("an open connection")
                 .close(&mut self.closing),

@@ -12,7 +12,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::demand::Demand;
 use super::io_thread::{
-    IoThread, OUTPUT_WINDOW_BYTES, Order, Orders, Report, Reports, WINDOW_STEP_BYTES,
+    IoThread, OUTPUT_WINDOW_BYTES, Orders, Report, Reports, SocketCommand, WINDOW_STEP_BYTES,
 };
 use super::read::read;
 use super::table::{Handed, Socket, SocketId, SocketOwner};
@@ -86,7 +86,7 @@ impl IoThreads {
             writable_bytes: OUTPUT_WINDOW_BYTES,
             ..Handed::default()
         };
-        self.order(&handed, Order::Open(stream));
+        self.order(&handed, SocketCommand::Open(stream));
         Socket::at(SocketOwner::Thread(handed))
     }
 
@@ -105,7 +105,7 @@ impl IoThreads {
     }
 
     #[inline]
-    pub(super) fn order(&mut self, socket: &Handed, order: Order) {
+    pub(super) fn order(&mut self, socket: &Handed, order: SocketCommand) {
         self.threads[socket.thread].1.push((socket.conn, order));
     }
 
@@ -175,7 +175,7 @@ impl<H: Host> Sockets<H> {
             let socket = self.table.get(SocketId::Client(conn)).expect("just seen");
             if let SocketOwner::Thread(handed) = &mut socket.owner {
                 handed.is_recalled = true;
-                self.io.order(handed, Order::Recall);
+                self.io.order(handed, SocketCommand::Recall);
             } else {
                 self.io.take_over(conn, socket);
             }
@@ -270,7 +270,7 @@ impl<H: Host> Sockets<H> {
         handed.taken_bytes += data.len();
         if handed.taken_bytes >= WINDOW_STEP_BYTES {
             let bytes = std::mem::take(&mut handed.taken_bytes);
-            self.io.order(handed, Order::Read(bytes));
+            self.io.order(handed, SocketCommand::Read(bytes));
         }
         if !data.is_empty() {
             self.step(Event::Bytes { conn, data });

@@ -43,7 +43,7 @@ use crate::metrics::front::SocketMetrics;
 use crate::secrets::Secrets;
 use crate::usage;
 pub(crate) use access::link_keys;
-use io_thread::Order;
+use io_thread::SocketCommand;
 use io_threads::IoThreads;
 pub(crate) use io_threads::relay_input;
 pub(crate) use runtime::{run_driver, runtime};
@@ -234,7 +234,7 @@ impl<H: Host> Sockets<H> {
     /// Closes a socket and tells the node or router, at most once. Only dialled sockets report `reason`.
     fn close(&mut self, id: SocketId, reason: &str) {
         match self.table.remove(id).map(|socket| socket.owner) {
-            Some(SocketOwner::Thread(handed)) => self.io.order(&handed, Order::Close),
+            Some(SocketOwner::Thread(handed)) => self.io.order(&handed, SocketCommand::Close),
             None if !self.finish_internal(id) => return,
             Some(SocketOwner::Here(_)) | None => {}
         }

@@ -12,7 +12,7 @@ use kvorum_base::ConnId;
 use kvorum_front::Event;
 use kvorum_resp::OutBuf;
 
-use super::io_thread::Order;
+use super::io_thread::SocketCommand;
 use super::table::{SocketId, SocketOwner};
 use super::wire::{CLOSE_TIMEOUT, write_all};
 use super::{Host, Keeper, Sockets};
@@ -71,7 +71,7 @@ impl<H: Host> Sockets<H> {
                 if !part.is_empty() {
                     count(part.len());
                     handed.writable_bytes -= part.len();
-                    self.io.order(handed, Order::Write(part));
+                    self.io.order(handed, SocketCommand::Write(part));
                 }
                 !out.is_empty()
             }

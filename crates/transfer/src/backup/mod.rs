@@ -30,7 +30,7 @@ pub(crate) use self::retention::is_sharp_drop;
 pub use self::retention::{Peak, Retention};
 pub(crate) use self::times::since_of;
 pub use self::times::{name_of_moment, time_of, until_of};
-pub use self::write::{Made, Order, make, request_base};
+pub use self::write::{BackupRequest, Made, make, request_base};
 use crate::error::{Result, failed};
 use crate::progress::Progress;
 

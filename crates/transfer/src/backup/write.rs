@@ -42,7 +42,7 @@ const FILE_BYTES: u64 = 256 << 20;
 const POLL: Duration = Duration::from_millis(500);
 
 /// A request for a backup, from an operator or a schedule.
-pub struct Order {
+pub struct BackupRequest {
     pub to: PathBuf,
     /// True to write all keys, even if a differential backup is possible.
     pub full: bool,
@@ -111,7 +111,7 @@ impl Made {
 }
 
 /// Makes a backup, and records its outcome in the cluster's metadata.
-pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
+pub fn make(connector: &Connector, order: &BackupRequest) -> Result<Made> {
     let runtime = &Runtime::new()?;
     let (mut nodes, topology) = await_primaries(runtime, connector, order)?;
     let made = back_up(&mut nodes, connector, &topology, order);
@@ -157,7 +157,7 @@ pub fn request_base(connector: &Connector) -> Result<Option<u64>> {
 fn await_primaries<'a>(
     runtime: &'a Runtime,
     connector: &Connector,
-    order: &Order,
+    order: &BackupRequest,
 ) -> Result<(Nodes<'a>, Topology)> {
     let (began, mut is_told) = (Instant::now(), false);
     loop {
@@ -177,7 +177,7 @@ fn back_up(
     nodes: &mut Nodes<'_>,
     connector: &Connector,
     topology: &Topology,
-    order: &Order,
+    order: &BackupRequest,
 ) -> Result<Made> {
     let (began, not_made) = (Instant::now(), |why| format!("no backup was made: {why}"));
     let mut folder = open_location(nodes, topology, order).map_err(not_made)?;
@@ -257,7 +257,11 @@ fn conclude(folder: &mut Folder, backup: Backup, took: Duration, keep: Retention
 }
 
 /// Opens the backup location for writing, if this cluster may add a backup to it.
-fn open_location(nodes: &mut Nodes<'_>, topology: &Topology, order: &Order) -> Result<Folder> {
+fn open_location(
+    nodes: &mut Nodes<'_>,
+    topology: &Topology,
+    order: &BackupRequest,
+) -> Result<Folder> {
     let mut folder = Folder::for_writing(&order.to)?;
     let last = folder.backups.values().next_back();
     if let Some((last, every_ms)) = last.zip(order.every_ms) {
@@ -316,7 +320,12 @@ fn check_schedule(
 }
 
 /// Creates the manifest of a backup, without its files.
-fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &Order) -> Backup {
+fn list_of(
+    moment: Moment,
+    topology: &Topology,
+    last: Option<&Backup>,
+    order: &BackupRequest,
+) -> Backup {
     let mut missing = SlotSet::all();
     for view in &moment.views {
         missing.remove_all(&view.slots());
@@ -362,7 +371,7 @@ fn fill(
     nodes: &mut Nodes<'_>,
     catalog: &Catalog,
     location: &Location,
-    order: &Order,
+    order: &BackupRequest,
     parent: Option<&Backup>,
     logical_bytes: u64,
 ) -> Result<()> {

@@ -59,7 +59,7 @@ const STILL_WRITTEN: &str =
     "clients still write to the source. Stop them, and run the command again";
 const NO_PORT: &str = "--follow needs a one-Redis port or a router: name one with --to";
 
-pub struct Order {
+pub struct FollowOptions {
     pub from: Address,
     /// The encryption of the source's connections.
     pub tls: Tls,
@@ -84,10 +84,10 @@ pub struct Status {
     pub stale_keys: usize,
 }
 
-/// Follows the source until the process ends or, with [`Order::finish`], until both sides are compared.
+/// Follows the source until the process ends or, with [`FollowOptions::finish`], until the comparison.
 /// `tell` is called after each transaction, and several times a second while there are none.
 pub fn run(
-    mut order: Order,
+    mut order: FollowOptions,
     connector: &Connector,
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
@@ -117,7 +117,7 @@ pub fn run(
 fn keep_following(
     cluster: &mut Cluster<'_>,
     connector: &Connector,
-    order: &Order,
+    order: &FollowOptions,
     mut upstreams: Vec<Upstream>,
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
@@ -155,7 +155,7 @@ fn follow(
     cluster: &mut Cluster<'_>,
     connector: &Connector,
     ledger: &mut Ledger,
-    order: &Order,
+    order: &FollowOptions,
     upstreams: &[Upstream],
     may_resume: bool,
     tell: &mut dyn FnMut(Status),
@@ -188,7 +188,7 @@ fn follow(
 
 fn finish(
     mut follower: Follower<'_, '_>,
-    order: &Order,
+    order: &FollowOptions,
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
     // Wait only for the clients' writes to end. The replication stream may never go quiet, since keys keep

@@ -39,10 +39,10 @@ const LINE_BYTES_MAX: usize = 4096;
 
 /// The handle of the thread that receives the replication stream. It ends soon after this is dropped.
 #[derive(Clone)]
-pub(super) struct Receiver(Arc<Mutex<Shared>>);
+pub(super) struct Receiver(Arc<Mutex<Received>>);
 
 #[derive(Default)]
-pub(super) struct Shared {
+pub(super) struct Received {
     pub(super) spool: Spool,
     /// The source's replication id. It changes at a failover of the source, although the stream continues.
     pub(super) id: String,
@@ -81,7 +81,7 @@ impl Receiver {
         Ok((receiver, told.recv().expect("the thread does not panic")?))
     }
 
-    pub(super) fn shared(&self) -> MutexGuard<'_, Shared> {
+    pub(super) fn shared(&self) -> MutexGuard<'_, Received> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

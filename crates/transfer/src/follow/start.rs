@@ -6,7 +6,7 @@ use kvorum_base::name::{DATABASES, name_of};
 use kvorum_base::words::counted;
 use kvorum_client::{Request, Runtime};
 
-use super::Order;
+use super::FollowOptions;
 use super::feed::Feed;
 use super::field_expiry::FieldExpiries;
 use super::guard::refuse_writes;
@@ -39,7 +39,7 @@ const OVERWRITE: &str =
 
 pub(super) fn resume(
     cluster: &mut Cluster<'_>,
-    order: &Order,
+    order: &FollowOptions,
     upstreams: &[Upstream],
     stored: &Checkpoint,
 ) -> Result<(Vec<Feed>, Tracker)> {
@@ -81,7 +81,7 @@ pub(super) fn load(
     connector: &Connector,
     ledger: &mut Ledger,
     upstreams: &[Upstream],
-    order: &Order,
+    order: &FollowOptions,
 ) -> Result<(Vec<Feed>, Tracker)> {
     let (began, runtime, source) = (Instant::now(), cluster.runtime, &order.from.server);
     let earlier = ledger.current.clone();
@@ -167,7 +167,7 @@ fn receive(
 async fn read_indexes(
     import: &mut Import,
     upstreams: &[Upstream],
-    order: &Order,
+    order: &FollowOptions,
 ) -> Result<Indexes> {
     let mut indexes = Indexes::default();
     if import.report.take_back(indexes::IN_FILES) {
@@ -188,7 +188,7 @@ async fn read_indexes(
 fn check_overwrite(
     cluster: &mut Cluster<'_>,
     earlier: Option<&Checkpoint>,
-    order: &Order,
+    order: &FollowOptions,
     snapshots: Option<(&[Position], u64)>,
 ) -> Result<()> {
     let mut there = 0;

@@ -58,7 +58,7 @@ pub struct Producer {
     scratch: PathBuf,
     every: Duration,
     log: fn(&str),
-    shared: Mutex<Shared>,
+    shared: Mutex<ProducerState>,
 }
 
 /// Whether this node should currently write the cluster's journal of changes.
@@ -93,7 +93,7 @@ pub struct Status {
 }
 
 #[derive(Default, Debug)]
-struct Shared {
+struct ProducerState {
     status: Status,
     /// The number of the first batch after the journal's last gap. `base` is the number of the batch whose
     /// snapshot the last full backup shares.
@@ -241,7 +241,7 @@ impl Producer {
         sleep(pause);
     }
 
-    fn shared(&self) -> MutexGuard<'_, Shared> {
+    fn shared(&self) -> MutexGuard<'_, ProducerState> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

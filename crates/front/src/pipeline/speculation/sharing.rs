@@ -1,7 +1,7 @@
 //! Speculative runs that end at the same moment share one ReadIndex request at each replica.
 //!
-//! A round must begin after the runs that it confirms. The dispatcher sends a sub-request only once all runs that
-//! were due have ended. So until then further runs may join it, and no later one.
+//! A round must begin after the runs that it confirms. The dispatcher sends a sub-request only once all runs
+//! that were due have ended. So until then further runs may join it, and no later one.
 
 use std::collections::BTreeMap;
 

@@ -25,7 +25,7 @@ pub(crate) const AROUND_BYTES_MAX: usize = 5 + 1 + 3 * 9 + 1;
 
 /// The base timestamp and field names that the stream entries of one B-tree leaf share.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Shared<'a> {
+pub(crate) struct LeafBase<'a> {
     ms: u64,
     names: &'a [u8],
 }
@@ -34,7 +34,7 @@ fn number_in(packed: &mut &[u8]) -> u64 {
     Word::unpack(packed).integer().expect("a part of an id") as u64
 }
 
-impl<'a> Shared<'a> {
+impl<'a> LeafBase<'a> {
     /// Takes the id's milliseconds and the field names of a leaf's `first` entry, as the base for the others.
     pub(crate) fn of(first: &Element<'a>) -> Self {
         match first.rank {
@@ -152,7 +152,7 @@ pub(crate) fn record_of<'s>(id: Id, entry: &Element<'_>, scratch: &'s mut Vec<u8
 /// Packs valid encoded elements as one leaf of any length.
 pub(crate) fn packed(encoded: &[u8]) -> Vec<u8> {
     let (mut leaf, mut fields) = (Vec::new(), PackedFields::default());
-    let shared = Shared::default();
+    let shared = LeafBase::default();
     shared.pack(&mut leaf);
     for Record { key, value, .. } in Records::new(encoded) {
         let element = match key.strip_prefix(&[ENTRY]).and_then(numbers) {

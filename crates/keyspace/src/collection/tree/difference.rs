@@ -33,7 +33,7 @@ struct Placed<'a> {
 
 /// A range of elements that the old and the new tree share: its index in each, and its length.
 #[derive(Clone, Copy)]
-struct Shared {
+struct CommonRange {
     old: u64,
     new: u64,
     len: u64,
@@ -55,7 +55,7 @@ pub fn splices_within(old: Row<'_>, new: Row<'_>, compared_max: usize) -> VecDeq
             added: new_len,
         }]);
     }
-    let end = Shared {
+    let end = CommonRange {
         old: old_len,
         new: new_len,
         len: 0,
@@ -74,7 +74,7 @@ pub fn splices_within(old: Row<'_>, new: Row<'_>, compared_max: usize) -> VecDeq
 }
 
 /// Returns the ranges of elements whose tree nodes `old` and `new` share, in the order of `new`.
-fn shared(old: Row<'_>, new: Row<'_>) -> Vec<Shared> {
+fn shared(old: Row<'_>, new: Row<'_>) -> Vec<CommonRange> {
     let mut found = Vec::new();
     let mut olds = vec![Placed::root(old)];
     let mut news = vec![Placed::root(new)];
@@ -92,7 +92,7 @@ fn shared(old: Row<'_>, new: Row<'_>) -> Vec<Shared> {
                 };
                 let number = known[at].1;
                 is_shared[number] = true;
-                found.push(Shared {
+                found.push(CommonRange {
                     old: olds[number].start,
                     new: new.start,
                     len: new.len,

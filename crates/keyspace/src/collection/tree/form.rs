@@ -6,7 +6,7 @@
 use crate::collection::element::{Element, Rank};
 use crate::collection::encoding::Record;
 use crate::collection::score;
-use crate::collection::stream::packing::{self, Shared};
+use crate::collection::stream::packing::{self, LeafBase};
 use crate::collection::word::{self, PACKED_EXPIRY_BYTES, Word};
 use crate::position::{HASH_BYTES, Locator};
 
@@ -109,7 +109,7 @@ impl Form {
     pub(super) fn pack(
         self,
         element: &Element<'_>,
-        shared: Shared<'_>,
+        shared: LeafBase<'_>,
         locator: &Locator,
         out: &mut Vec<u8>,
     ) {
@@ -146,7 +146,7 @@ impl Form {
 
     /// Reads the first element and advances `packed` past it.
     #[inline(always)]
-    pub(super) fn unpack<'a>(self, shared: Shared<'a>, packed: &mut &'a [u8]) -> Element<'a> {
+    pub(super) fn unpack<'a>(self, shared: LeafBase<'a>, packed: &mut &'a [u8]) -> Element<'a> {
         let (rank, word) = (self.unpack_rank(packed), Word::unpack(packed));
         match self {
             Self::Values => Element::new(rank, Word::EMPTY, word),

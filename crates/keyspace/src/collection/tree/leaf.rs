@@ -15,7 +15,7 @@ use triomphe::Arc;
 
 use super::Form;
 use crate::collection::element::{Element, Rank};
-use crate::collection::stream::packing::Shared;
+use crate::collection::stream::packing::LeafBase;
 use crate::collection::word::Word;
 use crate::compaction::Compaction;
 use crate::limits::allocation_size;
@@ -105,7 +105,7 @@ impl Leaf {
 #[derive(Clone, Debug)]
 pub(crate) struct Elements<'a> {
     form: Form,
-    pub(super) shared: Shared<'a>,
+    pub(super) shared: LeafBase<'a>,
     /// The packed elements that the iterator has not yielded yet.
     pub(super) rest: &'a [u8],
 }
@@ -130,8 +130,8 @@ impl<'a> Elements<'a> {
     #[inline]
     pub(crate) fn new(form: Form, mut packed: &'a [u8]) -> Self {
         let shared = match form {
-            Form::Stream if !packed.is_empty() => Shared::unpack(&mut packed),
-            _ => Shared::default(),
+            Form::Stream if !packed.is_empty() => LeafBase::unpack(&mut packed),
+            _ => LeafBase::default(),
         };
         Self {
             form,

@@ -18,7 +18,7 @@ use super::sums::Side;
 use super::{Child, Form, NODE_CHILDREN_MAX, Node, ROOT_ELEMENTS_MAX, Sums, Tree};
 use super::{beginning_of_leaf, child_at, sums_of};
 use crate::collection::element::{Element, Rank};
-use crate::collection::stream::packing::Shared;
+use crate::collection::stream::packing::LeafBase;
 use crate::position::Locator;
 
 /// The initial capacity of a buffer: enough for most elements, so that it is allocated only once.
@@ -274,7 +274,7 @@ impl Splicing<'_, '_> {
         };
         let mut leaves = Vec::with_capacity(pieces);
         while let Some(first) = elements.first() {
-            let (shared, packed) = (Shared::of(first), &mut self.tools.packed);
+            let (shared, packed) = (LeafBase::of(first), &mut self.tools.packed);
             packed.clear();
             packed.reserve(bytes.min(LEAF_BYTES_MAX));
             if form == Form::Stream {

@@ -5,7 +5,7 @@ use crate::requests::one_view::{cluster, say};
 use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::{Client, Reply, ask, request};
-use crate::support::shared::{Shared, on_shared_cluster};
+use crate::support::shared::{SharedCluster, on_shared_cluster};
 
 /// Sends commands in one write, and returns their replies. Both are separated by semicolons.
 fn pipeline(client: &mut Client, lines: &str) -> String {
@@ -73,7 +73,7 @@ fn cluster_shards_names_each_primary_once_with_the_replicas_of_all_its_slots() {
 
 #[test]
 fn select_in_a_transaction_holds_only_if_it_runs() {
-    on_shared_cluster(|Shared { ports, .. }| {
+    on_shared_cluster(|SharedCluster { ports, .. }| {
         for &port in ports {
             let mut client = Client::connect(port).unwrap();
             for (lines, ending) in [
@@ -232,7 +232,7 @@ fn each_key_has_its_own_idle_time_without_a_policy() {
 #[test]
 #[ignore = "takes long"]
 fn a_stream_is_read_whole_at_every_port() {
-    on_shared_cluster(|Shared { ports, .. }| {
+    on_shared_cluster(|SharedCluster { ports, .. }| {
         let fill = "for i = 1, 12001 do redis.call('XADD', KEYS[1], i, 'f', 'v') end";
         for &port in ports {
             let mut client = Client::connect(port).unwrap();

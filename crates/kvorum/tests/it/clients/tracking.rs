@@ -13,7 +13,7 @@ use crate::requests::one_view::{cluster, say};
 use crate::support::nodes::{Node, cluster_of, primary, wait_for_newest_level};
 use crate::support::process::{TempDir, free_port, wait_for};
 use crate::support::resp::{Client, Reply, ok, request};
-use crate::support::shared::{Shared, on_shared_cluster};
+use crate::support::shared::{SharedCluster, on_shared_cluster};
 use crate::topology::bundles::bring_together;
 use crate::topology::moves::{orders, wait_until_settled};
 
@@ -58,7 +58,7 @@ fn play(scene: &str, port: u16) {
 
 #[test]
 fn a_change_invalidates_a_read_at_every_port() {
-    on_shared_cluster(|Shared { ports, .. }| {
+    on_shared_cluster(|SharedCluster { ports, .. }| {
         let mut other = Client::connect(ports[3]).unwrap();
         for &port in ports {
             let (mut client, key) = (tracking_client(port), format!("key{port}"));
@@ -98,7 +98,7 @@ fn redis_plays_the_scenes_and_takes_the_options_alike() {
 
 #[test]
 fn a_subscriber_of_version_2_gets_redirected_invalidations() {
-    on_shared_cluster(|Shared { ports, .. }| {
+    on_shared_cluster(|SharedCluster { ports, .. }| {
         for &port in ports {
             let [mut listener, mut reader, mut writer] =
                 [port; 3].map(|port| Client::connect(port).unwrap());

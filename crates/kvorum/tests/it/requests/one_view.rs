@@ -11,7 +11,7 @@ use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::Reply::{Integer, List};
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::retry::eventually_idempotent;
-use crate::support::shared::{Shared, on_shared_cluster};
+use crate::support::shared::{SharedCluster, on_shared_cluster};
 
 /// Three nodes and two routers, of which one lacks the secret and was told of one node; their ports.
 pub(crate) fn cluster(dir: &TempDir) -> (Vec<Node>, [Router; 2], Vec<u16>) {
@@ -41,7 +41,7 @@ fn connected(port: u16, line: &str) -> Client {
 
 #[test]
 fn a_message_from_any_port_reaches_the_listeners_at_all_ports() {
-    on_shared_cluster(|Shared { ports, .. }| {
+    on_shared_cluster(|SharedCluster { ports, .. }| {
         let mut listeners =
             Vec::from_iter(ports.iter().map(|port| connected(*port, "SUBSCRIBE news")));
         for port in ports {
@@ -56,7 +56,7 @@ fn a_message_from_any_port_reaches_the_listeners_at_all_ports() {
 
 #[test]
 fn any_port_lists_unblocks_and_kills_any_client() {
-    on_shared_cluster(|Shared { ports, .. }| {
+    on_shared_cluster(|SharedCluster { ports, .. }| {
         let mut ids = BTreeSet::new();
         for (at, from) in ports
             .iter()

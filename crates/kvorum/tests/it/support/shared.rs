@@ -12,7 +12,7 @@ use crate::support::process::TempDir;
 use crate::support::resp::{Client, Reply};
 
 /// Three nodes with three shards, and two routers.
-pub(crate) struct Shared {
+pub(crate) struct SharedCluster {
     pub(crate) nodes: Vec<Node>,
     /// The one-Redis ports of a router with the secret, of one without, and of the nodes.
     pub(crate) ports: Vec<u16>,
@@ -21,7 +21,7 @@ pub(crate) struct Shared {
     reaper: Child,
 }
 
-impl Shared {
+impl SharedCluster {
     fn start() -> Self {
         let dir = TempDir::new();
         let (nodes, routers, ports) = cluster(&dir);
@@ -49,7 +49,7 @@ impl Shared {
     }
 }
 
-impl Drop for Shared {
+impl Drop for SharedCluster {
     fn drop(&mut self) {
         let _ = self.reaper.kill();
         let _ = self.reaper.wait();
@@ -57,10 +57,10 @@ impl Drop for Shared {
 }
 
 /// Runs a test on the cluster. If it fails, the directory stays and the next test gets a new cluster.
-pub(crate) fn on_shared_cluster(test: impl FnOnce(&Shared)) {
-    static IDLE: Mutex<Option<Shared>> = Mutex::new(None);
+pub(crate) fn on_shared_cluster(test: impl FnOnce(&SharedCluster)) {
+    static IDLE: Mutex<Option<SharedCluster>> = Mutex::new(None);
     let mut idle = IDLE.lock().unwrap_or_else(PoisonError::into_inner);
-    let shared = idle.take().unwrap_or_else(Shared::start);
+    let shared = idle.take().unwrap_or_else(SharedCluster::start);
     println!("the shared cluster is in {}", shared.dir.path().display());
     test(&shared);
     let mut client = Client::connect(shared.ports[0]).expect("connected");

@@ -18,7 +18,7 @@ use crate::support::process::{TIMEOUT, TempDir, free_port, refused, succeeds, wa
 use crate::support::relay::{Relayed, id, others, relayed_of};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
 use crate::support::retry::eventually;
-use crate::support::shared::{Shared, on_shared_cluster};
+use crate::support::shared::{SharedCluster, on_shared_cluster};
 use crate::topology::cluster::Up;
 use crate::topology::moves::{layout, orders, wait_until_settled};
 use work::Work;
@@ -312,7 +312,7 @@ fn a_backup_has_the_other_shards(node: &Node, dir: &TempDir) {
 
 #[test]
 fn a_hash_of_eight_megabytes_is_renamed_through_all_shards() {
-    on_shared_cluster(|Shared { nodes, .. }| {
+    on_shared_cluster(|SharedCluster { nodes, .. }| {
         let mut client = connect(nodes[0].redis_port());
         let parts = || (0..16).map(|part| part * 500..(part + 1) * 500);
         let value = |field: u32| format!("{field:01000}");

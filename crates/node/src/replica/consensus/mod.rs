@@ -19,7 +19,7 @@ use kvorum_manager::Request;
 use kvorum_raft::{Body, Entry, Message, ProposeRefused, Raft};
 
 use super::executor::Executor;
-use crate::clients::NoPrimaryReply;
+use crate::clients::NoPrimary;
 use crate::effect::Level;
 use crate::env::Env;
 use crate::format::entry::{self, encode_request};
@@ -324,7 +324,7 @@ impl Consensus {
     pub(crate) fn redirect(
         &self,
         refused: &[ReplyTo],
-        no_primary: NoPrimaryReply,
+        no_primary: NoPrimary,
         env: &Env,
         out: &mut Outbox,
     ) {

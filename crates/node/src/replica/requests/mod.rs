@@ -15,7 +15,7 @@ use kvorum_shard::Draft;
 
 use super::consensus::Consensus;
 use super::executor::Executor;
-use crate::clients::NoPrimaryReply;
+use crate::clients::NoPrimary;
 use crate::env::Env;
 use crate::peers::Peers;
 use crate::turn::Outbox;
@@ -116,7 +116,7 @@ impl Requests {
             self.batches.recycle(ours.replies);
         }
         while let Some(replaced) = self.batches.take_replaced(entry.index, entry.term) {
-            raft.redirect(&replaced.replies, NoPrimaryReply::ComeBack, env, out);
+            raft.redirect(&replaced.replies, NoPrimary::ComeBack, env, out);
             self.batches.recycle(replaced.replies);
         }
     }
@@ -148,14 +148,14 @@ impl Requests {
         }
         let is_stuck = !raft.leading(executor) || executor.applied_tick() <= tick;
         if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {
-            self.refuse_unproposed(raft, NoPrimaryReply::Fail, env, out);
+            self.refuse_unproposed(raft, NoPrimary::Fail, env, out);
         }
     }
 
     pub(crate) fn refuse_unproposed(
         &mut self,
         raft: &Consensus,
-        no_primary: NoPrimaryReply,
+        no_primary: NoPrimary,
         env: &Env,
         out: &mut Outbox,
     ) {

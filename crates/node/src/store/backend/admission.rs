@@ -7,7 +7,8 @@ use kvorum_base::name::database_of;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, NodeId, Slot};
 use kvorum_front::{
-    Admission, Order, Origin, PortMode, Question, Reason, ReplyTo, Request, RequestRefusal,
+    Admission, Origin, PendingRequests, PortMode, Question, Reason, ReplyTo, Request,
+    RequestRefusal,
 };
 use kvorum_kv::burst::epoch;
 use kvorum_kv::ranges::NOT_IN_RANGES;
@@ -46,7 +47,7 @@ struct Route {
 }
 
 /// Returns the number of the write batch that holds a connection's last write to `group`; 0 for none.
-pub(super) fn last_write(order: Option<&Order>, group: GroupId) -> BatchNumber {
+pub(super) fn last_write(order: Option<&PendingRequests>, group: GroupId) -> BatchNumber {
     let found = order.and_then(|order| order.writes.iter().find(|(to, _)| *to == group));
     found.map_or(0, |(_, batch)| *batch)
 }
@@ -71,7 +72,11 @@ fn finds_nothing(group: &Replica, request: &Request<'_>, way: Way) -> bool {
 
 impl Store {
     #[inline]
-    pub(super) fn admit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
+    pub(super) fn admit(
+        &mut self,
+        request: &Request<'_>,
+        order: Option<&mut PendingRequests>,
+    ) -> Admission {
         if let Some(reason) = (self.lost.as_deref()).or(self.shared.peers.witness.suspension()) {
             return Admission::Refused(RequestRefusal::new(
                 Reason::Unavailable,
@@ -149,7 +154,7 @@ impl Store {
     pub(super) fn admit_to_slot(
         &mut self,
         request: &Request<'_>,
-        order: Option<&mut Order>,
+        order: Option<&mut PendingRequests>,
         slot: Slot,
         has_many_slots: bool,
     ) -> Admission {
@@ -168,7 +173,7 @@ impl Store {
     pub(super) fn admit_to_group(
         &mut self,
         request: &Request<'_>,
-        order: Option<&mut Order>,
+        order: Option<&mut PendingRequests>,
         at: usize,
         slot: Slot,
         has_many_slots: bool,
@@ -299,7 +304,7 @@ impl Store {
     fn take(
         &mut self,
         request: &Request<'_>,
-        order: Option<&mut Order>,
+        order: Option<&mut PendingRequests>,
         route: Route,
     ) -> Admission {
         let Route { at, slot, way, .. } = route;
@@ -372,7 +377,7 @@ impl Store {
         request: &Request<'_>,
         way: Way,
         to: ReplyTo,
-        mut order: Option<&mut Order>,
+        mut order: Option<&mut PendingRequests>,
         at: usize,
     ) -> Admission {
         let Replica {

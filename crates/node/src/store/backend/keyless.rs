@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use kvorum_base::{Slot, SlotSet};
-use kvorum_front::{Admission, Order, PortMode, Request, RequestRefusal};
+use kvorum_front::{Admission, PendingRequests, PortMode, Request, RequestRefusal};
 use kvorum_kv::mark::{self, MarkPause};
 use kvorum_kv::ranges::position_of;
 use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
@@ -46,7 +46,7 @@ impl Store {
     pub(super) fn admit_keyless(
         &mut self,
         request: &Request<'_>,
-        order: Option<&mut Order>,
+        order: Option<&mut PendingRequests>,
     ) -> Admission {
         let Operation { spec, args, .. } = *request.operation;
         if kvorum_kv::is_of_manager(spec) {
@@ -119,7 +119,7 @@ impl Store {
     fn admit_for_mark(
         &mut self,
         request: &Request<'_>,
-        order: Option<&mut Order>,
+        order: Option<&mut PendingRequests>,
         slot: Slot,
         pause: MarkPause,
     ) -> Admission {
@@ -153,7 +153,11 @@ impl Store {
 
     /// Admits a request to the shard manager's group. That group owns no slots, so a redirect to it names
     /// slot 0 as a placeholder. The node that receives the redirect does not cache it.
-    fn admit_to_manager(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
+    fn admit_to_manager(
+        &mut self,
+        request: &Request<'_>,
+        order: Option<&mut PendingRequests>,
+    ) -> Admission {
         let (slot, shared) = (Slot::default(), &self.shared);
         if let Some(at) = self.groups.iter().position(|group| group.id == MANAGER) {
             return self.admit_to_group(request, order, at, slot, false);

@@ -18,7 +18,7 @@ pub(crate) mod wait_command;
 
 use kvorum_base::{Slot, UnixMillis};
 use kvorum_front::{
-    Admission, Groups, LocalRead, Order, PortMode, Process, Request, RequestRefusal,
+    Admission, Groups, LocalRead, PendingRequests, PortMode, Process, Request, RequestRefusal,
 };
 use kvorum_kv::speculation::{self, CONFIRM};
 use kvorum_kv::{Demand, Keyspace, NO_VIEW, NodeCommand, Point, Run, Spec, WARM_KEYS_MAX, keys_of};
@@ -140,7 +140,7 @@ impl Groups for Store {
         }
     }
 
-    fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
+    fn submit(&mut self, request: &Request<'_>, order: Option<&mut PendingRequests>) -> Admission {
         match request.operation.spec.run {
             Run::Node(NodeCommand::Link) => self.admit_question(request),
             Run::Node(_) => (self.waits).begin(request, order.as_deref(), &self.groups, &self.env),

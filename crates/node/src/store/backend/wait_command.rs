@@ -4,7 +4,7 @@
 //! applications written for Redis send it anyway, and get a true answer.
 
 use kvorum_base::GroupId;
-use kvorum_front::{Admission, Front, Order, ReplyTo, Request};
+use kvorum_front::{Admission, Front, PendingRequests, ReplyTo, Request};
 
 use super::admission::last_write;
 use crate::env::Env;
@@ -31,7 +31,7 @@ impl Waits {
     pub(super) fn begin(
         &mut self,
         request: &Request<'_>,
-        order: Option<&Order>,
+        order: Option<&PendingRequests>,
         groups: &Replicas,
         env: &Env,
     ) -> Admission {

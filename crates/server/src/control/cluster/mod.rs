@@ -25,7 +25,7 @@ use kvorum_node::format::manager::Answer;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::{Shared, lock};
+use super::{ControlState, lock};
 use balancing::BalancingInfo;
 use shares::{Shares, length, shards_of};
 use together::TogetherInfo;
@@ -42,7 +42,7 @@ const SILENT_MS_MIN: u64 = 2000;
 /// An operator's command to the shard manager.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "kebab-case")]
-pub enum Order {
+pub enum OperatorCommand {
     /// Add shards; slots move to them gradually.
     AddShards {
         /// The names of the new shards; `None` gets a generated name.
@@ -122,7 +122,7 @@ pub struct Given {
     /// reply. Without a token, a repeated request is executed again.
     pub issuer: Option<u64>,
     #[serde(flatten)]
-    pub order: Order,
+    pub order: OperatorCommand,
 }
 
 /// An idempotency token for one admin request.
@@ -152,7 +152,7 @@ impl From<String> for Failure {
     }
 }
 
-impl Order {
+impl OperatorCommand {
     /// The admin request that makes the limits on concurrent slot moves and replica changes count for each
     /// node, instead of for the whole cluster.
     pub const LIMITS_PER_NODE: Self = Self::Configure {
@@ -288,7 +288,7 @@ fn replica_of(state: &State, shard: &str, node: u64) -> Result<(GroupId, Replica
     Ok((group, replica))
 }
 
-impl Shared {
+impl ControlState {
     /// Returns the newest state of the shard manager that this node holds.
     #[must_use]
     pub fn cluster(&self) -> Option<Arc<State>> {

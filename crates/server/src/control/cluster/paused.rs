@@ -7,7 +7,7 @@ use kvorum_node::{Control, Node};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use crate::control::Shared;
+use crate::control::ControlState;
 use crate::control::cluster::Failure;
 use crate::crashes::{Crash, Record, Records, Stage};
 use crate::mail::{Inspection, Mail};
@@ -16,7 +16,7 @@ pub const PATH: &str = "/api/v1/admin/paused";
 
 /// A request to one node about a command that crashes it.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Order {
+pub struct PausedRequest {
     /// The id of the node that must execute the request.
     pub node: u64,
     /// The action to take on the command. If `None`, the node only reports its state.
@@ -46,12 +46,12 @@ pub struct Report {
     pub members: Vec<u64>,
 }
 
-impl Shared {
+impl ControlState {
     /// Retries or skips a command that has crashed this node, as the operator has requested.
     ///
     /// # Errors
     /// If the step is not safe, or cannot be made durable.
-    pub async fn decide_paused(&self, order: Order) -> Result<Report, Failure> {
+    pub async fn decide_paused(&self, order: PausedRequest) -> Result<Report, Failure> {
         if self.published().ok_or_else(not_running)?.1.node != order.node {
             return Err(Failure::Refused(format!("this is not node {}", order.node)));
         }

@@ -9,7 +9,7 @@ use kvorum_manager::Reply;
 use kvorum_node::Control;
 use serde::{Deserialize, Serialize};
 
-use crate::control::Shared;
+use crate::control::ControlState;
 use crate::control::cluster::{Carried, Failure, unexpected};
 
 pub const PATH: &str = "/api/v1/admin/recover-manager";
@@ -34,7 +34,7 @@ pub struct Pardon {
     pub incarnation: u64,
 }
 
-impl Shared {
+impl ControlState {
     /// Puts this node back into service, if it was suspended for having outdated data.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use kvorum_secret::files::check_private;
 use serde::{Deserialize, Serialize};
 
 use crate::control::cluster::Failure;
-use crate::control::{Shared, lock};
+use crate::control::{ControlState, lock};
 use crate::credentials;
 use crate::secrets::{Secrets, Step, fingerprint};
 
@@ -23,7 +23,7 @@ static AT_EVENT_LOOP: Mutex<Option<(Secrets, Vec<String>)>> = Mutex::new(None);
 
 /// An idempotent request for one step of a secret rotation.
 #[derive(Serialize, Deserialize, Debug)]
-pub struct Order {
+pub struct RotationRequest {
     pub step: Step,
     /// The fingerprint of the new secret.
     pub fingerprint: String,
@@ -33,7 +33,8 @@ pub struct Order {
     pub secret: Option<String>,
 }
 
-/// The reply to an [`Order`]: this step of the secret rotation is durable on the node, and in effect.
+/// The reply to a [`RotationRequest`]: this step of the secret rotation is durable on the node, and in
+/// effect.
 #[derive(Serialize, Deserialize, Debug)]
 pub struct Taken {
     /// The processes whose links to this node authenticated with another secret than its current one.
@@ -44,8 +45,8 @@ pub(crate) fn publish(secrets: Secrets, outdated: Vec<String>) {
     *lock(&AT_EVENT_LOOP) = Some((secrets, outdated));
 }
 
-impl Shared {
-    pub(crate) async fn change_secret(&self, order: &Order) -> Result<Taken, Failure> {
+impl ControlState {
+    pub(crate) async fn change_secret(&self, order: &RotationRequest) -> Result<Taken, Failure> {
         let present = credentials::secrets().filter(|_| self.published().is_some());
         let early = || Failure::Unanswered("this node does not belong to a cluster yet".to_owned());
         let present = present.ok_or_else(early)?;
@@ -78,7 +79,7 @@ impl Shared {
         ))
     }
 
-    fn new_secret(&self, order: &Order, present: &Secrets) -> Result<Secret, String> {
+    fn new_secret(&self, order: &RotationRequest, present: &Secrets) -> Result<Secret, String> {
         let path = self.dir.join("secret.new");
         let files = self
             .settings

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::viewer::Viewer;
 use super::{shown, unavailable};
-use crate::control::Shared;
+use crate::control::ControlState;
 use crate::control::cluster::balancing::{BalancingInfo, Mode};
 use crate::control::overview::Sources;
 use crate::control::status::NodeStatus;
@@ -210,7 +210,7 @@ impl Balance {
 }
 
 pub(super) async fn of_cluster(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<ControlState>>,
     viewer: Result<Viewer, Response>,
 ) -> Response {
     if let Err(reason) = shared.check_member() {

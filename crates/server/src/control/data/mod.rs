@@ -22,7 +22,7 @@ use axum::routing::get;
 
 use kvorum_base::words::counted;
 
-use super::Shared;
+use super::ControlState;
 use crate::control::status::ranges::text_of;
 
 /// The maximum bytes that are shown of a key, or of an element of a collection.
@@ -30,7 +30,7 @@ const SHOWN_BYTES_MAX: usize = 1024;
 
 type Refusal = (StatusCode, String);
 
-pub(super) fn routes() -> Router<Arc<Shared>> {
+pub(super) fn routes() -> Router<Arc<ControlState>> {
     let uncached = async |response: Response| ([(header::CACHE_CONTROL, "no-store")], response);
     Router::new()
         .route("/api/v1/keys", get(keys::list))

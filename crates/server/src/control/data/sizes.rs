@@ -22,7 +22,7 @@ use super::keys::bytes_of;
 use super::top::{COUNT_MAX, LargeKey, Prefix, Top};
 use super::viewer::{NOT_RUNNING, Permissions};
 use super::{Refusal, shown, unavailable};
-use crate::control::Shared;
+use crate::control::ControlState;
 use crate::control::http::blocking::BUSY;
 use crate::credentials::{self, CHALLENGE};
 
@@ -62,7 +62,7 @@ impl Filter {
 }
 
 pub(super) async fn for_other_node(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<ControlState>>,
     headers: HeaderMap,
     Query(wanted): Query<Wanted>,
 ) -> Result<Response, Refusal> {
@@ -85,7 +85,7 @@ pub(super) async fn for_other_node(
 }
 
 pub(super) async fn measure(
-    shared: &Shared,
+    shared: &ControlState,
     shards: Vec<u64>,
     filter: Filter,
 ) -> Result<Top, Refusal> {

@@ -13,7 +13,7 @@ use kvorum_resp::request::put_args;
 use tokio::sync::oneshot;
 
 use super::{Refusal, escaped, unavailable};
-use crate::control::Shared;
+use crate::control::ControlState;
 use crate::credentials::{self, CHALLENGE};
 use crate::mail::Mail;
 use crate::sockets::internal::Pipeline;
@@ -42,16 +42,19 @@ impl Permissions {
 
 /// An HTTP caller who has logged in to view keys and values.
 pub(super) struct Viewer {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<ControlState>,
     pub(super) permissions: Permissions,
     password: Vec<u8>,
     from: SocketAddr,
 }
 
-impl FromRequestParts<Arc<Shared>> for Viewer {
+impl FromRequestParts<Arc<ControlState>> for Viewer {
     type Rejection = Response;
 
-    async fn from_request_parts(parts: &mut Parts, shared: &Arc<Shared>) -> Result<Self, Response> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        shared: &Arc<ControlState>,
+    ) -> Result<Self, Response> {
         let connection = ConnectInfo::<SocketAddr>::from_request_parts(parts, shared).await;
         let ConnectInfo(from) = connection.map_err(IntoResponse::into_response)?;
         let users = credentials::users().ok_or_else(|| unavailable(NOT_RUNNING).into_response())?;

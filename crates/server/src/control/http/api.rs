@@ -22,7 +22,7 @@ use tokio::time::MissedTickBehavior;
 use super::blocking::BUSY;
 use crate::control::overview::traffic::{self, Ages, Sample, Since, Traffic};
 use crate::control::overview::{MoveView, NodeView, ShardView, SlotsView, timeline};
-use crate::control::{Shared, lock};
+use crate::control::{ControlState, lock};
 use crate::credentials::Caller;
 
 /// Maximum concurrent event streams: each costs a connection, and work every half second.
@@ -32,9 +32,9 @@ pub(crate) const READERS_MAX: usize = 4;
 /// The interval between two updates that an HTTP event stream sends.
 const PACE: Duration = Duration::from_millis(500);
 
-type App = State<Arc<Shared>>;
+type App = State<Arc<ControlState>>;
 
-pub(crate) fn routes() -> Router<Arc<Shared>> {
+pub(crate) fn routes() -> Router<Arc<ControlState>> {
     Router::new()
         .route("/api/v1/overview", get(overview))
         .route("/api/v1/nodes", get(nodes))

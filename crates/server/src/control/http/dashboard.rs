@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use kvorum_base::crc::crc32c;
 
-use crate::control::Shared;
+use crate::control::ControlState;
 
 /// The content security policy: the page may load from and connect to this server only.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -47,7 +47,7 @@ static FILES: &[Embedded] = embedded! {
     "/licences.md" = "licences.md", "text/plain; charset=utf-8";
 };
 
-pub(crate) fn routes() -> Router<Arc<Shared>> {
+pub(crate) fn routes() -> Router<Arc<ControlState>> {
     FILES.iter().fold(Router::new(), |routes, file| {
         let answer = move |headers: HeaderMap| async move { file.answer(&headers) };
         routes.route(file.path, get(answer))

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::{ClusterLayout, ConfigInfo, ConfigQuery, Failure, Given};
 use super::status::{Member, NodeStatus, ProcessStatus};
-use super::{Asked, Phase, Shared, data, health, lock};
+use super::{Asked, ControlState, Phase, data, health, lock};
 use crate::config::Advertised;
 use crate::control::cluster::recover::{self, Pardon, RecoverManager};
 use crate::control::cluster::{paused, secret};
@@ -51,10 +51,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Headers that reveal a proxy. Not every proxy adds one.
 const ADDED_BY_PROXIES: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
 
-type App = State<Arc<Shared>>;
+type App = State<Arc<ControlState>>;
 
 pub fn start(
-    shared: Arc<Shared>,
+    shared: Arc<ControlState>,
     bound: Bound,
     logs: Logs,
     jobs: Arc<ReadJobs>,
@@ -66,7 +66,7 @@ pub fn start(
     web::start(bound, pages, logs, signals)
 }
 
-fn router(shared: Arc<Shared>) -> Router {
+fn router(shared: Arc<ControlState>) -> Router {
     Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
@@ -108,7 +108,7 @@ async fn healthz(State(shared): App) -> Response {
 /// Returns true if this node is a healthy spare: it has no replica of a shard. A node that has taken over
 /// another node's addresses does not count. That other node is gone, so its shards may be waiting for a
 /// replacement.
-fn is_spare(shared: &Shared) -> bool {
+fn is_spare(shared: &ControlState) -> bool {
     let (Some((_, status)), Some(cluster)) = (shared.published(), shared.cluster()) else {
         return false;
     };
@@ -144,12 +144,12 @@ async fn readyz(State(shared): App, uri: Uri) -> Response {
 }
 
 /// Checks that the node is ready, ignoring whether its cluster is closed to clients.
-fn readiness(shared: &Shared) -> Result<(), String> {
+fn readiness(shared: &ControlState) -> Result<(), String> {
     readiness_by(shared, NodeStatus::ready)
 }
 
 fn readiness_by(
-    shared: &Shared,
+    shared: &ControlState,
     judge: fn(&NodeStatus) -> Result<(), String>,
 ) -> Result<(), String> {
     shared.check_member()?;
@@ -211,7 +211,7 @@ async fn status(State(shared): App, caller: Caller, headers: HeaderMap) -> Respo
     (challenge, axum::Json(process)).into_response()
 }
 
-pub(super) async fn process_status(shared: &Shared) -> ProcessStatus {
+pub(super) async fn process_status(shared: &ControlState) -> ProcessStatus {
     let published = shared
         .status_now()
         .await
@@ -279,7 +279,7 @@ async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Respon
 }
 
 /// Returns the shard manager's state. Fails on a node that was removed, since its copy is outdated.
-async fn current_state(shared: &Shared) -> Result<Arc<kvorum_manager::State>, String> {
+async fn current_state(shared: &ControlState) -> Result<Arc<kvorum_manager::State>, String> {
     shared.check_member()?;
     shared.status_from_now().await;
     let unheard = || "this node has no state from the shard manager yet".to_owned();
@@ -313,7 +313,7 @@ async fn pardon(State(shared): App, Admitted { what, .. }: Admitted<Pardon>) -> 
 
 async fn decide_paused(
     State(shared): App,
-    Admitted { what, .. }: Admitted<paused::Order>,
+    Admitted { what, .. }: Admitted<paused::PausedRequest>,
 ) -> Response {
     // Use a separate task, so that a client's disconnect cannot cancel the work halfway. Otherwise a replica
     // could be paused without a record of it.
@@ -327,7 +327,7 @@ async fn announce(State(shared): App, Admitted { what, .. }: Admitted<Announceme
 
 async fn change_secret(
     State(shared): App,
-    Admitted { what, .. }: Admitted<secret::Order>,
+    Admitted { what, .. }: Admitted<secret::RotationRequest>,
 ) -> Response {
     answer(shared.change_secret(&what).await)
 }
@@ -378,10 +378,10 @@ struct Admitted<T> {
     what: T,
 }
 
-impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Admitted<T> {
+impl<T: DeserializeOwned> FromRequest<Arc<ControlState>> for Admitted<T> {
     type Rejection = Response;
 
-    async fn from_request(request: Request, shared: &Arc<Shared>) -> Result<Self, Response> {
+    async fn from_request(request: Request, shared: &Arc<ControlState>) -> Result<Self, Response> {
         let (mut parts, body) = request.into_parts();
         let ConnectInfo(from) = ConnectInfo::<SocketAddr>::from_request_parts(&mut parts, shared)
             .await
@@ -405,10 +405,13 @@ impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Admitted<T> {
 /// An extractor that admits only requests from this machine.
 struct ThisMachine;
 
-impl FromRequestParts<Arc<Shared>> for ThisMachine {
+impl FromRequestParts<Arc<ControlState>> for ThisMachine {
     type Rejection = Response;
 
-    async fn from_request_parts(parts: &mut Parts, shared: &Arc<Shared>) -> Result<Self, Response> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        shared: &Arc<ControlState>,
+    ) -> Result<Self, Response> {
         let ConnectInfo(from) = ConnectInfo::<SocketAddr>::from_request_parts(parts, shared)
             .await
             .map_err(IntoResponse::into_response)?;
@@ -422,7 +425,7 @@ impl FromRequestParts<Arc<Shared>> for ThisMachine {
 
 /// Authorises an admin request, and parses its body.
 fn admit<T: DeserializeOwned>(
-    shared: &Shared,
+    shared: &ControlState,
     from: IpAddr,
     uri: &Uri,
     headers: &HeaderMap,
@@ -481,7 +484,7 @@ fn text(status: StatusCode, body: String) -> Response {
 
 /// Shuts down gracefully at the first SIGTERM or SIGINT (or, if configured, at the end of standard input),
 /// and immediately at the second.
-async fn watch_signals(shared: Arc<Shared>, logs: Logs) {
+async fn watch_signals(shared: Arc<ControlState>, logs: Logs) {
     let Some(mut signals) = Signals::listen(shared.settings.stop_with_stdin) else {
         return;
     };

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::standing::Standing;
 use crate::config::Advertised;
 use crate::control::cluster::{Failure, unexpected};
-use crate::control::{Shared, client};
+use crate::control::{ControlState, client};
 use crate::identity::Manifest;
 
 pub(crate) const PATH: &str = "/api/v1/admin/announce";
@@ -44,7 +44,7 @@ pub struct Announced {
     pub refused: Option<String>,
 }
 
-impl Shared {
+impl ControlState {
     /// Has the shard manager record the addresses and memory limit that a node has reported.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ use super::standing::process_at;
 use crate::addresses::Moved;
 use crate::config::Advertised;
 use crate::control::status::ProcessStatus;
-use crate::control::{Shared, lock};
+use crate::control::{ControlState, lock};
 use crate::identity::Manifest;
 
 /// How long a node that starts at a new address waits for any other node to answer. The wait is limited,
@@ -35,7 +35,7 @@ pub(super) fn already_runs(manifest: &Manifest, other: &ProcessStatus) -> String
     )
 }
 
-impl Shared {
+impl ControlState {
     /// Checks that this process is not running from a copy of a live node's data directory. `nodes` are the
     /// cluster's nodes according to that directory. If this node's address has changed, returns the statuses
     /// that the other nodes gave when asked.

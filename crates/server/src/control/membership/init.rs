@@ -14,7 +14,7 @@ use kvorum_secret::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
-use crate::control::{Phase, Shared, lock};
+use crate::control::{ControlState, Phase, lock};
 use crate::identity::{Manifest, Plan, State};
 
 /// A node's initialisation state, as reported to `kvorum ctl init`.
@@ -53,7 +53,7 @@ pub struct Commit {
     pub cluster: u64,
 }
 
-impl Shared {
+impl ControlState {
     #[must_use]
     pub fn init_state(&self) -> InitState {
         let (state, manifest) = match self.phase() {
@@ -186,16 +186,16 @@ mod tests {
     use std::sync::Arc;
     use std::sync::mpsc::Receiver;
 
-    fn fresh(dir: &TempDir) -> (Arc<Shared>, Receiver<Manifest>) {
+    fn fresh(dir: &TempDir) -> (Arc<ControlState>, Receiver<Manifest>) {
         let options = NodeOptions {
             dir: Some(dir.path().to_owned()),
             ..NodeOptions::default()
         };
         let manifest = Manifest::load(dir.path()).expect("readable");
-        Shared::new(options.settle().expect("settings"), manifest)
+        ControlState::new(options.settle().expect("settings"), manifest)
     }
 
-    fn request(shared: &Shared) -> Prepare {
+    fn request(shared: &ControlState) -> Prepare {
         Prepare {
             node: 1,
             plan: Plan::draw(

@@ -31,7 +31,7 @@ use super::init::{Commit, InitState, Prepare};
 use crate::config::{Advertised, Settings};
 use crate::control::cluster::{Failure, unexpected};
 use crate::control::discovery::ports;
-use crate::control::{Phase, Shared, client};
+use crate::control::{ControlState, Phase, client};
 use crate::disk::replace_file;
 use crate::identity::{Manifest, Plan, PlannedNode};
 
@@ -68,7 +68,7 @@ pub struct Joined {
     pub secret: Option<String>,
 }
 
-impl Shared {
+impl ControlState {
     /// Registers a new node with the cluster.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use super::copies::already_runs;
 use crate::control::cluster::ClusterLayout;
 use crate::control::discovery::ports::STATUS_PATH;
 use crate::control::status::ProcessStatus;
-use crate::control::{Shared, client};
+use crate::control::{ControlState, client};
 use crate::identity::Manifest;
 
 /// This process's membership status.
@@ -25,7 +25,7 @@ pub(crate) enum Standing {
     Duplicate(String),
 }
 
-impl Shared {
+impl ControlState {
     /// Fails once this node has learned of its removal from the cluster. The error lists the other nodes.
     pub(crate) fn check_member(&self) -> Result<(), String> {
         self.removal.get().cloned().map_or(Ok(()), Err)

@@ -23,7 +23,7 @@ use crate::control::http::auth::unix_ms;
 use crate::control::overview::{Overview, PollResult, Sources};
 use crate::control::status::ProcessStatus;
 use crate::control::status::ranges::RangeInfo;
-use crate::control::{Shared, http};
+use crate::control::{ControlState, http};
 use crate::credentials::Caller;
 use crate::router::http::RouterReport;
 
@@ -96,7 +96,7 @@ struct Seen {
 #[derive(Debug, Default)]
 struct Silent(BTreeMap<String, Instant>);
 
-impl Shared {
+impl ControlState {
     /// Polls the cluster, or reuses a poll that ended at most half a second ago.
     pub(crate) async fn poll(self: &Arc<Self>) -> Arc<CachedOverview> {
         let mut seen = self.poller.0.lock().await;

@@ -17,7 +17,7 @@ use crate::control::cluster::{ClusterLayout, ShardInfo};
 use crate::control::discovery::query::{Question, query_all};
 use crate::control::health::{group_name, named};
 use crate::control::status::NodeStatus;
-use crate::control::{Shared, http, lock};
+use crate::control::{ControlState, http, lock};
 
 /// The HTTP path of the events that one node has recorded.
 pub(crate) const NOTES_PATH: &str = "/api/v1/timeline/notes";
@@ -205,7 +205,7 @@ fn owners(layout: &ClusterLayout) -> Vec<Option<u64>> {
     owners
 }
 
-impl Shared {
+impl ControlState {
     /// Returns the events that the nodes know, the newest first.
     pub(crate) async fn merged_timeline(self: &Arc<Self>) -> Vec<Event> {
         let mut last = self.last_timeline.lock().await;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::control::discovery::query::{Question, query_all};
 use crate::control::http::auth::unix_ms;
 use crate::control::status::NodeStatus;
-use crate::control::{Shared, http, lock};
+use crate::control::{ControlState, http, lock};
 
 pub(crate) const SAMPLES_PATH: &str = "/api/v1/traffic/samples";
 /// The interval between a node's samples, and between the points of the traffic chart.
@@ -175,7 +175,7 @@ fn totals(status: &NodeStatus) -> Totals {
     totals
 }
 
-impl Shared {
+impl ControlState {
     #[must_use]
     pub fn samples(&self, wanted: Ages) -> Vec<Sample> {
         let samples = lock(&self.history).samples(Instant::now(), wanted);

@@ -10,7 +10,7 @@ use crate::control::cluster::ClusterLayout;
 use crate::control::http::auth::unix_ms;
 use crate::control::status::NodeStatus;
 use crate::control::status::recent::{RecentLoad, Window};
-use crate::control::{Shared, lock};
+use crate::control::{ControlState, lock};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum window over which the CPU load is averaged.
@@ -72,11 +72,11 @@ impl Vitals {
     }
 }
 
-pub(crate) fn start(shared: Arc<Shared>) -> std::io::Result<()> {
+pub(crate) fn start(shared: Arc<ControlState>) -> std::io::Result<()> {
     crate::threads::spawn("kvorum-vitals", move || watch(&shared))
 }
 
-fn watch(shared: &Shared) {
+fn watch(shared: &ControlState) {
     let cores = std::thread::available_parallelism().map_or(0, |cores| cores.get() as u64);
     let (mut vitals, mut before) = (
         Vitals {

@@ -59,7 +59,7 @@ use kvorum_kv::loans::LoanId;
 use kvorum_shard::may_seal;
 
 use crate::bugs;
-use crate::clients::NoPrimaryReply;
+use crate::clients::NoPrimary;
 use crate::env::Env;
 use crate::format::entry;
 use crate::format::loans::{Age, LoanMessage};
@@ -160,7 +160,7 @@ impl LoanDriver {
         if led_term == Some(self.term) {
             return;
         }
-        self.refuse_waiting(raft, NoPrimaryReply::ComeBack, env, out);
+        self.refuse_waiting(raft, NoPrimary::ComeBack, env, out);
         let old = std::mem::take(self);
         let batch = old
             .proposed
@@ -181,7 +181,7 @@ impl LoanDriver {
     pub(crate) fn refuse_waiting(
         &mut self,
         raft: &Consensus,
-        no_primary: NoPrimaryReply,
+        no_primary: NoPrimary,
         env: &Env,
         out: &mut Outbox,
     ) {

@@ -24,7 +24,7 @@ use super::LoanDriver;
 use super::primary::Primary;
 use super::requests::{Obstacle, Unfinished};
 use crate::bugs;
-use crate::clients::{Clients, DISSOLVED, NoPrimaryReply, ReadyRead, encode};
+use crate::clients::{Clients, DISSOLVED, NoPrimary, ReadyRead, encode};
 use crate::config::command_bytes_max;
 use crate::env::Env;
 use crate::format::loans::Age;
@@ -255,7 +255,7 @@ impl LoanDriver {
             to.origin == Origin::SubRequest || waited_ticks >= LOCKED_AT_FOLLOWER_TICKS;
         if !at.is_primary && (needs_others || has_waited && read.upto.is_none()) {
             let primary = at.peers.primary_of(at.group);
-            let redirect = NoPrimaryReply::ComeBack.redirect(&env.config, to, primary);
+            let redirect = NoPrimary::ComeBack.redirect(&env.config, to, primary);
             clients.front.refuse(to, redirect);
         } else if needs_others {
             let wants = Arc::unwrap_or_clone(read.wants);
