@@ -34,7 +34,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # Steps build earlier releases, and apply their manifests.
+          # Steps build the previous release, and apply the manifests of earlier ones.
           fetch-depth: 0
       - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-node@v5

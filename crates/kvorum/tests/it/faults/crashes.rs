@@ -278,18 +278,8 @@ fn a_command_that_was_once_applied_is_not_skipped() {
 #[test]
 #[ignore = "needs the released programs"]
 fn an_upgrade_of_0_6_0_is_finished_beside_a_paused_shard() {
-    finish_upgrade_beside_pause("0.6.0");
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn an_upgrade_of_0_5_0_is_finished_beside_a_paused_shard() {
-    finish_upgrade_beside_pause("0.5.0");
-}
-
-fn finish_upgrade_beside_pause(release: &str) {
     let dir = TempDir::new();
-    let nodes = &mut hold::start(&dir, release);
+    let nodes = &mut hold::start(&dir);
     orders(nodes, &["upgrade", "hold"]);
     for node in nodes.iter_mut() {
         node.binary = BUILT.into();

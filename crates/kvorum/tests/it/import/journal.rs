@@ -58,7 +58,7 @@ pub(super) fn status(nodes: &[Node]) -> Value {
 }
 
 /// Waits for a mark that can be restored and has all earlier writes.
-pub(super) fn next_mark(nodes: &[Node]) -> u64 {
+pub(crate) fn next_mark(nodes: &[Node]) -> u64 {
     // The clock of a shard may be a little ahead of its entry.
     let after_ms = now_ms() as u64 + 200;
     wait_for("a mark", || {

@@ -1,16 +1,29 @@
-//! Data and backups that the releases have stored open whole.
+//! Directories, backups and journals that the releases have stored open whole. [`super::fixtures`] says what
+//! each fixture holds.
 
 use std::path::{Path, PathBuf};
 
-use crate::clients::libraries::run;
-use crate::support::process::{TempDir, command_for, free_port, succeeds, wait_for};
-use crate::support::resp::{Reply, ok};
+use super::fixtures::{self, BALLAST, BALLAST_BYTES, LOANS, MOVED_SLOTS};
+use crate::operations::node_states::wait_for_status;
+use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::process::{TempDir, free_port, succeeds, wait_for};
+use crate::support::resp::bulk;
 use crate::support::retry::eventually;
-use crate::topology::cluster::Up;
-use crate::transactions::{connect, say};
+use crate::topology::moves::{layout, orders, wait_until_settled};
+use crate::transactions::{connect, flat, say};
 
 /// A write, a read, and the reply to that read. `@` is a key of its own.
 type Case = [&'static str; 3];
+
+/// What each release has added. The fixtures hold these cases, so those of a release never change.
+const CASES: &[&[Case]] = &[
+    OF_0_1_0,
+    NEW_IN_0_2_0,
+    NEW_IN_0_3_0,
+    NEW_IN_0_4_0,
+    NEW_IN_0_5_0,
+    NEW_IN_0_6_0,
+];
 
 const OF_0_1_0: &[Case] = &[
     ["INCRBY @ 7", "GET @", "7"],
@@ -118,21 +131,36 @@ pub(crate) fn released(version: &str) -> PathBuf {
     Path::new(&dir).join(format!("kvorum-{version}"))
 }
 
-fn write(port: u16, database: u8, cases: &[Case]) {
+/// The cases of the release with this level.
+fn cases(level: usize) -> Vec<Case> {
+    // The log holds this script, not its result: a replay must run it as the release did.
+    let script = "EVAL redis.call('RPUSH',KEYS[1],redis.REDIS_VERSION,3.14) 1 @";
+    let stored = match level {
+        1 => "7.0.15 3.1400000000000001",
+        _ => "8.4.0 3.14",
+    };
+    [
+        CASES[..level].concat(),
+        vec![[script, "LRANGE @ 0 -1", stored]],
+    ]
+    .concat()
+}
+
+pub(super) fn write(port: u16, database: u8, level: usize) {
     let client = &mut connect(port);
     assert_eq!(say(client, &format!("SELECT {database}")), "OK");
-    for (key, [writes, ..]) in cases.iter().enumerate() {
+    for (key, [writes, ..]) in cases(level).iter().enumerate() {
         for write in writes.split(';') {
             say(client, &with_key(write, key));
         }
     }
-    check(port, database, cases);
+    check(port, database, level);
 }
 
-fn check(port: u16, database: u8, cases: &[Case]) {
+fn check(port: u16, database: u8, level: usize) {
     let client = &mut connect(port);
     assert_eq!(say(client, &format!("SELECT {database}")), "OK");
-    for (key, [_, read, reply]) in cases.iter().enumerate() {
+    for (key, [_, read, reply]) in cases(level).iter().enumerate() {
         assert_eq!(say(client, &with_key(read, key)), *reply, "{read}");
     }
 }
@@ -143,123 +171,136 @@ fn with_key(request: &str, key: usize) -> String {
         .replace("}@", &format!("}}key{key}"))
 }
 
-/// Has a release store the cases in a snapshot (database 0) and in its log (database 3), then opens its
-/// directory. `before_stop` gets the release's HTTP address.
-fn assert_opens(version: &str, cases: &[Case], before_stop: impl FnOnce(&str)) {
-    let (dir, port) = (TempDir::new(), free_port(4));
-    let router = port + 3;
-    let flags = ["--router-port", &router.to_string()];
-    let up = Up::launch_binary(
-        &mut command_for(&released(version), &[]),
-        &dir,
-        port,
-        1,
-        &flags,
-    );
-    wait_for("the release's level", || {
-        let status = up.status(1)?.status?;
-        status
-            .groups
-            .iter()
-            .all(|group| group.level == status.level_max)
-            .then_some(())
-    });
-    write(router, 0, cases);
-    let filler = "x".repeat(1 << 20);
-    for (group, tag) in [(1, "b"), (2, "c"), (3, "a")] {
-        wait_for("a snapshot", || {
-            assert_eq!(eventually(router, &["SET", tag, &filler]), ok());
-            let files = dir.path().join("data/node-1/snapshots").read_dir().ok()?;
-            let mut names = files
-                .flatten()
-                .filter_map(|file| file.file_name().into_string().ok());
-            names.find(|name| {
-                name.starts_with(&format!("group-{group}-")) && !name.ends_with(".tmp")
-            })
-        });
+fn check_all(node: &Node, level: usize) {
+    let (port, ballast) = (node.redis_port(), bulk(&"x".repeat(BALLAST_BYTES)));
+    for number in 0..BALLAST {
+        let key = fixtures::ballast_key(number);
+        assert!(eventually(port, &["GET", &key]) == ballast, "{key}");
     }
-    write(router, 3, cases);
-    before_stop(&format!("127.0.0.1:{}", port + 201));
-    up.interrupt();
-
-    let _up = Up::launch(&dir, port, 1, &flags);
-    assert_eq!(
-        eventually(router, &["STRLEN", "a"]),
-        Reply::Integer(1 << 20)
-    );
-    check(router, 0, cases);
-    check(router, 3, cases);
+    check(port, 0, level);
+    check(port, 3, level);
 }
 
-#[test]
-#[ignore = "needs the released programs"]
-fn a_directory_of_0_1_0_opens() {
-    assert_opens("0.1.0", OF_0_1_0, |_| {});
-}
+fn assert_directory_opens(level: usize) {
+    let (dir, port) = (fixtures::unpacked(level), free_port(2));
+    let homes = ["node-1", "node-2"].map(|name| dir.path().join(name));
+    let [one, two] = homes.each_ref().map(|home| home.to_str().expect("a path"));
+    let to = format!("--to=1=127.0.0.1:{port},2=127.0.0.1:{}", port + 1);
+    succeeds(&["ctl", "readdress", one, two, &to, "--new-cluster"]);
 
-#[test]
-#[ignore = "needs the released programs"]
-fn a_directory_of_0_2_0_opens_and_its_backup_restores() {
-    assert_opens_and_restores("0.2.0", &[OF_0_1_0, NEW_IN_0_2_0].concat());
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn a_directory_of_0_3_0_opens_and_its_backup_restores() {
-    assert_opens_and_restores("0.3.0", &[OF_0_1_0, NEW_IN_0_2_0, NEW_IN_0_3_0].concat());
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn a_directory_of_0_4_0_opens_and_its_backup_restores() {
-    let cases = [OF_0_1_0, NEW_IN_0_2_0, NEW_IN_0_3_0, NEW_IN_0_4_0];
-    assert_opens_and_restores("0.4.0", &cases.concat());
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn a_directory_of_0_5_0_opens_and_its_backup_restores() {
-    let cases = [
-        OF_0_1_0,
-        NEW_IN_0_2_0,
-        NEW_IN_0_3_0,
-        NEW_IN_0_4_0,
-        NEW_IN_0_5_0,
-    ];
-    assert_opens_and_restores("0.5.0", &cases.concat());
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn a_directory_of_0_6_0_opens_and_its_backup_restores() {
-    let cases = [
-        OF_0_1_0,
-        NEW_IN_0_2_0,
-        NEW_IN_0_3_0,
-        NEW_IN_0_4_0,
-        NEW_IN_0_5_0,
-        NEW_IN_0_6_0,
-    ];
-    assert_opens_and_restores("0.6.0", &cases.concat());
-}
-
-fn assert_opens_and_restores(version: &str, cases: &[Case]) {
-    let dir = TempDir::new();
-    let backups = dir.path().join("backups").display().to_string();
-    assert_opens(version, cases, |http| {
-        let backup = ["ctl", "--cluster", http, "backup", "--to", &backups];
-        run(&mut command_for(&released(version), &backup)).expect("a backup");
+    // Alone, node 2 can end neither its move nor its loan, so it must show them.
+    let second = Node::start(two.into(), port + 1);
+    wait_for("the open move and loan", || {
+        let status = second.status()?.status?;
+        let lends = !status.groups.first()?.lent.is_empty();
+        (!status.moves.is_empty() && lends == (level >= 2)).then_some(())
     });
-    let port = free_port(3);
-    let _up = Up::launch(&dir, port, 3, &["--router-port=0"]);
-    succeeds(&[
-        "ctl",
-        "--cluster",
-        &format!("127.0.0.1:{}", port + 201),
-        "restore",
-        "--from",
-        &backups,
-    ]);
-    check(port + 151, 0, cases);
-    check(port + 151, 3, cases);
+    let nodes = [Node::start(one.into(), port), second];
+    nodes.iter().for_each(Node::wait_until_ready);
+    wait_until_settled(&nodes);
+    wait_for_newest_level(&nodes);
+    let (first, last) = MOVED_SLOTS;
+    let layout = wait_for("a shard manager that brings slots together", || {
+        layout(&nodes[0]).filter(|layout| layout.together.on.is_some())
+    });
+    assert_eq!(layout.shards[0].runs, [(0, last)]);
+    assert_eq!(layout.together.placed, [(first, last)]);
+
+    check_all(&nodes[0], level);
+    if level >= 2 {
+        for ([from, to], values) in LOANS.into_iter().zip(["nil coin", "coin nil"]) {
+            let reply = eventually(nodes[0].redis_port(), &["MGET", from, to]);
+            assert_eq!(flat(&reply), values, "{from}");
+        }
+    }
+    wait_for("the end of all loans", || {
+        let has_none = |node: &Node| {
+            node.group()
+                .is_some_and(|group| group.lent.is_empty() && group.borrowed.is_empty())
+        };
+        nodes.iter().all(has_none).then_some(())
+    });
+    if level < 5 {
+        wait_for_status(&nodes[0].http(), &["does not balance by load"]);
+        orders(&nodes, &["balance", "on"]);
+    }
+}
+
+/// Restores the latest state in a folder of the fixture, into another number of shards.
+fn assert_restores(level: usize, folder: &str) {
+    let (fixture, dir) = (fixtures::unpacked(level), TempDir::new());
+    let nodes = cluster_of(&dir, 1, 3, |_| Vec::new(), &[]);
+    let folder = fixture.path().join(folder).display().to_string();
+    orders(&nodes, &["restore", "--from", &folder]);
+    check_all(&nodes[0], level);
+}
+
+#[test]
+fn a_directory_of_0_1_0_opens() {
+    assert_directory_opens(1);
+}
+
+#[test]
+fn a_directory_of_0_2_0_opens() {
+    assert_directory_opens(2);
+}
+
+#[test]
+fn a_directory_of_0_3_0_opens() {
+    assert_directory_opens(3);
+}
+
+#[test]
+fn a_directory_of_0_4_0_opens() {
+    assert_directory_opens(4);
+}
+
+#[test]
+fn a_directory_of_0_5_0_opens() {
+    assert_directory_opens(5);
+}
+
+#[test]
+fn a_directory_of_0_6_0_opens() {
+    assert_directory_opens(6);
+}
+
+#[test]
+fn a_backup_of_0_2_0_restores() {
+    assert_restores(2, "backup");
+}
+
+#[test]
+fn a_backup_of_0_3_0_restores() {
+    assert_restores(3, "backup");
+}
+
+#[test]
+fn a_backup_of_0_4_0_restores() {
+    assert_restores(4, "backup");
+}
+
+#[test]
+fn a_backup_of_0_5_0_restores() {
+    assert_restores(5, "backup");
+}
+
+#[test]
+fn a_backup_of_0_6_0_restores() {
+    assert_restores(6, "backup");
+}
+
+#[test]
+fn a_journal_of_0_4_0_restores() {
+    assert_restores(4, "journal");
+}
+
+#[test]
+fn a_journal_of_0_5_0_restores() {
+    assert_restores(5, "journal");
+}
+
+#[test]
+fn a_journal_of_0_6_0_restores() {
+    assert_restores(6, "journal");
 }

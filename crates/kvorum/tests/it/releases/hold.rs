@@ -14,15 +14,19 @@ use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, cluster_with};
 use crate::support::pipelines::Pipelines;
 use crate::support::process::{BUILT, TIMEOUT, TempDir, command_for, free_port, refused, wait_for};
-use crate::support::resp::{ask, bulk, ok};
+use crate::support::resp::{bulk, ok};
 use crate::support::retry::eventually;
 use crate::topology::moves::{ctl, orders, wait_until_settled};
 
+/// The previous release, and its level.
+const RELEASE: &str = "0.6.0";
+const LEVEL: u32 = 6;
+
 const FLAG: &str = "KVORUM_HOLD_UPGRADE";
 
-/// Three nodes of a release with three shards, which take snapshots early.
-pub(crate) fn start(dir: &TempDir, release: &str) -> [Node; 3] {
-    let (port, old) = (free_port(3), released(release));
+/// Three nodes of the previous release with three shards, which take snapshots early.
+pub(crate) fn start(dir: &TempDir) -> [Node; 3] {
+    let (port, old) = (free_port(3), released(RELEASE));
     let small = [("KVORUM_TEST_SEGMENT_BYTES", "262144")];
     let nodes = [0, 1, 2].map(|number| {
         let dir = dir.path().join(format!("node-{number}"));
@@ -72,24 +76,8 @@ fn take_snapshots(nodes: &[Node]) {
 #[test]
 #[ignore = "needs the released programs"]
 fn a_held_upgrade_of_0_6_0_is_undone_under_load() {
-    undo_held_upgrade("0.6.0", 6);
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn a_held_upgrade_of_0_5_0_is_undone_under_load() {
-    undo_held_upgrade("0.5.0", 5);
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn a_held_upgrade_of_0_4_0_is_undone_under_load() {
-    undo_held_upgrade("0.4.0", 4);
-}
-
-fn undo_held_upgrade(release: &str, level: u32) {
-    let (dir, old) = (TempDir::new(), released(release));
-    let mut nodes = start(&dir, release);
+    let (dir, old) = (TempDir::new(), released(RELEASE));
+    let mut nodes = start(&dir);
     let router = Router::start_binary(&old, &dir, &nodes, &[]);
     let manner = Manner {
         timeout: TIMEOUT,
@@ -112,7 +100,7 @@ fn undo_held_upgrade(release: &str, level: u32) {
     let backups = dir.path().join("backups");
     let backups = backups.to_str().expect("a path");
     orders(&nodes, &["backup", "--to", backups]);
-    assert_state(&upgrade(&nodes, "status"), true, level);
+    assert_state(&upgrade(&nodes, "status"), true, LEVEL);
 
     for node in &mut nodes {
         replace(node, &old, &load);
@@ -139,24 +127,8 @@ fn undo_held_upgrade(release: &str, level: u32) {
 #[test]
 #[ignore = "needs the released programs"]
 fn an_order_holds_an_upgrade_of_0_6_0_until_it_is_finished() {
-    hold_by_order("0.6.0", 6);
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn an_order_holds_an_upgrade_of_0_5_0_until_it_is_finished() {
-    hold_by_order("0.5.0", 5);
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn an_order_holds_an_upgrade_of_0_4_0_until_it_is_finished() {
-    hold_by_order("0.4.0", 4);
-}
-
-fn hold_by_order(release: &str, level: u32) {
-    let (dir, lacks_balancing) = (TempDir::new(), release == "0.4.0");
-    let mut nodes = start(&dir, release);
+    let dir = TempDir::new();
+    let mut nodes = start(&dir);
     let restart = |nodes: &mut [Node]| {
         nodes.iter_mut().for_each(Node::kill);
         for node in nodes.iter_mut() {
@@ -165,38 +137,19 @@ fn hold_by_order(release: &str, level: u32) {
         }
         nodes.iter().for_each(Node::wait_until_ready);
     };
-    assert_state(&upgrade(&nodes, "status"), false, level);
-    assert_state(&upgrade(&nodes, "hold"), true, level);
-    assert_state(&upgrade(&nodes, "status"), true, level);
+    assert_state(&upgrade(&nodes, "status"), false, LEVEL);
+    assert_state(&upgrade(&nodes, "hold"), true, LEVEL);
+    assert_state(&upgrade(&nodes, "status"), true, LEVEL);
     restart(&mut nodes[..1]);
     let finish = ctl(&nodes, &["upgrade", "finish"]);
     let said = refused(&Vec::from_iter(finish.iter().map(String::as_str)));
-    assert!(said.contains(&format!("still runs {release}")), "{said}");
-    if lacks_balancing {
-        for node in &nodes[..2] {
-            let said = refused(&["ctl", "--cluster", &node.http(), "balance", "on"]);
-            assert!(said.contains("once all nodes run 0.5.0"), "{said}");
-        }
-        assert!(orders(&nodes[1..], &["balance", "status"]).starts_with("unavailable"));
-    }
+    assert!(said.contains(&format!("still runs {RELEASE}")), "{said}");
 
     restart(&mut nodes);
-    if lacks_balancing {
-        for line in [
-            "ZUNION 1 z AGGREGATE COUNT",
-            "ZINTERSTORE {z}to 1 z WEIGHTS 2 aggregate count",
-        ] {
-            let reply = ask(nodes[0].redis_port(), &Vec::from_iter(line.split(' ')));
-            assert!(
-                format!("{reply:?}").contains("upgrade is not held"),
-                "{line}: {reply:?}"
-            );
-        }
-    }
     // A new shard begins at the first level, and must stop at the held one.
     orders(&nodes, &["shards", "add"]);
     wait_until_settled(&nodes);
-    assert_state(&upgrade(&nodes, "status"), true, level);
+    assert_state(&upgrade(&nodes, "status"), true, LEVEL);
 
     // The order to finish overrides the flag.
     nodes[0].environment.push((FLAG.into(), "true".into()));
@@ -204,10 +157,6 @@ fn hold_by_order(release: &str, level: u32) {
     let report = upgrade(&nodes, "finish");
     assert_state(&report, false, LEVEL_MAX);
     assert_eq!(report["finished"], true);
-    if lacks_balancing {
-        wait_for_status(&nodes[0].http(), &["does not balance by load"]);
-        orders(&nodes, &["balance", "on"]);
-    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A cluster of each release is upgraded node by node, under load.
+//! A cluster of the previous release is upgraded node by node, under load.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -8,63 +8,25 @@ use crate::operations::node_states::wait_for_status;
 use crate::releases::data::released;
 use crate::requests::routers::Router;
 use crate::support::load::{Load, Manner};
-use crate::support::nodes::{Node, wait_for_newest_level};
+use crate::support::nodes::{Node, wait_for_newest_level, wait_for_release_level};
 use crate::support::process::{
-    BUILT, TIMEOUT, TempDir, command_for, free_port, refused, succeeds, wait_for,
+    BUILT, TIMEOUT, TempDir, command_for, free_port, succeeds, wait_for,
 };
-use crate::support::resp::{Client, Reply, ask, bulk, ok};
+use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::retry::eventually;
-use crate::topology::moves::{ctl, layout, orders, wait_until_settled};
+use crate::topology::moves::{orders, wait_until_settled};
+use crate::transactions::flat;
 
 /// A key of each of the three shards.
 const TAGS: [&str; 3] = ["b", "c", "a"];
 
-/// Stores what depends on the level, so that replicas would diverge if they went by their programs. Tells
-/// whether the fields are in the order in which they came.
-const PROBE: &str = "
-    local fields = {}
-    for number = 1, 30 do
-        fields[number] = 'f' .. number
-        redis.call('hset', KEYS[1], fields[number], 3.14)
-    end
-    local in_order = table.concat(redis.call('hkeys', KEYS[1])) == table.concat(fields)
-    redis.call('hset', KEYS[1], 'version', redis.REDIS_VERSION)
-    return redis.REDIS_VERSION .. ' ' .. redis.call('hget', KEYS[1], 'f1') .. ' ' .. tostring(in_order)";
-const OLD: &str = "7.0.15 3.1400000000000001 false";
-const NEW: &str = "8.4.0 3.14 true";
-
-struct Prober {
-    client: Client,
-    keys: Vec<String>,
-}
-
-impl Prober {
-    /// A load begins with keys that are absent.
-    fn remove_other_keys(&mut self) {
-        let Ok(Reply::List(keys)) = self.client.query(&["KEYS", "*"]) else {
-            panic!("no list of keys");
-        };
-        for key in keys {
-            if let Reply::Bulk(Some(key)) = key
-                && !self.keys.contains(&key)
-            {
-                self.client.query(&["DEL", &key]).expect("a reply");
-            }
-        }
-    }
-
-    /// Whether all shards behave like this.
-    fn all_say(&mut self, expected: &str) -> bool {
-        TAGS.iter().all(|tag| {
-            let key = format!("{{{tag}}}{}", self.keys.len());
-            let reply = self
-                .client
-                .query(&["EVAL", PROBE, "1", &key])
-                .expect("a reply");
-            assert!(reply == bulk(OLD) || reply == bulk(NEW), "{reply:?}");
-            self.keys.push(key);
-            reply == bulk(expected)
-        })
+/// A load begins with keys that are absent.
+fn remove_keys(port: u16) {
+    let Reply::List(keys) = eventually(port, &["KEYS", "*"]) else {
+        panic!("no list of keys");
+    };
+    for key in keys {
+        eventually(port, &["DEL", &flat(&key)]);
     }
 }
 
@@ -116,13 +78,7 @@ fn wait_and_listen(ports: &[u16]) {
     let connect = |port: &u16| Client::connect_with_timeout(*port, TIMEOUT).expect("connected");
     for (here, there) in ports.iter().zip(ports.iter().cycle().skip(1)) {
         let [mut waiter, mut neighbour, mut other] = [here, here, there].map(connect);
-        // The first level refuses keys of several shards.
-        let probe = waiter.query(&[&["BLPOP"], &TAGS[..], &["0.01"]].concat());
-        let spans = !matches!(probe, Ok(Reply::Error(text)) if text.starts_with("CROSSSLOT"));
-        let over_shards = TAGS
-            .map(|key| (key, TAGS.to_vec()))
-            .into_iter()
-            .filter(|_| spans);
+        let over_shards = TAGS.map(|key| (key, TAGS.to_vec()));
         for (key, keys) in TAGS
             .map(|key| (key, vec![key]))
             .into_iter()
@@ -206,20 +162,15 @@ fn transfer_in_crowds(ports: &[u16]) {
 }
 
 /// Does something under load. No request may fail, and no replica diverge.
-fn under_load(
-    nodes: &mut [Node],
-    ports: &[u16],
-    prober: &mut Prober,
-    act: impl FnOnce(&mut [Node], &Load, &mut Prober),
-) {
-    prober.remove_other_keys();
+fn under_load(nodes: &mut [Node], ports: &[u16], act: impl FnOnce(&mut [Node], &Load)) {
+    remove_keys(ports[1]);
     let manner = Manner {
         timeout: TIMEOUT,
         ..Manner::default()
     };
     let load = Load::start(ports, &[manner]);
     load.wait_for_more(300);
-    act(nodes, &load, prober);
+    act(nodes, &load);
     let told = load.finish();
     assert!(
         told.complaints().is_empty() && told.unknown() == 0,
@@ -227,16 +178,10 @@ fn under_load(
     );
     told.judge(ports);
     assert_equal_replicas(nodes);
-    for key in &prober.keys {
-        assert_eq!(
-            prober.client.query(&["HLEN", key]).expect("a reply"),
-            Reply::Integer(31)
-        );
-    }
 }
 
 /// Three nodes of a release, behind a router of that release and two new ones.
-fn start(dir: &TempDir, released: &Path) -> ([Node; 3], [Router; 3], Prober) {
+fn start(dir: &TempDir, released: &Path) -> ([Node; 3], [Router; 3]) {
     let port = free_port(3);
     let nodes = [0, 1, 2].map(|number| {
         let dir = dir.path().join(format!("node-{number}"));
@@ -254,11 +199,7 @@ fn start(dir: &TempDir, released: &Path) -> ([Node; 3], [Router; 3], Prober) {
         Router::start(dir, &nodes, &[]),
         Router::start_without_secret(dir, &nodes),
     ];
-    let prober = Prober {
-        client: Client::connect_with_timeout(routers[1].port, TIMEOUT).expect("connected"),
-        keys: Vec::new(),
-    };
-    (nodes, routers, prober)
+    (nodes, routers)
 }
 
 /// `ctl status` must show that only the last node still runs this release.
@@ -275,37 +216,8 @@ fn assert_last_node_runs(nodes: &[Node], release: &str) {
 #[test]
 #[ignore = "needs the released programs"]
 fn nodes_of_0_6_0_are_upgraded_one_by_one_under_load() {
-    upgrade_under_load("0.6.0", "connection");
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn nodes_of_0_5_0_are_upgraded_one_by_one_under_load() {
-    upgrade_under_load("0.5.0", "connection");
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn nodes_of_0_4_0_are_upgraded_one_by_one_under_load() {
-    upgrade_under_load("0.4.0", "connection");
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn nodes_of_0_3_0_are_upgraded_one_by_one_under_load() {
-    upgrade_under_load("0.3.0", "connection");
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn nodes_of_0_2_0_are_upgraded_one_by_one_under_load() {
-    upgrade_under_load("0.2.0", "key");
-}
-
-/// Upgrades from 0.2.0 or a later release. `order` is the order that its pipelines keep.
-fn upgrade_under_load(release: &str, order: &str) {
-    let (dir, released, built) = (TempDir::new(), released(release), Path::new(BUILT));
-    let (mut nodes, routers, mut prober) = start(&dir, &released);
+    let (dir, released, built) = (TempDir::new(), released("0.6.0"), Path::new(BUILT));
+    let (mut nodes, routers) = start(&dir, &released);
     let secret = ["--secret-file", &nodes[0].secret_file()];
     let trusted = Router::start_binary(&released, &dir, &nodes, &secret);
     let ports = Vec::from_iter(routers.iter().chain([&trusted]).map(|router| router.port));
@@ -320,100 +232,39 @@ fn upgrade_under_load(release: &str, order: &str) {
             );
         }
     };
-    // Nodes and routers of 0.2.0 count only the subscribers of one node.
-    let count_where_promised = || {
-        if release != "0.2.0" {
-            count_subscribers(&all_ports);
-        }
-    };
-    wait_for("level 2", || prober.all_say(NEW).then_some(()));
+    wait_for_release_level(&nodes);
 
-    under_load(&mut nodes, &ports, &mut prober, |nodes, load, prober| {
+    under_load(&mut nodes, &ports, |nodes, load| {
         for (at, path) in [(0, built), (0, &released), (0, built), (1, built)] {
             replace(&mut nodes[at], path, load);
-            assert!(prober.all_say(NEW));
         }
     });
-    assert_last_node_runs(&nodes, release);
+    assert_last_node_runs(&nodes, "0.6.0");
     assert_eq!(
         eventually(nodes[0].redis_port(), &["KVORUM.ORDER"]),
-        bulk(order)
+        bulk("connection")
     );
-    under_load(&mut nodes, &all_ports, &mut prober, |nodes, _, _| {
+    under_load(&mut nodes, &all_ports, |nodes, _| {
         wait_until_settled(nodes);
         wait_and_listen(&all_ports);
-        count_where_promised();
+        count_subscribers(&all_ports);
         assert_keys_span_shards();
         transfer_in_crowds(&all_ports);
         orders(nodes, &["shards", "move", "3290-3310", "shard-3"]);
         orders(nodes, &["shards", "move", "15490-15510", "shard-1"]);
         wait_until_settled(nodes);
     });
-    under_load(&mut nodes, &ports, &mut prober, |nodes, load, prober| {
+    under_load(&mut nodes, &ports, |nodes, load| {
         replace(&mut nodes[2], built, load);
         wait_for_newest_level(nodes);
-        assert!(prober.all_say(NEW));
     });
     assert_keys_span_shards();
-    // The released routers now listen at nodes that filter messages.
     wait_and_listen(&all_ports);
-    count_where_promised();
-    wait_for("the order of connections", || {
-        (eventually(nodes[0].redis_port(), &["KVORUM.ORDER"]) == bulk("connection")).then_some(())
-    });
-    assert_shut_out(&dir, &mut nodes, released);
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn nodes_of_0_1_0_are_upgraded_one_by_one_under_load() {
-    let (dir, released, built) = (TempDir::new(), released("0.1.0"), Path::new(BUILT));
-    let (mut nodes, routers, mut prober) = start(&dir, &released);
-    let ports = routers.each_ref().map(|router| router.port);
-
-    under_load(&mut nodes, &ports, &mut prober, |nodes, load, prober| {
-        // Until the last node is new, the operator can go back.
-        for (at, path) in [(0, built), (0, &released), (0, built), (1, built)] {
-            replace(&mut nodes[at], path, load);
-            assert!(prober.all_say(OLD));
-        }
-    });
-    assert_last_node_runs(&nodes, "0.1.0");
-    // The two new nodes pass requests on to each other and to the released one.
-    let ports = [&ports[..], &[nodes[0].redis_port(), nodes[1].redis_port()]].concat();
-    under_load(&mut nodes, &ports, &mut prober, |nodes, _, prober| {
-        wait_until_settled(nodes);
-        wait_and_listen(&ports);
-        for port in &ports {
-            let reply = format!("{:?}", ask(*port, &["SUNIONSTORE", "a", "b", "c"]));
-            assert!(reply.contains("CROSSSLOT"), "{port}: {reply}");
-        }
-        orders(nodes, &["shards", "move", "3290-3310", "shard-3"]);
-        orders(nodes, &["shards", "move", "15490-15510", "shard-1"]);
-        wait_until_settled(nodes);
-        assert!(prober.all_say(OLD));
-        let off = ctl(nodes, &["together", "off"]);
-        let said = refused(&off.iter().map(String::as_str).collect::<Vec<_>>());
-        assert!(said.contains("once all nodes"), "{said}");
-    });
-    // The replicas were compared in between: a restart applies the log anew and would hide a divergence.
-    under_load(&mut nodes, &ports, &mut prober, |nodes, load, prober| {
-        replace(&mut nodes[2], built, load);
-        wait_for("the new behaviour", || prober.all_say(NEW).then_some(()));
-        let together = wait_for("a shard manager that brings slots together", || {
-            Some(layout(&nodes[0])?.together).filter(|together| together.on.is_some())
-        });
-        assert_eq!(together.placed, [(3290, 3310), (15490, 15510)]);
-        orders(nodes, &["shards", "move", "3290-3310", "shard-2"]);
-        wait_until_settled(nodes);
-    });
-    for port in &ports[1..] {
-        assert_eq!(
-            eventually(*port, &["SUNIONSTORE", "a", "b", "c"]),
-            Reply::Integer(0)
-        );
-    }
-
+    count_subscribers(&all_ports);
+    assert_eq!(
+        eventually(nodes[0].redis_port(), &["KVORUM.ORDER"]),
+        bulk("connection")
+    );
     assert_shut_out(&dir, &mut nodes, released);
 }
 

@@ -127,9 +127,3 @@ fn only_operators_reach_the_keys_of_a_standby() {
 fn ctl_of_0_6_0_restores_and_promotes_as_a_user() {
     copy_as_operator(&released("0.6.0"));
 }
-
-#[test]
-#[ignore = "needs the released programs"]
-fn ctl_of_0_5_0_restores_and_promotes_as_a_user() {
-    copy_as_operator(&released("0.5.0"));
-}

@@ -249,6 +249,19 @@ pub(crate) fn wait_for_newest_level(nodes: &[Node]) {
     }
 }
 
+/// Waits until every shard has the highest level that its node's program knows.
+pub(crate) fn wait_for_release_level(nodes: &[Node]) {
+    for node in nodes {
+        wait_for("the release's level", || {
+            let status = node.status()?.status?;
+            let mut groups = status.groups.iter();
+            groups
+                .all(|group| group.level == status.level_max)
+                .then_some(())
+        });
+    }
+}
+
 /// Which node leads, by its own word; only those are asked that `may` says so of.
 pub(crate) fn primary_among(nodes: &[Node], may: impl Fn(usize) -> bool) -> usize {
     wait_for("a primary", || {

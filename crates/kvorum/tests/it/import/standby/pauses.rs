@@ -94,28 +94,12 @@ fn a_pause_lasts_through_a_restart_and_a_promotion() {
 #[test]
 #[ignore = "needs the released programs"]
 fn a_standby_of_0_6_0_follows_obeys_a_pause_and_is_upgraded() {
-    follow_pause_and_upgrade("0.6.0", 6);
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn a_standby_of_0_5_0_follows_obeys_a_pause_and_is_upgraded() {
-    follow_pause_and_upgrade("0.5.0", 5);
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn a_standby_of_0_4_0_follows_obeys_a_pause_and_is_upgraded() {
-    follow_pause_and_upgrade("0.4.0", 4);
-}
-
-fn follow_pause_and_upgrade(release: &str, level: u32) {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let folder = &dir.path().join("backups");
     let nodes = source(&dir, 1, folder, &[]);
     let home = other_dir.path().join("node");
     let mut standby = [Node::start_binary(
-        &released(release),
+        &released("0.6.0"),
         home,
         free_port(1),
         &[],
@@ -130,22 +114,14 @@ fn follow_pause_and_upgrade(release: &str, level: u32) {
         "1",
     ]);
     wait_for("its last level", || {
-        standby[0].group().filter(|group| group.level == level)
+        standby[0].group().filter(|group| group.level == 6)
     });
     orders(
         &standby,
         &["standby", "follow", "--wait", "--from", text(folder)],
     );
     orders(&standby, &["standby", "pause"]);
-    wait_for("the old follower to rest", || {
-        let follower = standby[0].status()?.status?.standby?.follower;
-        let rests = match release {
-            // This release takes the pause for an unfinished command.
-            "0.4.0" => follower.failure?.contains("has not ended"),
-            _ => follower.is_paused,
-        };
-        rests.then_some(())
-    });
+    wait_for_pause(&standby[0]);
     orders(&standby, &["standby", "resume"]);
     answer(&nodes[0], "INCR count");
     wait_for_mark(&standby, next_mark(&nodes));
