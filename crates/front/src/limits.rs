@@ -393,6 +393,9 @@ pub(crate) const SUBSCRIBER_COUNTS_LEASE_MS: u64 = 1_200;
 /// The most milliseconds that SUBSCRIBE waits until all other nodes know of the subscription. By then even a
 /// silent node has stopped trusting this node's older subscriber counts, and forwards all messages.
 pub const CONFIRMATION_MS_MAX: u64 = SUBSCRIBER_COUNTS_LEASE_MS + 300;
+/// Milliseconds for which a node that has just started waits for another to connect, before it finds that one
+/// silent. Its publishers wait as long, since the other node may have subscribers.
+pub const FIRST_CONTACT_MS_MAX: u64 = 2 * CONFIRMATION_MS_MAX;
 
 /// Milliseconds without a report from a node, after which the reply to PUBLISH omits that node's subscribers.
 /// It allows for older versions (before feature level 4), which report only once a second.

@@ -1,7 +1,7 @@
 //! Carries the messages of pub/sub between front ends, which decide who gets them.
 
 use kvorum_base::NodeId;
-use kvorum_front::limits::CONFIRMATION_MS_MAX;
+use kvorum_front::limits::{CONFIRMATION_MS_MAX, FIRST_CONTACT_MS_MAX};
 use kvorum_front::{self as front, Delivery, Front, Transport};
 use kvorum_kv::Rule;
 
@@ -72,8 +72,10 @@ impl Peers {
     pub(crate) fn describe(&self, node: NodeId, silent_ms: u64, is_voter: bool) -> front::Peer {
         let peer = self.peers.get(&node).filter(|peer| !peer.lost);
         let was_heard = peer.is_some_and(|peer| peer.contact_tick.is_some());
-        // After a start, allow for the time until the peer has connected.
-        let silent_ms_max = CONFIRMATION_MS_MAX * if was_heard { 1 } else { 2 };
+        let silent_ms_max = match was_heard {
+            true => CONFIRMATION_MS_MAX,
+            false => FIRST_CONTACT_MS_MAX,
+        };
         let is_silent = peer.is_none() || silent_ms >= silent_ms_max;
         front::Peer {
             node,

@@ -8,7 +8,7 @@
 use std::rc::Rc;
 
 use kvorum_front::PortMode;
-use kvorum_front::limits::CONFIRMATION_MS_MAX;
+use kvorum_front::limits::{CONFIRMATION_MS_MAX, FIRST_CONTACT_MS_MAX};
 use kvorum_node::Node;
 
 use super::Cluster;
@@ -25,8 +25,9 @@ pub(crate) const CHECKER: &str = "subscriptions";
 /// The time allowed for a request and its reply to travel, plus one timer tick.
 const TRAVEL_MS_MAX: u64 = 100;
 
-/// The time after a fault within which all nodes have exchanged their lists of subscriptions.
-const RECOVERY_MS: u64 = CONFIRMATION_MS_MAX;
+/// The time after a fault within which all nodes have exchanged their lists of subscriptions, and one that
+/// has restarted has found the dead ones silent.
+const RECOVERY_MS: u64 = FIRST_CONTACT_MS_MAX;
 
 /// A command that subscribes, and the command that publishes to it.
 struct Kind {
