@@ -67,13 +67,7 @@ impl Nodes<'_> {
             _ if mode != PortMode::Redis => {
                 self.groups.info((mode, &self.env.process), section, text);
             }
-            "Keyspace" => {
-                // The keys with a TTL are not counted, but parsers expect these fields.
-                let used = self.keys().into_iter().flatten();
-                for (database, keys) in used.filter(|(_, keys)| **keys > 0) {
-                    info_lines!(text, "db{database}": format!("keys={keys},expires=0,avg_ttl=0"));
-                }
-            }
+            "Keyspace" => self.put_keyspace(text),
             "Memory" => {
                 // Parsers want these fields, also from a router that reaches no node.
                 let unknown = || {
@@ -121,6 +115,20 @@ impl Nodes<'_> {
                 info_lines!(text, "role": "master", "connected_slaves": 0, "master_repl_offset": 0);
             }
             _ => {}
+        }
+    }
+
+    /// Appends each database's keys, and those with a TTL, which each node counts in the shards that it leads.
+    fn put_keyspace(&self, text: &mut String) {
+        let (nodes, used) = (self.all("Keyspace"), self.keys().into_iter().flatten());
+        for (database, &keys) in used.filter(|(_, keys)| **keys > 0) {
+            let name = format!("db{database}");
+            let counts = nodes.iter().filter_map(|node| {
+                let mut pairs = field(node, &name)?.split(',');
+                pairs.find_map(|pair| pair.strip_prefix("expires=")?.parse::<i64>().ok())
+            });
+            let expires = keys.min(counts.sum());
+            info_lines!(text, "{name}": format!("keys={keys},expires={expires},avg_ttl=0"));
         }
     }
 

@@ -116,8 +116,9 @@ impl Needs {
         let hashes = match spec.run {
             Run::Node(NodeCommand::Info) => {
                 self.keys |= sections(args).any(|section| section == "Keyspace");
-                self.totals |= sections(args)
-                    .any(|section| matches!(section, "Memory" | "Persistence" | "Stats"));
+                self.totals |= sections(args).any(|section| {
+                    matches!(section, "Memory" | "Persistence" | "Stats" | "Keyspace")
+                });
                 return;
             }
             Run::Node(NodeCommand::ConfigGet) => {
@@ -157,9 +158,16 @@ impl Needs {
         self.scripts.iter().for_each(|hash| scripts.push(hash));
         let questions = [
             self.totals.then(|| {
-                ["INFO", "server", "memory", "persistence", "stats"]
-                    .iter()
-                    .collect()
+                [
+                    "INFO",
+                    "server",
+                    "memory",
+                    "persistence",
+                    "stats",
+                    "keyspace",
+                ]
+                .iter()
+                .collect()
             }),
             (!self.scripts.is_empty()).then_some(scripts),
             self.forgetting

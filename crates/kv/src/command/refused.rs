@@ -516,6 +516,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         "Resets INFO and LATENCY HISTOGRAM at all nodes and routers; for a cluster client, at its node. The \
          metrics are not reset.",
     ),
+    (&["info"], "`avg_ttl` is always 0."),
     (
         &["client|pause", "client|unpause"],
         "Covers the clients of all nodes and routers, or gets [`-UNKNOWN`](availability.md); for a cluster \

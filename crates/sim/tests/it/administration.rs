@@ -264,3 +264,19 @@ fn resetstat_resets_the_counters_of_all_processes() {
         }
     });
 }
+
+#[test]
+fn info_counts_the_keys_with_a_ttl_in_each_database() {
+    Ring::run(options(1), async |ring| {
+        let writes =
+            "MSET a 1 b 1 c 1; EXPIRE a 99; SELECT 2; MSET a 1 b 1 c 1; EXPIRE b 99; EXPIRE c 99";
+        ring.connect(1)
+            .ask(&Vec::from_iter(writes.split("; ")))
+            .await;
+        for port in [Port::Redis(1), Port::Redis(2), Port::Router(0)] {
+            let info = ring.connect_at(port).say("INFO keyspace").await;
+            assert!(info.contains("db0:keys=3,expires=1,"), "{info}");
+            assert!(info.contains("db2:keys=3,expires=2,"), "{info}");
+        }
+    });
+}

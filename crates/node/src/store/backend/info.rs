@@ -171,9 +171,10 @@ fn keyspace(groups: &Replicas, text: &mut String) {
     let all: u64 = led.iter().map(|state| state.len()).sum();
     databases.insert(0, all.saturating_sub(databases.values().sum()));
     for (database, keys) in databases.into_iter().filter(|(_, keys)| *keys > 0) {
-        // Keys with a TTL are not counted per database, so all are reported under db0.
-        let counted = led.iter().filter(|_| database == 0);
-        let expires: u64 = counted.map(|state| state.expiring_len()).sum();
+        let counts = led
+            .iter()
+            .map(|state| state.residents()[usize::from(database)]);
+        let expires = keys.min(counts.map(|(_, expiring)| expiring).sum());
         info_lines!(text, "db{database}": format!("keys={keys},expires={expires},avg_ttl=0"));
     }
 }
