@@ -148,7 +148,11 @@ impl<'a> Tracker<'a> {
             .as_ref()
             .map_or(&[][..], |last| &last.moment.views);
         self.keeper.keep(&link.nodes.addresses, old.to_vec());
-        let moment = Moment::try_once(&mut link.nodes, &link.shards, hold_ms)?;
+        let mut moment = Moment::try_once(&mut link.nodes, &link.shards, hold_ms);
+        if moment.is_err() && link.nodes.is_catalog_changing {
+            moment = Moment::try_once(&mut link.nodes, &link.shards, hold_ms);
+        }
+        let moment = moment?;
         let new = moment.views.clone();
         self.keeper
             .keep(&link.nodes.addresses, [old, &new].concat());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvorum_base::SlotSet;
-use kvorum_client::mark::{self, FIRST_HOLD_MS, Failure, Mark};
+use kvorum_client::mark::{self, Failure, Mark};
 use kvorum_client::{Cluster, Login, Purpose, Runtime, reply_text};
 use kvorum_kv::Catalog;
 use kvorum_resp::answer::Elements;
@@ -35,6 +35,8 @@ pub struct Nodes<'a> {
     login: Login,
     pub(crate) addresses: Vec<String>,
     cluster: Cluster,
+    /// True if the catalog changed during the last attempt at a snapshot.
+    pub(crate) is_catalog_changing: bool,
 }
 
 impl<'a> Nodes<'a> {
@@ -59,6 +61,7 @@ impl<'a> Nodes<'a> {
             login: login.clone(),
             cluster: Cluster::new(&addresses, login.clone(), Purpose::Shards),
             addresses,
+            is_catalog_changing: false,
         }
     }
 
@@ -81,8 +84,8 @@ impl<'a> Nodes<'a> {
     /// Tries once to take a consistent snapshot of these shards: see [`mark::try_once`]. Also returns the
     /// catalog of that moment.
     ///
-    /// The catalog may be large, so a first attempt reads it before and after the pause of writes, and fails
-    /// if it has changed. Later attempts read it during the pause, or steady changes would spoil them all.
+    /// The catalog may be large, so an attempt reads it before and after the pause of writes, and fails if it
+    /// has changed. The next attempt reads it during the pause, or steady changes would spoil them all.
     pub(super) fn mark(
         &mut self,
         shards: &[mark::Shard],
@@ -96,14 +99,19 @@ impl<'a> Nodes<'a> {
         let request = kvorum_kv::putting(&[]);
         let read = Vec::from_iter(request.as_args().iter());
         let (manager, before) = self.query_primary(&read, TIMEOUT).map_err(failure)?;
-        let errand = (hold_ms > FIRST_HOLD_MS).then_some((&manager[..], &read[..]));
+        let errand = self
+            .is_catalog_changing
+            .then_some((&manager[..], &read[..]));
         let marked = mark::try_once(&mut self.cluster, shards, hold_ms, is_forced, errand);
         let mut mark = self.runtime.block_on(marked)?;
         let reply = match mark.reply.take() {
             Some(reply) => reply,
-            None if self.query_primary(&read, TIMEOUT).map_err(failure)?.1 == before => before,
-            None => return Err(Failure::Spoiled(CATALOG_CHANGED.to_owned())),
+            None => self.query_primary(&read, TIMEOUT).map_err(failure)?.1,
         };
+        self.is_catalog_changing = reply != before;
+        if self.is_catalog_changing && errand.is_none() {
+            return Err(Failure::Spoiled(CATALOG_CHANGED.to_owned()));
+        }
         let catalog = catalog_in(&reply).map_err(|_| Failure::Spoiled(reply_text(&reply)))?;
         Ok((mark, catalog))
     }
