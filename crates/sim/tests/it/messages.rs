@@ -406,6 +406,11 @@ fn a_script_gets_the_count_in_one_commit_if_it_names_the_channel() {
                 "news 2",
                 true,
             ),
+            (
+                "EVAL return(redis.call(ARGV[1]and'spublish'or'publish',KEYS[1],'x')) 1 news",
+                "3",
+                true,
+            ),
             ("FCALL f 1 news", "3", true),
             ("EVAL redis.call('publish','ne'..'ws','x') 0", "nil", true),
             (

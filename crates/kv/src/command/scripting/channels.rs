@@ -47,7 +47,12 @@ impl Counting {
                 _ => {}
             });
         }
-        counting
+        // The name may also reach the call through a variable.
+        let mut literals = text.split(|byte| matches!(byte, b'\'' | b'"'));
+        match counting == Self::IfNamed && literals.any(counts_subscribers) {
+            true => Self::Always,
+            false => counting,
+        }
     }
 }
 
