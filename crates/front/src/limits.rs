@@ -369,9 +369,9 @@ pub(crate) const LARGE_REQUEST_TICKS: u64 = 400;
 /// might be hidden in a snapshot.
 pub(crate) const LED_INDEX_TICKS: u64 = 10;
 
-/// The milliseconds within which a CLIENT PAUSE or UNPAUSE has reached all processes that answer, and their
-/// older notices have arrived.
-pub(crate) const PAUSE_NOTICE_MS_MAX: u64 = 1_500;
+/// Milliseconds after which a router that has not answered a relayed command counts as down. The link of a
+/// machine that has died stays open for many minutes, and would make every CLIENT PAUSE fail as long.
+pub(crate) const ROUTER_SILENT_MS: u64 = 30_000;
 
 /// Ticks that a node waits for its routers to answer a command such as CLIENT LIST. A silent one is left out.
 pub(crate) const RELAY_TICKS_MAX: u64 = BROADCAST_TICKS_MAX / 2;

@@ -56,6 +56,8 @@ pub(crate) struct Client {
     pub(crate) is_challenged: bool,
     /// If the peer is another front end (0.3.0 or later): its process id, [`crate::Config::incarnation`].
     pub(crate) incarnation: Option<u64>,
+    /// For a router's link: when the first command was relayed to it since its last input.
+    pub(crate) asked_tick: u64,
     /// The key with which the connection has proved the cluster's secret. It then has no user.
     pub(crate) link_key: Option<[u8; 32]>,
     /// If the connection comes from a router: the port of that router's HTTP interface.

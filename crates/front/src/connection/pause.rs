@@ -3,8 +3,12 @@
 //!
 //! A process may miss such a pause or its end, since it is down or cut off. So the nodes keep sending each
 //! other and their routers a *notice* of the last command that they know, and the latest one wins.
+//!
+//! Commands are ordered by a *stamp*, which the client's own process chooses. If each process stamped a
+//! command on arrival, a frozen node would take an old pause for the newest when it resumes, and spread it.
 
 use kvorum_base::ConnId;
+use kvorum_base::crc::crc32c;
 use kvorum_kv::spec::Flags;
 use kvorum_kv::{NodeCommand, Run, Spec};
 
@@ -12,7 +16,6 @@ use super::Clients;
 use super::client::Client;
 use super::permission::changes_keys;
 use crate::env::Env;
-use crate::limits::PAUSE_NOTICE_MS_MAX;
 
 #[derive(Clone, Copy, Default, Debug)]
 struct Span {
@@ -25,10 +28,8 @@ pub(crate) struct Pause {
     /// What holds in this process, and what one-Redis clients have requested for all processes.
     own: Span,
     of_cluster: Span,
-    /// The wall clock at the last command for the whole cluster, but above that of all earlier ones.
+    /// The stamp of the last command for the whole cluster.
     stamp: u64,
-    /// Until this tick, notices are ignored: they may be older than a command that this process has got.
-    deaf_until_tick: u64,
 }
 
 /// What a process knows of the pause of the whole cluster. All is 0 if there has never been one.
@@ -77,6 +78,18 @@ impl Span {
 }
 
 impl Pause {
+    /// Returns the stamp for a new command: the wall clock, but above all known stamps. Its low 16 bits tell
+    /// processes apart.
+    pub(crate) fn next_stamp(&self, env: &Env) -> u64 {
+        let process = crc32c(env.config.run_id.as_bytes()) as u16;
+        env.wall.get().max((self.stamp >> 16) + 1) << 16 | u64::from(process)
+    }
+
+    /// Returns true if this process knows a later command than the one with this stamp.
+    pub(crate) fn is_past(&self, stamp: u64) -> bool {
+        stamp < self.stamp
+    }
+
     pub(crate) fn notice(&self, env: &Env) -> PauseNotice {
         let ticks = self.of_cluster.until_tick.saturating_sub(env.now_tick);
         PauseNotice {
@@ -130,41 +143,36 @@ impl Clients {
     }
 
     /// Runs CLIENT PAUSE with these milliseconds and whether reads wait too, or CLIENT UNPAUSE for `None`.
+    /// A command for the whole cluster has a `stamp`, and is ignored unless that is new.
     pub(crate) fn change_pause(
         &mut self,
         env: &Env,
         change: Option<(u64, bool)>,
-        is_of_cluster: bool,
+        stamp: Option<u64>,
     ) {
         let pause = &mut self.pause;
         let apply = |span: &mut Span| match change {
             Some(change) => span.extend(env, change),
             None => *span = Span::default(),
         };
-        apply(&mut pause.own);
-        if is_of_cluster {
+        if let Some(stamp) = stamp {
+            if stamp <= pause.stamp {
+                return;
+            }
+            pause.stamp = stamp;
             apply(&mut pause.of_cluster);
-            pause.stamp = env.wall.get().max(pause.stamp.saturating_add(1));
-            pause.deaf_until_tick = env.now_tick + PAUSE_NOTICE_MS_MAX / env.config.tick_ms;
         }
+        apply(&mut pause.own);
         self.retries_held |= change.is_none();
     }
 
     /// Adopts another process's notice, if it tells of a command that this one has missed.
     pub(crate) fn follow_pause(&mut self, env: &Env, notice: PauseNotice) {
         let pause = &mut self.pause;
-        if notice.stamp <= pause.stamp || env.now_tick < pause.deaf_until_tick {
+        if notice.stamp <= pause.stamp {
             return;
         }
-        let known = pause.notice(env);
         pause.stamp = notice.stamp;
-        // Each process stamps the same command by its own clock.
-        if known.holds_reads == notice.holds_reads
-            && (known.remaining_ms == 0) == (notice.remaining_ms == 0)
-            && known.remaining_ms.abs_diff(notice.remaining_ms) < PAUSE_NOTICE_MS_MAX
-        {
-            return;
-        }
         // A longer pause of this process alone goes on.
         if pause.own.until_tick <= pause.of_cluster.until_tick {
             pause.own = Span::default();

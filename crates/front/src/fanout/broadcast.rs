@@ -18,7 +18,7 @@ use kvorum_resp::answer::{Element, Elements};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::Fanout;
-use super::roll_call::{Process, has_roll_call};
+use super::roll_call::{Process, has_roll_call, split_stamp};
 use super::rows::{Rows, needs_routers};
 use crate::backend::remote::map::NodeAt;
 use crate::connection::client::Client;
@@ -70,6 +70,8 @@ pub(crate) struct Findings {
     /// The tick of the request's first broadcast, and the tick from which the broadcast is to be repeated.
     since_tick: u64,
     repeat_tick: Option<u64>,
+    /// The stamp with which a CLIENT PAUSE or UNPAUSE was sent to the other processes.
+    pub(crate) pause_stamp: Option<u64>,
     /// How many keys each database has, if all slots were counted.
     pub(crate) keys: Option<BTreeMap<i64, i64>>,
     /// The `INFO` text from each other node that has answered.
@@ -88,6 +90,8 @@ fn args_of(command: Args<'_>) -> Argv {
 
 impl Findings {
     pub(super) fn add_rows(&mut self, command: Args<'_>, rows: Rows) {
+        let unstamped = split_stamp(command);
+        let command = (unstamped.as_ref()).map_or(command, |(command, _)| command.as_args());
         self.rows.entry(args_of(command)).or_default().add(rows);
     }
 
@@ -244,8 +248,13 @@ impl Fanout {
         findings.awaited = (questions.len() + needs.rows.len()) * nodes.len()
             + usize::from(needs.keys)
             + relayed.count();
+        let stamp = cx.clients.pause.next_stamp(&cx.env);
+        findings.pause_stamp = Some(stamp);
         for (command, needs_routers) in needs.rows {
-            let args = command.iter().collect();
+            let mut args: ArgsBuf = command.iter().collect();
+            if has_roll_call(args.as_args()) {
+                args.push(stamp.to_string().as_bytes());
+            }
             self.request_rows(cx, &call.with(call.spec, &args), needs_routers, &nodes);
         }
         self.findings[&conn].awaited == 0

@@ -5,11 +5,14 @@
 //!
 //! - The command's own process expects each node that accepts its connections, as a frozen one does. If
 //!   only a minority does, it expects all.
-//! - Each node expects the nodes that it hears from, and the routers that have a link to it.
+//! - Each node expects the nodes that it hears from, and the routers that have a link to it, unless they
+//!   have long been silent.
 
 use kvorum_base::NodeId;
+use kvorum_kv::command::table;
 use kvorum_kv::{NodeCommand, Run};
-use kvorum_resp::Args;
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, ArgsBuf};
 
 use super::rows::Rows;
 use crate::connection::client::Client;
@@ -26,10 +29,21 @@ pub(crate) enum Process<'a> {
     Router(&'a Client),
 }
 
-pub(super) fn has_roll_call(command: Args<'_>) -> bool {
+/// Returns true for CLIENT PAUSE and UNPAUSE. Between processes, their last argument is their stamp.
+pub(crate) fn has_roll_call(command: Args<'_>) -> bool {
     use NodeCommand::{ClientPause, ClientUnpause};
-    kvorum_kv::find(command)
-        .is_ok_and(|spec| matches!(spec.run, Run::Node(ClientPause | ClientUnpause)))
+    table::of_request(command)
+        .is_some_and(|spec| matches!(spec.run, Run::Node(ClientPause | ClientUnpause)))
+}
+
+/// Splits a relayed CLIENT PAUSE or UNPAUSE into the client's command and its stamp.
+pub(crate) fn split_stamp(command: Args<'_>) -> Option<(ArgsBuf, u64)> {
+    let last = command
+        .len()
+        .checked_sub(1)
+        .filter(|_| has_roll_call(command))?;
+    let stamp = parse_integer(command.get(last))?.try_into().ok()?;
+    Some((command.iter().take(last).collect(), stamp))
 }
 
 impl Process<'_> {

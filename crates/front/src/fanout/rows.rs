@@ -17,7 +17,7 @@ use super::Fanout;
 use super::roll_call::{Process, has_roll_call};
 use crate::backend::remote::wire;
 use crate::context::Context;
-use crate::limits::RELAY_TICKS_MAX;
+use crate::limits::{RELAY_TICKS_MAX, ROUTER_SILENT_MS};
 use crate::request::RequestId;
 
 /// Mergeable results of several processes: channels with subscriber counts, or the lines of CLIENT LIST.
@@ -115,8 +115,12 @@ impl Fanout {
         self.relays.last_number += 1;
         let number = self.relays.last_number;
         for conn in &awaited {
-            if has_roll_call(command) {
-                rows.expect(Process::Router(&cx.clients[*conn]));
+            let link = &mut cx.clients[*conn];
+            if link.asked_tick <= link.profile.active_tick {
+                link.asked_tick = cx.env.now_tick;
+            }
+            if has_roll_call(command) && cx.env.ms_since(link.asked_tick) < ROUTER_SILENT_MS {
+                rows.expect(Process::Router(link));
             }
             cx.clients.push_on_link(*conn, wire::CLIENTS, |replies| {
                 replies.array(1 + command.len());

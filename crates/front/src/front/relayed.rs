@@ -10,7 +10,7 @@ use crate::backend::local::{Groups, NoGroups};
 use crate::backend::remote::link::Awaited;
 use crate::connection::command;
 use crate::event::{LinkId, PortMode};
-use crate::fanout::roll_call::Process;
+use crate::fanout::roll_call::{Process, split_stamp};
 use crate::fanout::rows::Rows;
 use crate::monitor::Watcher;
 use crate::request::{Call, Cause, NO_CLIENT, Ran};
@@ -18,6 +18,11 @@ use crate::request::{Call, Cause, NO_CLIENT, Ran};
 /// The row in which a paused process counts its clients with unfinished writes.
 const WRITING: &[u8] = b"writing";
 
+/// The row of a process that has ignored a command, since it knows one with a higher stamp.
+const OUTDATED: &[u8] = b"outdated";
+
+const CONTENDED: &str =
+    "UNKNOWN other clients pause and unpause the cluster at the same time; repeat the command";
 const STILL_WRITING: &str =
     "TRYAGAIN the clients are paused, but earlier writes have not ended yet";
 
@@ -47,16 +52,13 @@ impl Front {
 
     /// Runs a command for another process. Ignores errors, which that process reports.
     fn run_for_other(&mut self, sender: Watcher, command: Args<'_>, groups: &dyn Groups) -> Rows {
+        if let Some((command, stamp)) = split_stamp(command) {
+            return (self.pause_for_other(command.as_args(), stamp)).unwrap_or_default();
+        }
         let Ok(spec) = kvorum_kv::find(command) else {
             return Rows::default();
         };
         match spec.run {
-            Run::Node(Is::ClientPause | Is::ClientUnpause) => {
-                if let Ok(change) = parse_pause(spec, command) {
-                    self.cx.clients.change_pause(&self.cx.env, change, true);
-                    return self.rows_of_pause(None);
-                }
-            }
             Run::Node(Is::Monitor) => self.monitors.lease(&self.cx.env, sender),
             Run::Node(Is::Acl(AclCommand::Log)) => return Rows(self.acl.run_log(command)),
             Run::Node(Is::ConfigResetstat) => {
@@ -92,6 +94,17 @@ impl Front {
         replies.ok();
     }
 
+    /// Runs another process's CLIENT PAUSE or UNPAUSE. `None` if the command is wrong.
+    fn pause_for_other(&mut self, command: Args<'_>, stamp: u64) -> Option<Rows> {
+        let change = parse_pause(kvorum_kv::find(command).ok()?, command).ok()?;
+        (self.cx.clients).change_pause(&self.cx.env, change, Some(stamp));
+        let mut rows = self.rows_of_pause(None);
+        if self.cx.clients.pause.is_past(stamp) {
+            rows.0.insert(OUTDATED.to_vec(), 1);
+        }
+        Some(rows)
+    }
+
     /// Returns this process's answer to CLIENT PAUSE or UNPAUSE. `own` is the client that has sent it.
     fn rows_of_pause(&self, own: Option<ConnId>) -> Rows {
         let mut rows = Rows([(WRITING.to_vec(), self.cx.clients.writing_count(own))].into());
@@ -111,9 +124,11 @@ impl Front {
         let is_of_cluster = call.mode == PortMode::Redis;
         let mut failure = None;
         if let Ok(change) = parsed {
-            (self.cx.clients).change_pause(&self.cx.env, change, is_of_cluster);
+            let sent = (self.fanout.findings(conn)).and_then(|found| found.pause_stamp);
+            let stamp = sent.unwrap_or_else(|| self.cx.clients.pause.next_stamp(&self.cx.env));
+            (self.cx.clients).change_pause(&self.cx.env, change, is_of_cluster.then_some(stamp));
             if is_of_cluster && change.is_none_or(|(ms, _)| ms > 0) {
-                failure = self.failure_of_pause(call, change.is_some());
+                failure = self.failure_of_pause(call, change.is_some(), stamp);
             }
         }
         let (env, clients) = (&self.cx.env, &mut self.cx.clients);
@@ -134,13 +149,16 @@ impl Front {
     }
 
     /// Returns the error for a pause, or for its end, that does not hold in the whole cluster yet.
-    fn failure_of_pause(&self, call: &Call<'_>, begins: bool) -> Option<String> {
+    fn failure_of_pause(&self, call: &Call<'_>, begins: bool, stamp: u64) -> Option<String> {
         let mut rows = self.rows_of_pause(Some(call.request_id.conn));
         let findings = self.fanout.findings(call.request_id.conn);
         let others = findings.and_then(|found| found.rows(call.args));
         rows.add(others.cloned().unwrap_or_default());
         for address in self.cx.dispatcher.remote.existing_nodes() {
             rows.expect(Process::Address(address));
+        }
+        if rows.0.contains_key(OUTDATED) || self.cx.clients.pause.is_past(stamp) {
+            return Some(CONTENDED.to_owned());
         }
         let Some(absent) = rows.first_absent() else {
             return (begins && rows.0[WRITING] > 0).then(|| STILL_WRITING.to_owned());

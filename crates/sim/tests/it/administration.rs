@@ -106,12 +106,21 @@ fn pause_and_unpause_name_a_silent_node_or_router() {
             };
             node.pause();
             expect("except perhaps those of the node at ").await;
+            // The old pause still waits in the node's socket, and must not come back.
+            let assert_unpaused = async || {
+                ring.sent_within(3_000).await;
+                for port in ring.ports() {
+                    assert_eq!(reply_within(ring, port, "SET b 1", 3_000).await, "OK");
+                }
+            };
             node.resume();
-            ring.sent_within(3_000).await;
+            assert_unpaused().await;
             router.pause();
             expect("except perhaps those of the router at ").await;
+            ring.sent_within(20_000).await;
+            assert_eq!(reply_within(ring, port, lines[1], 3_000).await, "OK");
             router.resume();
-            ring.sent_within(3_000).await;
+            assert_unpaused().await;
             // This node is alive, although the command cannot reach it.
             node.block_port(true);
             ring.break_connections(3);
