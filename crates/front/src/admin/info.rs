@@ -118,7 +118,7 @@ impl Nodes<'_> {
         }
     }
 
-    /// Appends each database's keys, and those with a TTL, which each node counts in the shards that it leads.
+    /// Appends each database's keys, and those with a TTL, which each node counts in the shards it leads.
     fn put_keyspace(&self, text: &mut String) {
         let (nodes, used) = (self.all("Keyspace"), self.keys().into_iter().flatten());
         for (database, &keys) in used.filter(|(_, keys)| **keys > 0) {

@@ -282,6 +282,8 @@ fn info_counts_the_keys_with_a_ttl_in_each_database() {
         ring.connect(1)
             .ask(&Vec::from_iter(writes.split("; ")))
             .await;
+        // A key's TTL is counted again once the key has returned to its shard.
+        ring.sent_within(500).await;
         for port in [Port::Redis(1), Port::Redis(2), Port::Router(0)] {
             let info = ring.connect_at(port).say("INFO keyspace").await;
             assert!(info.contains("db0:keys=3,expires=1,"), "{info}");
