@@ -114,6 +114,8 @@ pub struct Config {
     pub ranges: RangeLimits,
     /// The highest feature level that this node advertises: its binary's, or lower to imitate an old one.
     pub level_max: u16,
+    /// The highest feature level of any data in the directory. A replica knows its own only once loaded.
+    pub level_stored: u32,
     /// True if the node keeps all shards at their feature level, so that a downgrade stays possible.
     pub holds_upgrade: bool,
     /// True if the node builds search indexes. Without them, every search scans the keys.

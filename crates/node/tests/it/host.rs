@@ -154,6 +154,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         background_bytes_min: kvorum_node::limits::BACKGROUND_BYTES_MIN,
         // So the log has what a script puts there, and nothing else.
         level_max: 1,
+        level_stored: 1,
         password: None,
         links: LinkKeys::default(),
         tick_ms: 10,

@@ -313,6 +313,7 @@ fn node_config(
         evidence: super::evidence::load(&settings.dir),
         moved: Moved::load(&settings.dir)?.addresses().collect(),
         level_max: kvorum_node::LEVEL_MAX,
+        level_stored: manifest.level,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,
         meetings_min: kvorum_node::limits::MEETINGS_MIN,
         ranges: kvorum_node::RangeLimits::default(),

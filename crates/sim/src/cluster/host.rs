@@ -292,7 +292,7 @@ impl Host {
         let level = state.level;
         let binary_level = binary_level
             .unwrap_or_else(|| upgrades::binary_level(&cluster, level, &mut state.prng));
-        config.level_max = binary_level;
+        (config.level_max, config.level_stored) = (binary_level, level);
         config.evidence = state.evidence.clone();
         if cluster.options.seats() {
             config.known.clone_from(&state.remembered);

@@ -619,6 +619,7 @@ impl Options {
             meetings_min,
             ranges: RANGE_LIMITS,
             level_max: kvorum_node::LEVEL_MAX,
+            level_stored: kvorum_node::LEVEL_FIRST,
             password: None,
             links: LINK_KEYS,
             tick_ms: self.tick_ms,

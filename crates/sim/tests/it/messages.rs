@@ -305,6 +305,31 @@ fn a_node_that_is_cut_off_acknowledges_no_message_and_closes_its_subscribers() {
 }
 
 #[test]
+fn a_node_that_lacks_its_state_does_not_take_the_cluster_for_an_older_one() {
+    let options = Options {
+        shards: 1,
+        snapshot_after: 64 << 10,
+        ..options(1)
+    };
+    Ring::run(options, async |ring| {
+        let (client, write) = (ring.connect(1), format!("SET b {}", "x".repeat(10_000)));
+        for _ in 0..200 {
+            assert_eq!(client.say(&write).await, "OK");
+        }
+        ring.sent_within(2_000).await;
+        (1..=3).for_each(|node| ring.host(node).end(End::Killed));
+        assert!(ring.host(3).flip_snapshot());
+        ring.host(3).start();
+        ring.sent_within(10_000).await;
+        let publisher = ring.connect(3);
+        publisher.tell(&["PUBLISH news 1"]);
+        ring.sent_within(8_000).await;
+        let reply = Reply::Array(publisher.received().await).args();
+        assert!(reply.starts_with("CLUSTERDOWN"), "{reply}");
+    });
+}
+
+#[test]
 fn a_failover_closes_only_the_subscribers_that_may_have_a_gap() {
     for is_idle in [true, false] {
         Ring::run(options(1), async |ring| {

@@ -228,7 +228,8 @@ fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
 pub(crate) fn is_followed(rule: Rule, groups: &[Replica], env: &Env, peers: &Peers) -> bool {
     let serving = groups.iter().filter(|group| !group.served().is_empty());
     let level = serving.map(|group| group.raft.level()).max();
-    if rule.holds_at(peers.level_in_use.max(level.unwrap_or(0))) {
+    let known = peers.level_in_use.max(env.config.level_stored);
+    if rule.holds_at(known.max(level.unwrap_or(0))) {
         return true;
     }
     let is_in_doubt = level.is_none() || env.has_just_begun();
