@@ -85,6 +85,8 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
             Ok(()) => cluster.hit(Mark::MessagesBehindSubscriptions),
             // Not a failure: one of the nodes has shut down or left the cluster meanwhile.
             Err(_) if cut_ms == 0 && !are_connected(first, second) => return,
+            // Nor this: pub/sub needs a majority of the nodes, even if each shard has its own.
+            Err(_) if !hears_majority(second, &hosts) => return,
             Err(text) => {
                 let (subscriber, publisher) = (node_id(first.index()), node_id(second.index()));
                 let text = format!(
@@ -113,6 +115,13 @@ fn are_connected(one: &Host, other: &Host) -> bool {
         host.with_node(is_heard) == Some(true)
     };
     hears(one, other) && hears(other, one)
+}
+
+/// Returns whether a node is connected to a majority of the nodes that it knows, itself included.
+fn hears_majority(host: &Host, hosts: &[Rc<Host>]) -> bool {
+    let connected = hosts.iter().filter(|other| are_connected(host, other));
+    let others = host.with_node(|node| node.status().peers.len());
+    2 * (1 + connected.count()) > 1 + others.unwrap_or(0)
 }
 
 /// Checks that a subscriber at node `first` gets a message that is published at node `second` right after the
