@@ -306,7 +306,7 @@ fn cached_copies_do_not_stay_stale_while_things_go_wrong() {
 #[ignore = "takes long"]
 fn local_reads_keep_their_promise_while_things_go_wrong() {
     let mut coverage = Coverage::default();
-    for seed in 1..=3 {
+    for seed in 1..=8 {
         let report = run(Options::draw(seed).about_local_reads(), false);
         assert_eq!(report.failure, None, "seed {seed}");
         coverage.merge(&report.coverage);
