@@ -84,7 +84,7 @@ def others_learn_of_it():
     assert listener.get_message(timeout=60)["type"] == "subscribe"
     time.sleep(0.2)
     script = "redis.call('RPUSH', '{q}list', 'x') return redis.call('PUBLISH', 'news', 'told')"
-    assert here.eval(script, 1, "{q}other") == 0
+    assert here.eval(script, 1, "{q}other") == 1
     waiter.join()
     assert waited == [("{q}list", "x")], waited
     heard = None
