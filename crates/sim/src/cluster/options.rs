@@ -636,11 +636,7 @@ impl Options {
             parallel_units_min: self.parallel_units_min(node),
             parallel_command_units_min: 0,
             retirement_delay_ticks: 0,
-            turn_units: match node {
-                // Make the second node slow: it needs many event-loop iterations to apply one entry.
-                1 => 2_000,
-                _ => kvorum_node::limits::TURN_UNITS,
-            },
+            turn_units: turn_units(node),
             memory_bytes_max: self.memory_bytes_max(),
             clock_skew_ms_max: 1_000,
             log: self.log_options(node),
@@ -659,6 +655,14 @@ impl Options {
             log_cache_bytes: self.log_cache_bytes,
             planted: self.planted,
         }
+    }
+}
+
+/// Returns a node's budget for a turn. The second node is slow: it needs many turns to apply one entry.
+fn turn_units(node: usize) -> u64 {
+    match node {
+        1 => 2_000,
+        _ => kvorum_node::limits::TURN_UNITS,
     }
 }
 
