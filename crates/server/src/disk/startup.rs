@@ -317,9 +317,7 @@ fn node_config(
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,
         meetings_min: kvorum_node::limits::MEETINGS_MIN,
         ranges: kvorum_node::RangeLimits::default(),
-        move_bytes_per_tick: settings
-            .move_bandwidth
-            .map(|bytes| (bytes * tick_ms / 1000).max(1)),
+        move_bytes_per_tick: (settings.move_bandwidth).map(|bytes| (bytes * tick_ms / 1000).max(1)),
         background_bytes_min: settings.background_bandwidth_min,
         node_dead_ticks: u64::from(ticks(settings.node_dead_ms)),
         retirement_delay_ticks: (settings.backups.as_ref())
