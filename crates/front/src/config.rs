@@ -46,6 +46,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns a hash of the run id, which tells this process from other nodes and routers.
+    pub(crate) fn process_hash(&self) -> u32 {
+        kvorum_base::crc::crc32c(self.run_id.as_bytes())
+    }
+
     /// Returns the memory free for a request while the process uses `used` bytes; `None` for no limit.
     #[must_use]
     pub fn headroom(memory_bytes: Option<u64>, used: u64) -> Option<u64> {

@@ -28,7 +28,6 @@
 //! which it found the page if none of them has changed since ([`Validation::keep_moment`]).
 
 use kvorum_base::Slot;
-use kvorum_base::crc::crc32c;
 use kvorum_kv::limits::PAUSE_MS_MAX;
 use kvorum_kv::validation::{Scope, documents, marker};
 use kvorum_kv::{Point, Rule, Validity};
@@ -210,7 +209,7 @@ impl Validation {
             (Round::Check, _) | (_, false) => self.try_again(cx, call),
             (Round::Admit, true) => {
                 cx.division.pauses = cx.division.pauses.wrapping_add(1);
-                let process = u64::from(crc32c(cx.env.config.run_id.as_bytes()) | 1);
+                let process = u64::from(cx.env.config.process_hash() | 1);
                 self.token = process << 32 | u64::from(cx.division.pauses);
                 self.begin_round(cx, call, Round::Drain)
             }

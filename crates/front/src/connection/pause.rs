@@ -8,7 +8,6 @@
 //! command on arrival, a frozen node would take an old pause for the newest when it resumes, and spread it.
 
 use kvorum_base::ConnId;
-use kvorum_base::crc::crc32c;
 use kvorum_kv::spec::Flags;
 use kvorum_kv::{NodeCommand, Run, Spec};
 
@@ -81,7 +80,7 @@ impl Pause {
     /// Returns the stamp for a new command: the wall clock, but above all known stamps. Its low 16 bits tell
     /// processes apart.
     pub(crate) fn next_stamp(&self, env: &Env) -> u64 {
-        let process = crc32c(env.config.run_id.as_bytes()) as u16;
+        let process = env.config.process_hash() as u16;
         env.wall.get().max((self.stamp >> 16) + 1) << 16 | u64::from(process)
     }
 

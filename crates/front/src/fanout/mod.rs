@@ -17,7 +17,6 @@ pub(crate) mod sweeps;
 
 use std::collections::BTreeMap;
 
-use kvorum_base::crc::crc32c;
 use kvorum_base::{ConnId, Prng};
 
 use crate::config::Config;
@@ -43,7 +42,7 @@ pub(crate) struct Fanout {
 impl Fanout {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
-            chance: Prng::new(crc32c(config.run_id.as_bytes()).into()),
+            chance: Prng::new(config.process_hash().into()),
             ..Self::default()
         }
     }

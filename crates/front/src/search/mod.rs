@@ -18,7 +18,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::containment::{FAILED, contained};
-use kvorum_base::crc::crc32c;
 use kvorum_base::name::name_of;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
@@ -116,7 +115,7 @@ enum Stage {
 impl Searches {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
-            cursors: Cursors::new(crc32c(config.run_id.as_bytes()).into()),
+            cursors: Cursors::new(config.process_hash().into()),
             ..Self::default()
         }
     }

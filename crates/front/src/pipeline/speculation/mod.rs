@@ -50,7 +50,6 @@ mod writers;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_base::crc::crc32c;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{GroupId, Index, Slot};
 use kvorum_kv::burst::{Answers, Builder, READS, TRIED};
@@ -175,7 +174,7 @@ impl Speculations {
 
     /// Returns a random seed that differs between speculations, also across processes.
     fn next_seed(&self, cx: &Context) -> u64 {
-        let process = u64::from(crc32c(cx.env.config.run_id.as_bytes()));
+        let process = u64::from(cx.env.config.process_hash());
         (process << 32 ^ cx.env.wall.get() << 16).wrapping_add(self.last_number)
     }
 
