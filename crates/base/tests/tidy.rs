@@ -358,6 +358,37 @@ fn pure_crates_stay_pure() {
     report("purity", &failures);
 }
 
+/// Other crates serve only at the two newest levels, and know nothing of what came before.
+#[test]
+fn only_apply_knows_old_levels() {
+    let names_release = |line: &str| {
+        let comment = line.split_once("// ").map_or("", |(_, comment)| comment);
+        let comment = comment.to_lowercase();
+        let is_named = |n| {
+            [format!(" 0.{n}.0"), format!("level {n}")]
+                .iter()
+                .any(|it| comment.contains(it))
+        };
+        (1..=9).any(is_named) || comment.contains("first release")
+    };
+    let mut failures = Vec::new();
+    for (path, text) in rust_files() {
+        let may_know = |name: String| ["kv", "keyspace", "shard"].contains(&&*name);
+        if is_test(&path) || crate_of(&path).is_none_or(may_know) {
+            continue;
+        }
+        for (line, number) in production(&text).lines().zip(1..) {
+            if line.contains("Rule::") || names_release(&line.replace("//!", "//")) {
+                failures.push(format!("{}:{number}", path.display()));
+            }
+        }
+    }
+    report(
+        "old rules and releases are named only in kv, keyspace and shard",
+        &failures,
+    );
+}
+
 #[test]
 fn files_are_one_thought() {
     let mut failures = Vec::new();

@@ -118,7 +118,7 @@ impl Context {
         if let Some(client) = self.clients.touch(request.request_id.conn) {
             client.request_bytes -= request.args.memory_bytes();
         }
-        if let Owner::Message { number, .. } = request.owner {
+        if let Owner::Message(number) = request.owner {
             self.dispatcher.open_messages.remove(&number);
         }
         if self.clients.stamps.is_on() && !request.is_read_here {

@@ -36,11 +36,7 @@ pub(crate) struct Env {
     /// True while an import follows a Redis. Clients' writes then get `READONLY`.
     pub(crate) is_following: bool,
     pub(crate) ranges: Arc<RangeTable>,
-    /// True if the cluster is known not to support bursts (batches of pipelined commands) yet.
-    pub(crate) is_upgrading: bool,
-    /// True if the cluster is known not to support large values yet ([`kvorum_kv::Rule::LargeValues`]).
-    pub(crate) lacks_large_values: bool,
-    /// The highest feature level that any shard has enabled, which every node supports; 0 if unknown.
+    /// The highest feature level that any shard has, which every node supports. At least the floor.
     pub(crate) level: u32,
     /// The level that the cluster has or is about to have. After a restart `level` is too low for a while, so
     /// a guarantee of a level must depend on this one. A shard refuses a feature that it lacks.

@@ -398,7 +398,6 @@ pub const CONFIRMATION_MS_MAX: u64 = SUBSCRIBER_COUNTS_LEASE_MS + 300;
 pub const FIRST_CONTACT_MS_MAX: u64 = 2 * CONFIRMATION_MS_MAX;
 
 /// Milliseconds without a report from a node, after which the reply to PUBLISH omits that node's subscribers.
-/// It allows for older versions (before feature level 4), which report only once a second.
 pub(crate) const SUBSCRIBER_COUNTS_FORGET_MS: u64 = 2_500;
 
 /// A pub/sub message of at least this many bytes goes to other nodes in a network frame of its own, which is

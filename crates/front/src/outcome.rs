@@ -43,7 +43,7 @@ pub enum Reason {
     Misaddressed(Leadership),
     /// The request cannot be served here now, but may succeed later or at another node.
     Unavailable,
-    /// The keys lie in several slots, and the client is a cluster client or an upgrade is in progress.
+    /// The keys lie in several slots, and the client is a cluster client.
     CrossSlot,
     /// The request is too large for a log entry, or to be sent between shards.
     TooLarge,
@@ -90,7 +90,7 @@ impl RequestRefusal {
         "OOM the reply needs more memory than this node or router has free. Ask for less at a time",
     );
 
-    /// Creates a refusal. Older front ends parse the reason from the text, so the two must agree.
+    /// Creates a refusal. On a link without the secret only its text travels, so the two must agree.
     #[must_use]
     pub fn new(reason: Reason, text: impl Into<Vec<u8>>) -> Self {
         Self {

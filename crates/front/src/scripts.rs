@@ -120,19 +120,18 @@ impl Scripts {
         Some((table::lookup(name)?, argv))
     }
 
-    /// Answers a SCRIPT subcommand. `elsewhere` says whether another process knows a hash.
+    /// Answers a SCRIPT subcommand.
     pub(crate) fn answer(
         &mut self,
         command: ScriptCommand,
         args: Args<'_>,
-        elsewhere: impl Fn(&[u8]) -> bool,
         replies: &mut Replies<'_>,
     ) {
         match command {
             ScriptCommand::Exists => {
                 replies.array(args.len() - 2);
                 for hash in args.iter().skip(2) {
-                    replies.integer(i64::from(self.find(hash).is_some() || elsewhere(hash)));
+                    replies.integer(i64::from(self.find(hash).is_some()));
                 }
             }
             ScriptCommand::Load => match check_script(args.get(2)) {

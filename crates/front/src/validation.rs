@@ -30,7 +30,7 @@
 use kvorum_base::Slot;
 use kvorum_kv::limits::PAUSE_MS_MAX;
 use kvorum_kv::validation::{Scope, documents, marker};
-use kvorum_kv::{Point, Rule, Validity};
+use kvorum_kv::{Feature, Point, Validity};
 use kvorum_resp::covered::Covered;
 
 use crate::bugs;
@@ -106,7 +106,7 @@ impl Validation {
         owner: Owner,
     ) -> Option<Self> {
         let is_promised =
-            mode == PortMode::Redis && Rule::AtomicOverShards.holds_at(cx.env.expected_level);
+            mode == PortMode::Redis && Feature::AtomicOverShards.is_on_at(cx.env.expected_level);
         (is_promised && !cx.env.config.planted.has(bugs::READ_UNVALIDATED)).then(|| Self {
             scope: scope.encode(),
             owner,

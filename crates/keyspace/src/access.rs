@@ -21,7 +21,7 @@ use crate::collection::stream::Consumer;
 use crate::effects::Effects;
 use crate::expiry::Clock;
 use crate::hash;
-use crate::level::{LEVEL_FIRST, Rule};
+use crate::level::{Feature, LEVEL_FIRST, Rule};
 use crate::loans::Borrows;
 use crate::polls::Polls;
 use crate::position::{Located, Locator};
@@ -92,6 +92,12 @@ impl KeyAccess {
     #[inline]
     pub fn follows(&self, rule: Rule) -> bool {
         rule.holds_at(self.level)
+    }
+
+    #[must_use]
+    #[inline]
+    pub fn has_feature(&self, feature: Feature) -> bool {
+        feature.is_on_at(self.level)
     }
 
     /// Returns the shard's feature level: the replicated version number that decides how commands behave.

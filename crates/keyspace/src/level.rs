@@ -10,7 +10,9 @@
 //! versions cannot read. Scripts see replies and sessions keep them, so even the text of an error is of the
 //! first kind.
 //!
-//! Each difference between two levels is a [`Rule`], and code checks the rule, never for a number.
+//! A cluster serves only at the two newest levels. Each difference between those is a [`Feature`]. Stored
+//! log entries may have any level, so apply also knows each older difference, as a [`Rule`]. Code checks one
+//! of the two, never a number.
 
 /// The feature level (the version of the commands' behaviour) that every keyspace begins with.
 pub const LEVEL_FIRST: u32 = 1;
@@ -18,7 +20,42 @@ pub const LEVEL_FIRST: u32 = 1;
 /// The highest feature level that this binary can apply.
 pub const LEVEL_MAX: u32 = 7;
 
-/// A behaviour that is switched on by raising the cluster's feature level, once all nodes are upgraded.
+/// The level of the previous release, and the lowest at which a group serves clients.
+pub const LEVEL_FLOOR: u32 = LEVEL_MAX - 1;
+
+/// A behaviour of [`LEVEL_MAX`], which is off until the upgrade from the previous release is finished. With
+/// the next level, a feature that apply depends on becomes a [`Rule`], and the others are deleted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Feature {
+    /// Flushes, counts, listings and searches are atomic over shards.
+    AtomicOverShards,
+    /// Publishers are answered once the nodes with matching subscribers have confirmed the message, and
+    /// subscribers that may have missed one are closed.
+    ConfirmedMessages,
+    /// Scripts get the number of a channel's subscribers from their log entry.
+    SubscriberCounts,
+    /// Reads, claims and trimming of streams cover all entries that the request asks for, or fail at a limit.
+    WholeStreamReads,
+    /// The reply of a tracking client's script names the keys that the script read.
+    TrackedScriptReads,
+    /// Calls of a changed function wait until every shard has its new library.
+    AtomicLibraries,
+}
+
+impl Feature {
+    #[inline]
+    pub const fn is_on_at(self, level: u32) -> bool {
+        level >= self.first_level()
+    }
+
+    #[inline]
+    pub const fn first_level(self) -> u32 {
+        LEVEL_MAX
+    }
+}
+
+/// A behaviour that every serving group has. It is off only while a log entry from below [`LEVEL_FLOOR`] is
+/// replayed, so no crate above `shard` names one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rule {
     /// Small hashes and sets keep the order of their members.
@@ -42,8 +79,6 @@ pub enum Rule {
     Functions,
     /// The cluster-wide metadata has users and settings, and scripts carry their callers' permissions.
     Users,
-    /// The shard manager moves slots that are often used together to one shard.
-    Bundles,
     /// DUMP returns payloads in Redis's format, and RESTORE accepts them.
     PayloadsOfRedis,
     /// All shards can keep snapshots of the same consistent moment, for backups.
@@ -60,10 +95,8 @@ pub enum Rule {
     Receipts,
     /// Log entries name the keys to evict.
     Eviction,
-    /// A follower includes its term in a ReadIndex request.
-    AsksInTerm,
-    /// Scripts and transactions run a command on another shard's large value there, instead of fetching it.
-    RemoteKeys,
+    /// A script or transaction goes on after LCS has refused a table that is too large.
+    LcsRefuses,
     /// Expired data is removed before a log entry's commands run, and again after them. The second removal is
     /// limited to as much data as the commands added.
     ExpiryKeepsPace,
@@ -78,24 +111,11 @@ pub enum Rule {
     ScratchMemory,
     /// The features of Redis 8.8: INCREX, XNACK, idempotent XADD, and AGGREGATE COUNT.
     CommandsOf88,
-    /// A script's KEYS may hold any data: an element is validated only when a command uses it as a key.
-    DataInKeys,
     /// A write may carry a value of up to `proto-max-bulk-len`.
     LargeValues,
-    /// The definition of a search index may have a FILTER. Also, the stages of a search pipeline read a JSON
-    /// path as numbers. That changes their results, and adds a new value type to a shard's reply.
-    IndexFilters,
     /// Log entries carry the nodes' free memory, and a request that needs more is rolled back. Commands whose
     /// reply can contain one value many times are subject to the request limits.
     Headroom,
-    /// Shards can report which of a read's keys have changed since a given log position. This changes nothing
-    /// about how writes are applied.
-    Points,
-    /// The pipelined batches of all nodes are combined, and one shard coordinates them as an atomic unit. The
-    /// list of commands that it forwards to another shard may include precomputed replies.
-    Epochs,
-    /// Log entries and node connections carry a script's text once, and then refer to it by number.
-    TextsOnce,
     /// XREADGROUP claims from an index of the pending entries by idle time, and so finds all of them.
     IdleIndex,
     /// Approximate trimming of a stream removes groups of about 4 KiB, not always of 100 entries.
@@ -109,25 +129,17 @@ pub enum Rule {
     /// A pipelined batch is never sent whole to the shard of a large value, since its scripts may use other
     /// keys. Only its single commands are.
     BurstsStayHome,
-    /// Flushes, counts, listings and searches are atomic over shards.
-    AtomicOverShards,
-    /// Publishers are answered once the nodes with matching subscribers have confirmed the message, and
-    /// subscribers that may have missed one are closed.
-    ConfirmedMessages,
-    /// Scripts get the number of a channel's subscribers from their log entry.
-    SubscriberCounts,
-    /// Reads, claims and trimming of streams cover all entries that the request asks for, or fail at a limit.
-    WholeStreamReads,
-    /// The reply of a tracking client's script names the keys that the script read.
-    TrackedScriptReads,
-    /// Calls of a changed function wait until every shard has its new library.
-    AtomicLibraries,
 }
 
 impl Rule {
     #[inline]
-    pub fn holds_at(self, level: u32) -> bool {
-        let since = match self {
+    pub const fn holds_at(self, level: u32) -> bool {
+        level >= self.first_level()
+    }
+
+    #[inline]
+    pub const fn first_level(self) -> u32 {
+        match self {
             Self::MembersInOrder
             | Self::LexOverScores
             | Self::ScriptsOf72
@@ -138,7 +150,6 @@ impl Rule {
             | Self::NewerCommands
             | Self::Functions
             | Self::Users
-            | Self::Bundles
             | Self::PayloadsOfRedis
             | Self::Marks
             | Self::Ranges => 2,
@@ -146,35 +157,20 @@ impl Rule {
             | Self::WholeSteps
             | Self::LongStrings
             | Self::Receipts
-            | Self::Eviction
-            | Self::AsksInTerm => 3,
-            Self::RemoteKeys
+            | Self::Eviction => 3,
+            Self::LcsRefuses
             | Self::ExpiryKeepsPace
             | Self::PackedSizes
             | Self::Standby
             | Self::Documents => 4,
-            Self::ScratchMemory
-            | Self::CommandsOf88
-            | Self::DataInKeys
-            | Self::LargeValues
-            | Self::IndexFilters => 5,
+            Self::ScratchMemory | Self::CommandsOf88 | Self::LargeValues => 5,
             Self::Headroom
-            | Self::Points
-            | Self::Epochs
-            | Self::TextsOnce
             | Self::IdleIndex
             | Self::TrimBySize
             | Self::SmallScanPages
             | Self::ListingSkipsSlots
             | Self::Synonyms
             | Self::BurstsStayHome => 6,
-            Self::AtomicOverShards
-            | Self::ConfirmedMessages
-            | Self::SubscriberCounts
-            | Self::WholeStreamReads
-            | Self::TrackedScriptReads
-            | Self::AtomicLibraries => 7,
-        };
-        level >= since
+        }
     }
 }

@@ -89,7 +89,7 @@ pub use effects::{Changed, Changes, Effects, KeyEvent, ScriptCall, SideEffects};
 pub use indexing::{Dirty, IndexLoad, Indexing, KeysAt};
 pub use keyspace::Keyspace;
 pub use keyspace::load::{LoadError, Loader};
-pub use level::{LEVEL_FIRST, LEVEL_MAX, Rule};
+pub use level::{Feature, LEVEL_FIRST, LEVEL_FLOOR, LEVEL_MAX, Rule};
 pub use loans::Fixed;
 pub use position::{KeyHash, Located, Locator, Position};
 pub use sessions::{NotRun, Once, Recorded, SessionRow, Token};

@@ -85,11 +85,12 @@ pub use kvorum_keyspace::catalog::{self, Catalog};
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;
 pub use kvorum_keyspace::{
-    Change, Changed, Changes, Compaction, Delta, Fixed, Found, Frozen, Headroom, IndexLoad, Item,
-    KeyEvent, KeyHash, KeyItem, LEVEL_FIRST, LEVEL_MAX, Lifetime, Limit, LoadError, Loader,
-    MetaItem, Pace, PinnedItem, Point, Position, Reach, Recorded, Resident, Rule, ScriptCall,
-    SessionRow, SideEffects, SlotItem, Subscribers, Table, TakenBack, Terms, Text, Token, Validity,
-    Value, ValueRef, Versions, View, WARM_KEYS_MAX, loans, value, warm_bytes,
+    Change, Changed, Changes, Compaction, Delta, Feature, Fixed, Found, Frozen, Headroom,
+    IndexLoad, Item, KeyEvent, KeyHash, KeyItem, LEVEL_FIRST, LEVEL_FLOOR, LEVEL_MAX, Lifetime,
+    Limit, LoadError, Loader, MetaItem, Pace, PinnedItem, Point, Position, Reach, Recorded,
+    Resident, Rule, ScriptCall, SessionRow, SideEffects, SlotItem, Subscribers, Table, TakenBack,
+    Terms, Text, Token, Validity, Value, ValueRef, Versions, View, WARM_KEYS_MAX, loans, value,
+    warm_bytes,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
 pub use refusal::{NOT_DONE, Refusal, TOO_MANY_CLIENTS, printed, wrong_subcommand};
@@ -100,5 +101,5 @@ pub use spec::{
 pub use state::Keyspace;
 pub use types::blocked::{Blocked, Demand, PROBE, Preview};
 pub use types::streams::{begin_waiting, go_on_waiting, idempotent_id};
-pub use types::timeouts::{wait_numbers, waits_by_key};
+pub use types::timeouts::wait_numbers;
 pub use work::Work;

@@ -29,9 +29,6 @@ pub(crate) const FLUSH_STEP_KEYS: u64 = 2_000;
 /// The most commands in one transaction. More are refused with an error reply before anything is proposed.
 pub const TRANSACTION_COMMANDS_MAX: usize = 1 << 20;
 
-/// The most commands of a transaction at feature levels 1 and 2. There a longer one would run only in part.
-pub(crate) const CUT_COMMANDS_MAX: usize = 64 * 1024;
-
 /// The work limit of a transaction at feature levels 1 and 2, in units of about a nanosecond. Commands beyond
 /// it are not run, and get an error that says so.
 pub const TRANSACTION_UNITS_MAX: u64 = 200_000_000;
@@ -210,7 +207,7 @@ pub const BEGIN_UNITS: u64 = 50_000;
 /// think that the consumer is dead.
 pub(crate) const POLL_UNLOGGED_MS_MAX: u64 = 60_000;
 
-/// The most entries of streams that one request reads or claims before `Rule::WholeStreamReads`. A blocked
+/// The most entries of streams that one request reads or claims before `Feature::WholeStreamReads`. A blocked
 /// reader is expected to take no more, so for a longer backlog further readers are woken.
 pub(crate) const STREAM_ENTRIES_AT_ONCE: u64 = 10_000;
 
@@ -218,8 +215,8 @@ pub(crate) const STREAM_ENTRIES_AT_ONCE: u64 = 10_000;
 /// counted, since each costs a lookup. More clients are woken later if the entries stay unclaimed.
 pub(crate) const RELEASED_WAKES_MAX: u64 = 16;
 
-/// The byte limit for stream entries in one reply before `Rule::WholeStreamReads`. The last entry may cross
-/// it.
+/// The byte limit for stream entries in one reply without `Feature::WholeStreamReads`. The last entry may
+/// cross it.
 pub(crate) const STREAM_BYTES_AT_ONCE: u64 = VALUE_BYTES_MAX as u64;
 
 /// A stream's consumer cannot be deleted if it has more pending entries than this; the error says what to do.

@@ -16,8 +16,8 @@
 //! that Redis offers to scripts: `string`, `table`, `math`, `bit`, `struct`, `cjson`, `cmsgpack` and
 //! `coroutine`. Errors have the texts of C Lua, since applications check them.
 //!
-//! Call frames are kept off the thread's stack (`calls.rs`). From the keyspace's level 2 on, that allows
-//! coroutines and a call depth of 16,383.
+//! Call frames are kept off the thread's stack (`calls.rs`). That allows coroutines and a call depth of
+//! 16,383.
 
 #![forbid(unsafe_code)]
 

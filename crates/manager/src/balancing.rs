@@ -10,8 +10,7 @@
 //!   the node that it came from. Otherwise that node would seem to have too few, and would get other work in
 //!   exchange.
 //!
-//! Release 0.4.0 knows none of this. Until [`Command::BeginBalancing`], proposed once no node runs that
-//! release, nothing is recorded, and the state's bytes and hash are the same as in 0.4.0.
+//! Until [`Command::BeginBalancing`] nothing is recorded, so a log from before balancing replays unchanged.
 //!
 //! [`Command::Balance`]: crate::Command::Balance
 //! [`Command::BeginBalancing`]: crate::Command::BeginBalancing

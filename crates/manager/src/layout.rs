@@ -250,8 +250,7 @@ choices! {
 }
 
 /// Encodes the state for keeping related slots on one shard. Until `BeginTogether` is applied it writes
-/// nothing, so that kvorum's first release, which lacks this feature, can still read the shard manager's
-/// state.
+/// nothing, so the state has the bytes and the hash that it had before this feature.
 impl Wire for Together {
     fn put(&self, out: &mut Vec<u8>) {
         let Self {
@@ -280,7 +279,7 @@ impl Wire for Together {
 }
 
 /// Encodes the balancer's state, which comes last in the shard manager's state. Until `BeginBalancing` is
-/// applied it writes nothing, so that release 0.4.0, which has no balancer, can still read the state.
+/// applied it writes nothing, so the state has the bytes and the hash that it had before the balancer.
 impl Wire for Balancing {
     fn put(&self, out: &mut Vec<u8>) {
         let Self {

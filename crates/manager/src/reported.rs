@@ -72,8 +72,6 @@ pub struct ReportedState {
     pub memory_limits: BTreeMap<NodeId, u64>,
     /// The bytes that each node with a memory limit could evict. They count as free memory.
     pub evictable_bytes: BTreeMap<NodeId, u64>,
-    /// True if the cluster was created with `--shards auto`. Unused after `BeginBalancing`.
-    pub grows: bool,
     /// The load of each node that has lately reported it.
     pub loads: BTreeMap<NodeId, NodeLoad>,
 }

@@ -8,8 +8,7 @@
 //! A slot that an operator placed stays until the next rebalancing; other slots may join it. A rebalancing
 //! keeps bundles whole, and evens the shards out with the other slots.
 //!
-//! The first release knows none of this. Until [`Command::BeginTogether`], proposed once no node runs that
-//! release, nothing is recorded, and the state's bytes and hash are the same as in that release.
+//! Until [`Command::BeginTogether`] nothing is recorded, so a log from before bundles replays unchanged.
 //!
 //! [`Command::BringTogether`]: crate::Command::BringTogether
 //! [`Command::BeginTogether`]: crate::Command::BeginTogether

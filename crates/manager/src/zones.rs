@@ -1,6 +1,6 @@
 //! Failure domains: the nodes of one zone may fail together, and so may the nodes of one host.
 //!
-//! Both are labels of a node's addresses, which older versions keep without reading them. Apply reads
+//! Both are labels of a node's addresses. Apply reads
 //! neither, so all versions reach the same state.
 //!
 //! Without a label, a node's host is that of its peer address. A node without a zone shares its zone with no

@@ -32,8 +32,7 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 pub(crate) enum ToCoordinator {
     Hello {
         version: u32,
-        /// The worker's revision of the rules for reading tables, [`TABLE_RULES`]. Release 0.3.0 sends none.
-        #[serde(default)]
+        /// The worker's revision of the rules for reading tables, [`TABLE_RULES`].
         table_rules: u32,
         pid: u32,
         /// The address that serves the worker's map outputs; empty if all workers can read them directly.
@@ -146,7 +145,6 @@ pub(crate) fn receive<M: DeserializeOwned>(from: &mut impl Read) -> io::Result<O
 
 #[cfg(test)]
 mod tests {
-    use std::assert_matches;
 
     use super::*;
     use crate::coordinator::TaskId;
@@ -170,19 +168,5 @@ mod tests {
         assert!(receive::<ToCoordinator>(&mut &bytes[..9]).is_err());
         assert!(receive::<ToCoordinator>(&mut &[0xff; 8][..]).is_err());
         assert!(receive::<ToCoordinator>(&mut &b"\x02\0\0\0{}"[..]).is_err());
-    }
-
-    #[test]
-    fn the_hello_of_release_0_3_0_has_this_version_and_older_table_rules() {
-        let text = r#"{"hello":{"version":4,"pid":1,"place":""}}"#;
-        let hello: ToCoordinator = serde_json::from_str(text).expect("a message");
-        assert_matches!(
-            hello,
-            ToCoordinator::Hello {
-                version: VERSION,
-                table_rules: 0,
-                ..
-            }
-        );
     }
 }

@@ -59,8 +59,6 @@ kvorum_base::bugs! {
     PROPOSED_LOCK_UNKNOWN = "proposed-lock-unknown",
     /// A read of the whole keyspace does not wait for the locked keys that it finds.
     SCAN_PASSES_LOCKS = "scan-passes-locks",
-    /// Shards lend keys to other shards before their feature level allows that.
-    LENDS_AT_FIRST_LEVEL = "lends-at-first-level",
     /// A primary tells the client that a write did not happen, and then runs a delayed copy of that write.
     DENIED_WRITE_RUNS = "denied-write-runs",
     /// A replica restored from a snapshot takes a missing cached reply as proof that a write did not happen.
@@ -71,8 +69,6 @@ kvorum_base::bugs! {
     RETIRED_SHARD_KEPT = "retired-shard-kept",
     /// A primary refuses a request that needs a higher feature level, without confirming that it still leads.
     LEVEL_REFUSAL_UNCONFIRMED = "level-refusal-unconfirmed",
-    /// The check of incoming requests ignores a rise in feature level that is logged but not yet applied.
-    LEVEL_IN_LOG_IGNORED = "level-in-log-ignored",
     /// When looking for a key's owner, a shard ignores slot moves that only other shards on its node know of.
     OTHER_MOVES_IGNORED = "other-moves-ignored",
     /// A primary keeps leaving eviction to a shard with colder keys, even if that shard's eviction has

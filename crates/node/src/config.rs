@@ -15,7 +15,7 @@ use crate::limits::{
 
 /// The highest feature level (version of the log's semantics) that this binary can apply.
 pub const LEVEL_MAX: u16 = kvorum_kv::LEVEL_MAX as u16;
-pub use kvorum_kv::LEVEL_FIRST;
+pub use kvorum_kv::{LEVEL_FIRST, LEVEL_FLOOR};
 
 /// The size of each node's range of client ids. It is small enough for ids to stay exact as doubles.
 const CLIENT_IDS_PER_NODE: u64 = 100_000_000_000;
@@ -112,8 +112,10 @@ pub struct Config {
     pub meetings_min: u32,
     /// The thresholds for splitting and joining key ranges, in databases that are sharded by key range.
     pub ranges: RangeLimits,
-    /// The highest feature level that this node advertises: its binary's, or lower to imitate an old one.
+    /// The highest feature level that this node advertises: its binary's, or the floor in a test.
     pub level_max: u16,
+    /// The lowest feature level at which the cluster serves: the floor, or the level of its founding.
+    pub level_min: u32,
     /// The highest feature level of any data in the directory. A replica knows its own only once loaded.
     pub level_stored: u32,
     /// True if the node keeps all shards at their feature level, so that a downgrade stays possible.

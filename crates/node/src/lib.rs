@@ -62,7 +62,7 @@ mod turn;
 pub mod upgrade;
 
 pub use compactor::Compactions;
-pub use config::{Config, GroupSpec, LEVEL_FIRST, LEVEL_MAX, Member, RangeLimits};
+pub use config::{Config, GroupSpec, LEVEL_FIRST, LEVEL_FLOOR, LEVEL_MAX, Member, RangeLimits};
 pub use effect::{Discarded, Effect, Level, Link, Note, StopReason};
 pub use event::{Control, Event};
 pub use kvorum_shard::precautions;

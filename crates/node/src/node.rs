@@ -19,7 +19,7 @@
 use std::sync::Arc;
 
 use kvorum_front::{self as front, Front};
-use kvorum_kv::Rule;
+use kvorum_kv::LEVEL_FLOOR;
 
 use crate::background::{Chore, Foreground, WINDOW_TICKS};
 use crate::clients::{Clients, NoPrimary};
@@ -35,7 +35,7 @@ use crate::status::Status;
 use crate::store::Store;
 use crate::store::backend::cluster_commands::EncodedMaps;
 use crate::store::backend::questions::leaderships;
-use crate::store::backend::reach::is_followed;
+use crate::store::backend::reach::expected_level;
 use crate::topology::voter_nodes;
 
 /// The deterministic state machine of one server: all its Raft groups and client connections.
@@ -58,7 +58,7 @@ impl Node {
         let mut clients = Clients::new(&store.env.config);
         store.follow_policies(&clients.front);
         store.follow_hold(&clients.front);
-        announce_rules(&store, &mut clients.front);
+        announce_level(&store, &mut clients.front);
         clients.front.set_led(Vec::new());
         Self {
             store,
@@ -152,7 +152,7 @@ impl Node {
         store.follow_catalog(front);
         store.follow_hold(front);
         front.take_ranges(&store.env.ranges);
-        announce_rules(store, front);
+        announce_level(store, front);
         front.set_led(leaderships(&store.groups, &store.shared.log));
         store.report_health(front);
         store.watch_links(front);
@@ -388,12 +388,6 @@ impl Node {
         self.clients.front.catalog()
     }
 
-    /// Returns whether the front end sends pipelined commands in batches; see [`Front::has_bursts`].
-    #[must_use]
-    pub fn has_bursts(&self) -> bool {
-        self.clients.front.has_bursts()
-    }
-
     /// Returns the bytes per second that snapshot writes may use under the client load; `None` for unlimited.
     #[must_use]
     pub fn snapshot_rate(&self) -> Option<u64> {
@@ -451,21 +445,19 @@ fn pace_background(store: &mut Store, front: &mut front::Front) {
 }
 
 /// Passes the cluster's feature level, and the features that it enables, to the front end.
-fn announce_rules(store: &Store, front: &mut Front) {
-    let follows = |rule| is_followed(rule, &store.groups, &store.env, &store.shared.peers);
-    front.set_bursts(follows(Rule::Bursts));
-    front.set_large_values(follows(Rule::LargeValues));
+fn announce_level(store: &Store, front: &mut Front) {
+    let is_upgraded = expected_level(&store.groups, &store.env, &store.shared.peers) > LEVEL_FLOOR;
     let node = store.env.config.node;
     front.set_member(front::Member {
         node,
         is_voter: store.env.topology.has_replicas_on(node),
         is_deaf: !store.serving() || store.shared.peers.witness.is_suspended(),
-        confirms: follows(Rule::ConfirmedMessages) && store.shared.peers.may_all_confirm(),
+        confirms: is_upgraded && store.shared.peers.may_all_confirm(),
     });
     let (peers, config) = (&store.shared.peers, &store.env.config);
     let newest = u32::from(config.level_max);
     let is_expected = peers.level_in_use < newest
-        && follows(Rule::AtomicOverShards)
+        && is_upgraded
         && (config.members.keys()).all(|node| peers.can_apply(*node, newest));
     let is_guess = is_expected
         && store.env.has_just_begun()

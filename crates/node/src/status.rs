@@ -249,7 +249,6 @@ pub struct GroupStatus {
     /// The slots that the group serves, as the first and last slot of each range.
     pub slots: Vec<(u16, u16)>,
     /// The group's feature level: the version of the rules by which it applies entries.
-    #[serde(default = "level_first")]
     pub level: u32,
     pub term: u64,
     pub commit: u64,
@@ -265,8 +264,8 @@ pub struct GroupStatus {
     pub expiring_keys: u64,
     /// Bytes of keys and values.
     pub logical_bytes: u64,
-    /// The bytes that count against the memory limit. Releases before 0.4.0 limit `logical_bytes` instead.
-    pub memory_bytes: Option<u64>,
+    /// The bytes that count against the memory limit.
+    pub memory_bytes: u64,
     /// The number of client sessions, which make retries idempotent, that have a record in this shard.
     pub sessions: u64,
     /// Reads that wait for their ReadIndex round, or for entries to be applied.
@@ -295,11 +294,6 @@ pub struct GroupStatus {
 }
 
 impl GroupStatus {
-    #[must_use]
-    pub fn counted_bytes(&self) -> u64 {
-        self.memory_bytes.unwrap_or(self.logical_bytes)
-    }
-
     #[must_use]
     pub fn follower(&self, node: u64) -> Option<&FollowerStatus> {
         self.followers.iter().find(|follower| follower.node == node)
@@ -338,9 +332,4 @@ pub struct CatchUpStatus {
     pub left_ms: Option<u64>,
     /// Whether the shard's writes are throttled so that this follower can catch up.
     pub slows_writers: bool,
-}
-
-/// Returns the feature level to assume for a replica whose binary is too old to report one.
-fn level_first() -> u32 {
-    kvorum_kv::LEVEL_FIRST
 }

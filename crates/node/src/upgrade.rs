@@ -1,12 +1,8 @@
-//! The operator's order about upgrades, as a row of the catalog. `store/hold.rs` obeys it.
+//! The operator's side of an upgrade: the order to hold it, which `store/hold.rs` obeys, and advice.
 
-use kvorum_kv::Catalog;
+use kvorum_kv::{Catalog, LEVEL_FLOOR};
 
-/// The first feature level (format version) whose binaries can keep new features off, to allow a downgrade.
-pub const LEVEL_HOLDS: u32 = 5;
-
-/// The key of the cluster-wide setting that records the last `kvorum ctl upgrade` command. Releases from
-/// 0.2.0 on store this setting even if they do not understand it. Backups omit it.
+/// The key of the cluster-wide setting that records the last `kvorum ctl upgrade` command. Backups omit it.
 pub const ROW: &[u8] = b"bupgrade";
 
 /// The operator's last decision through `kvorum ctl upgrade`.
@@ -29,6 +25,16 @@ impl UpgradeDecision {
         Some(level.map_or(Self::Hold, Self::Finish))
     }
 
+    /// Returns whether a node whose binary has `level_max` holds the upgrade, by the catalog or by its flag.
+    #[must_use]
+    pub fn is_held(catalog: Option<&Catalog>, has_flag: bool, level_max: u32) -> bool {
+        match catalog.and_then(Self::of) {
+            Some(Self::Hold) => true,
+            Some(Self::Finish(level)) if level >= level_max => false,
+            _ => has_flag,
+        }
+    }
+
     #[must_use]
     pub fn row(self) -> Vec<u8> {
         match self {
@@ -36,4 +42,14 @@ impl UpgradeDecision {
             Self::Finish(level) => format!("finish {level}").into(),
         }
     }
+}
+
+/// Returns the refusal to run beside `peer`, which serves below [`LEVEL_FLOOR`].
+#[must_use]
+pub fn older_peer(peer: &str) -> String {
+    format!(
+        "{peer} is older than 0.{LEVEL_FLOOR}.0, or has not finished its upgrade to that release. A rolling \
+         upgrade works only from there: upgrade all nodes to 0.{LEVEL_FLOOR}.0 first, and run its \
+         `kvorum ctl upgrade finish`. Or stop all nodes, and then start them with this release"
+    )
 }

@@ -72,8 +72,8 @@ impl Coordinator {
     fn direct(command: Command, words: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
         let (mut plan, mut words) = (Plan::new(command, words, &definition)?, words.to_vec());
         if command == Command::Search && plan.branches[0].query.is_ranked_by_tags() {
-            // Name a scorer, so that shards of older releases also rank the matches, and plan the same
-            // columns. A SCORER from the client comes later in the arguments, and wins.
+            // Name a scorer, so that the shards rank the matches. A SCORER from the client comes later in
+            // the arguments, and wins.
             words.splice(1..1, ["SCORER", "BM25STD"].map(str::as_bytes));
             plan = Plan::new(command, &words, &definition)?;
         }
@@ -93,11 +93,6 @@ impl Coordinator {
             deep_page: None,
             normalized,
         })
-    }
-
-    /// Returns whether the scorer is BM25STD.NORM. Valid only until the shards' first replies are merged.
-    pub fn is_normalized(&self) -> bool {
-        self.normalized.is_some()
     }
 
     /// Reads the dictionaries that FT.SPELLCHECK names. `find` returns no bytes for an unknown name.

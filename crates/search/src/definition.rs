@@ -143,10 +143,6 @@ impl Definition {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
-    pub fn has_filter(&self) -> bool {
-        self.filter.is_some()
-    }
-
     pub(crate) fn filter(&self) -> Option<&Filter> {
         self.filter.as_ref()
     }

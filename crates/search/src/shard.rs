@@ -127,14 +127,6 @@ impl ShardSearch {
         self.is_building = is_building;
     }
 
-    /// Makes aggregations read JSON values as text, as release 0.4.0 does, so that the GROUPBY results of old
-    /// and new nodes can be merged during an upgrade.
-    pub fn keep_json_as_text(&mut self) {
-        if let Task::Select(loader, _) = &mut self.task {
-            loader.keeps_json_as_text = true;
-        }
-    }
-
     /// Makes the search fail once it holds more than `bytes`. The result of `finish` is not counted.
     pub fn limit_memory(&mut self, bytes: usize) {
         if let Task::Select(loader, _) = &mut self.task {

@@ -24,7 +24,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use kvorum_node::limits::LOG_CACHE_BYTES;
-use kvorum_node::status::GroupStatus;
 use kvorum_node::{Compactions, Status};
 use libmimalloc_sys::{
     mi_collect, mi_option_arena_max_object_size, mi_option_arena_purge_immediate_size,
@@ -176,7 +175,7 @@ impl Allocator {
         let demand = Demand {
             commands: status.counters.commands + status.counters.commands_applied,
             replicas: status.groups.len() as u64,
-            state_bytes: status.groups.iter().map(GroupStatus::counted_bytes).sum(),
+            state_bytes: status.groups.iter().map(|group| group.memory_bytes).sum(),
             state_bytes_max: status.memory_bytes_max,
             compactions,
             is_release_due: false,

@@ -31,7 +31,7 @@ use kvorum_base::words::counted;
 use kvorum_base::{ClusterId, GroupId, NodeId, ReplicaId, SlotSet};
 use kvorum_manager as founding;
 use kvorum_manager::MANAGER;
-use kvorum_node::{GroupSpec, LEVEL_FIRST, LEVEL_MAX};
+use kvorum_node::{GroupSpec, LEVEL_FIRST, LEVEL_FLOOR, LEVEL_MAX};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
@@ -70,13 +70,15 @@ pub struct Plan {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub grows: bool,
     /// True if, at the cluster's creation, the limits on concurrent slot moves and new replicas applied to
-    /// each node instead of the whole cluster. That is so from 0.4.0 on. Replaying the shard manager's log
-    /// needs this initial setting.
+    /// each node instead of the whole cluster. Replaying the shard manager's log needs this initial setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub limits_per_node: bool,
-    /// True if load balancing is on from the cluster's creation, as in clusters created by 0.5.0 or later.
+    /// True if load balancing is on from the cluster's creation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub balances: bool,
+    /// The feature level with which the cluster began to serve. Plans of older releases name none.
+    #[serde(default = "level_first", skip_serializing_if = "is_level_first")]
+    pub level: u32,
 }
 
 /// One node in the plan for a new cluster.
@@ -207,26 +209,19 @@ fn replicas_from(
 impl Plan {
     /// Plans a new cluster of these nodes, with random ids.
     #[must_use]
-    pub fn draw(mut nodes: Vec<Advertised>, shape: Shape) -> Self {
+    pub fn draw(nodes: Vec<Advertised>, shape: Shape) -> Self {
         let places: Vec<_> = nodes
             .iter()
             .map(|node| node.to_cluster().unwrap_or_default())
             .collect();
         let ring = founding::far_apart((1..).zip(&places).collect(), places.len());
-        // All initial nodes must start from the same plan. A node without a host name may run a version
-        // before 0.5.0, which would drop all host names from its plan. So omit them for all: each node
-        // reports its own later.
-        if nodes.iter().any(|node| node.host.is_none()) {
-            for node in &mut nodes {
-                node.host = None;
-            }
-        }
         Self {
             cluster: random_id(),
             copy: None,
             grows: shape.grows,
             limits_per_node: true,
             balances: true,
+            level: LEVEL_MAX.into(),
             hash_key: to_hex(&random::<16>()),
             manager: shape.manager(&ring),
             shards: shape.shards(&ring),
@@ -325,6 +320,12 @@ impl Plan {
         })
     }
 
+    /// Returns the lowest feature level at which the cluster serves.
+    #[must_use]
+    pub fn level_min(&self) -> u32 {
+        self.level.max(LEVEL_FLOOR)
+    }
+
     #[must_use]
     pub fn member(&self, node: u64) -> Option<&PlannedNode> {
         self.members.iter().find(|member| member.node == node)
@@ -397,8 +398,8 @@ pub struct Manifest {
     pub plan: Plan,
 }
 
-/// Returns the feature level of a file or message that names none: its writer predates all later levels.
-pub(crate) fn level_first() -> u32 {
+/// Returns the feature level of a file that names none: its writer predates all later levels.
+fn level_first() -> u32 {
     LEVEL_FIRST
 }
 
@@ -459,7 +460,7 @@ impl Manifest {
             node,
             log_salt: random_id(),
             secret: secret.to_hex(),
-            level: LEVEL_FIRST,
+            level: plan.level_min(),
             plan,
         }
     }
@@ -559,7 +560,8 @@ impl Manifest {
             return Err(damaged.to_owned());
         }
         let manifest: Self = serde_json::from_slice(body).map_err(|_| damaged)?;
-        let whole = manifest.plan.check().is_ok()
+        let whole = format == format_of(manifest.level)
+            && manifest.plan.check().is_ok()
             && manifest.plan.member(manifest.node).is_some()
             && Secret::from_hex(&manifest.secret).is_some();
         if whole {
@@ -626,7 +628,11 @@ mod tests {
     fn another_format_is_refused_by_name() {
         let text = String::from_utf8(manifest().encode()).expect("text");
         for (other, word) in [(FORMAT + 1, "newer"), (FORMAT_FIRST - 1, "before")] {
-            let other = text.replacen("manifest 3", &format!("manifest {other}"), 1);
+            let other = text.replacen(
+                &format!("manifest {}", FORMAT - 1),
+                &format!("manifest {other}"),
+                1,
+            );
             let refused = Manifest::parse(other.as_bytes()).expect_err("refused");
             assert!(refused.contains(word), "{refused}");
         }
@@ -698,12 +704,8 @@ mod tests {
                 replicas: 3,
                 grows: false,
             };
-            let mut plan = Plan::draw(nodes.clone(), shape);
+            let plan = Plan::draw(nodes, shape);
             assert_eq!(plan.manager.len(), managers, "{hosts}");
-            for (member, node) in plan.members.iter_mut().zip(nodes) {
-                assert_eq!(member.addresses.host.is_none(), hosts.contains('-'));
-                member.addresses = node;
-            }
             let state = founding::State::initial(&plan.founding().expect("sound")).expect("sound");
             assert!(state.vital_hosts().is_empty(), "{hosts}");
         }

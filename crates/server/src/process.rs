@@ -28,7 +28,7 @@ use crate::control::backups::{self, Backups};
 use crate::control::http::jobs::ReadJobs;
 use crate::control::journal::{self, Journal};
 use crate::control::membership::copies::check_not_stale;
-use crate::control::membership::join;
+use crate::control::membership::{floor, join};
 use crate::control::standby::{self, Standby};
 use crate::control::status::NodeStatus;
 use crate::control::{ControlState, http};
@@ -158,7 +158,10 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     protection::check_password(&settings, &access.users)?;
     credentials::set_users(Arc::clone(&access.users));
     match &manifest {
-        Some(manifest) => join::check_cluster(&settings, manifest)?,
+        Some(manifest) => {
+            join::check_cluster(&settings, manifest)?;
+            floor::check_directory(&settings, manifest)?;
+        }
         None => warn_of_foreign_files(&settings.dir),
     }
     let clients_max = raise_descriptors(settings.max_clients);
@@ -438,10 +441,7 @@ fn recover(
     )
     .map_err(|error| format!("cannot open the log: {error}"))?;
     let snapshots = settings.dir.join(SNAPSHOT_DIR);
-    let has_joined = shared.has_joined();
-    let mut started = startup::start(
-        settings, manifest, secrets, log, &files, &snapshots, has_joined,
-    )?;
+    let mut started = startup::start(settings, manifest, secrets, log, &files, &snapshots)?;
     *shared.crashes.blocking_lock() = std::mem::take(&mut started.crashes);
     let options = DiskOptions {
         sync: settings.sync,

@@ -44,6 +44,9 @@ pub(crate) fn manifest() -> Manifest {
         replicas: 2,
         grows: false,
     };
-    let plan = Plan::draw(vec![addresses(7001), addresses(7002)], shape);
+    let plan = Plan {
+        level: kvorum_kv::LEVEL_FLOOR,
+        ..Plan::draw(vec![addresses(7001), addresses(7002)], shape)
+    };
     Manifest::prepared(2, plan, &Secret::new([7; 32]))
 }

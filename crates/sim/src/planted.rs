@@ -180,8 +180,7 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         bugs::LOCKED_KEY_EXPIRES
         | bugs::LOAN_WITHOUT_CLOCK
         | bugs::HOME_LEAVES_WITH_LOANS
-        | bugs::LOCKED_SLOT_SEALED
-        | bugs::LENDS_AT_FIRST_LEVEL => &["loans"],
+        | bugs::LOCKED_SLOT_SEALED => &["loans"],
         bugs::LOCK_STAYS_BEHIND => &["loans", "assertion"],
         bugs::QUEUED_BY_RANGE | bugs::MESSAGE_OVERTAKES => &["pipeline-order"],
         bugs::WALK_LEAVES_REPLIES
@@ -287,8 +286,7 @@ fn themes(bug: Bug) -> &'static [Theme] {
         | bugs::LOCKED_SLOT_SEALED
         | bugs::LOCK_STAYS_BEHIND
         | bugs::TEXTS_NOT_IN_SNAPSHOT
-        | bugs::TEXTS_OUTLIVE_TERM
-        | bugs::LENDS_AT_FIRST_LEVEL => &[Theme::Transfers],
+        | bugs::TEXTS_OUTLIVE_TERM => &[Theme::Transfers],
         bugs::VIEWS_UNCOMPARED | bugs::SPECULATION_IGNORES_OWNER => &[Theme::Races],
         _ if OF_SPECULATIONS.contains(&bug) => &[Theme::Readers],
         _ if STAGED.contains(&bug) => &[Theme::Crowds],
@@ -325,7 +323,6 @@ fn can_do_harm(bug: &Bug) -> bool {
                 | bugs::FIXED_CLOCK_REVIVES
                 | bugs::RETIRED_SHARD_KEPT
                 | bugs::LEVEL_REFUSAL_UNCONFIRMED
-                | bugs::LEVEL_IN_LOG_IGNORED
                 | bugs::ROOM_UNKNOWN_REFUSED
                 | bugs::ROUND_OUTLIVES_CHANGE
                 | bugs::STATE_ASKED_ONCE
@@ -437,7 +434,7 @@ pub fn options(seed: u64, bug: Bug) -> Options {
         // Cross-shard requests conflict most when shards are healthy and other clients are few.
         (options.nodes, options.shards, options.clients) = (3, 3, 1);
         (options.phase_activities, options.storm) = (20, ms(10_000));
-        options.upgrades = bug == bugs::LENDS_AT_FIRST_LEVEL;
+        options.upgrades = false;
         options.dangers.clear();
     }
     for danger in needs(bug) {

@@ -238,15 +238,6 @@ pub(crate) fn is_of_search(name: &[u8]) -> bool {
     matches!(name, [INDEX_ROW | DICTIONARY_ROW, ..])
 }
 
-/// Returns true if a backup's catalog rows have synonyms or a dictionary.
-pub(crate) fn has_word_lists(backed_up: &[(Vec<u8>, Vec<u8>)]) -> bool {
-    backed_up.iter().any(|(name, row)| match name[..] {
-        [INDEX_ROW, ..] => !rows::synonyms_in(row).is_empty(),
-        [kind, ..] => kind == DICTIONARY_ROW,
-        [] => false,
-    })
-}
-
 /// Returns the commands that create a catalog's indexes, synonyms, aliases and dictionaries, in RESP.
 pub(crate) fn commands_of(catalog: &Catalog) -> Vec<u8> {
     let mut out = Vec::new();

@@ -25,8 +25,6 @@ pub struct Topology {
     /// The uncompressed size of the shards' data, which is about that of their backup files.
     pub logical_bytes: u64,
     pub ordered: Vec<u8>,
-    /// The lowest feature version of any shard. Upgrades raise it, and so enable new features.
-    pub level: u32,
 }
 
 pub struct Node {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use kvorum_base::{ConnId, SlotSet};
 use kvorum_kv::catalog::{FUNCTION_ROW, LIBRARY_ROW, SWITCHING_ROW};
-use kvorum_kv::{Catalog, Rule};
+use kvorum_kv::{Catalog, Feature};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::covered::{Covered, slot_args};
 
@@ -83,7 +83,7 @@ impl Installs {
         change: ArgsBuf,
         deadline_tick: u64,
     ) {
-        match Rule::AtomicLibraries.holds_at(cx.env.expected_level) {
+        match Feature::AtomicLibraries.is_on_at(cx.env.expected_level) {
             true => self.begin(
                 cx,
                 request_id,

@@ -1,7 +1,7 @@
 //! Derives outcomes from the text of an error. No other module decides by such a text.
 //!
-//! Nodes before 0.3.0 report outcomes only in this way, and so does any node on a link that has not proved
-//! the secret. No command or script can produce an error code that makes a front end resend the request.
+//! A node reports outcomes only in this way on a link that has not proved the secret. No command or script
+//! can produce an error code that makes a front end resend the request.
 
 use kvorum_kv::ranges::ORDERED;
 use kvorum_kv::{Keys, NOT_DONE, Spec, TOO_MANY_CLIENTS, burst};

@@ -126,11 +126,6 @@ pub trait Groups {
         None
     }
 
-    /// Returns the keys' versions in the slot's local replica, which may lag: [`kvorum_kv::burst::versions`].
-    fn versions(&self, _slot: Slot, _names: &[&[u8]]) -> Option<Vec<u8>> {
-        None
-    }
-
     /// Returns true if a replica here, which may lag, has this key.
     fn has(&self, _name: &[u8]) -> bool {
         false

@@ -21,7 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{ConnId, Planted};
-use kvorum_kv::{Blocked, Demand, Keyspace, PROBE, Preview, Spec, keys_of, slot_of_keys};
+use kvorum_kv::{Blocked, Demand, Keyspace, PROBE, Preview, Spec, keys_of};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::local::Groups;
@@ -339,12 +339,7 @@ impl WaitQueues {
     /// Returns true if a waiter is queued and not woken. Also rechecks its keys, in case a wake-up was
     /// missed.
     pub(crate) fn still_waits(&mut self, waiter: Waiter) -> bool {
-        // A router of kvorum's first release queues a blocked client at only one shard, and so misses
-        // elements at the others. Return false if such a client has keys in several slots, to make it retry.
-        let has_one_shard = |entry: &Entry| {
-            entry.has_probed || slot_of_keys(keys_of(entry.spec, entry.args.as_args())).is_ok()
-        };
-        let waits = self.is(waiter, State::Waiting) && has_one_shard(&self.entries[&waiter]);
+        let waits = self.is(waiter, State::Waiting);
         if waits {
             self.wait_on(waiter);
         }
@@ -371,6 +366,7 @@ impl WaitQueues {
     }
 
     /// Adds a blocked client to a key's wait queue without running its command, if the key's primary is here.
+    /// The previous release asks for that if a client's keys come apart while it waits.
     pub(crate) fn register(
         &mut self,
         waiter: Waiter,
@@ -465,8 +461,8 @@ impl WaitQueues {
     fn to_send_away(&self, queue: &Queue, key: &[u8], env: &Env) -> Vec<Wake> {
         let must_go = |entry: &Entry| {
             // A client that was queued by a read-only check of its keys must always retry. Any other client
-            // must retry only if its first key has moved, since it has separate queue entries for its other
-            // keys.
+            // must retry only if its first key has moved, since its front end looks after the keys that have
+            // come apart from that one.
             let first = || entry.blocked().keys().next().unwrap_or_default();
             let must_go = entry.has_probed || env.ranges.stay_together(key, first());
             must_go && !(self.planted.has(bugs::LOOK_OUTLIVES_LEAD) && entry.has_probed)

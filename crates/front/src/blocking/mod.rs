@@ -20,13 +20,10 @@
 //! causes that. So XREADGROUP with CLAIM is also retried on a timer.
 //!
 //! If the keys are empty, an attempt in one slot only confirms that with a quorum, as a read does. So idle
-//! workers cost no log entry. For keys of several slots:
-//!
-//! - [`probes`]: how clients wait without locks; [`shared`]: how their attempts share loans;
-//! - [`registrations`]: how they wait at nodes of older releases.
+//! workers cost no log entry. With keys of several slots, clients wait without locks ([`probes`]), and their
+//! attempts share loans ([`shared`]).
 
 mod probes;
-mod registrations;
 mod shared;
 mod wait;
 
@@ -49,7 +46,6 @@ use crate::limits::{STILL_TICKS, WAITING_BYTES_MAX, WAITS_MAP_TICKS};
 use crate::outcome::{Outcome, Reason};
 use crate::request::{Call, Ran, RequestId, pop_due};
 use probes::{Part, Parts};
-use registrations::Registrations;
 use shared::SharedTries;
 use wait::Wait;
 
@@ -148,7 +144,6 @@ impl Blocking {
             again_ticks: claimed_idle_ms(call.spec, call.args).map(|ms| {
                 (ms / cx.env.config.tick_ms / 10).clamp(WAITS_MAP_TICKS / 10, WAITS_MAP_TICKS)
             }),
-            registrations: Registrations::new(),
             is_tried: false,
             at: None,
             nothing_tick: None,
@@ -160,8 +155,7 @@ impl Blocking {
             wait.again_ticks
                 .map(|ticks| (cx.env.now_tick + ticks, wait.number)),
         );
-        let probes =
-            call.mode == PortMode::Redis && !cx.env.is_upgrading && wait.may_span_shards(cx);
+        let probes = wait.must_probe(cx);
         if !probes {
             wait.request_pins();
         }
@@ -225,7 +219,12 @@ impl Blocking {
             cx.dispatcher.wait_queues.leave((conn, number));
         }
         if is_nothing && !is_over && !probes {
-            self.register_at_keys(cx, sub_request);
+            if wait.must_probe(cx) {
+                cx.dispatcher
+                    .leave_queue(&cx.env, wait.at.take(), conn, number);
+                self.divide(cx, conn);
+                self.go_on(cx, conn);
+            }
         } else if is_nothing || was_not_tried && (is_over || sub_request.mode == PortMode::Redis) {
             self.try_failed(cx, conn);
         } else {
@@ -266,7 +265,7 @@ impl Blocking {
     ) -> Option<(RequestId, &'static Spec)> {
         let wait = self.clients.remove(&conn)?;
         self.due.remove(&(wait.until_tick, conn));
-        for (number, at) in wait.registrations() {
+        for (number, at) in wait.places() {
             self.numbers.remove(&number);
             cx.dispatcher.leave_queue(&cx.env, at, conn, number);
         }
@@ -282,8 +281,6 @@ impl Blocking {
         if let Some(part) = wait.parts.get_mut(&number) {
             part.wake(via, offer);
             self.go_on(cx, conn);
-        } else if wait.number != number {
-            self.registration_woken(cx, conn, number);
         } else if wait.at == Some(via) {
             self.go_on(cx, conn);
         }
@@ -293,7 +290,11 @@ impl Blocking {
     fn move_waits(&mut self, cx: &mut Context) {
         let mut lost = Vec::new();
         for wait in self.clients.values() {
-            for (number, at) in wait.registrations() {
+            // Its keys may come apart, since their database is now sharded by range.
+            if !wait.probes() && wait.must_probe(cx) {
+                lost.extend(wait.at.map(|via| (via, wait.number)));
+            }
+            for (number, at) in wait.places() {
                 let Some(Via::Link(link)) = at else { continue };
                 let serves = |key| {
                     cx.dispatcher
@@ -370,7 +371,7 @@ impl Blocking {
             if is_due {
                 wait.nothing_tick = Some(now_tick);
             }
-            for (number, at) in wait.registrations() {
+            for (number, at) in wait.places() {
                 let Some(Via::Link(link)) = at else { continue };
                 cx.dispatcher.remote.want_map();
                 if is_due && let Some(link) = cx.dispatcher.remote.touch_if_up(link) {

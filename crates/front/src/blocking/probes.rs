@@ -194,10 +194,9 @@ impl Blocking {
             _ if wait.is_tried => cx
                 .dispatcher
                 .leave_queue(&cx.env, part.at.take(), conn, number),
-            Outcome::Done(reply) => match Probe::parse(reply, part.indexes.len()) {
-                Some(probe) => self.take_probe(cx, conn, number, probe),
-                None => self.stop_probing(cx, conn),
-            },
+            Outcome::Done(reply) if let Some(probe) = Probe::parse(reply, part.indexes.len()) => {
+                self.take_probe(cx, conn, number, probe);
+            }
             _ if !outcome.is_definite() && wait.nothing_tick.is_some() => {}
             _ => self.wait_ends(cx, conn, cx.clients.outcome_writer(outcome)),
         }
@@ -228,17 +227,6 @@ impl Blocking {
             }
             wait.args = wait.blocked().pinned(&probe.pins);
         }
-    }
-
-    /// Falls back to the older blocking protocol ([`super::registrations`]), which runs the command instead
-    /// of first checking its keys with a read. Older nodes lack that check.
-    fn stop_probing(&mut self, cx: &mut Context, conn: ConnId) {
-        let wait = self.clients.get_mut(&conn).expect("a client that waits");
-        for (number, part) in std::mem::take(&mut wait.parts) {
-            self.numbers.remove(&number);
-            cx.dispatcher.leave_queue(&cx.env, part.at, conn, number);
-        }
-        wait.request_pins();
     }
 }
 

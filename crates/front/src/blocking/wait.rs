@@ -7,7 +7,6 @@ use kvorum_resp::ArgsBuf;
 
 use super::End;
 use super::probes::Parts;
-use super::registrations::Registrations;
 use crate::backend::Via;
 use crate::backend::wait_queues::is_nothing;
 use crate::context::Context;
@@ -32,7 +31,6 @@ pub(super) struct Wait {
     pub(super) has_run: bool,
     /// The number of consecutive refusals of batches that contained this client's command.
     pub(super) refusals: u32,
-    pub(super) registrations: Registrations,
     pub(super) until_tick: u64,
     /// For XREADGROUP with CLAIM only: the ticks after which the command is retried even without a wake-up.
     pub(super) again_ticks: Option<u64>,
@@ -72,6 +70,10 @@ impl Wait {
 
     pub(super) fn probes(&self) -> bool {
         !self.parts.is_empty()
+    }
+
+    pub(super) fn must_probe(&self, cx: &Context) -> bool {
+        self.mode == PortMode::Redis && self.may_span_shards(cx)
     }
 
     pub(super) fn may_span_shards(&self, cx: &Context) -> bool {
@@ -139,22 +141,15 @@ impl Wait {
     }
 
     /// Returns the id of each wait queue entry that the client may have, with the node that holds the entry.
-    pub(super) fn registrations(&self) -> impl Iterator<Item = (u64, Option<Via>)> {
+    pub(super) fn places(&self) -> impl Iterator<Item = (u64, Option<Via>)> {
         let parts = self.parts.iter().map(|(number, part)| (*number, part.at));
-        let registrations = self
-            .registrations
-            .iter()
-            .map(|(number, registration)| (*number, registration.at));
-        std::iter::once((self.number, self.at))
-            .chain(parts)
-            .chain(registrations)
+        std::iter::once((self.number, self.at)).chain(parts)
     }
 
     /// Returns the keys for which the client is queued under this waiter number.
     pub(super) fn keys_under(&self, number: u64) -> Vec<&[u8]> {
         let Some(part) = self.parts.get(&number) else {
-            let registration = self.registrations.get(&number);
-            return vec![registration.map_or(self.first_key(), |one| one.key())];
+            return vec![self.first_key()];
         };
         let keys: Vec<&[u8]> = self.blocked().keys().collect();
         part.indexes.iter().map(|index| keys[*index]).collect()

@@ -51,10 +51,7 @@ pub(crate) struct Client {
 
     /// The ACL LOAD or SAVE that waits for the I/O loop to read or write the ACL file.
     pub(crate) at_file: Option<RequestId>,
-    /// True if the peer has asked for a challenge, to prove that it knows the cluster's secret. Routers of
-    /// kvorum's first release never ask.
-    pub(crate) is_challenged: bool,
-    /// If the peer is another front end (0.3.0 or later): its process id, [`crate::Config::incarnation`].
+    /// If the peer is another front end: its process id, [`crate::Config::incarnation`].
     pub(crate) incarnation: Option<u64>,
     /// For a router's link: when the first command was relayed to it since its last input.
     pub(crate) asked_tick: u64,
@@ -139,11 +136,6 @@ impl Client {
     /// Returns true if the connection comes from another router or node, even one still in its handshake.
     pub(crate) fn is_front_end(&self) -> bool {
         self.is_link() || self.incarnation.is_some() && self.is_admin()
-    }
-
-    /// Returns true if the connection comes from another router or node, of version 0.3.0 or later.
-    pub(crate) fn is_current_link(&self) -> bool {
-        self.is_link() && self.incarnation.is_some()
     }
 
     /// Returns true if this is another front end that wants each reply marked as done, refused or unknown.

@@ -20,8 +20,6 @@ use crate::limits::{
 };
 use crate::settings::Setting;
 
-const BY_UPGRADE: &str = ". Larger values work once all nodes run this version and the upgrade is not held \
-    (see 'kvorum ctl status')";
 const BY_MEMORY: &str =
     ". A node or router needs 8 times as much memory as a value has, whatever the setting";
 const _: () = assert!(VALUE_MEMORY_DIVISOR == 8, "the text says so");
@@ -38,11 +36,10 @@ fn share_of_memory(env: &Env, divisor: u64) -> usize {
     (bytes >> 20 << 20).clamp(VALUE_BYTES_MAX as u64, STRING_BYTES_MAX as u64) as usize
 }
 
-/// Returns `proto-max-bulk-len`. If it is not set, it depends on the memory and on the nodes' versions.
+/// Returns `proto-max-bulk-len`. If it is not set, it depends on the memory.
 pub(crate) fn bulk_setting(env: &Env) -> usize {
     match env.tuning.get(Setting::ProtoMaxBulkLen) {
         Some(bytes) => bytes as usize,
-        None if env.lacks_large_values => VALUE_BYTES_MAX,
         None => share_of_memory(env, LARGE_REQUESTS_MEMORY_DIVISOR).min(BULK_BYTES_DEFAULT),
     }
 }
@@ -54,7 +51,6 @@ impl Client {
         let is_exempt = self.is_link() || self.is_copy_tool();
         let (bulk_bytes, advice) = match bulk_setting(env) {
             _ if is_exempt => (by_memory, BY_MEMORY),
-            VALUE_BYTES_MAX.. if env.lacks_large_values => (VALUE_BYTES_MAX, BY_UPGRADE),
             bytes if bytes > by_memory => (by_memory, BY_MEMORY),
             bytes => (bytes, ""),
         };
@@ -144,18 +140,15 @@ mod tests {
         let mut restorer = Client::default();
         restorer.profile.name = kvorum_kv::catalog::RESTORER.into();
         restorer.trust(None);
-        for (memory, setting, is_upgraded, expected, of_restorer) in [
-            (8192, None, true, (128, 160, ""), 512),
-            (1024, None, true, (64, 96, ""), 128),
-            (256, None, true, (32, 64, ""), 32),
-            (8192, Some(1), true, (1, 64, ""), 512),
-            (8192, Some(512), true, (512, 500, ""), 512),
-            (1024, Some(512), true, (128, 160, BY_MEMORY), 128),
-            (8192, None, false, (32, 64, BY_UPGRADE), 512),
-            (8192, Some(128), false, (32, 64, BY_UPGRADE), 512),
+        for (memory, setting, expected, of_restorer) in [
+            (8192, None, (128, 160, ""), 512),
+            (1024, None, (64, 96, ""), 128),
+            (256, None, (32, 64, ""), 32),
+            (8192, Some(1), (1, 64, ""), 512),
+            (8192, Some(512), (512, 500, ""), 512),
+            (1024, Some(512), (128, 160, BY_MEMORY), 128),
         ] {
-            let mut env = env_with(memory, setting);
-            env.lacks_large_values = !is_upgraded;
+            let env = env_with(memory, setting);
             let limits = Client::default().input_limits(&env);
             let found = (
                 limits.bulk_bytes_max >> 20,

@@ -323,7 +323,7 @@ impl Clients {
             .links
             .iter()
             .map(|conn| &self[*conn])
-            .filter(|client| client.router_http.is_some() && client.is_challenged);
+            .filter(|client| client.router_http.is_some() && client.incarnation.is_some());
         routers.map(|client| client.profile.conn).collect()
     }
 

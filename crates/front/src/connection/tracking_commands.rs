@@ -8,13 +8,10 @@ use super::Clients;
 use super::tracking::Tracker;
 use super::tracking_options::TrackingOptions;
 use crate::config::Config;
-use crate::env::Env;
 use crate::event::PortMode;
 use crate::outcome::SYNTAX;
 use crate::request::Call;
 
-const NOT_UPGRADED: &str =
-    "ERR tracking works once all nodes run this version (see 'kvorum ctl status')";
 const NOT_OPTING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking mode with \
     OPTIN or OPTOUT mode enabled";
 
@@ -31,7 +28,6 @@ impl Clients {
 
     pub(crate) fn answer_about_tracking(
         &mut self,
-        env: &Env,
         call: &Call<'_>,
         command: Is,
         replies: &mut Replies<'_>,
@@ -43,11 +39,11 @@ impl Clients {
             Is::ClientCaching => {
                 replies.ok_or_error(make_exception(client.tracker.as_deref_mut(), call.args));
             }
-            _ => replies.ok_or_error(self.set_tracking(env, call.request_id.conn, call.args)),
+            _ => replies.ok_or_error(self.set_tracking(call.request_id.conn, call.args)),
         }
     }
 
-    fn set_tracking(&mut self, env: &Env, conn: ConnId, args: Args<'_>) -> Result<(), String> {
+    fn set_tracking(&mut self, conn: ConnId, args: Args<'_>) -> Result<(), String> {
         let find = |id| {
             let mut all = self.seen_at(PortMode::Redis);
             Some(all.find(|one| one.serial as i64 == id)?.conn)
@@ -55,7 +51,6 @@ impl Clients {
         let before = self[conn].tracker.as_ref().map(|tracker| &tracker.options);
         match TrackingOptions::after(args, before, find)? {
             None => self.end_tracking(conn),
-            Some(_) if env.is_upgrading => return Err(NOT_UPGRADED.into()),
             Some(options) => self.begin_tracking(conn, options),
         }
         Ok(())

@@ -159,7 +159,7 @@ impl Clients {
         }
         if let Run::Node(NodeCommand::Script(load @ ScriptCommand::Load)) = spec.run {
             // Cache the script now, since a later command of the transaction may call it.
-            scripts.answer(load, args, |_| false, &mut Replies::nobody());
+            scripts.answer(load, args, &mut Replies::nobody());
         }
         let room = self.memory.headroom.unwrap_or(usize::MAX) / QUEUE_COPIES;
         let client = &mut self[request_id.conn];

@@ -88,10 +88,8 @@ impl Dispatcher {
             let link = &self.remote[index];
             let is_silent = |ticks| link.is_silent(now_tick, ticks + env.pause.ticks());
             let mut is_unused = || {
-                link.led.is_some()
-                    && link
-                        .tickets()
-                        .all(|(ticket, _)| self.table.holder(ticket).is_none())
+                link.tickets()
+                    .all(|(ticket, _)| self.table.holder(ticket).is_none())
             };
             if is_silent(LINK_SILENCE_TICKS) || is_silent(UNUSED_LINK_SILENCE_TICKS) && is_unused()
             {

@@ -61,7 +61,7 @@ impl Dispatcher {
             .unwrap_or_default();
         (request.sent_to, request.is_outdated) =
             (to.is_some().then_some((to.group, to.term)), false);
-        if let (Owner::Message { number, .. }, Class::Once) = (request.owner, request.class) {
+        if let (Owner::Message(number), Class::Once) = (request.owner, request.class) {
             return Some(ReceiptId {
                 sender: env.config.incarnation,
                 number,
@@ -75,7 +75,7 @@ impl Dispatcher {
         }
         // A write's id names the primary's term. If that is unknown, send term 0: the primary then refuses
         // the write, and reports its term.
-        let has_id = led.is_some() && (to.is_some() || correction.is_none() && !env.is_upgrading);
+        let has_id = led.is_some() && (to.is_some() || correction.is_none());
         if has_id && matches!(request.owner, Owner::Wait(_)) {
             // Extend the deadline: a blocking pop that may have run must not be ended by its timeout.
             request.extended_deadline_tick = env.deadline_tick();

@@ -138,40 +138,36 @@ impl Dispatcher {
             );
         }
         let keys;
-        let outcome = if let Owner::Registration(number) = request.owner {
-            self.wait_queues.register((conn, number), &call, groups)
-        } else {
-            let seq = self.at_groups.push(ticket);
-            let to = ReplyTo::new(
-                RequestId {
-                    seq,
-                    ..call.request_id
-                },
-                Origin::SubRequest,
-            );
-            if let (Owner::Wait(number), None, None) = (request.owner, request.home, &question) {
-                self.wait_queues
-                    .enter((conn, number), seq, call.spec, call.args);
+        let seq = self.at_groups.push(ticket);
+        let to = ReplyTo::new(
+            RequestId {
+                seq,
+                ..call.request_id
+            },
+            Origin::SubRequest,
+        );
+        if let (Owner::Wait(number), None, None) = (request.owner, request.home, &question) {
+            self.wait_queues
+                .enter((conn, number), seq, call.spec, call.args);
+        }
+        if let Owner::Probe(number) = request.owner {
+            keys = self.wait_queues.begin_probe((conn, number), seq, &call);
+            call = call.with(&PROBE, &keys);
+        }
+        let refusal = match self.admit(clients, to, &call, groups) {
+            Admission::Taken => return,
+            Admission::Refused(refusal) => refusal,
+            Admission::Later(text, _) if call.mode == PortMode::Redis => {
+                RequestRefusal::unavailable(text)
             }
-            if let Owner::Probe(number) = request.owner {
-                keys = self.wait_queues.begin_probe((conn, number), seq, &call);
-                call = call.with(&PROBE, &keys);
+            Admission::Later(..) => RequestRefusal::NO_PRIMARY,
+            Admission::Answered(_) | Admission::Spread(_) | Admission::Alone => {
+                unreachable!("a sub-request is taken for the request of a cluster client")
             }
-            let refusal = match self.admit(clients, to, &call, groups) {
-                Admission::Taken => return,
-                Admission::Refused(refusal) => refusal,
-                Admission::Later(text, _) if call.mode == PortMode::Redis => {
-                    RequestRefusal::unavailable(text)
-                }
-                Admission::Later(..) => RequestRefusal::NO_PRIMARY,
-                Admission::Answered(_) | Admission::Spread(_) | Admission::Alone => {
-                    unreachable!("a sub-request is taken for the request of a cluster client")
-                }
-            };
-            self.wait_queues.not_tried(to);
-            self.at_groups.take(seq);
-            refusal.into()
         };
+        self.wait_queues.not_tried(to);
+        self.at_groups.take(seq);
+        let outcome = refusal.into();
         if let Some(request) = self.answered(env, ticket, &outcome) {
             self.ended.push_back((request, outcome));
         }
@@ -244,9 +240,6 @@ impl Dispatcher {
                 _ if let Some(question) = request.open_question() => &args_of(question),
                 (Some(home), _) => &args.behind(&["KVORUM.LINK", "AT", &home.to_string()]),
                 (_, Owner::Wait(number)) => &args.behind(&["KVORUM.AWAIT", &number.to_string()]),
-                (_, Owner::Registration(number)) => {
-                    &args.behind(&["KVORUM.AWAIT", &number.to_string(), "POST"])
-                }
                 (_, Owner::Probe(number)) => {
                     &args.behind(&["KVORUM.AWAIT", &number.to_string(), "LOOK"])
                 }

@@ -46,11 +46,8 @@ pub(crate) enum Replica {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Owner {
     Client,
-    /// A client's PUBLISH; `heard` counts the receivers at this router, and `number` its messages.
-    Message {
-        heard: u64,
-        number: u64,
-    },
+    /// A client's PUBLISH, with its number among this router's messages.
+    Message(u64),
     Watch,
     /// A client's request that was split into one sub-request per slot. Holds this sub-request's index.
     Part(u32),
@@ -72,8 +69,6 @@ pub(crate) enum Owner {
     Broadcast(NodeAt),
     /// An attempt to run the blocking command (such as BLPOP) of the waiting client with this id.
     Wait(u64),
-    /// Queues the blocked client with this id on one of its keys that is outside its first key's slot.
-    Registration(u64),
     /// Checks whether a blocked client's keys in one shard have an element. Holds the client's waiter id.
     Probe(u64),
     /// The blocked clients whose commands are retried in the batch with this number.
@@ -147,9 +142,7 @@ impl SubRequest {
     pub(crate) fn new(call: &Call<'_>, args: ArgsBuf, slot: Slot, owner: Owner) -> Self {
         let class = match call.spec.keys {
             Keys::Wrapped { .. } => Class::Once,
-            _ if matches!(owner, Owner::Registration(_) | Owner::Probe(_))
-                || kvorum_kv::is_repeatable(call.spec) =>
-            {
+            _ if matches!(owner, Owner::Probe(_)) || kvorum_kv::is_repeatable(call.spec) => {
                 Class::Read
             }
             _ if call.spec.is_message() => Class::Message,

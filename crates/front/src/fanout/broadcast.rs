@@ -76,8 +76,6 @@ pub(crate) struct Findings {
     pub(crate) keys: Option<BTreeMap<i64, i64>>,
     /// The `INFO` text from each other node that has answered.
     pub(crate) infos: Vec<String>,
-    /// The SHA-1 hashes of requested scripts that nodes of kvorum's first release have, but cannot send.
-    scripts: BTreeSet<Vec<u8>>,
     /// For each command such as CLIENT LIST, the results of the other processes that have answered.
     rows: BTreeMap<Argv, Rows>,
 }
@@ -97,10 +95,6 @@ impl Findings {
 
     pub(crate) fn rows(&self, command: Args<'_>) -> Option<&Rows> {
         self.rows.get(&args_of(command))
-    }
-
-    pub(crate) fn has_script(&self, hash: &[u8]) -> bool {
-        self.scripts.contains(hash)
     }
 }
 
@@ -363,7 +357,6 @@ impl Fanout {
     ) {
         let args = sub_request.args.as_args();
         let mut elements = Elements::new(outcome.value().unwrap_or_default());
-        let mut found = Vec::new();
         if args.get(1) == b"CLIENTS" {
             let mut rows = outcome.value().ok().and_then(Rows::parse);
             if let (Some(rows), Owner::Broadcast(node)) = (&mut rows, sub_request.owner)
@@ -388,22 +381,14 @@ impl Fanout {
                     findings.infos.push(text.into_owned());
                 });
             }
-        } else if args.get(1) == b"SCRIPTS" && matches!(outcome, Outcome::Done([b'-', ..])) {
-            let argv = args.skip(2).behind(&["SCRIPT", "EXISTS"]);
-            let call = sub_request.call(&argv);
-            return cx.send_generated(&call, &argv, sub_request.slot, sub_request.owner);
-        } else if elements.array().is_some() {
-            for hash in args.iter().skip(2) {
-                match elements.element() {
-                    Some(Element::Text(text)) => drop(scripts.learn(text)),
-                    Some(Element::Integer(1)) => found.push(hash.to_vec()),
-                    _ => {}
+        } else {
+            for _ in 0..elements.array().unwrap_or(0) {
+                if let Some(Element::Text(text)) = elements.element() {
+                    scripts.learn(text);
                 }
             }
         }
-        self.found(cx, sub_request.request_id, |findings| {
-            findings.scripts.extend(found);
-        });
+        self.found(cx, sub_request.request_id, |_| {});
     }
 
     /// Records one node's answer through `note`, and schedules a retry of the request that waits for it.

@@ -19,9 +19,6 @@ use crate::limits::BROADCAST_TICKS_MAX;
 use crate::outcome::Outcome;
 use crate::request::{Call, Ran};
 
-const NOT_UPGRADED: &str = "ERR this command works here once all nodes run this version (see 'kvorum ctl \
-    status'); every acknowledged write is already on the disks of a majority";
-
 #[derive(Debug)]
 pub(super) struct Copies {
     is_of_aof: bool,
@@ -114,7 +111,7 @@ impl Fanout {
         let (slots, place, count) = match outcome.value().ok().and_then(parse) {
             Some(answer) => answer,
             None if outcome.is_definite() => {
-                return cx.clients.reply_error(call.request_id, NOT_UPGRADED);
+                return cx.clients.conclude(call.request_id, outcome);
             }
             None => (SlotSet::all(), [0; 2], 0),
         };

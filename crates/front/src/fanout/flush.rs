@@ -2,7 +2,7 @@
 
 use kvorum_base::Slot;
 use kvorum_base::name::{by_sign, sign_of};
-use kvorum_kv::Rule;
+use kvorum_kv::Feature;
 use kvorum_kv::spec::AllKeys;
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::answer::Elements;
@@ -17,7 +17,7 @@ use crate::request::Call;
 /// Returns true if a flush is one transaction: for a one-Redis client, once an upgrade is finished.
 pub(super) fn is_atomic(cx: &Context, call: &Call<'_>) -> bool {
     call.mode == PortMode::Redis
-        && Rule::AtomicOverShards.holds_at(cx.env.expected_level)
+        && Feature::AtomicOverShards.is_on_at(cx.env.expected_level)
         && !cx.env.config.planted.has(bugs::FLUSH_BY_SHARD)
 }
 

@@ -1,13 +1,12 @@
 //! Reads whose keys lie in several slots: split into a part for each slot, and put together again.
 //!
-//! Reads come here only if they cannot go as a burst: during an upgrade, after a refusal, or with thousands
-//! of keys. To show one moment they take three phases: the versions of the keys, their values, and the
-//! versions again. After three attempts in which a version has changed, the read goes to one shard, which
-//! borrows the keys.
+//! Reads come here only if they cannot go as a burst: after a refusal, or with thousands of keys. To show one
+//! moment they take three phases: the versions of the keys, their values, and the versions again. After three
+//! attempts in which a version has changed, the read goes to one shard, which borrows the keys.
 //!
-//! The parts are plain commands, which bursts of reads cannot replace: every release answers them, and they
-//! wait for locks in the order of age. Borrowing at once would need a disk with room, and would lock the keys
-//! of healthy shards while one has no primary.
+//! The parts are plain commands, which bursts of reads cannot replace: each follows its slot, waits for a
+//! primary, and waits for locks in the order of age. Borrowing at once would need a disk with room, and would
+//! lock the keys of healthy shards while one has no primary.
 
 use std::collections::BTreeMap;
 

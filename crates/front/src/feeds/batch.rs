@@ -4,7 +4,7 @@
 //!
 //! | kind | meaning | fields |
 //! |---|---|---|
-//! | 0 | all keys may have changed | none after a flush; else a 1, which 0.3.0 ignores |
+//! | 0 | all keys may have changed | none after a flush; else a 1 |
 //! | 1 | a key has changed | length and bytes |
 //! | 2 | the author of the next keys is not known | - |
 //! | 3 | their author is the write with this id | whether it has named them; sender, number |

@@ -185,7 +185,7 @@ impl Feeds {
     /// Returns true if CLIENT TRACKING ON must wait until this front end has subscribed to all shards'
     /// changed keys. Otherwise the missing reports would soon invalidate the client's whole cache.
     pub(crate) fn delays_tracking(&mut self, cx: &mut Context, call: &Call<'_>) -> bool {
-        call.args.get(2).eq_ignore_ascii_case(b"on") && !cx.env.is_upgrading && !self.want(cx)
+        call.args.get(2).eq_ignore_ascii_case(b"on") && !self.want(cx)
     }
 }
 

@@ -115,7 +115,7 @@ impl Front {
     #[cold]
     fn expect_large(&mut self, conn: ConnId, bytes: usize) {
         let (env, clients) = (&mut self.cx.env, &mut self.cx.clients);
-        if bytes > VALUE_BYTES_MAX && !env.lacks_large_values {
+        if bytes > VALUE_BYTES_MAX {
             match clients.is_link(conn) {
                 // The large request comes from another front end. Report this node as busy, so that the
                 // sender's deadline does not pass during a slow transfer.
@@ -129,7 +129,7 @@ impl Front {
     /// Tells the other nodes that a large value is about to stall this node, so that they start no election.
     pub fn expect_stall(&mut self) {
         let env = &mut self.cx.env;
-        if !env.is_router() && !env.is_upgrading && env.pause.expect_large() {
+        if !env.is_router() && env.pause.expect_large() {
             self.pubsub.announce_pause(env.pause.own());
         }
     }

@@ -124,13 +124,9 @@ impl Front {
             Is::ClientCaching
             | Is::ClientGetredir
             | Is::ClientTracking
-            | Is::ClientTrackinginfo => clients.answer_about_tracking(env, call, command, replies),
+            | Is::ClientTrackinginfo => clients.answer_about_tracking(call, command, replies),
             Is::Latency(command) => clients.statistics.answer(command, args, replies),
-            Is::Script(command) => {
-                let findings = self.fanout.findings(conn);
-                let elsewhere = |hash: &[u8]| findings.is_some_and(|found| found.has_script(hash));
-                self.scripts.answer(command, args, elsewhere, replies);
-            }
+            Is::Script(command) => self.scripts.answer(command, args, replies),
             Is::Info => replies.verbatim("txt", &self.info(call, groups)),
             Is::ConfigGet => config::get(&self.cx, &self.nodes(conn, groups), call, replies),
             Is::ConfigSet => config_set_queued(&mut self.cx, &self.acl, args, replies),

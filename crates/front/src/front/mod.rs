@@ -107,6 +107,7 @@ impl Front {
                 division: Division::default(),
                 env: Env {
                     config,
+                    level: kvorum_kv::LEVEL_FLOOR,
                     ..Env::default()
                 },
             },

@@ -49,12 +49,6 @@ impl Front {
         self.cx.clients.retries_held
     }
 
-    /// Returns true if the cluster supports bursts: batches that keep a pipeline's order across shards.
-    #[must_use]
-    pub fn has_bursts(&self) -> bool {
-        !self.cx.env.is_upgrading
-    }
-
     /// Makes a client's later requests wait for this one. Returns false if another is already in flight.
     #[must_use]
     pub fn keep_alone(&mut self, to: ReplyTo) -> bool {
@@ -322,16 +316,6 @@ impl Front {
         links::take_ranges(&mut self.cx, table);
     }
 
-    /// Records whether the cluster supports bursts (batches of pipelined commands).
-    pub fn set_bursts(&mut self, has_bursts: bool) {
-        links::set_bursts(&mut self.cx, has_bursts);
-    }
-
-    /// Records whether the cluster follows [`kvorum_kv::Rule::LargeValues`].
-    pub fn set_large_values(&mut self, are_taken: bool) {
-        links::set_large_values(&mut self.cx, are_taken);
-    }
-
     /// Records the IP address at which this node is connected to a peer's host; `None` when the link ends.
     pub fn note_peer(&mut self, host: &str, ip: Option<String>) {
         links::note_peer(&mut self.cx, host, ip);
@@ -386,10 +370,7 @@ impl Front {
                 self.cx.env.effects.push(note);
             }
         }
-        // Send no Sentinel hello during an upgrade: an older node would deliver it to its subscribers.
-        if !self.cx.env.is_upgrading {
-            self.pubsub.send_sentinel_hello(&sentinel.hello());
-        }
+        self.pubsub.send_sentinel_hello(&sentinel.hello());
         let is_given_up = sentinel.is_given_up();
         if sentinel.is_cut_off() && !was_cut_off {
             // This node is cut off. Disconnect its clients: most look for a new master only on reconnecting.

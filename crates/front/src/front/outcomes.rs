@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use kvorum_kv::speculation::Replica;
 use kvorum_kv::{Keys, Keyspace, Spec};
-use kvorum_resp::answer::Elements;
 use kvorum_resp::limits::{REPLY_LACKS_MEMORY, REPLY_TOO_LONG};
 use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, Version, replay, store};
 
@@ -17,14 +16,10 @@ use crate::connection::replies::Answered;
 use crate::dispatch::table::{Owner, SubRequest};
 use crate::fanout::flush;
 use crate::limits::{OUTPUT_BYTES_MAX, SMALL_READ_BYTES};
-use crate::outcome::{Outcome, Reason, RequestRefusal};
+use crate::outcome::{Outcome, RequestRefusal};
 use crate::pipeline::speculation::long::LongSpeculation;
 use crate::pubsub::publishing::report_doubtful_messages;
 use crate::request::{Cause, Origin, ReplyTo};
-
-/// The error for a cross-shard transaction during an upgrade. It adds advice to Redis' CROSSSLOT text.
-const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: transactions over shards \
-    work once all nodes run this version (see 'kvorum ctl status'); nothing was executed";
 
 const UNREAD: RequestRefusal =
     RequestRefusal::unavailable("TRYAGAIN the primary or the slot has changed; nothing was read");
@@ -246,27 +241,11 @@ impl Front {
     }
 
     fn notify_owner(&mut self, request: &SubRequest, outcome: &Outcome<'_>) {
-        let (cx, request_id, reason) = (&mut self.cx, request.request_id, outcome.reason());
+        let (cx, request_id) = (&mut self.cx, request.request_id);
         cx.release(request);
         cx.env.counters.unknown += u64::from(matches!(outcome, Outcome::Unknown(_)));
         match request.owner {
-            Owner::Client
-                if reason == Some(&Reason::CrossSlot) && request.spec.keys == Keys::Transaction =>
-            {
-                cx.clients.reply_error(request_id, SEVERAL_SLOTS);
-            }
-            // In its reply to PUBLISH, a node before 0.3.0 omits this router's subscribers, so add them.
-            Owner::Message { heard, .. }
-                if request
-                    .via()
-                    .is_some_and(|via| cx.dispatcher.remote.led_at(via).is_none())
-                    && let Some(there) =
-                        Elements::new(outcome.value().unwrap_or_default()).integer() =>
-            {
-                cx.clients
-                    .reply(request_id, |replies| replies.integer(there + heard as i64));
-            }
-            Owner::Client | Owner::Message { .. } => cx.clients.conclude(request_id, outcome),
+            Owner::Client | Owner::Message(_) => cx.clients.conclude(request_id, outcome),
             Owner::Burst(number) => self.pipelines.burst_answered(cx, number, outcome),
             Owner::Reads(number, part) => {
                 self.pipelines.reads_answered(cx, number, part, outcome);
@@ -298,9 +277,6 @@ impl Front {
                     .broadcast_answered(cx, request, outcome, &mut self.scripts);
             }
             Owner::Wait(number) => self.blocking.wait_answered(cx, request, number, outcome),
-            Owner::Registration(number) => self
-                .blocking
-                .registration_answered(cx, request, number, outcome),
             Owner::Probe(number) => self.blocking.probe_answered(cx, request, number, outcome),
             Owner::Tries(number) => self.blocking.tries_answered(cx, number, outcome),
             Owner::Manager(_) => {

@@ -28,7 +28,6 @@ use crate::outcome::RequestRefusal;
 use crate::pipeline::queue::Member;
 use crate::pubsub::listeners::Kind;
 use crate::request::{Call, Cause, Origin, Ran, ReplyTo};
-use crate::search::check_level;
 
 const OF_NODES: &str =
     "ERR slots and views are an affair of the nodes: ask at a node's --listen port";
@@ -72,16 +71,6 @@ impl Front {
         let (request_id, spec, args) = (call.request_id, call.spec, call.args);
         self.check_turn(call)?;
         match spec.run {
-            // Refuse options that are too new for the cluster's feature level, since an older shard would
-            // report a syntax error. Level 1 is exempt: a new cluster briefly has that level even if all its
-            // nodes are up to date.
-            Run::Read(_)
-                if self.cx.env.level > 1 && !spec.knows_options(self.cx.env.level, args) =>
-            {
-                self.cx
-                    .clients
-                    .reply_error(request_id, kvorum_kv::limits::NOT_UPGRADED);
-            }
             Run::Read(_) | Run::Long(_) | Run::Write { .. } => {
                 return self.run_on_keys(call, groups);
             }
@@ -337,10 +326,6 @@ impl Front {
     }
 
     fn search(&mut self, call: &Call<'_>, command: SearchCommand) -> Ran {
-        if let Err(text) = check_level(&self.cx, call.spec.is_known_at(self.cx.env.level)) {
-            self.cx.clients.reply_error(call.request_id, text);
-            return Ok(());
-        }
         if changes_indexes(command, call.args) {
             return self.changes.begin(&mut self.cx, &self.acl, call);
         }
@@ -394,7 +379,6 @@ fn is_atomic_by_level(spec: &Spec) -> bool {
 
 /// Validates a non-cluster client's keyless request, and refuses commands that only nodes may send.
 fn check_keyless(spec: &'static Spec, args: Args<'_>) -> Result<(), Vec<u8>> {
-    // Validate the request here, since a node of kvorum's first release checks transactions only partly.
     Operation::parse(spec, args)?;
     let names_slots = kvorum_kv::swept_slots(spec, args).is_some()
         || kvorum_kv::is_cluster_flush(spec)

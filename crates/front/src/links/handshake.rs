@@ -33,7 +33,7 @@ pub(crate) fn handshake(cx: &mut Context, call: &Call<'_>, step: &[u8]) -> Ran {
                 .iter()
                 .nth(3)
                 .and_then(|text| str::from_utf8(text).ok()?.parse().ok());
-            (client.is_challenged, client.incarnation) = (true, incarnation);
+            client.incarnation = incarnation;
             cx.clients
                 .reply(request_id, |replies| replies.bulk(&challenge));
         }
@@ -67,7 +67,7 @@ fn open_link(cx: &mut Context, call: &Call<'_>, origin: Origin, key: Option<[u8;
         cx.clients.reply_error(request_id, NO_PORT);
         return Ok(());
     }
-    if port.is_some() && cx.clients[conn].is_challenged {
+    if port.is_some() && cx.clients[conn].incarnation.is_some() {
         brief(cx, conn);
     }
     cx.clients.links.insert(conn);

@@ -1,7 +1,7 @@
 //! The links of other front ends at this node: how they open, and the pushes that keep them informed.
 //!
 //! Every link is told which groups are led here, and at which IP addresses the peers are. A router also gets
-//! the catalog, the ranges, the members, the features that the cluster supports, and pauses of deadlines.
+//! the catalog, the ranges, the members, the cluster's level, and pauses of deadlines.
 
 pub(crate) mod handshake;
 
@@ -69,22 +69,6 @@ pub(crate) fn announce_catalog(cx: &mut Context) {
     push_to_routers(cx, push_catalog);
 }
 
-/// Records whether the cluster supports batches of pipelined commands, and notifies routers of a change.
-pub(crate) fn set_bursts(cx: &mut Context, has_bursts: bool) {
-    if has_bursts == cx.env.is_upgrading {
-        cx.env.is_upgrading = !has_bursts;
-        push_to_routers(cx, push_bursts);
-    }
-}
-
-/// Records whether the cluster supports large values, and notifies routers of a change.
-pub(crate) fn set_large_values(cx: &mut Context, are_taken: bool) {
-    if are_taken == cx.env.lacks_large_values {
-        cx.env.lacks_large_values = !are_taken;
-        push_to_routers(cx, push_large_values);
-    }
-}
-
 /// Records which features all nodes support (the feature level), and notifies routers of a change.
 pub(crate) fn set_level(cx: &mut Context, level: u32, expected: u32) {
     if (cx.env.level, cx.env.expected_level) != (level, expected) {
@@ -104,7 +88,6 @@ pub(crate) fn tick_pause(cx: &mut Context) -> Option<Stall> {
     );
     if env.pause.ticks() < PAUSE_REPORT_TICKS
         || !(is_news || env.now_tick.is_multiple_of(PAUSE_REPORT_TICKS))
-        || env.is_upgrading
     {
         return None;
     }
@@ -129,8 +112,9 @@ fn brief(cx: &mut Context, conn: ConnId) {
         push_catalog(cx, conn);
     }
     push_ranges(cx, conn);
-    push_bursts(cx, conn);
-    push_large_values(cx, conn);
+    for kind in wire::ABILITIES {
+        (cx.clients).push_on_link(conn, kind, |replies| replies.integer(1));
+    }
     push_level(cx, conn);
     push_members(cx, conn);
     push_client_pause(cx, conn);
@@ -201,20 +185,7 @@ fn push_ranges(cx: &mut Context, conn: ConnId) {
     }
 }
 
-fn push_bursts(cx: &mut Context, conn: ConnId) {
-    let has_bursts = i64::from(!cx.env.is_upgrading);
-    (cx.clients).push_on_link(conn, wire::BURSTS, |replies| replies.integer(has_bursts));
-}
-
-/// Tells a router whether the cluster supports large values. A router of 0.4.0 ignores this push.
-fn push_large_values(cx: &mut Context, conn: ConnId) {
-    let are_taken = i64::from(!cx.env.lacks_large_values);
-    (cx.clients).push_on_link(conn, wire::LARGE_VALUES, |replies| {
-        replies.integer(are_taken);
-    });
-}
-
-/// Sends a router the cluster's feature level, and the expected one. Older routers ignore unknown pushes.
+/// Sends a router the cluster's feature level, and the expected one.
 fn push_level(cx: &mut Context, conn: ConnId) {
     for (kind, level) in [
         (wire::LEVEL, cx.env.level),
@@ -227,9 +198,7 @@ fn push_level(cx: &mut Context, conn: ConnId) {
 /// Sends a router all nodes' addresses. It links to each, so that it learns of a new primary immediately.
 fn push_members(cx: &mut Context, conn: ConnId) {
     let members = &cx.env.config.seeds;
-    if cx.clients[conn].incarnation.is_some() {
-        cx.clients.push_on_link(conn, wire::MEMBERS, |replies| {
-            replies.bulk_array(members.iter());
-        });
-    }
+    cx.clients.push_on_link(conn, wire::MEMBERS, |replies| {
+        replies.bulk_array(members.iter());
+    });
 }

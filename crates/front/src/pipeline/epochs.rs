@@ -7,7 +7,6 @@
 
 use kvorum_base::Slot;
 use kvorum_base::cursor::put_varint;
-use kvorum_kv::Rule;
 use kvorum_kv::burst::epoch;
 use kvorum_resp::ArgsBuf;
 
@@ -31,9 +30,8 @@ impl Epochs {
     /// Returns a slot of the shard that merges and coordinates the cross-shard batches of all front ends;
     /// `None` if this front end should not send its batches there now.
     pub(super) fn home(&self, cx: &Context) -> Option<Slot> {
-        let is_on = Rule::Epochs.holds_at(cx.env.level)
-            && cx.env.now_tick >= self.paused_until_tick
-            && !cx.dispatcher.remote.has_far_node();
+        let is_on =
+            cx.env.now_tick >= self.paused_until_tick && !cx.dispatcher.remote.has_far_node();
         cx.dispatcher.remote.slot_of_first_group().filter(|_| is_on)
     }
 

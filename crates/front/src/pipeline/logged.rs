@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
-use kvorum_kv::Rule;
 use kvorum_kv::burst::epoch::EPOCH;
 use kvorum_kv::burst::{Answers, Builder, LOGGED};
 use kvorum_resp::Version;
@@ -100,10 +99,7 @@ impl Bursts {
 
     pub(super) fn hints(&self, env: &Env) -> PlanHints {
         PlanHints {
-            // Batch different clients' scripts only once the cluster has enabled `Rule::Epochs`. Without it,
-            // one shard that is out of memory makes every script in the batch fail.
-            shares_scripts: env.now_tick >= self.scripts_alone_until_tick
-                && Rule::Epochs.holds_at(env.level),
+            shares_scripts: env.now_tick >= self.scripts_alone_until_tick,
             was_all_led: env.now_tick < self.postpones_until_tick,
         }
     }

@@ -4,15 +4,15 @@
 //! *burst* (a batch) of its first commands ([`kvorum_kv::burst`]), or the first command alone. That is the
 //! only rule of order.
 //!
-//! Mostly a connection has one queue. With `pipeline-order key` it has one for each shard, and while the
-//! cluster lacks bursts one for each slot. A command over several slots then waits until those are empty.
+//! Mostly a connection has one queue. With `pipeline-order key` it has one for each shard. A command over
+//! several slots then waits until those are empty.
 //!
 //! A burst is tried once. If it did not happen, the first command goes alone, and waits for its shard or gets
 //! its error like any request. Then the bursts grow again. So no limit or error of a burst reaches a client.
 //!
 //! - [`queue`], [`queues`]: the state; [`plan`]: what a queue sends next;
 //! - [`logged`]: bursts that go through a log; [`window`]: how many at a time; [`epochs`], [`homes`]: where;
-//! - [`reads`]: bursts of reads; [`versions`]: during an upgrade; [`split`]: the parts of a burst by shard;
+//! - [`reads`]: bursts of reads; [`split`]: the parts of a burst by shard;
 //! - [`speculation`]: scripts, transactions and polls that might only read, and reads that combine shards.
 //!
 //! A cluster client's commands form no bursts. They share commits in the primary's batch anyway, each needs
@@ -27,7 +27,6 @@ mod queues;
 mod reads;
 pub(crate) mod speculation;
 mod split;
-mod versions;
 mod window;
 
 use kvorum_base::slot::SLOT_COUNT;
@@ -70,9 +69,8 @@ pub(crate) struct Pipelines {
 /// Returns true if all of a client's pipelined commands must run in order, not just those on the same key.
 pub(crate) fn keeps_order(env: &Env, client: &Client) -> bool {
     let by_setting = || env.tuning.get(Setting::PipelineOrder) == Some(1);
-    let keeps_order = client.profile.mode == PortMode::Redis
-        && !env.is_upgrading
-        && !client.orders_by_key.unwrap_or_else(by_setting);
+    let keeps_order =
+        client.profile.mode == PortMode::Redis && !client.orders_by_key.unwrap_or_else(by_setting);
     keeps_order && !env.config.planted.has(bugs::PIPELINE_UNORDERED)
 }
 
@@ -98,8 +96,7 @@ impl Pipelines {
                 .tracker
                 .as_ref()
                 .is_some_and(|tracker| tracker.options.has_no_loop);
-        let may_share =
-            !cx.env.is_upgrading && !needs_author && cost_of(spec, args) <= MEMBER_COST_MAX;
+        let may_share = !needs_author && cost_of(spec, args) <= MEMBER_COST_MAX;
         let role = Role::of(spec, args).filter(|_| may_share);
         let scope = self.scope_for(cx, call, role.is_some(), groups)?;
         let member = Member {

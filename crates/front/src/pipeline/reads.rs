@@ -22,13 +22,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use kvorum_kv::burst::{Answers, Builder, Flag, READS, ReadMode};
-use kvorum_kv::{Point, Rule, keys_of};
+use kvorum_kv::{Point, keys_of};
 use kvorum_resp::{ArgsBuf, Version};
 
+use super::Pipelines;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
 use super::split::{self, Placement, Split, is_whole};
-use super::{Pipelines, versions};
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
@@ -44,8 +44,6 @@ struct Part {
     request: Option<Builder>,
     /// The clients that wait for this shard's answer, as indexes into the batch's list of clients.
     readers: Vec<usize>,
-    /// The keys' versions before the read, to detect concurrent writes. Only used during an upgrade.
-    versions: Option<Vec<u8>>,
     /// This shard's replies to the reads that it ran; `None` if it refused the request.
     replies: Option<ArgsBuf>,
     /// For each read, whether its keys have changed or are unavailable, if such flags were requested.
@@ -130,17 +128,11 @@ impl Reading {
         let bytes = answers.replies.iter().map(|reply| reply.len()).sum();
         let mut replies = ArgsBuf::with_capacity(answers.replies.len(), bytes);
         answers.replies.iter().for_each(|reply| replies.push(reply));
-        let (flags, point) = match (&part.versions, answers.versions.split_last_chunk()) {
-            (Some(before), _) => (
-                versions::compare(&self.split, at, before, answers.versions),
-                None,
-            ),
-            (None, Some((flags, point))) if self.has_points => (flags.to_vec(), Some(point)),
-            // An older node that cannot report its last applied entry has run none of the reads.
-            (None, None) if self.has_points => return None,
-            (None, _) => (answers.versions.to_vec(), None),
+        let (flags, point) = match answers.versions.split_last_chunk() {
+            Some((flags, point)) if self.has_points => (flags, Some(point)),
+            _ => (answers.versions, None),
         };
-        (part.replies, part.flags) = (Some(replies), flags);
+        (part.replies, part.flags) = (Some(replies), flags.to_vec());
         point.map(Point::decode)
     }
 
@@ -174,7 +166,7 @@ impl Pipelines {
             return;
         }
         match cx.clients.get(id.0) {
-            Some(client) if is_shared && Rule::Points.holds_at(cx.env.level) => {
+            Some(client) if is_shared => {
                 let kind = (self.queues[id].version, client.is_readonly);
                 self.readings.due.entry(kind).or_default().push(id);
             }
@@ -241,19 +233,8 @@ impl Pipelines {
         let spanning = reading.readers.iter().filter(|reader| reader.parts > 1);
         let spanning = spanning.count() as u64;
         cx.env.counters.splits += spanning;
-        reading.has_points = spanning > 0 && Rule::Points.holds_at(cx.env.level);
-        let mut mode = ReadMode::REPLIES;
-        if spanning > 0 && !reading.has_points {
-            let keys = self.queues[ids[0]].burst().flat_map(Member::keys);
-            let local = versions::of_local_replicas(&reading.split, keys, groups);
-            mode = local
-                .as_ref()
-                .map_or(ReadMode::Versions, |_| ReadMode::Both);
-            for (part, versions) in reading.parts.iter_mut().zip(local.into_iter().flatten()) {
-                part.versions = Some(versions);
-            }
-        }
-        self.query_shards(cx, reading, mode, Some(groups));
+        reading.has_points = spanning > 0;
+        self.query_shards(cx, reading, Some(groups));
     }
 
     /// Sends a batch of reads to each shard whose values have not been requested yet.
@@ -261,7 +242,6 @@ impl Pipelines {
         &mut self,
         cx: &mut Context,
         mut reading: Reading,
-        mode: ReadMode,
         groups: Option<&dyn Groups>,
     ) {
         let (first, is_shared) = (reading.readers[0].id, reading.readers.len() > 1);
@@ -282,22 +262,14 @@ impl Pipelines {
         self.readings.last_number += 1;
         let (number, planted) = (self.readings.last_number, cx.env.config.planted);
         for (at, (part, own)) in (reading.parts.iter_mut().zip(&reading.split.parts)).enumerate() {
-            let request = match mode {
-                _ if planted.has(bugs::POINT_REFRESHED)
-                    && reading.has_points
-                    && reading.awaited > 0 =>
-                {
-                    None
-                }
-                ReadMode::Versions => part.request.clone(),
-                _ => part.request.take(),
+            if planted.has(bugs::POINT_REFRESHED) && reading.has_points && reading.awaited > 0 {
+                break;
+            }
+            let Some(request) = part.request.take() else {
+                continue;
             };
-            let Some(request) = request else { continue };
             let since = reading.has_points.then(|| point_of(own, cx, groups));
-            let mode = match mode {
-                ReadMode::Replies { .. } => ReadMode::Replies { is_shared, since },
-                other => other,
-            };
+            let mode = ReadMode::Replies { is_shared, since };
             let owner = Owner::Reads(number, at as u32);
             let mut request = SubRequest::new(&call, request.into_reads(mode), own.slot, owner);
             request.version = self.queues[first].version;
@@ -326,40 +298,21 @@ impl Pipelines {
         let bytes = reply.map_or(0, <[u8]>::len);
         (reading.bytes, self.readings.bytes) = (reading.bytes + bytes, self.readings.bytes + bytes);
         reading.awaited -= 1;
-        let part = &mut reading.parts[at];
-        match reply.and_then(Answers::parse) {
-            Some(answers) if part.request.is_some() => {
-                part.versions = Some(answers.versions.to_vec());
-            }
-            Some(answers) => {
-                let (shard, point) = (
-                    reading.split.parts[at].shard,
-                    reading.take_answer(at, &answers),
-                );
-                cx.dispatcher
-                    .remote
-                    .points
-                    .extend(point.map(|point| (shard, point)));
-            }
-            None => part.request = None,
+        if let Some(answers) = reply.and_then(Answers::parse)
+            && let Some(point) = reading.take_answer(at, &answers)
+        {
+            (cx.dispatcher.remote.points).insert(reading.split.parts[at].shard, point);
         }
-        if reading.parts[at].request.is_none() {
-            for index in std::mem::take(&mut reading.parts[at].readers) {
-                reading.readers[index].awaited -= 1;
-                if reading.readers[index].awaited == 0 {
-                    self.end_reads(cx, &reading, &reading.readers[index]);
-                }
+        for index in std::mem::take(&mut reading.parts[at].readers) {
+            reading.readers[index].awaited -= 1;
+            if reading.readers[index].awaited == 0 {
+                self.end_reads(cx, &reading, &reading.readers[index]);
             }
         }
         if reading.awaited > 0 {
             self.readings.all.insert(number, reading);
         } else if reading.parts.iter().any(|part| part.request.is_some()) {
-            let mode = if reading.has_points {
-                ReadMode::REPLIES
-            } else {
-                ReadMode::Both
-            };
-            self.query_shards(cx, reading, mode, None);
+            self.query_shards(cx, reading, None);
         } else {
             self.readings.bytes -= reading.bytes;
         }

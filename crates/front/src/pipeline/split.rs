@@ -34,8 +34,6 @@ pub(super) struct Placement {
     pub(super) part: u32,
     /// The index of the key's command among the commands (whole or split) that are sent to the key's shard.
     pub(super) fragment: u32,
-    /// True if this is the placeholder for a command without keys.
-    pub(super) is_keyless: bool,
 }
 
 #[derive(Default, Debug)]
@@ -94,7 +92,6 @@ impl Split {
             // Wrong arguments can leave a read without keys. Any shard can return its error.
             let slot = self.parts.first().map(|part| part.slot);
             self.add_key(slot.unwrap_or_default(), cx, groups);
-            self.placements[start].is_keyless = true;
         }
         self.ends.push(self.placements.len() as u32);
         let placements = &self.placements[start..];
@@ -151,7 +148,6 @@ impl Split {
             slot,
             part: part as u32,
             fragment: self.parts[part].len,
-            is_keyless: false,
         });
     }
 

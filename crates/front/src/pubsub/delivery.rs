@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use kvorum_base::NodeId;
 
-use super::LARGE_REQUEST;
 use super::format::{Class, Item};
 use super::listeners::Message;
 use super::subscriber_counts::SubscriberCounts;
@@ -16,8 +15,8 @@ use crate::limits::{MESSAGE_STEPS_PER_TURN, SHARED_MESSAGE_BYTES_MIN};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Peer {
     pub node: NodeId,
-    /// True if the peer is alive and in service, and both nodes support feature level 4.
-    pub is_current: bool,
+    /// True if the peer is connected and in service, so that it can hold a lease.
+    pub is_live: bool,
     /// True if no frame has come from the peer for so long that it is taken for down.
     pub is_silent: bool,
     /// True if the peer's version is known to understand batches and statuses.
@@ -33,7 +32,7 @@ pub struct Member {
     pub is_voter: bool,
     /// True while this node is out of service, and ignores the frames of other nodes.
     pub is_deaf: bool,
-    /// True if the cluster follows [`kvorum_kv::Rule::ConfirmedMessages`].
+    /// True if the cluster follows [`kvorum_kv::Feature::ConfirmedMessages`].
     pub confirms: bool,
 }
 
@@ -83,7 +82,7 @@ pub(super) fn route(
     let (steps_max, mut count) = (subscriber_counts.steps() + MESSAGE_STEPS_PER_TURN, 0);
     let (filtered, unfiltered): (Vec<&Peer>, Vec<&Peer>) = peers
         .iter()
-        .partition(|peer| peer.is_current && subscriber_counts.may_filter(env, peer.node));
+        .partition(|peer| peer.is_live && subscriber_counts.may_filter(env, peer.node));
     let is_small = |item: &Item| item.memory_bytes() < SHARED_MESSAGE_BYTES_MIN;
     for run in messages.chunk_by(|one, next| is_small(one) && is_small(next)) {
         // For each node, the indexes of the messages in `run` that it must get.
@@ -99,11 +98,7 @@ pub(super) fn route(
                 positions.extend((positions.last() != Some(&at)).then_some(at));
             };
             if *class != Class::Published {
-                let can_read = |peer: &&Peer| peer.is_current || message.channel != LARGE_REQUEST;
-                peers
-                    .iter()
-                    .filter(can_read)
-                    .for_each(|peer| add(peer.node));
+                peers.iter().for_each(|peer| add(peer.node));
                 continue;
             }
             unfiltered.iter().for_each(|peer| add(peer.node));

@@ -320,7 +320,7 @@ impl Listeners {
     }
 
     /// Returns how many clients this PUBLISH or SPUBLISH would reach from this process.
-    pub(crate) fn reached(&self, args: Args<'_>) -> u64 {
+    pub fn reached(&self, args: Args<'_>) -> u64 {
         self.names.receivers(args)
     }
 

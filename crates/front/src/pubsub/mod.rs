@@ -15,7 +15,7 @@
 //! - A router whose node fails sends its message to another, and the nodes drop the [`repeats`].
 //! - Where a fault may have lost a message, its subscribers are closed ([`gaps`]).
 //!
-//! Until the cluster follows [`kvorum_kv::Rule::ConfirmedMessages`], a message is sent once and may be lost.
+//! Until [`kvorum_kv::Feature::ConfirmedMessages`] is on, a message is sent once and may be lost.
 //!
 //! A message waits until the earlier requests of its connection are answered, and one in a transaction until
 //! that is applied. Otherwise a subscriber that is told of a write could read the old value.
@@ -55,11 +55,10 @@ use std::collections::{BTreeMap, VecDeque};
 use kvorum_base::name::parts_of;
 use kvorum_base::slot::slot_of_key;
 use kvorum_base::{ConnId, NodeId, Reader};
-use kvorum_kv::{KeyEvent, NodeCommand, Rule, Run, ScriptCommand, Subscribers};
+use kvorum_kv::{Feature, KeyEvent, NodeCommand, Run, ScriptCommand, Subscribers};
 use kvorum_resp::{Args, Outcome as ReplyKind, Replies};
 
 use crate::bugs;
-use crate::connection::client::Client;
 use crate::context::Context;
 use crate::dispatch::table::{self, Owner, SubRequest};
 use crate::env::Env;
@@ -93,7 +92,6 @@ const SCRIPTS_FLUSHED: &[u8] = b"__kvorum__:scripts-flushed";
 const SENTINEL_HELLO: &[u8] = b"__kvorum__:sentinel";
 const COUNTS: &[u8] = b"__kvorum__:listeners";
 const WANTS_COUNTS: &[u8] = b"__kvorum__:wants-listeners";
-/// The internal channels added in feature level 4. Older nodes would treat them as client channels.
 const LEASED_COUNTS: &[u8] = b"__kvorum__:leased-listeners";
 const COUNTS_ACKNOWLEDGED: &[u8] = b"__kvorum__:knows-listeners";
 const LARGE_REQUEST: &[u8] = b"__kvorum__:large-request";
@@ -199,16 +197,10 @@ impl PubSub {
     pub(crate) fn send_message(&mut self, cx: &mut Context, call: &Call<'_>) {
         if cx.env.is_router() {
             // Send it to the owner of the channel's slot, so that the messages of one channel stay in order.
-            let heard = self.listeners.reached(call.args);
-            let (slot, owner) = (
-                slot_of_key(call.args.get(1)),
-                Owner::Message {
-                    heard,
-                    number: cx.dispatcher.number_message(),
-                },
-            );
+            let slot = slot_of_key(call.args.get(1));
+            let owner = Owner::Message(cx.dispatcher.number_message());
             let mut request = SubRequest::new(call, call.args.into(), slot, owner);
-            if Rule::ConfirmedMessages.holds_at(cx.env.level) {
+            if Feature::ConfirmedMessages.is_on_at(cx.env.level) {
                 request.class = table::Class::Once;
             }
             cx.send_request(request);
@@ -232,15 +224,9 @@ impl PubSub {
     }
 
     /// Returns the subscriber count with which a node answers a PUBLISH. A cluster client gets only this
-    /// node's count, as in Redis Cluster. A router older than 0.3.0 also gets only this node's count, and
-    /// adds its own subscribers to it.
+    /// node's count, as in Redis Cluster.
     pub(crate) fn reached(&self, cx: &Context, call: &Call<'_>, args: Args<'_>) -> u64 {
-        if call.mode == PortMode::Redis
-            || cx
-                .clients
-                .get(call.request_id.conn)
-                .is_some_and(Client::is_current_link)
-        {
+        if call.mode == PortMode::Redis || cx.clients.is_link(call.request_id.conn) {
             return self.listeners.reached(args) + self.subscriber_counts.reached(args);
         }
         let mut reached = 0;
@@ -293,7 +279,7 @@ impl PubSub {
         let client = &cx.clients[conn];
         let weight = match client.profile.mode {
             PortMode::Sentinel => Weight::Nobody,
-            _ if client.is_current_link() => Weight::Counted,
+            _ if client.is_link() => Weight::Counted,
             _ => Weight::One,
         };
         let mut must_wait = begins && weight != Weight::Nobody;
@@ -508,8 +494,8 @@ impl PubSub {
             SCRIPT_LOADED => drop(scripts.learn(text)),
             SCRIPTS_FLUSHED => scripts.forget(),
             COUNTS => self.receive_report(&cx.env, from.node, text, false),
-            LEASED_COUNTS if from.is_current => self.receive_report(&cx.env, from.node, text, true),
-            COUNTS_ACKNOWLEDGED if from.is_current && text.starts_with(&own()) => {
+            LEASED_COUNTS if from.is_live => self.receive_report(&cx.env, from.node, text, true),
+            COUNTS_ACKNOWLEDGED if from.is_live && text.starts_with(&own()) => {
                 let epoch = Reader::new(&text[own().len()..]).u64("epoch");
                 self.reporter.acknowledge(from.node, epoch.unwrap_or(0));
             }
@@ -519,15 +505,11 @@ impl PubSub {
                     sentinel.receive(text, cx.env.wall.get());
                 }
             }
-            // An older node does not say why it is busy, so assume that it is receiving a large request.
-            BUSY => cx
-                .env
-                .pause
-                .receive_node_pause(from.node, ticks(), !from.is_current),
-            LARGE_REQUEST if from.is_current => {
+            BUSY => cx.env.pause.receive_node_pause(from.node, ticks(), false),
+            LARGE_REQUEST => {
                 cx.env.pause.receive_node_pause(from.node, ticks(), true);
             }
-            LEASED_COUNTS | COUNTS_ACKNOWLEDGED | WANTS_COUNTS | LARGE_REQUEST => {}
+            LEASED_COUNTS | COUNTS_ACKNOWLEDGED | WANTS_COUNTS => {}
             _ => {
                 let item = Item::unnumbered(Class::Published, message.clone());
                 match self.may_deliver() {

@@ -10,8 +10,7 @@
 //! | sent | 8 | only with a lease: the sender's monotonic clock, in microseconds |
 //! | counts | - | for each name: its kind (1 byte), the name as a block, its subscribers as a varint |
 //!
-//! The message's channel says whether the report has a lease. Versions before level 4 know only reports
-//! without one. Counts are absolute, so a count may be sent twice.
+//! The message's channel says whether the report has a lease. Counts are absolute, so one may be sent twice.
 
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{Malformed, Reader};

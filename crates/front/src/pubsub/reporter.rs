@@ -4,7 +4,7 @@
 //! report every [`crate::limits::SUBSCRIBER_COUNTS_HEARTBEAT_MS`]. Reports may be lost. A node that finds a
 //! gap asks for the full list, and gets one chunk of it in each tick.
 //!
-//! Reports to a live node of level 4 carry a *lease*, under which that node sends only the messages that have
+//! Reports to a live node carry a *lease*, under which that node sends only the messages that have
 //! a subscriber here ([`super::subscriber_counts`]). So a subscription must be known there before it is
 //! confirmed:
 //!
@@ -123,13 +123,12 @@ impl Reporter {
                 .then(|| stream.continue_list(listeners))
                 .flatten();
             let mut bodies: Vec<&[u8]> = listed.iter().chain(&changes).map(Vec::as_slice).collect();
-            // Send an empty report as a heartbeat. An older peer needs it only if this node has subscribers.
-            if bodies.is_empty() && is_heartbeat_due && (peer.is_current || had_listeners) {
+            // Send an empty report as a heartbeat.
+            if bodies.is_empty() && is_heartbeat_due {
                 bodies.push(&[]);
             }
             let messages = stream.number_reports(env, &bodies, is_first, self.epoch);
-            // Send no reports to a peer that may be below feature level 3: it would pass them to its clients.
-            if !messages.is_empty() && (peer.is_current || !env.is_upgrading) {
+            if !messages.is_empty() {
                 out.push(Delivery {
                     to: vec![peer.node],
                     messages,
@@ -143,7 +142,7 @@ impl Reporter {
     }
 
     /// Updates the per-peer state to match `peers`. A peer may withhold the messages that have no subscriber
-    /// here only while it is up and runs a new enough version.
+    /// here only while it is up.
     fn follow_peers(&mut self, peers: &[Peer]) {
         if !self.streams.keys().eq(peers.iter().map(|peer| &peer.node)) {
             let stream = |peer: &Peer| {
@@ -158,7 +157,7 @@ impl Reporter {
             // A peer may have only now become able to filter messages. It needs no acknowledgement of earlier
             // subscriptions: it either got their reports, or noticed the loss and forwards every message.
             let acknowledged = stream.acknowledged.unwrap_or(self.epoch);
-            stream.acknowledged = peer.is_current.then_some(acknowledged);
+            stream.acknowledged = peer.is_live.then_some(acknowledged);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reliable streams of messages between nodes, from [`kvorum_kv::Rule::ConfirmedMessages`] on.
+//! Reliable streams of messages between nodes, from [`kvorum_kv::Feature::ConfirmedMessages`] on.
 //!
 //! The rule: *a subscriber whose connection stays open gets every acknowledged message, once.* A node numbers
 //! its messages, and repeats them ([`super::outbox`]) until the receiver has written them to its subscribers

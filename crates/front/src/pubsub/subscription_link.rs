@@ -225,12 +225,8 @@ impl PubSub {
             .filter(|name| places.remove(name).is_some())
         {
             let left = counts.remove(&name).map_or(0, |count| count - 1);
-            // Nodes before 0.3.0 do not count a router's subscribers, so send them an unsubscribe only when
-            // the last subscriber leaves.
             for id in id.iter().chain(&new) {
-                if let Some(link) = cx.dispatcher.remote.touch_if_up(*id)
-                    && (left == 0 || link.led.is_some())
-                {
+                if let Some(link) = cx.dispatcher.remote.touch_if_up(*id) {
                     link.say([name.0.word(false).as_bytes(), &name.1].into_iter());
                 }
             }

@@ -24,7 +24,7 @@ struct Pair {
     listeners: Listeners,
     reporter: Reporter,
     subscriber_counts: SubscriberCounts,
-    is_older: bool,
+    is_down: bool,
 }
 
 impl Pair {
@@ -49,7 +49,7 @@ impl Pair {
     fn take_reports(&mut self) -> Vec<Message> {
         let peer = Peer {
             node: NODE,
-            is_current: !self.is_older,
+            is_live: !self.is_down,
             is_silent: false,
             has_streams: true,
             is_voter: true,
@@ -167,7 +167,7 @@ fn a_lease_ends_with_silence_a_stall_a_broken_link_or_a_report_without_one() {
         |pair| pair.env.now_us += SUBSCRIBER_COUNTS_LEASE_MS * 1000,
         |pair| pair.subscriber_counts.end_lease(NODE),
         |pair| {
-            pair.is_older = true;
+            pair.is_down = true;
             pair.heartbeat();
             assert_eq!(pair.reporter.acknowledged_epoch(), None);
         },
@@ -205,7 +205,7 @@ fn nodes_with_the_same_messages_share_a_delivery_and_a_large_message_has_its_own
     pair.exchange();
     let peers = [1, 2, 3].map(|node| Peer {
         node: NodeId(node),
-        is_current: node < 3,
+        is_live: node < 3,
         is_silent: false,
         has_streams: true,
         is_voter: true,

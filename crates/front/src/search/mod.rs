@@ -21,14 +21,13 @@ use kvorum_base::containment::{FAILED, contained};
 use kvorum_base::name::name_of;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_kv::limits::NOT_UPGRADED;
 use kvorum_kv::search::message::{Question, Verdict};
 use kvorum_kv::search::{
     Answer, Command, Coordinator, DATABASE, Definition, KEYS_MAX, Next, blocks_in, explain,
     is_shard_search, rows, script_of_add,
 };
 use kvorum_kv::validation::{self, Scope};
-use kvorum_kv::{Catalog, Rule, SearchCommand as Is, Spec, installing, named, swept_slots};
+use kvorum_kv::{Catalog, SearchCommand as Is, Spec, installing, named, swept_slots};
 use kvorum_resp::covered::{Covered, slot_args};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -250,10 +249,6 @@ impl Searches {
             _ => {
                 let mut search =
                     coordinate(|| Coordinator::new(command, &argv, Arc::clone(&index)))?;
-                check_level(
-                    cx,
-                    !search.is_normalized() || Rule::Synonyms.holds_at(cx.env.level),
-                )?;
                 coordinate(|| search.read_dictionaries(|name| rows::dictionary(catalog, name)))?;
                 Ok(Stage::Searching(search.into(), index))
             }
@@ -462,15 +457,6 @@ fn writing(write: ArgsBuf, args: Args<'_>) -> Done<Stage> {
         .map_err(|refusal| refusal.text().to_owned())?;
     let slot = slot_of(&name_of(DATABASE, args.get(2)));
     Ok(Stage::Writing(named.unwrap_or(write), slot))
-}
-
-/// Refuses a command or option that is not `is_known` to all nodes. It refuses nothing at feature level 1: a
-/// new cluster starts at that level, and may be about to raise it.
-pub(crate) fn check_level(cx: &Context, is_known: bool) -> Done {
-    match is_known || cx.env.level <= 1 {
-        true => Ok(()),
-        false => Err(NOT_UPGRADED.into()),
-    }
 }
 
 impl SearchRequest {

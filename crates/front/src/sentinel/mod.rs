@@ -65,7 +65,7 @@ pub struct Observation {
 struct Hello {
     node: NodeId,
     healthy_since_ms: Option<u64>,
-    /// The node that the sender would name as master. Versions before 0.4.0 send none.
+    /// The node that the sender would name as master.
     vote: Option<NodeId>,
     redis: Endpoint,
     sentinel: Endpoint,

@@ -148,7 +148,7 @@ fn a_leaving_node_names_itself_if_no_node_is_healthy() {
 }
 
 #[test]
-fn the_hello_of_an_older_node_has_no_vote() {
+fn a_hello_may_lack_a_vote() {
     assert_eq!(Hello::parse(b"1 5 a 1 a 2").unwrap().vote, None);
 }
 

@@ -8,7 +8,7 @@ use std::fmt::{self, Write};
 const LETTERS: &[u8] = b"g$lshzxetdnocKEm";
 /// The bits of the event classes that the letter `A` stands for.
 const ALL_CLASSES: u16 = (1 << 10) - 1;
-/// The letters that have an effect, in their order. A setting from before 0.7.0 may hold the others too.
+/// The letters that have an effect, in their order. A stored setting may hold the others too.
 const EFFECTIVE: &str = "Ag$lshzxetdKE";
 
 /// The value of `notify-keyspace-events`: one bit for each of [`LETTERS`].

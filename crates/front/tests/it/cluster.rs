@@ -1,7 +1,8 @@
 //! A cluster in memory that behaves as kvorum's nodes do towards a router, with as many shards as wanted.
 //!
 //! Commands are run by the real keyspace, one for each shard. What is a model is who owns which slot, who
-//! leads which shard, and who knows how much of that.
+//! leads which shard, and who knows how much of that. These nodes lend no keys, and so refuse a burst over
+//! several shards: the simulator tests those.
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::slot::slot_of;
@@ -10,12 +11,10 @@ use kvorum_front::LinkId;
 use kvorum_front::is_nothing;
 use kvorum_front::listeners::{Kind, Listeners, Message, Subscriber, Weight};
 use kvorum_kv::{
-    Blocked, CrossSlot, Delta, Keyspace, Part, Run, Transaction, apply, find, go_on_waiting,
-    keys_of, narrow_sweep, read, resolve, slot_of_keys, swept_slots,
+    Blocked, CrossSlot, Delta, Keys, Keyspace, Part, Run, Spec, Transaction, apply, burst, find,
+    go_on_waiting, keys_of, narrow_sweep, read, resolve, slot_of_keys, swept_slots,
 };
 use kvorum_resp::{Args, ArgsBuf, Connection, Replies, Version};
-
-use crate::setup::{SETUP, Setup};
 
 /// Who owns and leads what, as somebody sees it.
 #[derive(Clone)]
@@ -57,6 +56,8 @@ pub(crate) struct Cluster {
     pub(crate) whims: u64,
     /// How many requests the groups of the front end's own node take at a time.
     pub(crate) room: usize,
+    /// If false, all bursts are refused, so that commands come one by one.
+    pub(crate) takes_bursts: bool,
 }
 
 pub(crate) fn address(node: usize) -> String {
@@ -77,6 +78,7 @@ fn request(args: &[&[u8]]) -> ArgsBuf {
 
 /// What a data command is refused with.
 const NO_PRIMARY: &str = "TRYAGAIN no primary of this shard is known here; nothing was done";
+const NO_BURSTS: &str = "TRYAGAIN send the commands one by one";
 const SEALED: &str = "TRYAGAIN the slot is on its way; nothing was done";
 
 impl Cluster {
@@ -100,6 +102,7 @@ impl Cluster {
             published: Vec::new(),
             whims: 0,
             room: usize::MAX,
+            takes_bursts: true,
         }
     }
 
@@ -218,12 +221,25 @@ impl Cluster {
                 connection.set_version(seq, version);
                 connection.reply(seq, |replies| replies.map(0));
             }
-            b"KVORUM.LINK" if SETUP.get() == Setup::Ordered && args.get(1) != b"ROUTER" => {
+            b"KVORUM.LINK" if args.get(1) == b"CHALLENGE" => {
+                connection.reply(seq, |replies| replies.bulk(b"challenge"));
+            }
+            b"KVORUM.LINK" if burst::checked(args).is_some() => {
                 connection.reply(seq, |replies| {
-                    replies.error("ERR the only kind of link is ROUTER");
+                    self.data((node, is_replica), args, replies, prng);
                 });
             }
             b"CLIENT" | b"KVORUM.LINK" => {
+                if args.get(1) == b"ROUTER"
+                    || args.get(1) == b"NUMBERED"
+                    || args.get(1) == b"ORDERED"
+                {
+                    connection.push_in(Some(Version::Resp3), |replies| {
+                        replies.push(2);
+                        replies.bulk(b"kvorum.level");
+                        replies.integer(kvorum_kv::LEVEL_FLOOR.into());
+                    });
+                }
                 connection.reply(seq, |replies| replies.ok());
                 if args.get(1) == b"NUMBERED" {
                     connection.number_replies();
@@ -242,14 +258,15 @@ impl Cluster {
             }
             b"PUBLISH" | b"SPUBLISH" => {
                 self.published.push(Message::of(args));
-                connection.reply(seq, |replies| replies.integer(0));
+                let reached = self.listeners.reached(args) as i64;
+                connection.reply(seq, |replies| replies.integer(reached));
             }
             _ => {
                 connection.reply(seq, |replies| match Kind::of(&name) {
                     Some((kind, begins)) => {
                         let who = Subscriber {
                             conn: conn_of(link),
-                            weight: Weight::One,
+                            weight: Weight::Counted,
                         };
                         drop(self.listeners.change(who, kind, begins, args, replies));
                     }
@@ -276,6 +293,11 @@ impl Cluster {
         self.lines.retain(|line| !is_this(line));
         if args.len() == 2 {
             connection.reply(seq, |replies| replies.ok());
+            return;
+        }
+        if args.get(2) == b"LOOK" {
+            let keys = keys_of(find(args.skip(3)).expect("a command"), args.skip(3));
+            connection.reply(seq, |replies| offer_last(keys.count(), replies));
             return;
         }
         let mut answer = Vec::new();
@@ -339,6 +361,18 @@ impl Cluster {
         }
     }
 
+    /// Whether a burst has only plain commands, on keys that one shard serves, and needs no point.
+    fn takes_burst(&self, spec: &Spec, args: Args<'_>) -> bool {
+        let shard_of = |key| {
+            let slot = Some(slot_of(key)).filter(|slot| !self.is_moving(*slot))?;
+            Some(self.truth.owner[usize::from(slot.get())])
+        };
+        let home = shard_of(burst::home_of(args));
+        (spec.is_write() || args.get(1) == b"READS" && args.get(args.len() - 1).len() == 1)
+            && burst::specs(args).all(|member| member.keys != Keys::Transaction)
+            && keys_of(spec, args).all(|key| shard_of(key) == home)
+    }
+
     pub(crate) fn data(
         &mut self,
         (node, is_replica): (usize, bool),
@@ -346,13 +380,16 @@ impl Cluster {
         replies: &mut Replies<'_>,
         prng: &mut Prng,
     ) {
-        let spec = find(args).expect("only what the table knows is sent to nodes");
+        let spec = spec_of(args);
+        if spec.keys == Keys::Burst && !(self.takes_bursts && self.takes_burst(spec, args)) {
+            return replies.error(NO_BURSTS);
+        }
         let swept = swept_slots(spec, args).map(|slots| slots.expect("right runs"));
         let slot = match &swept {
             Some(slots) => slots.next_from(0).expect("a slot"),
             None => match slot_of_keys(keys_of(spec, args)) {
                 Ok(slot) => slot.unwrap_or_default(),
-                Err(_) if self.shards.len() == 1 => {
+                Err(_) if self.shards.len() == 1 || spec.keys == Keys::Burst => {
                     slot_of(keys_of(spec, args).next().expect("several"))
                 }
                 Err(CrossSlot) => return replies.error(CrossSlot::TEXT),
@@ -410,6 +447,15 @@ impl Cluster {
     }
 }
 
+/// Answers a probe with an offer of its last key. An offer is only a hint, and makes the client try all keys.
+fn offer_last(keys: usize, replies: &mut Replies<'_>) {
+    replies.array(3);
+    replies.integer(3);
+    replies.array(1);
+    replies.integer(keys as i64 - 1);
+    replies.array(0);
+}
+
 /// A transaction with each message answered as heard once, and the messages.
 fn take_messages(args: Args<'_>) -> (ArgsBuf, Vec<ArgsBuf>) {
     let (mut transaction, mut messages) =
@@ -425,11 +471,18 @@ fn take_messages(args: Args<'_>) -> (ArgsBuf, Vec<ArgsBuf>) {
     (transaction.args(), messages)
 }
 
+pub(crate) fn spec_of(args: Args<'_>) -> &'static Spec {
+    let spec = find(args).expect("only what the table knows is sent to nodes");
+    burst::checked(args)
+        .filter(|_| spec.name == "kvorum.link")
+        .unwrap_or(spec)
+}
+
 /// Runs a command and gives its stored reply.
 fn run(keyspace: &mut Keyspace, args: Args<'_>) -> Vec<u8> {
     let mut stored = Vec::new();
     let mut replies = Replies::stored(&mut stored);
-    let spec = find(args).expect("a command");
+    let spec = spec_of(args);
     if matches!(spec.run, Run::Write { .. }) {
         let mut command = Vec::new();
         match resolve(spec, args, &mut command) {

@@ -99,6 +99,10 @@ impl Storm {
                 let unanswered = args_from(&["CLIENT", "REPLY", "SKIP"]);
                 world.send(conn, &[unanswered, args_from(&["HELLO", "3"])]);
             }
+            if index < 5 {
+                let unanswered = args_from(&["CLIENT", "REPLY", "SKIP"]);
+                world.send(conn, &[unanswered, args_from(&["KVORUM.ORDER", "KEY"])]);
+            }
             if index < 3 {
                 let unanswered = args_from(&["CLIENT", "REPLY", "SKIP"]);
                 world.send(conn, &[unanswered, args_from(&["READONLY"])]);

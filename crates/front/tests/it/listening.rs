@@ -122,7 +122,7 @@ fn another_node_is_listened_to_when_one_is_gone() {
         ask(&mut world, other, &format!("PUBLISH news round-{round}"));
         run_until_told(&mut world, listener, &format!("message news round-{round}"));
         match round {
-            0 => world.break_links(None),
+            0 => (0..3).for_each(|node| world.break_links(Some(node))),
             _ => world.silent.fill(true),
         }
         run_until(&mut world, |world| world.is_closed(listener));
@@ -152,7 +152,11 @@ fn who_ends_leaves_nothing_behind() {
         ask(&mut world, first, "UNSUBSCRIBE news"),
         told("unsubscribe news 0")
     );
-    // The other one still listens to it.
+    // The other one still listens to it. The node counts the first until the router's news has arrived.
+    run_until(&mut world, |world| {
+        let publish: kvorum_resp::ArgsBuf = ["PUBLISH", "news", "x"].iter().collect();
+        world.own.is_some() || world.cluster.listeners.reached(publish.as_args()) == 2
+    });
     assert_eq!(ask(&mut world, first, "PUBLISH news x"), Reply::Integer(2));
     run_until_told(&mut world, second, "pmessage n* news x");
     world.step(Event::Closed { conn: second });

@@ -171,7 +171,7 @@ fn a_quiet_cluster_is_counted_and_walked_whole() {
     assert_eq!(ask(&mut world, conn, "DBSIZE"), Reply::Integer(0));
 }
 
-/// The shards of this cluster cannot lend, as during an upgrade.
+/// The shards of this cluster cannot lend.
 fn keys_of_several_slots_are_in_one_step_where_one_shard_has_all() {
     let (mut one, mut several) = (World::new(1, 3, 1), World::new(1, 3, 3));
     let conns = [one.open(0), several.open(0)];
@@ -209,6 +209,7 @@ fn a_read_over_slots_does_not_show_half_of_a_write() {
     let mut reads = 0;
     for seed in 0..100 {
         let mut world = World::new(seed, 3, 1);
+        world.cluster.takes_bursts = seed % 4 == 0;
         let (writer, reader) = (world.open(0), world.open(1));
         let writes: Vec<_> = (0..20)
             .map(|n| args_from(&format!("MSET a {n} b {n} c {n}")))
@@ -224,10 +225,10 @@ fn a_read_over_slots_does_not_show_half_of_a_write() {
                 values.iter().all(|value| *value == values[0]),
                 "seed {seed}: {values:?}"
             );
+            reads += usize::from(![Reply::Bulk(None), bulk("19")].contains(&values[0]));
         }
-        reads += world.front.status().counters.splits;
     }
-    assert!(reads > 500, "no read met a write");
+    assert!(reads > 100, "only {reads} reads ran between two writes");
 }
 
 fn each_database_has_its_own_keys_in_all_shards() {
@@ -363,6 +364,7 @@ fn a_sealed_slot_is_waited_for_alone_and_refused_in_the_end() {
 /// Each write of the pipeline takes a tenth of a deadline, until the slot stands still.
 fn a_pipeline_has_time_for_as_long_as_it_gets_on() {
     let mut world = World::new(4, 3, 3);
+    world.cluster.takes_bursts = false;
     let conn = world.open(0);
     assert_eq!(ask(&mut world, conn, "SET a 0"), ok());
     world.send(conn, &["INCR a"; 60].map(args_from));
@@ -499,7 +501,7 @@ fn a_long_read_holds_up_nobody_but_its_client() {
 /// A client that sends without reading on is kept waiting, and gets everything in its order.
 fn a_client_that_sends_too_much_at_once_is_held_up_and_served() {
     const MANY: usize = 3 * CLIENT_REQUESTS_MAX as usize;
-    let mut world = World::new(9, 3, 3);
+    let mut world = World::new(9, 3, 1);
     let conn = world.open(0);
     assert_eq!(ask(&mut world, conn, "SET key-0 0"), ok());
     let requests: Vec<Vec<String>> = (0..MANY)

@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Setup {
-    /// A router whose nodes are of the first release, and answer in order.
+    /// A router without the cluster's secret, whose nodes answer in order.
     Ordered,
     /// A router whose nodes run and answer requests in any order.
     Numbered,

@@ -91,7 +91,7 @@ fn storm(seed: u64) -> (usize, usize) {
         world.send(workers[index].conn, &[unanswered, args_from("HELLO 3")]);
     }
     let mut pushed = 0;
-    for _ in 0..12_000 {
+    for _ in 0..15_000 {
         match world.prng.below(100) {
             0..10 => {
                 let at = world.prng.below(workers.len() as u64) as usize;
@@ -312,15 +312,11 @@ fn waiting_ends_in_time_by_order_and_with_the_client() {
         ),
     ] {
         let before = world.replies(waiting).len();
-        world.send(waiting, &[args_from("BLMOVE key key2 LEFT LEFT 0")]);
-        run_until(&mut world, |world| world.replies(waiting).len() > before);
-        let refused = "CROSSSLOT Keys in request don't hash to the same slot".to_owned();
-        assert_eq!(world.replies(waiting)[before], Reply::Error(refused));
         world.send(waiting, &[args_from("BLMOVE key {key}2 LEFT LEFT 0")]);
         run_until(&mut world, stands_in_line);
         let unblocked = ask(&mut world, other, &format!("CLIENT UNBLOCK 1{how}"));
         assert_eq!(unblocked, Reply::Integer(1));
-        assert_eq!(world.replies(waiting)[before + 1], told);
+        assert_eq!(world.replies(waiting)[before], told);
         run_until(&mut world, |world| world.cluster.lines.is_empty());
         assert_eq!(
             ask(&mut world, other, "CLIENT UNBLOCK 1"),

@@ -84,7 +84,7 @@ impl World {
             own_address: own.map(address),
             password: None,
             links: LinkKeys {
-                key: Some([1; 32]),
+                key: (SETUP.get() != Setup::Ordered).then_some([1; 32]),
                 ..LinkKeys::default()
             },
             tick_ms: 10,
@@ -99,12 +99,9 @@ impl World {
             client_ids_above: 0,
             planted,
         };
-        // These nodes take no bursts. The simulator tests those, with real nodes.
-        let mut front = Front::new(config);
-        front.set_bursts(false);
         Self {
             prng: Prng::new(seed),
-            front,
+            front: Front::new(config),
             own,
             taken: Vec::new(),
             awaited: BTreeSet::new(),
@@ -187,6 +184,10 @@ impl World {
         }
         for (to, argv) in std::mem::take(&mut self.taken) {
             let args = argv.as_args();
+            if args.get(0) == kvorum_kv::PROBE.name.as_bytes() {
+                self.front.answer_probe(to, &self.cluster.shards[0]);
+                continue;
+            }
             if self.cluster.keeps(args) || self.prng.chance(1, 3) {
                 self.taken.push((to, argv));
                 continue;
@@ -201,7 +202,7 @@ impl World {
                     &mut self.prng,
                 );
             }
-            let spec = kvorum_kv::find(args).expect("a command");
+            let spec = crate::cluster::spec_of(args);
             let keys = kvorum_kv::keys_of(spec, args).filter(|_| spec.waits.is_some());
             self.awaited.extend(keys.map(<[u8]>::to_vec));
             match kvorum_front::outcome_of(spec, &stored) {

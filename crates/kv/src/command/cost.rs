@@ -6,7 +6,7 @@
 //! A burst never becomes a long step. It is refused and its members run alone, since one client's limit must
 //! not undo another's command.
 
-use kvorum_keyspace::{Pace, Rule};
+use kvorum_keyspace::{Feature, Pace, Rule};
 use kvorum_resp::{Args, Replies};
 
 use crate::command::admin::flush::is_cluster_flush;
@@ -43,7 +43,7 @@ fn cost_at(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Cost {
             true => Cost::Reply,
             false => Cost::Nothing,
         },
-        Cost::References { is_fast } if !keyspace.follows(Rule::WholeStreamReads) => {
+        Cost::References { is_fast } if !keyspace.has_feature(Feature::WholeStreamReads) => {
             match is_fast {
                 true => Cost::Nothing,
                 false => Cost::Values,

@@ -3,17 +3,15 @@
 //! Clients and links express a session, expected versions and a fence as wrapper commands: KVORUM.ONCE,
 //! KVORUM.EXEC, KVORUM.FENCEDSET. They are unwrapped once, on the way to a group.
 
-use kvorum_keyspace::{LEVEL_MAX, Rule};
+use kvorum_keyspace::LEVEL_MAX;
 use kvorum_resp::Args;
 
 use crate::command::admin::fence::Fence;
 use crate::command::compound::burst;
 use crate::command::compound::session::Session;
 use crate::command::compound::transaction::Transaction;
-use crate::command::scripting::data::has_overlong_data;
 use crate::command::{KeysOf, resolve_into, table};
 use crate::encode::Encoder;
-use crate::limits::{CUT_COMMANDS_MAX, VALUE_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::spec::{Flags, Keys, Spec};
 
@@ -102,28 +100,16 @@ impl<'a> Operation<'a> {
             }
     }
 
-    /// Returns true if the feature level `level` supports the operation's commands and options.
+    /// Returns true if the feature level `level` has all commands of the operation.
     #[must_use]
     #[inline]
     pub fn is_known_at(&self, level: u32) -> bool {
         level == LEVEL_MAX
             || match &self.transaction {
-                _ if !Rule::LargeValues.holds_at(level)
-                    && self.args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) =>
-                {
-                    false
-                }
-                Some(transaction)
-                    if transaction.parts.len() > CUT_COMMANDS_MAX
-                        && !Rule::WholeSteps.holds_at(level) =>
-                {
-                    false
-                }
-                Some(transaction) => transaction.commands().all(|args| {
-                    let spec = Transaction::spec_of(args).ok();
-                    spec.is_none_or(|spec| is_known_at(level, spec, args))
-                }),
-                None => is_known_at(level, self.spec, self.args),
+                Some(transaction) => (transaction.commands())
+                    .filter_map(|args| Transaction::spec_of(args).ok())
+                    .all(|spec| spec.is_known_at(level)),
+                None => self.spec.is_known_at(level),
             }
     }
 
@@ -147,16 +133,5 @@ impl<'a> Operation<'a> {
             Some(session) => session.encode(self.args, out, command),
             None => command(out),
         }
-    }
-}
-
-/// Returns true if feature level `level` supports a command. A read's options are checked only when it runs.
-fn is_known_at(level: u32, spec: &Spec, args: Args<'_>) -> bool {
-    if !Rule::DataInKeys.holds_at(level) && has_overlong_data(spec, args) {
-        return false;
-    }
-    match spec.options_known {
-        Some(are_known) => are_known(spec, level, args),
-        None => spec.is_known_at(level),
     }
 }

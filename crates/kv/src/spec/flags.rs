@@ -134,8 +134,6 @@ bits! {
         KEY_PATTERNS,
         /// Eviction does not count the command as a use of its keys.
         NO_TOUCH,
-        /// The command only removes its keys, and replies how many existed.
-        ONLY_REMOVES,
         /// The command changes nothing if its source keys are missing, so it can then be answered as a read.
         POLLS,
         /// The command may write a key in another database. That key's stored name, which includes its

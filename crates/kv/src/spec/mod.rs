@@ -8,7 +8,7 @@ pub(crate) mod keys;
 mod node_commands;
 mod properties;
 
-use kvorum_keyspace::{KeyAccess, LEVEL_MAX, Rule};
+use kvorum_keyspace::{Feature, KeyAccess, LEVEL_FIRST, Rule};
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
@@ -55,8 +55,8 @@ pub struct Spec {
     pub group: Group,
     /// The first Redis version with this command; "kvorum" for kvorum's own commands.
     pub since: &'static str,
-    /// The feature that a shard's feature level must include for the shard to support the command.
-    pub rule: Option<Rule>,
+    /// The lowest feature level at which a shard knows the command.
+    pub level: u32,
     /// For a deprecated command: the Redis version that deprecated it, and its replacement.
     pub deprecated: Option<(&'static str, &'static str)>,
     pub summary: &'static str,
@@ -82,8 +82,6 @@ pub struct Spec {
     pub(crate) reads_values: fn(Args<'_>) -> bool,
     /// Whether the logged command replaces its keys and replies OK, regardless of their old values.
     pub(crate) overwrites: fn(Args<'_>) -> bool,
-    /// For a write that gained options in a later release: whether a feature level has a request's options.
-    pub(crate) options_known: Option<fn(&Spec, u32, Args<'_>) -> bool>,
     /// For a spec whose `access` has `variable_flags`. If a request only reads or only updates its key, as
     /// SET without GET does, this returns its narrower access flags.
     pub(crate) less_access: fn(Args<'_>) -> Option<&'static [&'static str]>,
@@ -296,7 +294,7 @@ impl Spec {
             tips: &[],
             group: Group::Generic,
             since: "",
-            rule: None,
+            level: LEVEL_FIRST,
             deprecated: None,
             summary: "",
             complexity: "O(1)",
@@ -312,7 +310,6 @@ impl Spec {
             cost: None,
             reads_values: |_| true,
             overwrites: |_| false,
-            options_known: None,
             less_access: |_| None,
         }
     }
@@ -418,7 +415,6 @@ impl Spec {
         cost: fn(Args<'_>) -> Cost => Some,
         reads_values: fn(Args<'_>) -> bool,
         overwrites: fn(Args<'_>) -> bool,
-        options_known: fn(&Spec, u32, Args<'_>) -> bool => Some,
         less_access: fn(Args<'_>) -> Option<&'static [&'static str]>,
     }
 
@@ -486,30 +482,18 @@ impl Spec {
     }
 
     pub(crate) const fn needs(mut self, rule: Rule) -> Self {
-        self.rule = Some(rule);
+        self.level = rule.first_level();
+        self
+    }
+
+    pub(crate) const fn needs_feature(mut self, feature: Feature) -> Self {
+        self.level = feature.first_level();
         self
     }
 
     #[must_use]
     pub fn is_known_at(&self, level: u32) -> bool {
-        self.rule.is_none_or(|rule| rule.holds_at(level))
-    }
-
-    #[must_use]
-    #[inline]
-    pub fn knows_options(&self, level: u32, args: Args<'_>) -> bool {
-        self.options_known
-            .is_none_or(|are_known| are_known(self, level, args))
-    }
-
-    /// Returns false only for a write whose arguments are invalid at `level` but valid at the newest feature
-    /// level.
-    pub(crate) fn resolves_at(&self, level: u32, args: Args<'_>) -> bool {
-        let Run::Write { resolve, .. } = self.run else {
-            return true;
-        };
-        let at = |level| resolve(args, &mut Encoder::new(&mut Vec::new()).at_level(level));
-        at(level).is_ok() || at(LEVEL_MAX).is_err()
+        level >= self.level
     }
 
     #[must_use]

@@ -4,13 +4,12 @@
 //! null, as it also does in a transaction or session. The front end retries it later, guided by [`Waits`].
 
 use kvorum_keyspace::Rule;
+use kvorum_resp::Args;
 use kvorum_resp::number::parse_integer;
-use kvorum_resp::{Args, ArgsBuf};
 
 use crate::encode::{Encoder, RELATIVE_MS_MAX, as_it_is};
 use crate::refusal::{Refusal, fixed};
-use crate::spec::{Group, Waits};
-use crate::types::blocked::Blocked;
+use crate::spec::Waits;
 
 const NOT_A_TIMEOUT: Refusal = fixed("ERR timeout is not a float or out of range");
 const NEGATIVE: Refusal = fixed("ERR timeout is negative");
@@ -29,17 +28,6 @@ pub(super) fn whole_milliseconds(text: &[u8]) -> Result<u64, &'static str> {
         ms @ 0..=RELATIVE_MS_MAX => Ok(ms as u64),
         _ => Err("ERR timeout is out of range"),
     }
-}
-
-/// Splits a blocking request into one request per key. Each waits for what the original wants from that key.
-#[must_use]
-pub fn waits_by_key(blocked: Blocked<'_>) -> Vec<ArgsBuf> {
-    let of_key = |(index, key)| match blocked.spec.group {
-        Group::Stream => blocked.narrowed(&[index]),
-        Group::List => [&b"BLPOP"[..], key, b"0"].iter().collect(),
-        _ => [&b"BZPOPMIN"[..], key, b"0"].iter().collect(),
-    };
-    blocked.keys().enumerate().map(of_key).collect()
 }
 
 /// Validates the timeout of a blocking write.

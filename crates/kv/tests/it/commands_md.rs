@@ -35,8 +35,6 @@ commands with Redis 8 and Valkey 9.
   [policy](caching.md) can evict keys instead.
 - **Time.** A key or a hash field expires when the clock in the log has passed its expiry time, on all
   replicas alike. Between 20 ms and a second after that time, a read of the key waits for the log.
-- **Upgrades.** While a node runs 0.1.0, the cluster refuses functions, and writes with commands or options
-  that came after Redis 7.2.
 ";
 
 /// The `KVORUM.*` commands that the manual tells users to send. Only kvorum's own processes and tools send

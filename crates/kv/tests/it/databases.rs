@@ -7,7 +7,7 @@ use kvorum_base::name::{DATABASES, by_sign, sign_of};
 use kvorum_base::slot::slot_of_key;
 use kvorum_kv::burst::Role;
 use kvorum_kv::limits::KEY_BYTES_MAX;
-use kvorum_kv::{Keyspace, LEVEL_MAX, Operation, Refusal, apply, find, named, read, resolve};
+use kvorum_kv::{Keyspace, LEVEL_MAX, Refusal, apply, find, named, read, resolve};
 use kvorum_resp::{ArgsBuf, Replies};
 
 use crate::support::{keyspace_at, run, view_and_load};
@@ -87,20 +87,17 @@ fn data_in_keys_reaches_a_script_unchanged_and_is_refused_only_as_a_key() {
 }
 
 #[test]
-fn data_in_keys_stays_out_of_the_logs_that_older_programs_apply() {
+fn a_script_with_data_in_its_keys_joins_no_burst() {
     let data = "d".repeat(KEY_BYTES_MAX + 1);
     for line in [
         "EVAL return 2 k DATA",
         "FCALL_RO f 1 DATA",
         "KVORUM.EXEC 0 1 4 EVAL return 1 DATA",
     ] {
-        for (arg, is_old) in [(&data[..], false), (&data[1..], true)] {
+        for (arg, is_key) in [(&data[..], false), (&data[1..], true)] {
             let argv: ArgsBuf = line.replace("DATA", arg).split(' ').collect();
             let (spec, args) = (find(argv.as_args()).unwrap(), argv.as_args());
-            let operation = Operation::parse(spec, args).unwrap();
-            assert!(operation.is_known_at(5), "{line}");
-            assert_eq!(operation.is_known_at(4), is_old, "{line}");
-            assert_eq!(Role::of(spec, args).is_some(), is_old, "{line}");
+            assert_eq!(Role::of(spec, args).is_some(), is_key, "{line}");
         }
     }
 }

@@ -5,10 +5,9 @@
 
 use kvorum_base::crc::crc32c_from;
 use kvorum_base::{Prng, UnixMillis};
-use kvorum_kv::{LEVEL_FIRST, LEVEL_MAX, Operation, find};
+use kvorum_kv::{LEVEL_FIRST, LEVEL_MAX};
 use kvorum_resp::ArgsBuf;
 
-use crate::dump::payloads;
 use crate::support::{keyspace_of_level, request, run};
 
 /// `#` is a digit, `M` a member, `N` a number; `*` repeats the words behind it.
@@ -138,44 +137,13 @@ fn newer_commands_and_options_are_unknown() {
             &format!("EVAL return(redis.pcall(unpack(ARGV))) 0 {line}"),
         );
         assert!(reply.contains(error), "{line}: {reply}");
-        let args: ArgsBuf = line.split(' ').collect();
-        let queued = format!("KVORUM.EXEC 0 1 {} {line}", args.as_args().len());
-        // A read asks for the level when it runs, so it may enter the log.
-        let may_enter = line.starts_with("XREAD") || line.starts_with("HSCAN");
-        for args in [args, queued.split(' ').collect()] {
-            assert_eq!(is_known_at(LEVEL_FIRST, &args), may_enter, "{args:?}");
-            assert!(is_known_at(LEVEL_MAX, &args), "{args:?}");
-        }
     }
-    for line in [
-        "SET k v EX 9 GET",
-        "SET k v FOO",
-        "BITOP OR k k",
-        "XADD x MAXLEN 1 * acked v",
-    ] {
-        assert!(
-            is_known_at(LEVEL_FIRST, &line.split(' ').collect()),
-            "{line}"
-        );
-    }
-    let payload = &payloads("redis-7.0")["text"];
-    let restore: [&[u8]; 4] = [b"RESTORE", b"g", b"0", payload];
-    assert!(!is_known_at(LEVEL_FIRST, &restore.iter().collect()));
-}
-
-fn is_known_at(level: u32, args: &ArgsBuf) -> bool {
-    let spec = find(args.as_args()).expect("a command");
-    let operation = Operation::parse(spec, args.as_args()).expect("an operation");
-    operation.is_known_at(level)
 }
 
 #[test]
 fn a_group_claims_as_it_reads_once_the_level_is_raised() {
     let args = |text: &str| text.split(' ').collect::<ArgsBuf>();
     let claim = "XREADGROUP GROUP g c CLAIM 0 STREAMS s >";
-    assert!(!is_known_at(LEVEL_FIRST, &args(claim)));
-    let of_such_names = args("XREADGROUP GROUP claim 0 STREAMS claim 0");
-    assert!(is_known_at(LEVEL_FIRST, &of_such_names));
     let mut keyspace = keyspace_of_level(LEVEL_FIRST, 0);
     request(&mut keyspace, &args("XGROUP CREATE s g 0 MKSTREAM"));
     let script = args(&format!(

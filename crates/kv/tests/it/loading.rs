@@ -239,14 +239,6 @@ fn at_level_2_too_long_keys_and_values_are_refused() {
         String::from_utf8_lossy(&reply),
         "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n"
     );
-    // Admission keeps a longer argument out of the log, whatever its command.
-    let args: kvorum_resp::ArgsBuf = ["LPUSH", "l", &(value + "v")].iter().collect();
-    let spec = kvorum_kv::find(args.as_args()).unwrap();
-    let operation = kvorum_kv::Operation::plain(spec, args.as_args());
-    assert_eq!(
-        [2, 4, 5].map(|level| operation.is_known_at(level)),
-        [false, false, true]
-    );
 }
 
 #[test]
@@ -276,14 +268,10 @@ fn sessions_are_limited_until_some_end() {
 #[test]
 fn at_level_2_the_longest_strings_are_loaded_again() {
     let mut keyspace = keyspace_of_level(2, 1_000);
-    // As a primary does, which logs only what is known at its level.
+    // A script resolves a command at its shard's level, as a primary of that release did.
     let mut ask = |line: &str| {
-        let args: kvorum_resp::ArgsBuf = line.split(' ').collect();
-        let spec = kvorum_kv::find(args.as_args()).unwrap();
-        match kvorum_kv::Operation::plain(spec, args.as_args()).is_known_at(2) {
-            true => request(&mut keyspace, &args),
-            false => b"-ERR".to_vec(),
-        }
+        let line = format!("EVAL return(redis.pcall(unpack(ARGV))) 0 {line}");
+        request(&mut keyspace, &line.split(' ').collect())
     };
     let is_refused = |reply: &[u8]| reply.starts_with(b"-ERR");
     let last_bit = 8 * VALUE_BYTES_MAX - 1;

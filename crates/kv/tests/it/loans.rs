@@ -381,17 +381,17 @@ fn a_trial_has_the_same_result_later_and_counts_only_if_the_transaction_does() {
         );
         let watched = if is_spoiled { 1 } else { 0 };
         let args = format!("KVORUM.EXEC 1 b {watched} 3 2 INCR b 3 PEXPIRE a 500 2 SPOP a");
-        let logged = encoded(&args.split(' ').collect());
-        let (command, id) = (
-            Command::decode(&logged),
-            LoanId {
-                home: GroupId(0),
-                term: Term(1),
-                number: 1,
-            },
-        );
+        let id = LoanId {
+            home: GroupId(0),
+            term: Term(1),
+            number: 1,
+        };
+        let mut trial = Vec::new();
+        for line in ["PEXPIRE a 500", "SPOP a"] {
+            kvorum_base::cursor::put_block(&mut trial, &encoded(&line.split(' ').collect()));
+        }
         let mut wants = Wants {
-            trial: command.trial_for(b"a").expect("a trial"),
+            trial,
             ..Wants::default()
         };
         wants.add(b"a", false);
@@ -404,10 +404,14 @@ fn a_trial_has_the_same_result_later_and_counts_only_if_the_transaction_does() {
             home.borrow(id, GroupId(2), SINCE, chunk);
         });
         let home = &mut cluster.shards[0];
-        let replies = kvorum_base::Reader::new(home.loans().trial_replies(id).expect("replies"));
-        let answered = command
-            .with_replies(vec![(b"a", replies)])
-            .expect("enough replies");
+        let mut replies =
+            kvorum_base::Reader::new(home.loans().trial_replies(id).expect("replies"));
+        let args: ArgsBuf = args.split(' ').collect();
+        let mut exec = kvorum_kv::Transaction::parse(args.as_args()).expect("a transaction");
+        for part in &mut exec.parts[1..] {
+            *part = kvorum_kv::Part::Answered(replies.block("reply").expect("a reply"));
+        }
+        let answered = encoded(&exec.args());
         let reply = step(home, &answered).expect("no other key");
         home.end_trial(id);
         [0, 2].into_iter().for_each(|at| cluster.maybe_restart(at));

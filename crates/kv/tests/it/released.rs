@@ -82,9 +82,9 @@ fn has_replicated_options(spec: &Spec) -> bool {
 #[test]
 fn released_levels_keep_their_rules() {
     let (_, arms) = RULES
-        .split_once("let since = match self {")
+        .split_once("-> u32 {\n        match self {")
         .expect("levels");
-    let (arms, _) = arms.split_once("};").expect("the end of the match");
+    let (arms, _) = arms.split_once('}').expect("the end of the match");
     let rules = arms.split(',').filter_map(|arm| arm.split_once("=>"));
     let rules = rules.flat_map(|(names, level)| {
         let level = level.trim().parse().expect("a level");
@@ -92,7 +92,7 @@ fn released_levels_keep_their_rules() {
         names.map(move |name| (level, name.trim().replace("Self::", "")))
     });
     let advice = format!(
-        "Give a new rule level {} in crates/keyspace/src/level.rs, and leave the others where they are.",
+        "Add a `Feature` of level {} to crates/keyspace/src/level.rs, and leave the rules where they are.",
         LEVEL_RELEASED + 1
     );
     assert_frozen("rule", rules, &advice);
@@ -116,9 +116,9 @@ fn released_levels_keep_their_commands_and_options() {
     });
     let next = LEVEL_RELEASED + 1;
     let advice = format!(
-        "Add a rule of level {next} to crates/keyspace/src/level.rs. A new command names it with \
-         `.needs(rule)`, in place of `.newer()` or any other rule. A new option is parsed only if the \
-         keyspace or encoder `follows(rule)`, and gets the line `{next} option COMMAND OPTION EXAMPLE` in \
+        "Add a `Feature` to crates/keyspace/src/level.rs. A new command names it with `.needs_feature(...)`, in \
+         place of `.newer()` or any rule. A new option is parsed only if the \
+         feature is on, and gets the line `{next} option COMMAND OPTION EXAMPLE` in \
          crates/kv/tests/it/released.txt."
     );
     assert_frozen("command", commands, &advice);
@@ -131,6 +131,9 @@ fn a_later_option_is_refused_below_its_level() {
         if matches!(spec.expect("a command").run, Run::Node(_)) {
             continue;
         }
+        let advice =
+            "have `Operation::is_known_at` keep the option out of the log, and check that here";
+        assert!(later.level <= kvorum_kv::LEVEL_FLOOR, "{advice}");
         let (example, mut args) = (later.example, later.example.split(' '));
         assert!(args.any(|arg| arg == later.option), "{example}");
         for level in LEVEL_FIRST..=LEVEL_MAX {

@@ -3,11 +3,11 @@
 use clap::Subcommand;
 use kvorum_server::control::client::{self, Error};
 use kvorum_server::control::cluster::OperatorCommand;
-use kvorum_server::control::cluster::balancing::{Mode, NOT_BEGUN};
+use kvorum_server::control::cluster::balancing::Mode;
 use kvorum_server::control::data::balance::{Balance, HotKey, NodeLoad, PATH};
 use kvorum_server::control::health::group_name;
 
-use super::cluster::{Access, give, layout, print_json};
+use super::cluster::{Access, give, print_json};
 use super::survey::Survey;
 
 /// The maximum number of shards, hot slots or balancer actions in each list. `--json` has all.
@@ -32,32 +32,21 @@ pub(super) fn run(nodes: &[String], command: &Command, access: &Access) -> Resul
             println!("{}", status_lines(&fetch(nodes)?).join("\n"));
             Ok(())
         }
-        Command::On => set(nodes, &OperatorCommand::SetBalance { on: true }, access),
-        Command::Off => set(nodes, &OperatorCommand::SetBalance { on: false }, access),
+        Command::On => Ok(give(
+            nodes,
+            &OperatorCommand::SetBalance { on: true },
+            access,
+        )?),
+        Command::Off => Ok(give(
+            nodes,
+            &OperatorCommand::SetBalance { on: false },
+            access,
+        )?),
     }
 }
 
-/// Changes a load balancing setting. If that fails because an upgrade from 0.4.0 is unfinished, says so.
-pub(super) fn set(
-    nodes: &[String],
-    order: &OperatorCommand,
-    access: &Access,
-) -> Result<(), String> {
-    give(nodes, order, access).map_err(|error| match layout(nodes) {
-        // A new cluster cannot balance for a moment either, which must not hide a lack of credentials.
-        Ok(layout) if layout.balancing.mode == Mode::Unavailable && !error.is_denied() => {
-            NOT_BEGUN.to_owned()
-        }
-        _ => error.into(),
-    })
-}
-
 fn fetch(nodes: &[String]) -> Result<Balance, Error> {
-    client::query_any(nodes, |node| match client::get_soon(node, PATH) {
-        // A node of release 0.4.0 lacks this HTTP endpoint. While such a node runs, balancing is unavailable.
-        Err(Error::Status(404, _)) => Ok(Balance::default()),
-        answer => answer,
-    })
+    client::query_any(nodes, |node| client::get_soon(node, PATH))
 }
 
 /// Returns the lines for `kvorum ctl status`: a note if balancing is off, and the hot keys.

@@ -72,8 +72,7 @@ pub(super) enum Moves {
     /// Limit the number of concurrent moves and replica changes
     #[command(group = clap::ArgGroup::new("limits").required(true).multiple(true))]
     Limit {
-        /// Allow four moves and four replica changes per node, as in a new cluster. All nodes must run 0.4.0
-        /// or later
+        /// Allow four moves and four replica changes per node, as in a new cluster.
         #[arg(long, group = "limits", conflicts_with_all = ["moves", "changes"])]
         per_node: bool,
         /// Maximum number of concurrent slot moves
@@ -154,12 +153,9 @@ pub(super) fn shards(named: &[String], command: Shards, access: &Access) -> Resu
             shard,
         },
         Shards::Rebalance => OperatorCommand::Rebalance,
-        Shards::Auto { setting } => {
-            let order = OperatorCommand::SetAutoShards {
-                on: setting == "on",
-            };
-            return super::balance::set(&entrances(named)?, &order, access);
-        }
+        Shards::Auto { setting } => OperatorCommand::SetAutoShards {
+            on: setting == "on",
+        },
         Shards::Replicas { shard, replicas } => OperatorCommand::SetReplicas { shard, replicas },
     };
     Ok(give(&entrances(named)?, &order, access)?)

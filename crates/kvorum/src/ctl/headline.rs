@@ -120,8 +120,7 @@ fn majority_advice(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
 fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
     let level_max = |node: u64| match facts.status(node) {
         Some(status) => Some(status.level_max),
-        // Releases before 0.5.0 flag an upgrade hold in the high byte of a peer's feature level. Mask it off.
-        None => Some(last_contact(node, survey.running())?.level_max? % 256),
+        None => last_contact(node, survey.running())?.level_max,
     };
     let newest = survey
         .members
@@ -159,8 +158,8 @@ mod tests {
     use super::super::survey::Answer;
     use super::*;
 
-    /// Returns the headline for three nodes with one shard. Each node has a healthy status from a version
-    /// without feature levels, with these fields changed; `null` is a node that is down.
+    /// Returns the headline for three nodes with one shard. Each node has a healthy status without a level,
+    /// with these fields changed; `null` is a node that is down.
     fn said(changes: [Value; 3]) -> String {
         let members = (1..).zip(changes).map(|(node, changes): (u64, Value)| {
             let role = if node == 1 { "leader" } else { "follower" };

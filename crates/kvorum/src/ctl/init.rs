@@ -13,6 +13,7 @@
 use std::net::ToSocketAddrs;
 
 use kvorum_base::words::counted;
+use kvorum_node::LEVEL_MAX;
 use kvorum_secret::Secret;
 use kvorum_server::control::client::{Error, get, post};
 use kvorum_server::control::membership::init::{Commit, DrawnSecret, InitState, Prepare};
@@ -36,6 +37,12 @@ pub(crate) fn make_cluster(
     for node in nodes {
         let state: InitState = get(node, "/api/v1/init")
             .map_err(|error| format!("{error}. All nodes must be running"))?;
+        if state.state != "started" && state.level_max != LEVEL_MAX {
+            return Err(format!(
+                "{node} runs another release than this `kvorum ctl`: a new cluster needs the same on all \
+                 nodes. Nothing was changed"
+            ));
+        }
         states.push(state);
     }
     let plan = match decide(nodes, &states, shape)? {
@@ -247,6 +254,7 @@ mod tests {
                 .map(|member| member.node)
         });
         InitState {
+            level_max: LEVEL_MAX,
             state: state.to_owned(),
             addresses,
             has_secret: false,

@@ -118,9 +118,6 @@ impl<'a> Nodes<'a> {
             unable.extend((is_running && report.is_err()).then_some(node));
             match report {
                 Ok(report) => drop(answering.insert(node, (answer.http, report.records))),
-                Err(error) if error.ends_with("answers 404") => {
-                    eprintln!("node {node} runs an older release: upgrade it");
-                }
                 Err(error) => eprintln!("no answer from node {node}: {error}"),
             }
         }

@@ -143,13 +143,7 @@ pub(crate) fn order(named: &[String], database: u8) -> Result<(), String> {
 pub(super) fn order_when_ready(http: &[String]) -> Result<(), String> {
     wait(http, "the cluster is not ready", |survey| {
         let groups = survey.needed_groups();
-        let is_raised = |level| kvorum_kv::Rule::Ranges.holds_at(level);
-        !groups.is_empty()
-            && groups.values().all(|group| {
-                group
-                    .primary()
-                    .is_some_and(|primary| is_raised(primary.level))
-            })
+        !groups.is_empty() && groups.values().all(|group| group.primary().is_some())
     })?;
     order(http, 0)
 }

@@ -127,11 +127,6 @@ impl Change<'_> {
                 match self.order(http, step) {
                     Ok(taken) if step == Step::Prove => outdated.extend(taken.outdated),
                     Ok(_) => {}
-                    Err(error) if error.to_string().ends_with("answers 404") => {
-                        return Err(format!(
-                            "{node} cannot change its secret: upgrade it, and run this again"
-                        ));
-                    }
                     Err(error) if error.is_refusal() => return Err(format!("{node}: {error}")),
                     Err(_) => drop(silent.insert(node.clone())),
                 }

@@ -207,8 +207,8 @@ fn poll<T>(cluster: &[String], read: impl Fn(&Facts<'_>) -> T) -> T {
 fn find_shortage(cluster: &[String]) -> Result<Option<String>, String> {
     let survey = Survey::take_answered(cluster)?;
     let facts = facts(&survey, &[]);
-    let limit = |node| facts.status(node)?.standby.as_ref()?.memory_max_bytes;
-    if let Some(unknown) = facts.nodes_are("down or not upgraded", |node| limit(node).is_none()) {
+    let is_unknown = |node| (facts.status(node)).is_none_or(|status| status.standby.is_none());
+    if let Some(unknown) = facts.nodes_are("down", is_unknown) {
         eprintln!("warning: {unknown}, so it is not checked that the data fits there");
     }
     Ok(facts.memory_shortage())

@@ -181,8 +181,7 @@ pub(super) fn member_line(survey: &Survey, node: u64, member: &Answer) -> String
     };
     format!(
         "node {node}  {client}  http {http}  version {}  pid {}{state}  {health}{duty}",
-        status.release(),
-        status.pid
+        status.version, status.pid
     )
 }
 

@@ -7,8 +7,8 @@ use clap::Subcommand;
 use kvorum_client::Runtime;
 use kvorum_client::credentials::login_of_operator;
 use kvorum_kv::catalog::STANDBY_WRITER;
-use kvorum_kv::{Catalog, Rule};
-use kvorum_node::upgrade::{LEVEL_HOLDS, ROW, UpgradeDecision};
+use kvorum_node::LEVEL_FLOOR;
+use kvorum_node::upgrade::{ROW, UpgradeDecision};
 use kvorum_transfer::Nodes;
 use serde::Serialize;
 
@@ -63,10 +63,15 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
             "no node that answers has loaded a replica: see `kvorum ctl status`".to_owned(),
         );
     }
+    if report.newest() < LEVEL_FLOOR {
+        return Err(format!(
+            "the nodes are older than 0.{LEVEL_FLOOR}.0: upgrade them to it first, with its `kvorum ctl`"
+        ));
+    }
     match command {
         Command::Hold => report = hold(named, &report)?,
         Command::Finish => report = finish(named, &report)?,
-        Command::Status => report.held |= is_held_by_order(named, &report)?,
+        Command::Status => {}
     }
     if access.json {
         return print_json(&report);
@@ -92,24 +97,18 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
 }
 
 /// Returns true if the feature level is held below that of some node's binary, which allows a rollback.
-pub(crate) fn keeps_way_back(survey: &Survey) -> bool {
+pub(super) fn keeps_way_back(survey: &Survey) -> bool {
     let report = Report::of(survey);
     report.held && report.level < report.newest()
 }
 
 fn hold(named: &[String], before: &Report) -> Result<Report, String> {
-    if !before.has_catalog() {
-        return Err(
-            "a cluster at level 1 cannot store a hold: start the new version with --hold-upgrade"
-                .to_owned(),
-        );
-    }
-    catalog(named, Some(UpgradeDecision::Hold))?;
+    store(named, UpgradeDecision::Hold)?;
     // Wait until all nodes know of the hold. Then `report` shows whether the feature level rose before it.
     let report = wait(
         named,
         "the hold is stored, but not all nodes know it",
-        |report| report.holders().all(|node| node.holds),
+        |report| (report.nodes.iter()).all(|node| node.holds || node.version.is_none()),
     )?;
     if report.level > before.level {
         return Err(format!(
@@ -142,36 +141,19 @@ fn finish(named: &[String], before: &Report) -> Result<Report, String> {
             ),
         });
     }
-    if before.has_catalog() {
-        catalog(named, Some(UpgradeDecision::Finish(newest)))?;
-    } else if before.held {
-        return Err(
-            "at level 1 the hold is a flag: restart the nodes without --hold-upgrade".to_owned(),
-        );
-    }
+    store(named, UpgradeDecision::Finish(newest))?;
     let what = format!("the hold has ended, but not all shards are at level {newest} yet");
     wait(named, &what, |report| report.finished && !report.held)
 }
 
-/// Reads from the cluster metadata whether the upgrade is on hold. Does so only if all nodes are too old to
-/// report a hold.
-fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
-    if !report.has_catalog() || report.holders().next().is_some() {
-        return Ok(false);
-    }
-    Ok(UpgradeDecision::of(&catalog(named, None)?) == Some(UpgradeDecision::Hold))
-}
-
-/// Stores the request to hold or finish the upgrade, if given, and returns the cluster's replicated settings.
-fn catalog(named: &[String], order: Option<UpgradeDecision>) -> Result<Catalog, String> {
+/// Stores the request to hold or finish the upgrade.
+fn store(named: &[String], order: UpgradeDecision) -> Result<(), String> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login_of_operator()))?;
     // A standby cluster refuses ordinary clients, so use the special client name that it accepts.
     nodes.call(STANDBY_WRITER);
-    Ok(match order {
-        Some(order) => nodes.change_row(ROW, |_| order.row())?,
-        None => nodes.put_rows(&[])?,
-    })
+    nodes.change_row(ROW, |_| order.row())?;
+    Ok(())
 }
 
 /// Polls the cluster's upgrade status until `is_so` holds twice in a row, and returns the last status.
@@ -192,9 +174,7 @@ impl Report {
             let status = process.and_then(|process| process.status.as_ref());
             NodeReport {
                 node: *node,
-                version: status
-                    .and(process)
-                    .map(|process| process.release().to_owned()),
+                version: status.and(process).map(|process| process.version.clone()),
                 level_max: status.map(|status| status.level_max),
                 holds: status.is_some_and(|status| status.holds_upgrade),
             }
@@ -230,16 +210,6 @@ impl Report {
     fn newest(&self) -> u32 {
         let levels = self.nodes.iter().filter_map(|node| node.level_max);
         levels.max().unwrap_or(0)
-    }
-
-    /// Returns the answering nodes whose binary is new enough to obey `kvorum ctl upgrade hold`.
-    fn holders(&self) -> impl Iterator<Item = &NodeReport> {
-        let can_hold = |node: &&NodeReport| node.level_max >= Some(LEVEL_HOLDS);
-        self.nodes.iter().filter(can_hold)
-    }
-
-    fn has_catalog(&self) -> bool {
-        Rule::Marks.holds_at(self.level)
     }
 
     fn headline(&self) -> String {

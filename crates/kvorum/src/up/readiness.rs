@@ -6,7 +6,6 @@
 
 use crate::ctl::MANAGER;
 use crate::ctl::survey::Survey;
-use crate::ctl::upgrade::keeps_way_back;
 
 pub(crate) struct Ready {
     /// The HTTP address of a node that is a working member.
@@ -46,10 +45,6 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
     if let Some((shard, _)) = unled.filter(|_| !absent.is_empty()) {
         return Err(waiting(format!("shard {shard} has no primary")));
     }
-    if notes.is_empty() && survey.members.len() == own.len() && is_level_rising(&survey) {
-        let level = level_max(&survey);
-        return Err(format!("not all shards are at level {level} yet"));
-    }
     let best = survey.running().min_by_key(|status| !status.ready);
     let best = best.ok_or_else(|| waiting("no node answers".to_owned()))?;
     notes.extend(absent);
@@ -58,24 +53,6 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
         client: best.addresses.client.clone(),
         notes,
     })
-}
-
-/// Returns the highest feature level that the nodes support. They may run another binary than this process.
-fn level_max(survey: &Survey) -> u32 {
-    let levels = survey.statuses().map(|status| status.level_max);
-    levels.max().unwrap_or(0)
-}
-
-/// Returns true while a new cluster is still raising its feature level. `up` waits for the rise, since at
-/// level 1 a script reaches only one shard. False if the level cannot rise, because a Raft group has no
-/// primary or the upgrade is on hold.
-fn is_level_rising(survey: &Survey) -> bool {
-    let groups = survey.needed_groups().into_iter();
-    let levels: Option<Vec<u32>> = groups
-        .map(|(_, group)| Some(group.primary()?.level))
-        .collect();
-    levels.is_some_and(|levels| levels.iter().any(|level| *level < level_max(survey)))
-        && !keeps_way_back(survey)
 }
 
 /// Checks a node. Returns `None` if it is ready, and an error if it must be waited for. Returns a note if it

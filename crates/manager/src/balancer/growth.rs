@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::GroupId;
 
-use crate::balancing::{Action, BalanceMode, Cause};
+use crate::balancing::{Action, Cause};
 use crate::command::NewShard;
 use crate::limits::{RELIEF_PERCENT_MIN, SHARD_BYTES_TARGET};
 use crate::placement::place;
@@ -29,24 +29,22 @@ pub(super) fn step(state: &State, reported: &ReportedState) -> Option<(Action, C
     let owners = state.slots().cells().iter().map(|owned| &owned.owner);
     let is_in_place = owners.eq(state.newest().slots.cells());
     is_in_place
-        .then(|| {
-            fill_small_shard(state, reported, &room).or_else(|| more_shards(state, reported, &room))
-        })
+        .then(|| fill_small_shard(state, &room).or_else(|| more_shards(state, &room)))
         .flatten()
         .or_else(|| heavy_slot_move(state, reported, &room))
 }
 
-fn more_shards(
-    state: &State,
-    reported: &ReportedState,
-    room: &Room<'_>,
-) -> Option<(Action, Cause)> {
+fn more_shards(state: &State, room: &Room<'_>) -> Option<(Action, Cause)> {
     let (members, wanted) = (state.newest().shards.len(), state.replicas_wanted()?);
     let nodes = state.nodes().values().filter(|node| node.is_in()).count();
     (nodes >= wanted.into()).then_some(())?;
     let bytes: u64 = state.newest().shards.keys().map(|it| room.size(*it)).sum();
     let by_size = bytes.div_ceil(SHARD_BYTES_TARGET) as usize;
-    let least = members.max(if grows(state, reported) { by_size } else { 0 });
+    let least = members.max(if state.balancing().adds_shards {
+        by_size
+    } else {
+        0
+    });
     let is_even = |shards: &usize| {
         let replicas = shards * usize::from(wanted);
         100 * replicas.div_ceil(nodes) * nodes <= (100 + RELIEF_PERCENT_MIN as usize) * replicas
@@ -77,15 +75,12 @@ fn more_shards(
 /// Moves slots to a shard that holds almost no data, as one added for a few hot slots does. It acts once a
 /// node is nearly full or a shard too large, because the rules for adding shards assume shards of similar
 /// size. The small shard gets an even share of the slots, or fewer if its nodes would become nearly full.
-fn fill_small_shard(
-    state: &State,
-    reported: &ReportedState,
-    room: &Room<'_>,
-) -> Option<(Action, Cause)> {
+fn fill_small_shard(state: &State, room: &Room<'_>) -> Option<(Action, Cause)> {
     let (members, full) = (&state.newest().shards, room.nearly_full().first().copied());
-    let is_too_large = |it: GroupId| grows(state, reported) && room.size(it) > SHARD_BYTES_TARGET;
+    let is_too_large =
+        |it: GroupId| state.balancing().adds_shards && room.size(it) > SHARD_BYTES_TARGET;
     let is_needed = full.is_some() || members.keys().any(|group| is_too_large(*group));
-    (is_needed && state.balancing().mode != BalanceMode::NotBegun).then_some(())?;
+    is_needed.then_some(())?;
     let mut counts: BTreeMap<GroupId, usize> = members.keys().map(|group| (*group, 0)).collect();
     for (first, last, owner) in state.owners() {
         *counts.get_mut(&owner?)? += usize::from(last - first) + 1;
@@ -119,13 +114,6 @@ fn fill_small_shard(
     (!slots.is_empty()).then_some((Action::MoveSlots { slots, from, to }, cause))
 }
 
-fn grows(state: &State, reported: &ReportedState) -> bool {
-    match state.balancing().mode {
-        BalanceMode::NotBegun => reported.grows,
-        _ => state.balancing().adds_shards,
-    }
-}
-
 /// Returns the action that adds these shards with an even share of the slots each, except for slots that must
 /// stay. Returns `None` if a new shard would get no slots.
 fn with_even_shares(state: &State, shards: Vec<NewShard>) -> Option<Action> {
@@ -143,13 +131,9 @@ fn with_even_shares(state: &State, shards: Vec<NewShard>) -> Option<Action> {
 }
 
 /// Returns the slots that must not move on their own: those kept on one shard with related slots, and those
-/// pinned by an operator. Until `BeginBalancing` is applied, pins are ignored, since automatic moves pin too.
+/// pinned by an operator.
 pub(super) fn staying(state: &State) -> SlotRuns {
-    let bundled = state.together().bundled_slots();
-    match state.balancing().mode {
-        BalanceMode::NotBegun => bundled,
-        _ => bundled.with(&state.together().placed),
-    }
+    (state.together().bundled_slots()).with(&state.together().placed)
 }
 
 fn heavy_slot_move(

@@ -32,7 +32,7 @@ mod writes;
 use kvorum_base::NodeId;
 
 use crate::balancing::{Action, BalanceMode, Cause, Step};
-use crate::command::{Command, ShardRef};
+use crate::command::Command;
 use crate::limits::{
     BUSY_NODES_TRIED_MAX, BUSY_PERCENT, CHECK_MS, FOLLOW_UP_LASTING_MS, FOLLOW_UP_MS,
     GAIN_PERCENT_MIN, LASTING_MS, RANGE_PAUSE_MS, SETTLE_MS, SPLIT_BUSY_PERCENT,
@@ -126,7 +126,12 @@ impl Balancer {
         }
         let (action, cause) = step?;
         (self.moved_ms, self.unrest_ms) = (now_ms, now_ms);
-        command(state, action, cause)
+        let number = state.balancing().steps_taken() + 1;
+        Some(Command::Balance(Step {
+            number,
+            action,
+            cause,
+        }))
     }
 
     fn step_for_load(
@@ -236,26 +241,4 @@ fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
     !state.orders().values().any(is_open)
         && replicas.all(|replica| is_in(&replica.node))
         && !reported.silent.iter().any(is_in)
-}
-
-/// Turns a balancing action into a command. Until `BeginBalancing` it uses only commands that 0.4.0 knows.
-fn command(state: &State, action: Action, cause: Cause) -> Option<Command> {
-    if state.balancing().mode != BalanceMode::NotBegun {
-        let number = state.balancing().steps_taken() + 1;
-        return Some(Command::Balance(Step {
-            number,
-            action,
-            cause,
-        }));
-    }
-    match action {
-        Action::MoveSlots { slots, to, .. } => Some(Command::Assign {
-            slots,
-            shard: ShardRef::Group(to),
-        }),
-        Action::AddShards { shards } => Some(Command::Join {
-            shards: shards.into_iter().map(|(shard, _)| shard).collect(),
-        }),
-        Action::HandOver { .. } | Action::MoveReplica { .. } => None,
-    }
 }

@@ -96,6 +96,7 @@ fn heavy_slots_leave_a_full_node() {
 fn heavy_slots_make_room_for_slots_that_wait() {
     for to in 2..=4 {
         let mut world = World::new(&plan(SLOTS, 4, 4, 3));
+        world.begin_balancing(false);
         world.reported.slot_bytes = (0..20).map(|slot| (Slot(slot), 1 << 20)).collect();
         let limit = fill(&mut world);
         world.apply(Command::Assign {
@@ -232,7 +233,7 @@ fn a_small_shard_takes_no_more_slots_than_its_nodes_have_room_for() {
 fn a_cluster_that_is_to_grow_gets_shards_for_its_size() {
     for (grows, gibibytes, count) in [(true, 4, 1), (true, 10, 3), (false, 10, 1)] {
         let mut world = World::new(&plan(SLOTS, 3, 1, 3));
-        world.reported.grows = grows;
+        world.begin_balancing(grows);
         world.reported.slot_bytes = (0..SLOTS)
             .map(|slot| (Slot(slot), gibibytes << 20))
             .collect();

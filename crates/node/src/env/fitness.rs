@@ -2,8 +2,8 @@
 //! or the other nodes cannot forward requests to them.
 //!
 //! A leadership transfer stops a shard's writes until the successor campaigns, and an unfit node never does.
-//! So an unfit node reports that to all others every second, from level 5 on. Neither they nor the shard
-//! manager then transfer leadership to it.
+//! So an unfit node reports that to all others every second. Neither they nor the shard manager then
+//! transfer leadership to it.
 //!
 //! A node cannot see that its own client port is unreachable. A peer reports it if that peer receives the
 //! node's frames, cannot link to it, and does link to half of the others. So a peer that reaches none of
@@ -15,13 +15,13 @@ use kvorum_base::{NodeId, UnixMillis};
 
 use super::Env;
 use crate::bugs;
-use crate::effect::Level;
+use crate::effect::{Level, Link};
 use crate::format::peer::PeerMessage;
 use crate::limits::{
     SKEWED_SECONDS_MIN, SLOW_SYNC_KEEP_MS, SLOW_SYNC_MS, SLOW_SYNCS_MIN, SYMPTOM_SECONDS,
     UNREACHED_SECONDS_MIN,
 };
-use crate::peers::{Peers, level_of};
+use crate::peers::Peers;
 use crate::status::Symptoms;
 use crate::turn::Outbox;
 
@@ -99,11 +99,7 @@ impl Env {
         out: &mut Outbox,
     ) {
         let (config, now_tick) = (&self.config, self.now_tick);
-        // At feature level 1 (the oldest protocol) followers do not talk to each other. They see only their
-        // own and the leader's clock, and cannot tell which is right.
-        let mut compares_clocks = u32::from(config.level_max) > crate::config::LEVEL_FIRST;
-        compares_clocks &= !config.planted.has(bugs::LOWER_CLOCK_TRUSTED);
-        if compares_clocks {
+        if !config.planted.has(bugs::LOWER_CLOCK_TRUSTED) {
             let nodes = config.members.keys().copied();
             let doubt_ms = (self.clocks).tick(nodes, now_tick, logged, config.clock_skew_ms_max);
             self.fitness.doubt_ms = doubt_ms.or_else(|| self.lag_behind_fit_node(peers));
@@ -127,7 +123,7 @@ impl Env {
         if is_fit && fitness.has_said_unfit || !is_fit && is_due {
             fitness.has_said_unfit = !is_fit;
             for node in self.config.members.keys() {
-                peers.send_if_shared(*node, PeerMessage::Fitness(is_fit));
+                peers.push(*node, Link::Urgent, PeerMessage::Fitness(is_fit));
             }
         }
     }
@@ -146,12 +142,8 @@ impl Env {
         {
             let seconds = earlier.get(node).map_or(1, |seconds| seconds + 1);
             self.fitness.unreached.insert(*node, seconds);
-            // This message makes the node give up its leaderships. Send it only if the cluster's feature
-            // level includes it, since an older shard manager would keep handing the leaderships back.
-            if seconds >= UNREACHED_SECONDS_MIN
-                && peers.level_in_use >= level_of(&PeerMessage::PortUnreachable)
-            {
-                peers.send_if_shared(*node, PeerMessage::PortUnreachable);
+            if seconds >= UNREACHED_SECONDS_MIN {
+                peers.push(*node, Link::Urgent, PeerMessage::PortUnreachable);
             }
             if seconds == UNREACHED_SECONDS_MIN {
                 let text = format!(
@@ -185,10 +177,8 @@ impl Env {
         let (config, now_tick) = (&self.config, self.now_tick);
         let nodes = config.members.keys().copied();
         let (other, lag_ms) = self.clocks.only_other(nodes.clone(), now_tick)?;
-        // The other node has reported no fault. That proves something only if its version can report faults.
-        let claims_fitness = || {
-            self.is_fit(other) && peers.shares_level(other, level_of(&PeerMessage::Fitness(false)))
-        };
+        // Only a connected node could have reported a fault.
+        let claims_fitness = || self.is_fit(other) && peers.is_connected(other);
         let trusts_own = || self.clocks.skew_ms(nodes, now_tick) == Some(0);
         (lag_ms > config.clock_skew_ms_max && claims_fitness() && trusts_own()).then_some(lag_ms)
     }
@@ -209,7 +199,7 @@ impl Env {
         };
         if fitness.skewed_seconds > 0 && fitness.doubt_ms.is_none() {
             for node in config.members.keys() {
-                peers.send_if_shared(*node, PeerMessage::ClockWrong);
+                peers.push(*node, Link::Urgent, PeerMessage::ClockWrong);
             }
         }
         if fitness.skewed_seconds >= SKEWED_SECONDS_MIN {

@@ -6,7 +6,7 @@ pub(crate) mod usage;
 use kvorum_base::name::{DATABASES, database_of};
 use kvorum_front::Front;
 use kvorum_front::policy::{Policies, Policy, Ranking};
-use kvorum_kv::{KeyHash, Resident, Rule};
+use kvorum_kv::{KeyHash, Resident};
 use kvorum_shard::Summary;
 
 use crate::config::Config;
@@ -77,7 +77,7 @@ impl Eviction {
     }
 
     pub(crate) fn evictable_keys(&self, state: &Summary) -> u64 {
-        if !self.is_on() || !state.follows(Rule::Eviction) {
+        if !self.is_on() {
             return 0;
         }
         let databases = state.residents().into_iter().zip(self.by_database);

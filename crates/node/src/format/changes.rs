@@ -1,4 +1,4 @@
-//! A binary delta from one encoded state of the shard manager to a later one, from level 4 on.
+//! A binary delta from one encoded state of the shard manager to a later one.
 //!
 //! The delta works on bytes, so it need not know the state's layout. It is a sequence of steps, each of which
 //! appends to the new state:

@@ -1,4 +1,4 @@
-//! The encoding of a node's load report to the shard manager's primary, from level 5 on.
+//! The encoding of a node's load report to the shard manager's primary.
 //!
 //! All numbers are varints. Each list is sorted by its first number. *Work* is a pair: replicated, primary.
 //!

@@ -2,23 +2,23 @@
 //!
 //! | kind (1 byte) | | |
 //! |---|---|---|
-//! | 1 | ask | number varint, block: a request as in the `cluster` crate |
+//! | 1 | ask | number varint, block: a request as in the `manager` crate |
 //! | 2 | answer | number varint, how 1: 1 replied, then a block: the reply; 2 not done; 3 unknown |
 //! | 3 | report | newness of the state that is held, count, per group led: group, term, memory bytes; |
 //! | | | count, per node not heard: node, milliseconds; |
 //! | | | count, per large slot: slot, bytes; |
 //! | | | count, nodes that lost promises; all varints, each list rising; |
-//! | | | flags 1: 1 the disk is full; from level 4 on, 2 it builds indexes |
-//! | 4 | state | block: a state as in the `cluster` crate |
-//! | 5 | meetings | from level 2 on: count, per pair, rising: lower slot, higher slot, |
+//! | | | flags 1: 1 the disk is full; 2 it builds indexes |
+//! | 4 | state | block: a state as in the `manager` crate |
+//! | 5 | meetings | count, per pair, rising: lower slot, higher slot, |
 //! | | | requests a second or 0 for large values; all varints |
-//! | 6 | has catalog | from level 2 on, between any nodes: its version, varint |
+//! | 6 | has catalog | between any nodes: its version, varint |
 //! | 7 | wants catalog | the same: nothing |
 //! | 8 | catalog | the same: block, as in the `keyspace` crate |
 //! | 9 | ranges | the same: block, a report as in the `front` crate |
-//! | 10 | state changes | from level 4 on: newness of the old state, of the new; block, as in `changes` |
-//! | 11 | wants state | from level 4 on: nothing |
-//! | 12 | load | from level 5 on: as in `load` |
+//! | 10 | state changes | newness of the old state, of the new; block, as in `changes` |
+//! | 11 | wants state | nothing |
+//! | 12 | load | as in `load` |
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};

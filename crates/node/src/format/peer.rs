@@ -12,8 +12,6 @@
 //! | 16 | - | head | below |
 //! | - | - | body | the entries and snapshot chunks that the head announces, in order, nothing between |
 //!
-//! Binaries below level 5 read the hold as the high byte of the level, which does them no harm.
-//!
 //! The head: wall clock 8, memory limit 8, memory used 8, incarnation 8, then messages up to its end. All
 //! numbers in a message are varints, unless a size is given.
 //!
@@ -104,7 +102,7 @@ pub struct PeerHeader {
     pub memory_used: u64,
     /// The sender's start count, which distinguishes a restart from a broken link.
     pub incarnation: u64,
-    /// How far sender and receiver have synced their logs. Sent from feature level 6 on.
+    /// How far sender and receiver have synced their logs.
     pub report: Option<SyncReport>,
 }
 
@@ -175,21 +173,21 @@ pub enum PeerMessage {
     Loan(LoanMessage),
     /// The sender is writing a large snapshot of this group, so other replicas should delay theirs.
     Storing(GroupId),
-    /// The sender has only its reserve of disk space left. Sent from feature level 3 on.
+    /// The sender has only its reserve of disk space left.
     ShortOfDisk,
-    /// Whether the sender is healthy enough to lead. Sent from feature level 5 on.
+    /// Whether the sender is healthy enough to lead.
     Fitness(bool),
-    /// The sender cannot connect to the receiver's client port. Sent from feature level 5 on.
+    /// The sender cannot connect to the receiver's client port.
     PortUnreachable,
-    /// The sender knows that its own wall clock is wrong. Sent from feature level 5 on.
+    /// The sender knows that its own wall clock is wrong.
     ClockWrong,
-    /// A hint about key accesses or memory use, to guide eviction. Sent from feature level 3 on.
+    /// A hint about key accesses or memory use, to guide eviction.
     Hint(Hint),
-    /// Sampled keys that a follower has read, to find busy key ranges. Sent from feature level 3 on.
+    /// Sampled keys that a follower has read, to find busy key ranges.
     RangeRead(GroupId, Bytes),
-    /// The sender leads this group, and no member needs entries up to this index. From feature level 4 on.
+    /// The sender leads this group, and no member needs entries up to this index.
     LogFloor(GroupId, Index),
-    /// The sender voted in this group before it learned that its data is outdated. From feature level 6 on.
+    /// The sender voted in this group before it learned that its data is outdated.
     VotedInError(GroupId),
 }
 
@@ -205,7 +203,7 @@ pub struct ReplicaRequestId {
     pub incarnation: u64,
     /// The request's sequence number. It starts over whenever the replica's node restarts.
     pub number: u64,
-    /// The replica's term, sent from feature level 3 on. Only the primary of that term answers.
+    /// The replica's term, if it asks for a read index. Only the primary of that term answers.
     pub term: Option<Term>,
 }
 

@@ -13,28 +13,16 @@ use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
 use kvorum_front::Transport;
 use kvorum_raft::{Body, Entry, Message};
 
-use crate::config::{Config, LEVEL_FIRST};
+use crate::config::Config;
 use crate::effect::{Effect, Link};
-use crate::format::entry;
 use crate::format::eviction::Hint;
 use crate::format::evidence::SyncReport;
 use crate::format::loans::LoanMessage;
 use crate::format::manager::ManagerMessage;
-use crate::format::moves::MoveNote;
 use crate::format::peer::{self, Hold, PeerHeader, PeerMessage, ReplicaRequestId};
 use crate::limits::FRAME_BYTES_TARGET;
 use crate::status::PeerStatus;
 use witness::Witness;
-
-/// The feature level from which nodes filter pub/sub messages for their peers, accept deltas of the shard
-/// manager's state, and send followers old entries from the disk.
-pub(crate) const LEVEL_SCALED: u32 = LEVEL_FIRST + 3;
-
-/// The feature level from which nodes report their load, and the shard manager persists its load balancing.
-pub(crate) const LEVEL_BALANCING: u32 = LEVEL_FIRST + 4;
-
-/// The feature level from which each frame reports how far its sender has synced its log.
-pub(crate) const LEVEL_WITNESSING: u32 = LEVEL_FIRST + 5;
 
 #[derive(Debug, Default)]
 struct Peer {
@@ -58,20 +46,8 @@ struct Peer {
     is_spoken_to: bool,
     /// True if the next flush sends the peer a keep-alive frame, even if no message is queued for it.
     is_greeted: bool,
-}
-
-impl Peer {
-    /// Returns whether the peer can decode a `SyncReport`. Once any group has reached the feature level that
-    /// introduced these reports, no older binary can rejoin. From then on, even a peer that has not yet
-    /// announced its level is sent them.
-    fn reads_reports(&self, own_level: u16, level_in_use: u32) -> bool {
-        let knows = |level: u16| u32::from(level) >= LEVEL_WITNESSING;
-        let is_certain = level_in_use >= LEVEL_WITNESSING;
-        knows(own_level)
-            && self.level.map_or(is_certain, |level| {
-                knows(level) && (is_certain || !self.is_reset)
-            })
-    }
+    /// True if the peer's last frame came from a release that is too old for this cluster.
+    is_refused: bool,
 }
 
 #[derive(Debug, Default)]
@@ -92,7 +68,7 @@ pub(crate) struct Peers {
     primaries: BTreeMap<GroupId, (Term, NodeId)>,
     /// The primaries of the groups that have a replica here.
     pub(crate) local_primaries: BTreeMap<GroupId, NodeId>,
-    /// The highest feature level that any group is known to have.
+    /// The highest feature level that any group is known to have, or must have before it serves.
     pub(crate) level_in_use: u32,
     pub(crate) frames_sent: u64,
     pub(crate) heartbeats_sent: u64,
@@ -110,7 +86,7 @@ impl Peers {
                 incarnation,
                 ..PeerHeader::default()
             },
-            level_in_use: LEVEL_FIRST,
+            level_in_use: config.level_min,
             ..Self::default()
         }
     }
@@ -151,32 +127,14 @@ impl Peers {
         self.push(node, Link::Bulk, message);
     }
 
-    /// Sends a best-effort message, unless the node's version is known to be too old to decode it.
-    pub(crate) fn send_unless_older(&mut self, node: NodeId, message: PeerMessage) {
-        if self.can_apply(node, level_of(&message)) {
-            self.push(node, Link::Bulk, message);
-        }
-    }
-
     pub(crate) fn report_short_of_disk(&mut self) {
-        let least = level_of(&PeerMessage::ShortOfDisk);
-        let peers = self.peers.values_mut();
-        for peer in peers.filter(|peer| peer.level.map(u32::from) >= Some(least)) {
+        for peer in self.peers.values_mut() {
             peer.urgent.push(PeerMessage::ShortOfDisk);
         }
     }
 
     pub(crate) fn send_hint(&mut self, node: NodeId, hint: Hint) {
-        self.send_if_known(node, PeerMessage::Hint(hint));
-    }
-
-    /// Sends a best-effort message, if the node's version is known to decode it.
-    pub(crate) fn send_if_known(&mut self, node: NodeId, message: PeerMessage) {
-        if let Some(peer) = self.peers.get_mut(&node)
-            && peer.level.map(u32::from) >= Some(level_of(&message))
-        {
-            peer.bulk.push(message);
-        }
+        self.push(node, Link::Bulk, PeerMessage::Hint(hint));
     }
 
     pub(crate) fn send_read_index(&mut self, node: NodeId, ask: ReplicaRequestId, index: Index) {
@@ -231,7 +189,10 @@ impl Peers {
         }
         self.flush_published(effects);
         for (node, peer) in &mut self.peers {
-            let is_read = peer.reads_reports(self.header.level, self.level_in_use);
+            if peer.is_refused {
+                (peer.urgent, peer.bulk) = Default::default();
+                continue;
+            }
             let links = [
                 (Link::Urgent, &mut peer.urgent),
                 (Link::Bulk, &mut peer.bulk),
@@ -245,7 +206,7 @@ impl Peers {
                 peer.is_spoken_to |= !rest.is_empty();
                 while std::mem::take(&mut peer.is_greeted) || !rest.is_empty() {
                     let (frame, behind) = rest.split_at(frame_count(rest));
-                    let report = is_read.then(|| self.witness.report_to(*node));
+                    let report = Some(self.witness.report_to(*node));
                     let frame = peer::encode(
                         &PeerHeader {
                             report,
@@ -266,14 +227,13 @@ impl Peers {
         }
     }
 
-    /// Drops all queued messages, since this node is suspended for having outdated data. Peers that can
-    /// decode them still get keep-alives, which list the groups in which this node voted with that data.
+    /// Drops all queued messages, since this node is suspended for having outdated data. Peers still get
+    /// keep-alives, which list the groups in which this node voted with that data.
     fn keep_silence(&mut self) {
         self.published.clear();
         for (node, peer) in &mut self.peers {
             peer.urgent.clear();
             peer.bulk.clear();
-            peer.is_greeted &= peer.reads_reports(self.header.level, self.level_in_use);
             if peer.is_greeted {
                 (peer.urgent).extend(
                     self.witness
@@ -293,7 +253,7 @@ impl Peers {
 
     pub(crate) fn record_frame(&mut self, node: NodeId, header: &PeerHeader, now_tick: u64) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            (peer.contact_tick, peer.is_reset) = (Some(now_tick), false);
+            (peer.contact_tick, peer.is_reset, peer.is_refused) = (Some(now_tick), false, false);
             peer.memory_limit = header.memory_limit;
             peer.memory_used = header.memory_used;
             (peer.level, peer.hold) = (Some(header.level), header.hold);
@@ -304,6 +264,12 @@ impl Peers {
             peer.incarnation = peer.incarnation.max(header.incarnation);
             self.was_any_full |= is_full(header);
         }
+    }
+
+    /// Records that a peer's release is too old for this cluster. Returns true if that is news.
+    pub(crate) fn refuse(&mut self, node: NodeId) -> bool {
+        (self.peers.get_mut(&node))
+            .is_some_and(|peer| !std::mem::replace(&mut peer.is_refused, true))
     }
 
     pub(crate) fn has_contact_with_any(
@@ -449,19 +415,9 @@ impl Peers {
         matches!(self.header.hold, Hold::At(_))
     }
 
-    /// Sends a best-effort message on the urgent link, if the versions of both nodes support it.
-    pub(crate) fn send_if_shared(&mut self, node: NodeId, message: PeerMessage) {
-        if self.shares_level(node, level_of(&message)) {
-            self.push(node, Link::Urgent, message);
-        }
-    }
-
-    /// Returns whether this node and `node` both support feature level `wanted`. After a broken link the peer
-    /// may run an older binary, so its level counts only once it has sent another frame.
-    pub(crate) fn shares_level(&self, node: NodeId, wanted: u32) -> bool {
-        let peer = self.peers.get(&node).filter(|peer| !peer.is_reset);
-        let level = peer.and_then(|peer| peer.level);
-        level.is_some_and(|level| u32::from(level.min(self.header.level)) >= wanted)
+    /// Returns whether a frame has come from `node`, and no link to it has broken since.
+    pub(crate) fn is_connected(&self, node: NodeId) -> bool {
+        (self.peers.get(&node)).is_some_and(|peer| peer.contact_tick.is_some() && !peer.is_reset)
     }
 
     /// Returns whether `node` can apply entries of this feature level. True if its level is not known yet.
@@ -475,7 +431,7 @@ impl Peers {
     /// supports.
     pub(crate) fn greet(&mut self, config: &Config, now_tick: u64) {
         let every_ticks = u64::from(config.election_ticks_min).div_ceil(2);
-        if u32::from(config.level_max) > LEVEL_FIRST && now_tick.is_multiple_of(every_ticks) {
+        if now_tick.is_multiple_of(every_ticks) {
             for peer in self.peers.values_mut() {
                 peer.is_greeted = !std::mem::take(&mut peer.is_spoken_to);
             }
@@ -489,17 +445,9 @@ impl Peers {
         now_tick: u64,
         grace_ticks_of: impl Fn(NodeId) -> u64,
     ) -> BTreeSet<NodeId> {
-        let all_greet = self.level_in_use > LEVEL_FIRST;
         let has_failed = |(node, peer): &(&NodeId, &Peer)| {
-            // A binary of feature level 1 sends no keep-alives, so its silence means nothing.
-            let greets = peer
-                .level
-                .map_or(all_greet, |level| u32::from(level) > LEVEL_FIRST);
-            let silent_ticks = self.silent_ticks(**node, now_tick);
-            peer.lost
-                || greets
-                    && silent_ticks
-                        > 2 * u64::from(config.election_ticks_max) + grace_ticks_of(**node)
+            let ticks_max = 2 * u64::from(config.election_ticks_max) + grace_ticks_of(**node);
+            peer.lost || self.silent_ticks(**node, now_tick) > ticks_max
         };
         let failed = self.peers.iter().filter(has_failed);
         failed.map(|(node, _)| *node).collect()
@@ -528,47 +476,6 @@ fn frame_count(messages: &[PeerMessage]) -> usize {
         before < FRAME_BYTES_TARGET
     });
     fits.count()
-}
-
-/// Returns the lowest feature level that a binary must support to decode a message.
-pub(crate) fn level_of(message: &PeerMessage) -> u32 {
-    let level = match message {
-        PeerMessage::Raft { message, .. } => {
-            message_entries(message).filter_map(entry::level).max()
-        }
-        PeerMessage::Storing(_)
-        | PeerMessage::Loan(_)
-        | PeerMessage::Manager(
-            ManagerMessage::Meetings(_)
-            | ManagerMessage::HasCatalog(_)
-            | ManagerMessage::WantsCatalog
-            | ManagerMessage::Catalog(_)
-            | ManagerMessage::Ranges(_),
-        ) => Some(LEVEL_FIRST + 1),
-        PeerMessage::Hint(Hint::ExpiryBacklog(_))
-        | PeerMessage::LogFloor(..)
-        | PeerMessage::Manager(ManagerMessage::StateChanges { .. } | ManagerMessage::WantsState) => {
-            Some(LEVEL_SCALED)
-        }
-        PeerMessage::Manager(ManagerMessage::Load(_)) => Some(LEVEL_BALANCING),
-        PeerMessage::Fitness(_) | PeerMessage::PortUnreachable | PeerMessage::ClockWrong => {
-            Some(LEVEL_FIRST + 4)
-        }
-        PeerMessage::Hint(Hint::Headroom(_)) => Some(LEVEL_FIRST + 5),
-        PeerMessage::VotedInError(_) => Some(LEVEL_WITNESSING),
-        PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
-            Some(LEVEL_FIRST + 2)
-        }
-        PeerMessage::ReplicaRequest(ask, _) | PeerMessage::ReadIndex(ask, _) => {
-            ask.term.map(|_| LEVEL_FIRST + 2)
-        }
-        PeerMessage::Move(message) => match message.note {
-            MoveNote::Chunk { level, .. } => Some(level),
-            _ => None,
-        },
-        _ => None,
-    };
-    level.unwrap_or(LEVEL_FIRST)
 }
 
 pub(crate) fn message_entries(message: &Message) -> impl Iterator<Item = &Entry> {

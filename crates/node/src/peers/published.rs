@@ -3,14 +3,14 @@
 use kvorum_base::NodeId;
 use kvorum_front::limits::{CONFIRMATION_MS_MAX, FIRST_CONTACT_MS_MAX};
 use kvorum_front::{self as front, Delivery, Front, Transport};
-use kvorum_kv::Rule;
+use kvorum_kv::Feature;
 
 use super::{Peers, frame_count};
 use crate::effect::{Effect, Link};
 use crate::format::peer::{self, PeerMessage};
 
 fn confirms(level: u16) -> bool {
-    Rule::ConfirmedMessages.holds_at(level.into())
+    Feature::ConfirmedMessages.is_on_at(level.into())
 }
 
 impl Peers {
@@ -65,7 +65,7 @@ impl Peers {
     /// Returns true unless a peer is known to be too old to confirm messages. Once the cluster has that
     /// level, such a peer is dead and cannot rejoin.
     pub(crate) fn may_all_confirm(&self) -> bool {
-        Rule::ConfirmedMessages.holds_at(self.level_in_use)
+        Feature::ConfirmedMessages.is_on_at(self.level_in_use)
             || (self.peers.values()).all(|peer| peer.level.is_none_or(confirms))
     }
 
@@ -79,7 +79,7 @@ impl Peers {
         let is_silent = peer.is_none() || silent_ms >= silent_ms_max;
         front::Peer {
             node,
-            is_current: !is_silent && self.shares_level(node, super::LEVEL_SCALED),
+            is_live: !is_silent && self.is_connected(node),
             is_silent,
             has_streams: peer.and_then(|peer| peer.level).is_some_and(confirms),
             is_voter,

@@ -122,6 +122,13 @@ impl Replica {
         self.raft.may_drive(&self.executor)
     }
 
+    /// Returns whether the replica may serve clients: its state has reached the floor of feature levels, and
+    /// if that has just happened to the data of an older release, a snapshot was written.
+    #[inline]
+    pub(crate) fn is_open(&self) -> bool {
+        self.executor.has_reached_floor() && !self.snapshots.is_owed()
+    }
+
     pub(crate) fn follows(&self, own: NodeId) -> bool {
         self.raft.follows(own, &self.executor)
     }
@@ -176,11 +183,11 @@ impl Replica {
         raft.watch_fitness(executor, env);
         raft.watch_majority(env, peers, out);
         if !is_cold && raft.wants_to_lead(executor, env) {
-            requests.send_request(ReplicaRequestKind::Home, raft, executor, env, peers);
+            requests.send_request(ReplicaRequestKind::Home, raft, env, peers);
         }
         self.loans.requests.refuse_overdue(env, out);
         requests.refuse_overdue(raft, executor, env, out);
-        requests.request_again(raft, executor, env, peers);
+        requests.request_again(raft, env, peers);
         requests.maybe_give_reads_back(raft, executor, env, out);
         self.checkpoints.maybe_propose(raft, executor, env, log);
         self.members.drive_orders(raft, executor, env, log);

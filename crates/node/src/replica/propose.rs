@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use kvorum_base::Index;
 use kvorum_base::texts::SentTexts;
 use kvorum_front::{Front, ReceiptId, ReplyTo};
-use kvorum_kv::{ChannelForecast, Rule, Subscribers};
+use kvorum_kv::{ChannelForecast, Feature, Subscribers};
 use kvorum_raft::ProposeRefused;
 use kvorum_shard::Summary;
 use kvorum_shard::format::loans::command_in;
@@ -22,7 +22,7 @@ use super::leader::moves::Mover;
 use super::requests::batch::{OpenBatch, PendingBatch};
 use crate::bugs;
 use crate::clients::NoPrimary;
-use crate::config::{batch_bytes, command_bytes_max};
+use crate::config::{LEVEL_FLOOR, batch_bytes, command_bytes_max};
 use crate::env::Env;
 use crate::format::entry::EntryBuilder;
 use crate::limits::{
@@ -74,6 +74,7 @@ impl Replica {
         // Batches also wait during a leadership transfer, which ends soon, and at a primary that removes
         // itself, which would never learn the outcome of later entries.
         while !self.raft.transferring()
+            && self.raft.level() >= LEVEL_FLOOR
             && self.raft.membership().is_voter(self.replica)
             && (self.raft.uncommitted_bytes() as u64) < UNCOMMITTED_BYTES_MAX
             && !self.is_throttled(env)
@@ -85,13 +86,9 @@ impl Replica {
         {
             self.count_subscribers(&mut batch, front, &mut shared.forecast);
             let (commands, bytes) = (batch.replies.len(), batch.builder.bytes());
-            let follows = |rule| self.summary().is_some_and(|state| state.follows(rule));
-            if follows(Rule::Headroom) {
-                let headroom = shared.headrooms.of_entry(self.raft.nodes(), &batch.replies);
-                batch.builder.headroom = Some(headroom);
-            }
-            let is_long = bytes > batch_bytes(&env.config) + command_bytes_max(&env.config)
-                && follows(Rule::LargeValues);
+            let headroom = shared.headrooms.of_entry(self.raft.nodes(), &batch.replies);
+            batch.builder.headroom = Some(headroom);
+            let is_long = bytes > batch_bytes(&env.config) + command_bytes_max(&env.config);
             let proposed = if !is_long {
                 self.propose_commands(batch.builder, env, shared)
             } else if let Some(proposed) = self.propose_parts(&mut batch, env, shared).transpose() {
@@ -132,7 +129,7 @@ impl Replica {
         front: &Front,
         forecast: &mut ChannelForecast,
     ) {
-        let follows = |state: &Summary| state.follows(Rule::SubscriberCounts);
+        let follows = |state: &Summary| Feature::SubscriberCounts.is_on_at(state.level());
         // A batch that is proposed in parts comes here again, and must not change.
         if std::mem::replace(&mut batch.is_counted, true) || !self.summary().is_some_and(follows) {
             return;
@@ -180,11 +177,7 @@ impl Replica {
         shared: &Shared,
     ) -> Result<Index, ProposeRefused> {
         let bytes = builder.bytes();
-        if bytes + bytes / 4 > batch_bytes(&env.config) + command_bytes_max(&env.config)
-            || !self
-                .summary()
-                .is_some_and(|state| state.follows(Rule::TextsOnce))
-        {
+        if bytes + bytes / 4 > batch_bytes(&env.config) + command_bytes_max(&env.config) {
             return self.propose(builder, env, shared);
         }
         let ceiling = self.ceiling(bytes as u64, env, shared);

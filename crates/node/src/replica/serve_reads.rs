@@ -46,7 +46,8 @@ impl Replica {
         let is_current = self.is_sole_voter()
             && self.raft.is_quorum_with(self.raft.id())
             && self.raft.applied() == self.raft.commit()
-            && self.may_drive();
+            && self.may_drive()
+            && self.is_open();
         let Some((shard, _)) = self.executor.here() else {
             return false;
         };
@@ -102,7 +103,7 @@ impl Replica {
         let (state, is_primary) = (self.summary()?, self.leading());
         let is_readable =
             is_primary || (self.requests).follows_closely(&self.raft, &self.executor, env);
-        is_readable.then(|| speculation::Replica {
+        (is_readable && self.is_open()).then(|| speculation::Replica {
             group: self.id,
             keyspace: state.outline(),
             applied: state.applied(),
@@ -309,15 +310,6 @@ fn shows_expired(
         })
 }
 
-/// Decodes the error for a command that needs a feature which the shard has not enabled. `refuse_for_level`
-/// stored it as the argument of a dummy read.
-fn refusal_for_level(args: Args<'_>) -> RequestRefusal {
-    match args.get(0) {
-        [] => RequestRefusal::CROSS_SLOT,
-        text => RequestRefusal::error(text),
-    }
-}
-
 /// Wraps a replica that ReadIndex has just proved current, for scripts that read it without a log entry.
 fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
     speculation::Replica {
@@ -350,7 +342,7 @@ fn answer_stand_in(
     } else if std::ptr::eq(spec, &raw const PROBE) && !is_early {
         clients.front.answer_probe(to, keyspace);
     } else if is_refusal && args.get(1) == keyspace.level().to_le_bytes() {
-        clients.front.refuse(to, refusal_for_level(args));
+        clients.front.refuse(to, RequestRefusal::error(args.get(0)));
     } else if is_refusal || !is_served {
         clients.front.give_back(to, spec, args, read.since_tick);
     } else {

@@ -16,7 +16,7 @@ use kvorum_shard::{Rope, Shard, Taken};
 use super::Replica;
 use super::consensus::Consensus;
 use crate::bugs;
-use crate::config::{Config, GroupSpec, batch_bytes, preferred_node};
+use crate::config::{Config, GroupSpec, LEVEL_FLOOR, batch_bytes, preferred_node};
 use crate::env::Env;
 use crate::format::chunk::{Loaded, SnapshotHeader};
 use crate::format::entry::encode_raft;
@@ -105,6 +105,9 @@ pub(crate) fn start_group(
     let mut group = Replica::new(Consensus::new(id, raft, preferred), slots, batch_bytes);
     if recovered.is_some() {
         group.executor.pauses = env.config.precautions.paused_in(id);
+        if env.config.level_stored < LEVEL_FLOOR {
+            group.snapshots.owe_file();
+        }
     }
     group.replace_state(state);
     if let Some(file) = file {

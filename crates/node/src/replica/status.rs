@@ -31,7 +31,8 @@ impl Replica {
             role: summary
                 .map_or("waiting", |_| role_text(raft.role))
                 .to_owned(),
-            loading: self.executor.is_loading(),
+            loading: self.executor.is_loading()
+                || self.snapshots.is_owed() && self.raft.primary().is_some(),
             paused_at: self.executor.paused_at().map(kvorum_base::Index::get),
             leading: self.leading(),
             primary: self.raft.primary().map(NodeId::get),
@@ -54,7 +55,7 @@ impl Replica {
             keys: summary.map_or(0, Summary::len),
             expiring_keys: summary.map_or(0, Summary::expiring_len),
             logical_bytes: summary.map_or(0, Summary::logical_bytes),
-            memory_bytes: Some(self.executor.memory_bytes()),
+            memory_bytes: self.executor.memory_bytes(),
             sessions: summary.map_or(0, Summary::session_rows),
             waiting_reads: self.requests.reads.len() as u64,
             waiting_requests: self.loans.requests.len() as u64,

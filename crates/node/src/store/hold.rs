@@ -20,7 +20,7 @@ use crate::bugs;
 use crate::config::Config;
 use crate::format::peer::Hold;
 use crate::peers::Peers;
-use crate::upgrade::{LEVEL_HOLDS, UpgradeDecision};
+use crate::upgrade::UpgradeDecision;
 
 #[derive(Debug)]
 pub(crate) struct UpgradeHold {
@@ -45,16 +45,9 @@ impl UpgradeHold {
         peers: &mut Peers,
     ) {
         let level_max = u32::from(config.level_max);
-        if level_max < LEVEL_HOLDS {
-            return;
-        }
         let own = groups.summaries().map(|state| &**state.catalog());
         let newest = own.chain([known]).max_by_key(|catalog| catalog.version());
-        let is_held = match newest.and_then(UpgradeDecision::of) {
-            Some(UpgradeDecision::Hold) => true,
-            Some(UpgradeDecision::Finish(level)) if level >= level_max => false,
-            _ => config.holds_upgrade,
-        };
+        let is_held = UpgradeDecision::is_held(newest, config.holds_upgrade, level_max);
         let manager = groups.by_id(MANAGER);
         let state = manager.and_then(|manager| manager.summary());
         let applied = state.map_or(Index::ZERO, |state| state.applied());

@@ -6,13 +6,16 @@ use kvorum_front::Front;
 use kvorum_raft::Message;
 
 use super::Store;
-use crate::config::LEVEL_MAX;
-use crate::effect::Link;
+use crate::config::{LEVEL_FLOOR, LEVEL_MAX};
+use crate::effect::{Effect, Level, Link, StopReason};
 use crate::env::Env;
+use crate::format::entry;
 use crate::format::loans::LoanMessage;
-use crate::format::moves::MoveMessage;
+use crate::format::moves::{MoveMessage, MoveNote};
 use crate::format::peer::{self, PeerMessage, ReplicaRequestId};
-use crate::peers::{LEVEL_WITNESSING, Peers, is_heartbeat, level_of, message_entries};
+use crate::peers::{Peers, is_heartbeat, message_entries};
+use crate::replica::Replica;
+use crate::upgrade;
 
 /// Describes another node for pub/sub.
 fn describe(peers: &Peers, env: &Env, node: NodeId) -> kvorum_front::Peer {
@@ -20,18 +23,57 @@ fn describe(peers: &Peers, env: &Env, node: NodeId) -> kvorum_front::Peer {
     peers.describe(node, silent_ms, env.topology.has_replicas_on(node))
 }
 
+/// Returns the feature level of the data that a message carries, if it names one.
+fn level_of(message: &PeerMessage) -> Option<u32> {
+    match message {
+        PeerMessage::Raft { message, .. } => {
+            message_entries(message).filter_map(entry::level).max()
+        }
+        PeerMessage::Move(message) if let MoveNote::Chunk { level, .. } = message.note => {
+            Some(level)
+        }
+        _ => None,
+    }
+}
+
 impl Store {
+    /// Ignores a node whose release is too old for this cluster. If this node hears only such nodes, and
+    /// its own data is still as old, it stops: that release can still open its directory.
+    fn refuse_older(&mut self, node: NodeId, level: u16) {
+        let (config, peers, out) = (
+            &self.env.config,
+            &mut self.shared.peers,
+            &mut self.shared.out,
+        );
+        if peers.refuse(node) {
+            let text = format!(
+                "refusing node {node}: it runs 0.{level}.0, but this cluster needs 0.{}.0. Upgrade it",
+                config.level_min
+            );
+            out.note(Level::Error, None, text);
+        }
+        let is_raised = |group: &Replica| group.raft.level() >= LEVEL_FLOOR;
+        let is_old = config.level_stored < LEVEL_FLOOR && !self.groups.iter().any(is_raised);
+        let is_alone = !peers.has_contact_with_any(config.members.keys().copied(), 0);
+        if is_old && is_alone && !self.env.has_just_begun() {
+            let reason = StopReason::Broken(upgrade::older_peer(&format!("node {node}")));
+            out.later(Effect::Stop(Box::new(reason)));
+        }
+    }
+
     pub(crate) fn peer_frame(&mut self, from: NodeId, frame: &Bytes, front: &mut Front) {
         self.shared.out.counters.frames_received += 1;
         let Ok((header, messages)) = peer::decode(frame) else {
             self.shared.out.counters.frames_malformed += 1;
             return;
         };
+        if u32::from(header.level) < self.env.config.level_min {
+            return self.refuse_older(from, header.level);
+        }
         let level_max = self.env.config.level_max;
-        let is_too_new = |message| level_of(message) > level_max.into();
-        let reads_report = header.report.is_none() || u32::from(level_max) >= LEVEL_WITNESSING;
-        if !reads_report || level_max < LEVEL_MAX && messages.iter().any(is_too_new) {
-            // This node is configured to act as an older release, which could not have decoded the message.
+        let is_too_new = |message| level_of(message) > Some(level_max.into());
+        if level_max < LEVEL_MAX && messages.iter().any(is_too_new) {
+            // This node acts as the previous release, which could not have decoded the message.
             self.shared.out.counters.frames_malformed += 1;
             return;
         }
@@ -205,7 +247,7 @@ impl Store {
         let (serves, env) = (self.serving(), &self.env);
         self.shared.peers.forward_published(front, |peers, node| {
             let mut peer = describe(peers, env, node);
-            peer.is_current &= serves;
+            peer.is_live &= serves;
             peer
         });
     }

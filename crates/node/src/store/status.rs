@@ -5,7 +5,7 @@ use kvorum_front::{Front, Health, Observation, address};
 use kvorum_manager::MANAGER;
 
 use super::Store;
-use crate::config::{LEVEL_FIRST, Member};
+use crate::config::Member;
 use crate::replica::Replica;
 use crate::status::{GroupStatus, Status};
 
@@ -92,8 +92,7 @@ impl Store {
             .filter(|node| self.env.topology.has_replicas_on(*node))
             .partition(|node| silent_ms(*node) <= down_after_ms);
         let own = (self.env.cluster()).and_then(|cluster| cluster.nodes().get(&config.node));
-        // Skip this check if nodes may run the first release, which sends nothing while idle.
-        let health = if heard.len() < down.len() && shared.peers.level_in_use > LEVEL_FIRST {
+        let health = if heard.len() < down.len() {
             Health::CutOff
         } else if !self.serving()
             || shared.peers.witness.is_suspended()

@@ -184,7 +184,6 @@ fn everybody_is_answered_once() {
 #[test]
 fn a_long_step_costs_no_election_and_no_error() {
     let mut bench = Bench::new();
-    bench.binary_level = kvorum_node::LEVEL_MAX;
     bench.make(3);
     bench.tick(300);
     let primary = primary(&mut bench);
@@ -221,7 +220,6 @@ fn a_long_step_costs_no_election_and_no_error() {
 #[test]
 fn applied_work_makes_a_snapshot_due() {
     let mut bench = Bench::new();
-    bench.binary_level = kvorum_node::LEVEL_MAX;
     bench.make(3);
     bench.tick(300);
     let primary = primary(&mut bench);

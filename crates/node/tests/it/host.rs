@@ -35,7 +35,8 @@ use kvorum_node::log::{LogOptions, Recovery};
 use kvorum_node::replay::{Replay, leave_for_later};
 use kvorum_node::start::Snapshots;
 use kvorum_node::{
-    BatchSeq, Config, Control, Effect, Event, GroupSpec, Link, Member, Node, SegmentId,
+    BatchSeq, Config, Control, Effect, Event, GroupSpec, LEVEL_FLOOR, LEVEL_MAX, Link, Member,
+    Node, SegmentId,
 };
 use kvorum_raft::{Body, Message};
 
@@ -152,9 +153,9 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         ranges: kvorum_node::RangeLimits::default(),
         move_bytes_per_tick: None,
         background_bytes_min: kvorum_node::limits::BACKGROUND_BYTES_MIN,
-        // So the log has what a script puts there, and nothing else.
-        level_max: 1,
-        level_stored: 1,
+        level_max: LEVEL_MAX,
+        level_min: LEVEL_FLOOR,
+        level_stored: LEVEL_FLOOR,
         password: None,
         links: LinkKeys::default(),
         tick_ms: 10,
@@ -298,7 +299,7 @@ impl Bench {
             unready: Vec::new(),
             wall: WALL_START_MS,
             behind: BTreeMap::new(),
-            binary_level: 1,
+            binary_level: LEVEL_MAX,
             snapshot_after: 1 << 20,
             cache: 1 << 20,
             chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
@@ -721,7 +722,14 @@ fn an_answer_to_an_earlier_life_of_a_follower_is_none() {
             term: None,
         };
         let message = PeerMessage::ReadIndex(ask, Index(1));
-        let frame = peer::encode(&PeerHeader::default(), &[message]).concat();
+        let frame = peer::encode(
+            &PeerHeader {
+                level: LEVEL_MAX,
+                ..PeerHeader::default()
+            },
+            &[message],
+        )
+        .concat();
         let event = Event::Peer {
             from: primary,
             frame: Bytes::from(frame).slice(peer::PREFIX_BYTES..),
@@ -764,7 +772,14 @@ fn an_entry_that_the_log_has_no_place_for_is_ignored() {
                 body,
             },
         };
-        let frame = peer::encode(&PeerHeader::default(), &[message]).concat();
+        let frame = peer::encode(
+            &PeerHeader {
+                level: LEVEL_MAX,
+                ..PeerHeader::default()
+            },
+            &[message],
+        )
+        .concat();
         let event = Event::Peer {
             from: NodeId(2),
             frame: Bytes::from(frame).slice(peer::PREFIX_BYTES..),

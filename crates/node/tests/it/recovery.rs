@@ -141,7 +141,7 @@ fn nobody_goes_on_alone_while_a_majority_is_heard() {
     let (mut manager, mut fixture, group) = alone();
     let header = PeerHeader {
         report: None,
-        level: 1,
+        level: kvorum_node::LEVEL_MAX,
         hold: peer::Hold::Off,
         wall: UnixMillis(1_000_000),
         memory_limit: 0,

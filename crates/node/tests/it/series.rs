@@ -2,7 +2,6 @@
 
 use kvorum_base::NodeId;
 use kvorum_base::slot::slot_of;
-use kvorum_kv::LEVEL_MAX;
 use kvorum_kv::limits::KEY_BYTES_MAX;
 
 use crate::budget::primary;
@@ -11,7 +10,7 @@ use crate::host::Bench;
 /// With the primary of the first. The second has only the key `m`.
 fn two_shards() -> (Bench, NodeId) {
     let mut bench = Bench::new();
-    (bench.binary_level, bench.second_shard) = (LEVEL_MAX as u16, Some(slot_of(b"m")));
+    bench.second_shard = Some(slot_of(b"m"));
     bench.make(3);
     bench.tick(300);
     let primary = primary(&mut bench);

@@ -21,7 +21,6 @@ pub(super) struct Loader {
     columns: Vec<Column>,
     statistics: Statistics,
     loads_arrays: bool,
-    pub(super) keeps_json_as_text: bool,
     pub(super) room_bytes: usize,
     markup: Option<Box<Markup>>,
 }
@@ -39,7 +38,6 @@ impl Loader {
             columns,
             statistics,
             loads_arrays,
-            keeps_json_as_text: false,
             room_bytes: usize::MAX,
             markup: markup.map(Box::new),
         }
@@ -106,10 +104,7 @@ impl Loader {
                     }
                     value => value,
                 },
-                Source::Stored(identifier)
-                    if !self.keeps_json_as_text
-                        && let Some(content) = content.as_ref() =>
-                {
+                Source::Stored(identifier) if let Some(content) = content.as_ref() => {
                     content.operand(identifier, self.loads_arrays)?
                 }
                 source => self.read(source, content.as_ref())?,

@@ -3,7 +3,7 @@
 use kvorum_search::explain;
 
 use crate::commands::check;
-use crate::support::{Indexed, coordinate, define, show, slices, words};
+use crate::support::{Indexed, define, slices, words};
 
 fn shop() -> Indexed {
     Indexed::new(
@@ -169,22 +169,6 @@ fn long_integers_keep_their_digits() {
     let documents = documents();
     check(table, |steps| {
         documents.run(&format!("AGGREGATE * LOAD 3 $.id AS z {steps}"))
-    });
-}
-
-#[test]
-fn during_an_upgrade_json_stays_text() {
-    let documents = documents();
-    let table = "
-        LOAD 3 $.n AS z SORTBY 1 @z MAX 3 -> 5 [z 10] [z 100] [z 9]
-        LOAD 3 $.n AS z FILTER @z>9 DIALECT 3 -> 0";
-    check(table, |steps| {
-        let line = format!("AGGREGATE * {steps}");
-        show(coordinate(documents.index.definition(), &line, |request| {
-            let mut search = documents.begin(request)?;
-            search.keep_json_as_text();
-            Ok(vec![documents.store.finish(search, 1000)?])
-        }))
     });
 }
 

@@ -29,7 +29,6 @@ pub use kvorum_client::api as client;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -83,7 +82,6 @@ pub struct ControlState {
     producer: Option<Arc<kvorum_transfer::journal::Producer>>,
     follower: kvorum_transfer::standby::Follower,
     observed: Mutex<standby::Observed>,
-    has_joined: AtomicBool,
     /// This node's recent traffic samples.
     history: Mutex<History>,
     /// The cached traffic of the whole cluster.
@@ -144,7 +142,6 @@ impl ControlState {
             producer: journal::producer(&settings),
             follower: kvorum_transfer::standby::Follower::default(),
             observed: Mutex::default(),
-            has_joined: AtomicBool::new(false),
             settings,
             metrics: Arc::default(),
             phase: Mutex::new(phase),
@@ -220,12 +217,11 @@ impl ControlState {
         lock(&self.published).clone()
     }
 
-    /// Returns the last published status, if this node leads the shard manager and the cluster's feature
-    /// level supports consistent backups.
+    /// Returns the last published status, if this node leads the shard manager.
     fn managing(&self) -> Option<Arc<NodeStatus>> {
         let (_, status) = self.published()?;
         let manager = status.manager.as_ref()?;
-        (manager.role == "leader" && manager.level > 1).then_some(status)
+        (manager.role == "leader").then_some(status)
     }
 
     /// Returns the event loop's current status, or its last one if it is busy.

@@ -37,8 +37,8 @@ pub struct Standby {
     pub follower: standby::Status,
     /// The age of the data that the standby would serve if it were promoted now.
     pub lag_ms: Option<u64>,
-    /// This node's memory limit once the standby is promoted; 0 for no limit. Version 0.4.0 omits it.
-    pub memory_max_bytes: Option<u64>,
+    /// This node's memory limit once the standby is promoted; 0 for no limit.
+    pub memory_max_bytes: u64,
     /// Why this node's last test write to its backup location (`backup-to`) failed.
     pub backup_failure: Option<String>,
 }
@@ -77,7 +77,7 @@ impl Standby {
             // Report at least the time since the last progress: a source clock that is ahead would hide lag.
             lag_ms: age_of(follower.moment_ms).map(|ms| ms.max(shared.follower.unchanged_ms())),
             follower,
-            memory_max_bytes: Some(set_bytes.or(shared.settings.max_memory).unwrap_or(0)),
+            memory_max_bytes: set_bytes.or(shared.settings.max_memory).unwrap_or(0),
             backup_failure: lock(&shared.observed).backup_failure.clone(),
         })
     }
@@ -97,8 +97,8 @@ impl Role {
     }
 
     /// Returns why `/readyz` fails in this role although the process is healthy; `None` if it passes. It
-    /// passes in any role if `query` has `allow=closed` (for rolling updates) or `allow=spare` (which the
-    /// Kubernetes manifests of 0.4.0 use). `require=open` overrides both.
+    /// passes in any role if `query` has `allow=closed` (for rolling updates) or `allow=spare`.
+    /// `require=open` overrides both.
     pub(crate) fn refusal(self, query: Option<&str>) -> Option<&'static str> {
         let has = |wanted| query.is_some_and(|query| query.split('&').any(|pair| pair == wanted));
         match self {

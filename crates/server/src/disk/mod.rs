@@ -500,18 +500,18 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn a_batch_waits_until_the_manifest_has_room() {
-        for (mode, level) in [
-            (SyncMode::Helper, 2),
-            (SyncMode::Inline, 2),
+        for (mode, rise) in [
             (SyncMode::Helper, 1),
+            (SyncMode::Inline, 1),
+            (SyncMode::Helper, 0),
         ] {
-            let mut rig = rig(mode);
+            let (mut rig, level) = (rig(mode), kvorum_kv::LEVEL_FLOOR + rise);
             let temporary = rig.dir.path().join("MANIFEST.tmp");
             std::os::unix::fs::symlink("/dev/full", &temporary).expect("a link");
             rig.disk.raise_level(level);
             rig.finds_no_room(1);
             // The manifest records a higher feature level before the batch, and that the log exists after it.
-            assert_eq!(rig.is_written(1), level == 1);
+            assert_eq!(rig.is_written(1), rise == 0);
             std::fs::remove_file(temporary).expect("removed");
             assert_matches!(rig.report(), DiskReport::Synced(BatchSeq(1)));
             let stored = Manifest::load(rig.dir.path())

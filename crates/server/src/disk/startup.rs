@@ -82,12 +82,9 @@ pub fn start(
     log: LogOptions,
     files: &SegmentFiles,
     snapshot_dir: &Path,
-    has_joined: bool,
 ) -> Result<Started, String> {
     let begin = std::time::Instant::now();
     let mut config = node_config(settings, manifest, secrets, log)?;
-    // A new cluster has no release to roll back to, so it ignores `--hold-upgrade`.
-    config.holds_upgrade &= manifest.log_begun || has_joined;
     let mut buffer = Aligned::default();
     let mut recovered = match recover(manifest, &config, files, &mut buffer)? {
         Ok(recovered) => recovered,
@@ -313,6 +310,7 @@ fn node_config(
         evidence: super::evidence::load(&settings.dir),
         moved: Moved::load(&settings.dir)?.addresses().collect(),
         level_max: kvorum_node::LEVEL_MAX,
+        level_min: manifest.plan.level_min(),
         level_stored: manifest.level,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,
         meetings_min: kvorum_node::limits::MEETINGS_MIN,

@@ -67,9 +67,7 @@ fn rig_in(dir: TempDir, max_clients: u32, threads: u16, segment_bytes: u32) -> R
         SegmentFiles::open(dir.path(), 0, segment_bytes.into(), faults.clone()).expect("files");
     let snapshots = dir.path().join(SNAPSHOT_DIR);
     let secrets = crate::secrets::Secrets::new(manifest.secret(), None);
-    let started = startup::start(
-        &settings, &manifest, &secrets, log, &files, &snapshots, false,
-    );
+    let started = startup::start(&settings, &manifest, &secrets, log, &files, &snapshots);
     let options = DiskOptions {
         nodes_here: None,
         sync: SyncMode::Auto,

@@ -238,7 +238,7 @@ const OF_SHARDS: &[Figure<GroupStatus>] = &[
     (
         "kvorum_shard_bytes",
         "Bytes of keys and values, as the memory limit counts them.",
-        |shard| shard.counted_bytes() as f64,
+        |shard| shard.memory_bytes as f64,
     ),
     (
         "kvorum_shard_sessions",

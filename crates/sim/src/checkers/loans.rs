@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{GroupId, Index, Term, UnixMillis};
+use kvorum_kv::Keyspace;
 use kvorum_kv::loans::{LoanId, LockedAt, Phase};
-use kvorum_kv::{Keyspace, LEVEL_FIRST};
 use kvorum_shard::Summary;
 
 use crate::cluster::coverage::Mark;
@@ -87,9 +87,6 @@ impl Loans {
         let group = self.groups.entry(id).or_default();
         if applied <= group.applied {
             return Ok(());
-        }
-        if keyspace.level() == LEVEL_FIRST && !keyspace.loans().is_empty() {
-            return Err("it has a loan at a level that older programs apply".to_owned());
         }
         let mut group = std::mem::take(group);
         self.check_returns(&mut group, keyspace)?;

@@ -7,9 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kvorum_base::slot::{SLOT_COUNT, slot_of};
+use kvorum_base::slot::slot_of;
 use kvorum_base::{GroupId, Index, Slot, SlotSet, UnixMillis};
-use kvorum_kv::LEVEL_FIRST;
 use kvorum_shard::Summary;
 
 /// Tracks which shard serves each hash slot, by the newest applied state of each shard.
@@ -22,7 +21,6 @@ pub struct Owners {
     given: BTreeMap<Slot, UnixMillis>,
     /// The slots that have ever held a key range of a range-partitioned database.
     ranged: BTreeSet<Slot>,
-    have_loans: bool,
 }
 
 impl Owners {
@@ -45,19 +43,13 @@ impl Owners {
         self.ranged.contains(&slot_of(key))
     }
 
-    /// Returns whether all shards have reached a feature version that supports cross-shard requests.
+    /// Returns whether every slot is served by a shard that has `feature`.
     #[must_use]
-    pub fn have_loans(&self) -> bool {
-        self.have_loans
-    }
-
-    /// Returns whether every slot is served by a shard whose feature version enables `rule`.
-    #[must_use]
-    pub fn all_follow(&self, rule: kvorum_kv::Rule) -> bool {
+    pub fn all_have(&self, feature: kvorum_kv::Feature) -> bool {
         let following = self
             .groups
             .values()
-            .filter(|(_, _, level)| rule.holds_at(*level));
+            .filter(|(_, _, level)| feature.is_on_at(*level));
         following.map(|(_, slots, _)| slots.len()).sum::<u32>()
             == u32::from(kvorum_base::slot::SLOT_COUNT)
     }
@@ -69,14 +61,6 @@ impl Owners {
     pub fn observe(&mut self, group: GroupId, state: &Summary) -> Result<(), String> {
         let (applied, moves) = (state.applied(), state.moves());
         let (served, clock, level) = (state.served(), state.clock(), state.level());
-        if !self.have_loans && level > LEVEL_FIRST {
-            let raised = self
-                .groups
-                .values()
-                .filter(|(_, _, level)| *level > LEVEL_FIRST);
-            let slots: u32 = raised.map(|(_, served, _)| served.len()).sum();
-            self.have_loans = slots == u32::from(SLOT_COUNT);
-        }
         let (newest, known, known_level) = self.groups.entry(group).or_default();
         if applied <= *newest {
             return Ok(());

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use kvorum_base::{ConnId, Prng};
 use kvorum_front::PortMode;
-use kvorum_node::Node;
 
 use super::Cluster;
 use super::coverage::Mark;
@@ -412,17 +411,11 @@ impl Client {
         select.into_iter().chain(order).collect()
     }
 
-    /// Returns whether a pipeline sent to this node or router now runs in order, even across different keys.
+    /// Returns whether a pipeline sent to this node or router runs in order, even across different keys.
     pub(super) fn is_ordered_at(&self, target: usize, mode: PortMode) -> bool {
         let cluster = &self.cluster;
         !cluster.options.orders_by_key
-            && match target.checked_sub(cluster.options.machines()) {
-                Some(router) => cluster.routers()[router].has_bursts(),
-                None => {
-                    mode == PortMode::Redis
-                        && cluster.hosts()[target].with_node(Node::has_bursts) == Some(true)
-                }
-            }
+            && (target >= cluster.options.machines() || mode == PortMode::Redis)
     }
 
     /// Returns the index of the machine or router that the client connects to, and the kind of port.

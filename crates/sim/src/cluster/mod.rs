@@ -399,9 +399,6 @@ impl Cluster {
         if hosts[index].is_impaired() || impaired >= hosts.len().saturating_sub(3).max(1) {
             return false;
         }
-        if caches::eviction::could_be_blocked_by_losing(&hosts[index], &self.options) {
-            return false;
-        }
         let victim = node_id(index);
         // Assume the worst: the shard manager may shrink a Raft group to three voters, and keep the damaged
         // nodes among them.

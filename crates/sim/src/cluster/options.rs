@@ -142,7 +142,7 @@ pub struct Options {
     pub balances: bool,
     /// Whether the cluster is made with `--shards auto`.
     pub adds_shards: bool,
-    /// True if the cluster starts with an older binary, and is upgraded during the run.
+    /// True if the cluster starts with the previous release, and is upgraded during the run.
     pub upgrades: bool,
     /// True if the cluster needs only a few multi-slot requests before it moves their slots into one shard.
     pub is_eager: bool,
@@ -223,6 +223,14 @@ pub struct Options {
 }
 
 impl Options {
+    /// Returns the lowest feature level at which the cluster serves.
+    pub(super) fn level_min(&self) -> u32 {
+        match self.upgrades {
+            true => kvorum_kv::LEVEL_FLOOR,
+            false => kvorum_kv::LEVEL_MAX,
+        }
+    }
+
     /// Derives random options from `seed`.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
@@ -619,6 +627,7 @@ impl Options {
             meetings_min,
             ranges: RANGE_LIMITS,
             level_max: kvorum_node::LEVEL_MAX,
+            level_min: self.level_min(),
             level_stored: kvorum_node::LEVEL_FIRST,
             password: None,
             links: LINK_KEYS,

@@ -89,14 +89,6 @@ impl RouterHost {
             .expect("routers live in their cluster")
     }
 
-    /// Returns true if the router is running and guarantees a pipeline's order even across shards.
-    pub(super) fn has_bursts(&self) -> bool {
-        let process = &mut self.state.borrow_mut().process;
-        process
-            .as_mut()
-            .is_some_and(|process| process.router.front().has_bursts())
-    }
-
     /// Sets the router's wall clock `offset_ms` ahead of the true time.
     pub fn set_wall_offset(&self, offset_ms: i64) {
         self.wall_offset_ms.set(offset_ms);
@@ -119,8 +111,8 @@ impl RouterHost {
         };
         let router = RouterCore::new(Config {
             seeds: seeds.collect(),
-            // Without the cluster secret, a router falls back to the first release's protocol, in which a
-            // node replies strictly in request order.
+            // Without the cluster secret, a router gets links on which a node replies strictly in request
+            // order.
             links: if has_secret {
                 LINK_KEYS
             } else {

@@ -167,12 +167,12 @@ pub(super) async fn moves_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool 
 }
 
 /// Returns the feature version that every group must reach by the end. That is normally the newest one. If a
-/// voter has lost its log, it is the oldest one: the other replicas must assume that this voter may return
-/// with an old binary.
+/// voter has lost its log, it is the lowest that serves: the other replicas must assume that this voter may
+/// return with an old binary.
 fn level_due(cluster: &Cluster, manager: &Manager) -> u32 {
     let mut voters = manager.groups().into_iter().flat_map(|(_, voters)| voters);
     match voters.any(|voter| cluster.hosts()[voter].is_lost()) {
-        true => kvorum_kv::LEVEL_FIRST,
+        true => cluster.options.level_min(),
         false => kvorum_kv::LEVEL_MAX,
     }
 }

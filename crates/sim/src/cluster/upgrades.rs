@@ -1,38 +1,30 @@
 //! A rolling upgrade: two versions of kvorum in one cluster.
 //!
-//! In half of the seeds the cluster is created by an older binary, which supports one to five feature
-//! versions (*levels*). Operators later install the newer one, node by node. A node that stops meanwhile may
-//! restart with either, if its data directory allows: an upgrade can be rolled back until the level is
-//! raised. An older binary must never be sent anything that it would have to refuse.
+//! In half of the seeds the cluster is created by the previous release, whose feature version (*level*) is
+//! one lower. Operators later install the newer one, node by node. A node that stops meanwhile may restart
+//! with either, if its data directory allows: an upgrade can be rolled back until the level is raised. An
+//! older binary must never be sent anything that it would have to refuse.
 
 use std::rc::Rc;
 
 use kvorum_base::Prng;
-use kvorum_node::{LEVEL_FIRST, LEVEL_MAX};
+use kvorum_node::{LEVEL_FLOOR, LEVEL_MAX};
 
 use super::Cluster;
 use super::coverage::Mark;
 use super::host::Host;
-use super::reply::Reply;
 use crate::world::ms;
 
 /// Picks an old or new binary for a node whose data has the feature version `level`. Returns the highest
 /// feature version that this binary supports.
 pub(super) fn binary_level(cluster: &Cluster, level: u32, prng: &mut Prng) -> u16 {
-    let older = match cluster.options.seed % 7 {
-        _ if matches!(cluster.options.seed % 17, 7..=11) => LEVEL_FIRST + 4,
-        0 | 1 => LEVEL_FIRST + 1,
-        2 | 3 => LEVEL_FIRST + 2,
-        4 | 5 => LEVEL_FIRST + 3,
-        _ => LEVEL_FIRST,
-    };
-    let is_over = cluster.is_calm.get() || level > older;
+    let is_over = cluster.is_calm.get() || level > LEVEL_FLOOR;
     if !cluster.options.upgrades || is_over {
         return LEVEL_MAX;
     }
     match has_begun(cluster) && prng.chance(3, 4) {
         true => LEVEL_MAX,
-        false => older as u16,
+        false => LEVEL_FLOOR as u16,
     }
 }
 
@@ -68,9 +60,4 @@ pub(super) fn upgrade(cluster: &Cluster, host: &Rc<Host>) {
         cluster.hit(Mark::Upgrades);
         host.replace_binary();
     }
-}
-
-/// Returns whether the reply refuses a command that is available only once all nodes are upgraded.
-pub(super) fn is_too_new(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(text) if text.starts_with("ERR this command or option"))
 }

@@ -21,7 +21,6 @@ use super::client::{Answer, Client, Request};
 use super::collections::{field_name, read_of, translated};
 use super::coverage::Mark;
 use super::reply::Reply;
-use super::upgrades::is_too_new;
 use crate::checkers::durability::Fate;
 use crate::checkers::pipelines::OwnKey;
 use crate::checkers::sessions;
@@ -352,7 +351,6 @@ impl Worker {
             });
             for (part, id) in ids.by_ref().take(call.parts.len()).enumerate() {
                 let outcome = match &answer {
-                    Answer::Done(reply) if is_too_new(reply) => Outcome::Refused,
                     Answer::Done(reply) => {
                         if call.request[0] == b"HSETEX" {
                             cluster.hit(Mark::FieldDeadlines);

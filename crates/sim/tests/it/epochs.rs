@@ -1,6 +1,5 @@
 //! The pipelines of all front ends share epochs at shard 1. Each rule has a scene that its bug spoils.
 
-use kvorum_kv::LEVEL_MAX;
 use kvorum_sim::bugs;
 use kvorum_sim::cluster::host::End;
 use kvorum_sim::cluster::options::Options;
@@ -8,9 +7,7 @@ use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Port, Ring, Session};
 use kvorum_sim::world::ms;
 
-use crate::scenes::{
-    NEAR, ask, at_primary, counted, move_key, options, outcome, recover, stage, tell,
-};
+use crate::scenes::{ask, at_primary, counted, move_key, options, outcome, recover, stage, tell};
 
 const COUNT: &str = "INCR a; INCR b; INCR c";
 const MOVE: &str = "EVAL redis.call('INCR',KEYS[1])return(redis.call('INCR',KEYS[2])) 2";
@@ -351,37 +348,6 @@ fn pipelines_go_on_beside_a_shard_that_is_down() {
         }
         assert!(ring.cluster.world.now() < began + ms(500));
         assert_eq!(epochs(ring), 10);
-    });
-}
-
-#[test]
-fn a_held_upgrade_has_no_epochs_until_it_is_finished() {
-    let options = Options {
-        upgrades: true,
-        latency: NEAR,
-        ..Options::draw(25).about_ports()
-    };
-    Ring::run(options, async |ring| {
-        crate::hold::order(ring, "", "hold").await;
-        let mut count = 0;
-        let mut count_everywhere = async || {
-            ring.sent_within(4_000).await;
-            for port in ring.ports() {
-                let client = client_at(ring, port).await;
-                count += 1;
-                let expected = format!("{count} {count} {count}");
-                assert_eq!(ask(&client, COUNT).await, expected);
-                assert_eq!(ask(&client, "MGET a b c").await, expected);
-            }
-        };
-        for node in 1..=3 {
-            ring.upgrade(node);
-            count_everywhere().await;
-        }
-        assert_eq!(epochs(ring), 0);
-        crate::hold::order(ring, "hold", &format!("finish {LEVEL_MAX}")).await;
-        count_everywhere().await;
-        assert_eq!(epochs(ring), ring.ports().len() as u64);
     });
 }
 

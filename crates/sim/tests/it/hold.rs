@@ -3,24 +3,14 @@
 use std::collections::BTreeSet;
 
 use kvorum_base::Planted;
-use kvorum_node::LEVEL_MAX;
+use kvorum_node::{LEVEL_FLOOR, LEVEL_MAX};
 use kvorum_sim::bugs;
 use kvorum_sim::cluster::host::End;
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Port, Ring};
 
-/// Seeds whose older program has level 3, 4 or 5, with that level.
-const SEEDS: [(u64, u32); 8] = [
-    (2, 3),
-    (4, 4),
-    (5, 4),
-    (11, 5),
-    (12, 4),
-    (18, 4),
-    (19, 4),
-    (25, 5),
-];
+const SEEDS: [u64; 8] = [2, 4, 5, 11, 12, 18, 19, 25];
 
 fn options(seed: u64) -> Options {
     Options {
@@ -31,7 +21,7 @@ fn options(seed: u64) -> Options {
 }
 
 /// Changes the row of the operator's order at the shard manager's primary.
-pub(crate) async fn order(ring: &Ring, before: &str, after: &str) {
+async fn order(ring: &Ring, before: &str, after: &str) {
     let args = ["KVORUM.CATALOG", "PUT", "bupgrade", before, after];
     for node in 1..=3 {
         let client = ring.connect_at(Port::Cluster(node));
@@ -58,15 +48,15 @@ async fn hold_and_upgrade(ring: &Ring) {
 
 #[test]
 fn a_hold_outlasts_a_restart_of_all_nodes_and_ends_with_its_order() {
-    for (seed, level) in SEEDS {
+    for seed in SEEDS {
         Ring::run(options(seed), async |ring| {
             hold_and_upgrade(ring).await;
-            assert_eq!(levels(ring).await, [level].into(), "seed {seed}");
+            assert_eq!(levels(ring).await, [LEVEL_FLOOR].into(), "seed {seed}");
             order(ring, "hold", &format!("finish {LEVEL_MAX}")).await;
             assert_eq!(levels(ring).await, [LEVEL_MAX.into()].into(), "seed {seed}");
         });
     }
-    let rises = |(seed, _): &(u64, u32)| {
+    let rises = |seed: &u64| {
         let options = Options {
             planted: Planted::with(bugs::OLD_CATALOG_TRUSTED),
             ..options(*seed)
@@ -77,19 +67,4 @@ fn a_hold_outlasts_a_restart_of_all_nodes_and_ends_with_its_order() {
         })
     };
     assert!(SEEDS.iter().any(rises), "no seed has met the race");
-}
-
-#[test]
-fn a_write_of_the_next_level_is_refused_at_once() {
-    Ring::run(options(SEEDS[0].0), async |ring| {
-        hold_and_upgrade(ring).await;
-        assert_eq!(levels(ring).await, [3].into());
-        for port in ring.ports() {
-            let (client, world) = (ring.connect_at(port), &ring.cluster.world);
-            let began_ms = world.now().as_millis();
-            let reply = client.say("JSON.SET a $ 1").await;
-            assert!(reply.contains("the upgrade is not held"), "{reply}");
-            assert!(world.now().as_millis() < began_ms + 100);
-        }
-    });
 }

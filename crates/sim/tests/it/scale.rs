@@ -20,14 +20,6 @@ fn options() -> Options {
     Options::draw(2).about_scale()
 }
 
-/// In this seed the older program has level 3.
-fn options_with_older_nodes() -> Options {
-    Options {
-        upgrades: true,
-        ..options()
-    }
-}
-
 fn channel(sent: &Sent) -> Option<&[u8]> {
     match &sent.message {
         PeerMessage::Published(message) => Some(&message.channel),
@@ -202,36 +194,6 @@ fn pipelined_subscriptions_share_their_round_trips() {
             .filter_map(channel)
             .filter(|name| name.ends_with(b"knows-listeners"));
         assert_eq!(acknowledgements.count() as u64, NODES - 1);
-    });
-}
-
-#[test]
-#[ignore = "takes long"]
-fn older_nodes_get_all_messages_and_their_subscribers_are_counted() {
-    Ring::run(options_with_older_nodes(), async |ring| {
-        let older = [7, 8];
-        for node in (1..=NODES).filter(|node| !older.contains(node)) {
-            ring.upgrade(node);
-        }
-        ring.sent_within(3_000).await;
-        let subscribers = [7, 17].map(|node| ring.connect(node));
-        for subscriber in &subscribers {
-            subscriber.ask(&["SUBSCRIBE news"]).await;
-        }
-        ring.sent_within(50).await;
-        let all_but_8 = Vec::from_iter((1..=NODES).filter(|node| *node != 8));
-        for (node, receivers) in [(5, vec![7, 8, 17]), (8, all_but_8)] {
-            let published = publish(ring, &ring.connect(node), "PUBLISH news x").await;
-            assert_eq!(published, (Reply::Int(2), receivers));
-            for subscriber in &subscribers {
-                assert_eq!(texts(&subscriber.received().await), ["message news x"]);
-            }
-        }
-
-        change_state(ring).await;
-        let (whole, changes) = change_state(ring).await;
-        assert_eq!(Vec::from_iter(whole.into_keys()), older);
-        assert_eq!(changes.len(), NODES as usize - 3 - older.len());
     });
 }
 

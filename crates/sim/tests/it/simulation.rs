@@ -55,12 +55,6 @@ fn many_things_go_wrong() {
     on_seeds(8, |seed| passes(Options::draw(1_000 + seed)));
 }
 
-#[test]
-#[ignore = "takes long"]
-fn a_client_ends_although_its_session_of_level_2_keeps_a_refusal() {
-    passes(Options::draw(652_506));
-}
-
 /// The other tests of these themes need several seeds to reach their counts, and so take long.
 #[test]
 fn a_seed_of_each_long_theme_passes() {
@@ -368,9 +362,12 @@ fn hunt_each_rule_of_tracking_is_needed() {
 #[test]
 fn replicas_catch_up_and_moves_end_while_the_writers_never_stop() {
     on_seeds(4, |seed| {
-        let report = run(Options::draw(seed).about_healing(), false);
+        let mut options = Options::draw(seed).about_healing();
+        options.storm += options.storm / 2;
+        let report = run(options, false);
         assert_eq!(report.failure, None, "seed {seed}");
-        assert!(report.coverage.count(Mark::EntriesRead) > 100);
+        let read = report.coverage.count(Mark::EntriesRead);
+        assert!(read > 100, "only {read} entries were read from a disk");
         assert!(report.coverage.count(Mark::SnapshotInstalls) > 0);
     });
 }

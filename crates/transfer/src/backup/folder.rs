@@ -34,7 +34,7 @@ pub struct Backup {
     #[serde(default)]
     pub cluster: Option<String>,
     /// True if this cluster has rightly taken the location over from the cluster of the earlier backups: as
-    /// its successor, or by `--take-over`. Each later backup repeats that. Versions before 0.7.0 omit it.
+    /// its successor, or by `--take-over`. Each later backup repeats that. Older manifests omit it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_taken_over: bool,
     /// The interval of the schedule that made the backup, if one did.
@@ -55,8 +55,8 @@ pub struct Backup {
     /// About how many keys the cluster had, and how many bytes `--max-memory` counted for them.
     pub keys: u64,
     pub(super) memory_bytes: u64,
-    /// The earlier backups after which the key count fell sharply. Version 0.2.0 did not store this list, so
-    /// it is then computed when the manifest is read.
+    /// The earlier backups after which the key count fell sharply. If a manifest lacks this list, it is
+    /// computed when the manifest is read.
     #[serde(default)]
     pub(super) peaks: Option<Vec<Peak>>,
     /// The last batch of the change journal that this backup includes. If set, this is a *base* backup: a

@@ -20,7 +20,6 @@ use std::time::{Duration, Instant};
 use kvorum_base::name::DATABASES;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_client::Runtime;
-use kvorum_kv::Rule;
 use kvorum_kv::catalog::{Catalog, FIRST_SESSION_ROW, RESTORER, RESTORING_ROW};
 use kvorum_rdb::Item;
 
@@ -33,7 +32,7 @@ use super::retention::peaks_before;
 use crate::error::{Error, Result, failed};
 use crate::file::matches;
 use crate::import::Import;
-use crate::indexes::{has_word_lists, restore_missing};
+use crate::indexes::restore_missing;
 use crate::journal::batch::databases_in;
 use crate::journal::history::{History, note_takeover};
 use crate::journal::replay::drops::DropFinder;
@@ -373,16 +372,6 @@ fn may_begin(
             ));
         }
         _ => {}
-    }
-    // Skip this check at feature version 1: every new cluster reports that at first, whatever its release.
-    if topology.level > 1
-        && !Rule::Synonyms.holds_at(topology.level)
-        && has_word_lists(&backup.rows)
-    {
-        return Err(failed!(
-            "the backup has synonyms or dictionaries, which need 0.6.0 on all nodes and a finished upgrade; \
-             nothing is restored"
-        ));
     }
     for node in &topology.nodes {
         let needed = backup.memory_bytes / u64::from(SLOT_COUNT) * u64::from(node.slots.len());

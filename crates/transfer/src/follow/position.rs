@@ -30,7 +30,7 @@ pub(super) struct Checkpoint {
     pub(super) source: String,
     /// The position in each source server's replication stream; empty while a snapshot is being loaded.
     pub(super) positions: Vec<Position>,
-    /// True if no hash field at the source has had a TTL so far. kvorum 0.3.0 does not write this flag.
+    /// True if no hash field at the source has had a TTL so far. Older checkpoints lack this flag.
     #[serde(default)]
     pub(super) no_field_deadlines: bool,
 }

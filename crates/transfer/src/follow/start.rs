@@ -33,7 +33,6 @@ use crate::transaction::Transaction;
 /// since nothing else would stop its writes. A new importer waits three intervals before it writes.
 pub(super) const POLL: Duration = Duration::from_millis(500);
 
-const OLDER_NODES: &str = "a node runs an older version: upgrade all nodes and routers first";
 const OVERWRITE: &str =
     "Add --replace --prune to remove all keys of the cluster and load those of the source";
 
@@ -103,14 +102,11 @@ pub(super) fn load(
     let indexes = runtime.block_on(read_indexes(&mut import, upstreams, order))?;
     let mut reset = Transaction::default();
     reset.add(0, &[b"DEL", STALE_KEY]);
-    match ledger.commit(
+    ledger.commit(
         cluster,
         &reset,
         Some(&Checkpoint::new(source, Vec::new(), false)),
-    ) {
-        Err(error) if error.is_reply("ERR 'select'") => return Err(OLDER_NODES.into()),
-        committed => committed?,
-    };
+    )?;
     if earlier.is_some() {
         std::thread::sleep((3 * POLL).saturating_sub(began.elapsed()));
         cluster.query(Request::new(b"", &[b"FUNCTION", b"FLUSH"]))?;

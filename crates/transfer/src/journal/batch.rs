@@ -49,11 +49,11 @@ pub(crate) struct Header {
     pub(crate) ordered: u16,
     /// The value of the metadata entry that closes the cluster to clients; `None` if the cluster was open.
     pub(crate) closed: Option<String>,
-    /// Identifies the cluster's last forced recovery from a lost majority; 0 if none. Absent in 0.4.0.
+    /// Identifies the cluster's last forced recovery from a lost majority; 0 if none. Old batches lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) recovery: Option<u32>,
     /// The newest of the timestamps that the journal periodically writes into the cluster, so that a reader
-    /// can detect a rollback (see [history](super::history)). Versions before 0.6.0 leave it 0.
+    /// can detect a rollback (see [history](super::history)). Old batches have 0.
     #[serde(default)]
     pub(crate) stamp_ms: u64,
     /// The functions, users and settings. Present only if they have changed since the previous batch, or if a
@@ -76,10 +76,10 @@ pub(crate) struct Definitions {
     /// The users and settings, as names and values of rows in the cluster's system catalog.
     pub(crate) rows: Vec<(Vec<u8>, Vec<u8>)>,
     /// The SHA-256 of the `--password` of the node that wrote this, in hexadecimal digits; empty without one.
-    /// Only a standby cluster uses it. Version 0.4.0 writes none.
+    /// Only a standby cluster uses it. Old batches have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) password_hash: Option<String>,
-    /// Where the cluster's data came from. Versions before 0.6.0 write none.
+    /// Where the cluster's data came from. Old batches do not say.
     #[serde(default)]
     pub(crate) history: History,
 }

@@ -21,7 +21,7 @@ use super::history::Row;
 use crate::error::{Error, Result};
 use crate::moment::keeper::Keeper;
 use crate::moment::nodes::Nodes;
-use crate::moment::{Moment, OLDER_NODE, View};
+use crate::moment::{Moment, View};
 use crate::streams::args_from;
 use crate::target::is_unfinished;
 use crate::topology::{Connector, Shard};
@@ -133,7 +133,6 @@ impl<'a> Tracker<'a> {
             {
                 Err("no node can serve the last mark of a shard".into())
             }
-            Err(error) if error.is_reply("ERR unknown") => Err(OLDER_NODE.into()),
             Err(error) => Err(error),
         }
     }

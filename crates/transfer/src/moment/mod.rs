@@ -18,8 +18,6 @@ use crate::store::number;
 use crate::target::TIMEOUT;
 use crate::topology::{Connector, Shard};
 
-pub(crate) const OLDER_NODE: &str = "a node runs an older version: upgrade all nodes first";
-
 /// A handle to a named snapshot that all replicas of one shard keep, limited to the given `slots`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct View {
@@ -150,7 +148,6 @@ impl Moment {
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         let why = match failure {
-            Failure::Refused(text) if text.starts_with("ERR unknown") => return OLDER_NODE.into(),
             Failure::Refused(text) => return Self::Reply(text),
             Failure::Spoiled(why) => why,
             Failure::Late(ms) => {

@@ -32,7 +32,7 @@ pub(super) struct Checkpoint {
     /// The first command of the journal that has failed here since the last full backup was loaded.
     pub(super) flaw: Option<String>,
     /// True if no node may apply the source's journal: the standby is paused, or a `ctl` command is
-    /// reconfiguring it. It is serialized as `is_promoting`, so that kvorum 0.4.0 obeys it too.
+    /// reconfiguring it. Its stored name is `is_promoting`.
     #[serde(rename = "is_promoting")]
     pub(super) is_resting: bool,
     /// True if the journal must not be applied until the operator resumes the standby.
@@ -48,7 +48,7 @@ pub(super) struct Checkpoint {
     #[serde(default)]
     pub(super) recoveries: Vec<u32>,
     /// Set whenever the standby pauses itself to avoid losing data. It holds the id of the source's last
-    /// forced quorum recovery. kvorum 0.5.0 ignores `loss`, and needs this field to stay paused.
+    /// forced quorum recovery. In an old checkpoint it stands in for `loss`.
     #[serde(default)]
     pub(super) new_recovery: Option<u32>,
     /// Set if the standby has paused itself: a description of the data that it would lose by continuing.

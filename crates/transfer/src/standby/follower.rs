@@ -355,7 +355,7 @@ impl Term<'_, '_> {
     }
 
     /// Pauses the standby if this batch shows a new forced quorum recovery of the source, which may have lost
-    /// writes. A standby set up by kvorum 0.4.0 has no record of earlier recoveries. It does not pause if the
+    /// writes. An old checkpoint has no record of earlier recoveries. Its standby does not pause if the
     /// batch directly follows the last one applied (`continues`).
     fn check_recovery(&mut self, header: &Header, continues: bool) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
@@ -461,7 +461,7 @@ impl Term<'_, '_> {
             return Ok(None);
         };
         let old = self.copy.definitions()?;
-        // Keep the old password hash if the batch is from version 0.4.0, which records none.
+        // Keep the old password hash if the batch is so old that it records none.
         new.password_hash = new.password_hash.or(old.password_hash.clone());
         password::add_to_rows(&mut new, self.password_hash);
         if old.rows != new.rows {

@@ -27,12 +27,8 @@ use crate::journal::archive::Archive;
 use crate::journal::batch::{Definitions, Header};
 use crate::journal::history::{Row, note_takeover};
 use crate::moment::nodes::Nodes;
-use crate::progress::notice;
 use crate::topology::Connector;
 use crate::units::now_ms;
-
-/// A cluster at or below this feature version may have 0.4.0 nodes, which misreport a paused standby.
-const LEVEL_WITHOUT_PAUSES: u32 = 4;
 
 const HAS_KEYS: &str =
     "the cluster has keys, so nothing was done. Add --replace to delete them for the copy";
@@ -50,7 +46,7 @@ const CANCELLING: &[u8] = b"cancelling";
 /// The value of the row that closes a cluster, when it becomes a standby.
 const FOLLOWING: &[u8] = b"standby";
 
-/// The message shown if kvorum 0.5.0 paused the standby to avoid data loss. It lists the operator's choices.
+/// The message for an old checkpoint that is paused to avoid data loss. It lists the operator's choices.
 pub(super) const RECOVERED: &str = "the source was recovered from a lost majority, so the standby may have \
     writes that the source has lost. To keep them, run 'kvorum ctl standby promote'. To discard them, run \
     'kvorum ctl standby resume --i-accept-loss'";
@@ -89,7 +85,7 @@ pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
     if *source == access.topology.cluster {
         return Err("this is the cluster's own journal: name the standby with --cluster".into());
     }
-    let catalog = fit_catalog(&mut access.nodes, &access.topology)?;
+    let catalog = fit_catalog(&mut access.nodes)?;
     let found = checkpoint_of(&mut access, &catalog)?;
     let has_copy = found.as_ref().and_then(Checkpoint::reachable).is_some();
     let deletes = match &found {
@@ -110,7 +106,7 @@ pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
     if let Some(last) = last.as_ref().filter(|_| deletes && !options.accepts_loss) {
         pause = check_replacement(&mut access, &catalog, &folder, base, last)?;
     }
-    let now = fit_catalog(&mut access.nodes, &access.topology)?;
+    let now = fit_catalog(&mut access.nodes)?;
     if now.rows().get(CLOSED_ROW) != catalog.rows().get(CLOSED_ROW) {
         return Err("another command has changed the cluster meanwhile: try again".into());
     }
@@ -188,7 +184,7 @@ fn check_replacement(
         Some(_) if last.recovery.is_some_and(is_recovered) => Loss::Recovered,
         Some(at) if theirs.has_lost(at.stamp_ms) || last.moment_ms < at.moment_ms => Loss::PutBack,
         // Refuse to follow a cluster from which this one took over, unless it has been promoted again since.
-        // Versions before 0.6.0 record no promotions, so refuse those only while closed to clients.
+        // Old journals record no promotions, so refuse those only while closed to clients.
         None if ours.has_left_behind(id, &theirs)
             && (last.stamp_ms > 0 || last.closed.is_some()) =>
         {
@@ -211,15 +207,6 @@ fn check_replacement(
 /// Pauses the standby. Returns the time of the source's data that it has, in Unix milliseconds.
 pub fn pause(connector: &Connector) -> Result<Option<u64>> {
     let paused = change_checkpoint(connector, |_| Ok(()), Checkpoint::pause)?;
-    if connector
-        .topology()
-        .is_ok_and(|cluster| cluster.level <= LEVEL_WITHOUT_PAUSES)
-    {
-        notice(
-            "warning: a node of 0.4.0 obeys the pause, but reports that 'promote' has not ended. Do not run \
-             that command unless you mean to promote",
-        );
-    }
     Ok(paused.reachable().map(|position| position.moment_ms))
 }
 

@@ -49,7 +49,7 @@ pub struct Status {
     pub is_paused: bool,
     /// True if the standby has paused itself because the source may have lost data that the standby has.
     pub is_source_recovered: bool,
-    /// Why the standby has paused itself, with the operator's choices. Absent before version 0.6.0.
+    /// Why the standby has paused itself, with the operator's choices.
     pub loss: Option<String>,
     /// Once the standby has applied the whole journal: why the source has stopped adding to it, if known.
     pub silence: Option<String>,

@@ -13,8 +13,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use kvorum_client::{Request, Runtime};
+use kvorum_kv::Catalog;
 use kvorum_kv::catalog::{CLOSED_ROW, RESTORING_ROW, STANDBY_ROW, STANDBY_WRITER};
-use kvorum_kv::{Catalog, Rule};
 use serde::Serialize;
 
 use super::Status;
@@ -27,7 +27,7 @@ use crate::journal::history::note_takeover;
 use crate::moment::nodes::Nodes;
 use crate::progress::notice;
 use crate::store::{Store, parsed};
-use crate::topology::{Connector, Topology};
+use crate::topology::Connector;
 use crate::units::now_ms;
 
 /// During a promotion's last steps, the metadata entry that keeps clients out (`CLOSED_ROW`) holds this
@@ -85,9 +85,9 @@ pub struct Promoted {
 /// journal once the closing has taken effect.
 pub fn close(connector: &Connector) -> Result<String> {
     let runtime = Runtime::new()?;
-    let (mut nodes, topology) = Nodes::find(&runtime, connector)?;
+    let (mut nodes, _) = Nodes::find(&runtime, connector)?;
     nodes.call(STANDBY_WRITER);
-    let catalog = fit_catalog(&mut nodes, &topology)?;
+    let catalog = fit_catalog(&mut nodes)?;
     if catalog.is_standby() || opening_database(&catalog).is_some() {
         return Err("this cluster is the standby: name its source with --cluster".into());
     }
@@ -331,10 +331,7 @@ pub(super) fn opening_database(catalog: &Catalog) -> Option<u8> {
 }
 
 /// Returns the system catalog, or fails if the cluster cannot be closed to clients now.
-pub(super) fn fit_catalog(nodes: &mut Nodes<'_>, topology: &Topology) -> Result<Catalog> {
-    if !Rule::Standby.holds_at(topology.level) {
-        return Err("the cluster has not finished its upgrade: upgrade all nodes first".into());
-    }
+pub(super) fn fit_catalog(nodes: &mut Nodes<'_>) -> Result<Catalog> {
     let catalog =
         Some(nodes.put_rows(&[])?).filter(|catalog| !catalog.rows().contains_key(RESTORING_ROW));
     catalog

@@ -105,7 +105,6 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
-            # This is --host. 0.4.0 refuses the flag and ignores the variable, so the image can go back to it.
             - name: KVORUM_HOST
               valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
             {{- if $nodes.zones }}

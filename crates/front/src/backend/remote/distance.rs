@@ -3,8 +3,6 @@
 //! A busy node answers late too, so a link counts as far only after many probes. The first quick answer ends
 //! the probing for the life of the link.
 
-use kvorum_kv::Rule;
-
 use super::Remote;
 use super::link::Awaited;
 use crate::env::Env;
@@ -38,7 +36,6 @@ impl Remote {
         let link = &mut self[index];
         let distance = link.distance;
         if !distance.is_near
-            && Rule::Epochs.holds_at(env.level)
             && env.now_tick >= distance.next_probe_tick
             && link.is_usable(env.now_tick)
         {

@@ -1,5 +1,6 @@
 //! The life cycle of a link at the connecting end: its handshake, its replies and pushes, and its end.
 
+use kvorum_kv::{LEVEL_FIRST, LEVEL_FLOOR};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::answer::Elements;
 
@@ -54,7 +55,7 @@ impl Remote {
         link.put_text(&args, Awaited::Challenge, env.now_tick);
     }
 
-    /// Sends HELLO and CLIENT SETNAME. `gives_password` adds AUTH, which nodes of the first release need.
+    /// Sends HELLO and CLIENT SETNAME. `gives_password` adds AUTH, which checks the password.
     fn introduce(&mut self, env: &Env, index: u32, gives_password: bool) {
         let name = wire::LINK_NAMES[usize::from(env.is_router())];
         let link = self.touch(index);
@@ -67,9 +68,9 @@ impl Remote {
         link.put_text(&["CLIENT", "SETNAME", name], Awaited::Nobody, env.now_tick);
     }
 
-    /// Sends the request that turns a connection into a link, with proof of the cluster's secret if the node
-    /// has sent a `challenge`. Nodes of kvorum's first release send none.
-    fn open(&mut self, env: &Env, index: u32, challenge: Option<&[u8]>) {
+    /// Sends the request that turns a connection into a link, with proof of the cluster's secret if this
+    /// process has it.
+    fn open(&mut self, env: &Env, index: u32, challenge: &[u8]) {
         let port = env.is_router().then(|| env.config.http_port.to_string());
         // A router may get the new secret before the nodes do, so alternate keys after each failure.
         let keys = env.config.links;
@@ -77,8 +78,7 @@ impl Remote {
             .other
             .filter(|_| self[index].failures % 2 == 1)
             .or(keys.key);
-        let provable = key.zip(challenge);
-        let proof = provable.map(|(key, challenge)| proof(&key, challenge));
+        let proof = key.map(|key| proof(&key, challenge));
         // The pub/sub link needs no request numbers to match replies, since the node answers it by pushes.
         let is_numbered = proof.is_some() && index >= SUBSCRIPTION_LINKS;
         let mut args: Vec<&[u8]> = match &proof {
@@ -88,8 +88,7 @@ impl Remote {
         };
         args.extend(port.as_ref().map(String::as_bytes));
         let link = self.touch(index);
-        link.key = provable.map(|(key, _)| key);
-        link.challenge = challenge.unwrap_or_default().to_vec();
+        (link.key, link.challenge) = (key, challenge.to_vec());
         let awaited = Awaited::Opening { is_numbered };
         link.put(args.into_iter(), awaited, env.now_tick);
     }
@@ -176,10 +175,12 @@ impl Remote {
             Awaited::Hello | Awaited::Opening { .. } if is_error => {
                 return Err(self.refused(env, index, text()));
             }
-            Awaited::Challenge => match (Elements::new(reply).text(), link.login_error.clone()) {
-                (None, Some(why)) => return Err(self.refused(env, index, why)),
-                (challenge, _) => self.open(env, index, challenge),
-            },
+            Awaited::Challenge => {
+                let why = link.login_error.clone();
+                let refused = || self.refused(env, index, why.unwrap_or_else(text));
+                let challenge = Elements::new(reply).text().ok_or_else(refused)?;
+                self.open(env, index, challenge);
+            }
             Awaited::Opening { is_numbered } => {
                 (link.is_numbered, link.tag) = (is_numbered, integer().map(|_| Tag::Done));
                 return self.opened(env, index).map(|()| Received::Opened);
@@ -210,6 +211,14 @@ impl Remote {
     }
 
     fn opened(&mut self, env: &mut Env, index: u32) -> Result<(), String> {
+        // A node of the previous release reports the first level until it has loaded a replica.
+        let level = self[index].level;
+        if env.is_router() && level < LEVEL_FLOOR && level != LEVEL_FIRST {
+            let why = format!(
+                "its cluster is too old for this router, and must be upgraded to 0.{LEVEL_FLOOR}.0 first"
+            );
+            return Err(self.refused(env, index, why));
+        }
         match self[index].login_error.take() {
             // The node refused the password that this router was started with. Close the connection, or the
             // router would go on accepting that wrong password from its own clients.
@@ -221,7 +230,7 @@ impl Remote {
         }
         (self[index].state, self[index].failures) = (State::Up, 0);
         self.was_reached = true;
-        self.follow_rules(env);
+        self.follow_level(env);
         Ok(())
     }
 
@@ -275,27 +284,28 @@ impl Remote {
                 env.pause.receive(elements.integer()?.try_into().ok()?);
                 Received::Nothing
             }
-            kind @ (wire::BURSTS | wire::LARGE_VALUES | wire::LEVEL | wire::EXPECTED_LEVEL) => {
+            kind @ (wire::LEVEL | wire::EXPECTED_LEVEL) => {
                 let (link, number) = (&mut self[index], elements.integer()?.try_into().ok()?);
                 match kind {
-                    wire::BURSTS => link.takes_bursts = number == 1,
-                    wire::LARGE_VALUES => link.takes_large_values = number == 1,
                     wire::LEVEL => link.level = number,
                     _ => link.expected_level = number,
                 }
-                self.follow_rules(env);
+                self.follow_level(env);
                 Received::Nothing
             }
+            kind if wire::ABILITIES.contains(&kind) => Received::Nothing,
             arg => Received::Published(arg, elements),
         })
     }
 
-    /// At a router: enables each cluster feature as soon as one node reports that the cluster has it.
-    fn follow_rules(&self, env: &mut Env) {
+    /// At a router: adopts a higher feature level as soon as one node reports it.
+    fn follow_level(&self, env: &mut Env) {
         if env.is_router() {
-            env.is_upgrading = !self.links.iter().any(|link| link.takes_bursts);
-            env.lacks_large_values = !self.links.iter().any(|link| link.takes_large_values);
-            env.level = self.links.iter().map(|link| link.level).fold(0, u32::max);
+            env.level = self
+                .links
+                .iter()
+                .map(|link| link.level)
+                .fold(LEVEL_FLOOR, u32::max);
             // A node that has just started may not have heard of an older one, which reports no expectation.
             let told = self
                 .links

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use kvorum_base::texts::SentTexts;
 use kvorum_kv::search::is_shard_search;
 use kvorum_kv::validation::PauseRequest;
-use kvorum_kv::{Keys, Rule, Run, Spec, is_about_all};
+use kvorum_kv::{Keys, Run, Spec, is_about_all};
 use kvorum_resp::request::put_request;
 use kvorum_resp::{Args, OutBuf, Version};
 
@@ -94,14 +94,12 @@ pub(crate) struct Link {
     /// The requests that wait for the link to be up or to have capacity.
     pub(crate) backlog: VecDeque<Ticket>,
     pub(super) is_numbered: bool,
-    pub(super) takes_bursts: bool,
-    pub(super) takes_large_values: bool,
     /// The cluster's feature level (which features all nodes support), as this link's node has reported it.
     pub(super) level: u32,
     /// The node's [`Env::expected_level`].
     pub(super) expected_level: u32,
     pub(super) distance: Distance,
-    /// The Raft groups that this link's node leads; `None` if its version is older than 0.3.0.
+    /// The Raft groups that this link's node leads; `None` until it has reported them.
     pub(crate) led: Option<Vec<Led>>,
     /// The error with which the node refused the password. Proving the cluster's secret may still succeed.
     pub(super) login_error: Option<String>,
@@ -201,16 +199,7 @@ impl Link {
         awaited: Awaited,
         env: &Env,
     ) {
-        let level = if env.is_router() {
-            self.level
-        } else {
-            env.level
-        };
-
-        let short = Rule::TextsOnce
-            .holds_at(level)
-            .then(|| shorten(args.clone(), spec, request, &mut self.texts, self.sent.len));
-        match short.flatten() {
+        match shorten(args.clone(), spec, request, &mut self.texts, self.sent.len) {
             Some(short) => self.put([SHORT, &short].into_iter(), awaited, env.now_tick),
             None => self.put(args, awaited, env.now_tick),
         }

@@ -10,9 +10,8 @@
 //! When a link breaks, byte counts show which requests are in doubt: a request whose last byte the socket did
 //! not accept has not run.
 //!
-//! Links use the port for cluster clients and not the peers' port, because a node of the first release drops
-//! a whole peer frame for one unknown message. A front end that proves the cluster's secret gets a numbered
-//! link. A link to a node of the first release, or from a router without the secret, has only the password.
+//! A front end that proves the cluster's secret gets a numbered link. A router without the secret has only
+//! the password.
 
 mod distance;
 mod leaders;

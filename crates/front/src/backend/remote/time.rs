@@ -5,7 +5,7 @@
 //! correct wall clock lies between them and counts unchanged. A wrong one is off by one frame's delay at
 //! most.
 //!
-//! A node that does not know a majority's clocks replies null, and one before 0.6.0 an error.
+//! A node that does not know a majority's clocks replies null.
 
 use kvorum_base::UnixMillis;
 

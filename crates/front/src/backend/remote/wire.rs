@@ -24,7 +24,7 @@
 //! KVORUM.LINK STANDBY|HANDOVER|RESUME [bytes]  -> OK; moves subscriptions: see `pubsub/handover.rs`
 //! KVORUM.LINK GAP gap                          -> OK; closes subscribers: see `pubsub/gaps.rs`
 //! KVORUM.AWAIT number [command ... | STILL]    -> a waiter's attempt, a check of it, or its removal
-//! KVORUM.AWAIT number POST command ...         -> joins the wait queue of its key, without an attempt
+//! KVORUM.AWAIT number POST command ...         -> joins the wait queue of its key; from the previous release
 //! KVORUM.AWAIT number LOOK command ...         -> joins a shard's wait queues: see `backend/probe.rs`
 //! ```
 //!
@@ -32,7 +32,7 @@
 //!
 //! A numbered link that has requested it is *tagged*, and its handshake ends with the reply 1. On such a link
 //! a push with a [`Tag`] precedes each answer whose outcome is refused or unknown. Any link that has asked
-//! learns which groups the node leads. That push implies support for ids, COPIES and CLIENTS.
+//! learns which groups the node leads.
 
 use bytes::Bytes;
 use kvorum_base::slot::SLOT_COUNT;
@@ -71,20 +71,18 @@ pub(crate) const MOVED: &[u8] = b"kvorum.moved";
 pub(crate) const LEADS: &[u8] = b"kvorum.leads";
 /// The types of pushes to routers. `MEMBERS`: all nodes' addresses. `CLIENTS`: a command such as CLIENT LIST
 /// to run. `CATALOG`: users, settings and indexes. `RANGES`: the key ranges. `BUSY`: postpone request
-/// deadlines. `BURSTS`, `LARGE_VALUES`: whether the cluster supports batches and large values. `LEVEL`: its
-/// feature level. `EXPECTED_LEVEL`: the level that it has or is about to have.
+/// deadlines. `LEVEL`: the cluster's feature level. `EXPECTED_LEVEL`: the one that it is about to have.
 pub(crate) const MEMBERS: &[u8] = b"kvorum.members";
 pub(crate) const CLIENTS: &[u8] = b"kvorum.clients";
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
 pub(crate) const RANGES: &[u8] = b"kvorum.ranges";
 pub(crate) const BUSY: &[u8] = b"kvorum.busy";
-pub(crate) const BURSTS: &[u8] = b"kvorum.bursts";
-pub(crate) const LARGE_VALUES: &[u8] = b"kvorum.large";
 pub(crate) const LEVEL: &[u8] = b"kvorum.level";
 pub(crate) const EXPECTED_LEVEL: &[u8] = b"kvorum.expected";
+/// Pushes of the number 1, without which a router of the previous release sends no bursts or large values.
+pub(crate) const ABILITIES: [&[u8]; 2] = [b"kvorum.bursts", b"kvorum.large"];
 
-/// A push with host names, each with the IP address at which the node has a link to that peer. Versions
-/// before 0.6.0 ignore it.
+/// A push with host names, each with the IP address at which the node has a link to that peer.
 pub(crate) const HOSTS: &[u8] = b"kvorum.hosts";
 
 /// Whether a request was done, was refused, or has an unknown outcome. It is encoded as one byte for the

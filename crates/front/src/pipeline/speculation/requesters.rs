@@ -3,7 +3,7 @@
 //! - *A pipeline* speculates if its whole next burst might only read. So the burst keeps its position among
 //!   the connection's writes, and a pipeline that needs a log entry anyway gets only one.
 //! - *A link* brings the speculations of a router, or of a node that lacks the replica of the first key. They
-//!   are never forwarded twice. A node before level 5 refuses them, which counts as a write.
+//!   are never forwarded twice.
 //! - *A cluster client* has no queue, so only a request that is alone on its connection speculates.
 //!
 //! ```text
@@ -124,9 +124,6 @@ impl Pipelines {
         groups: &dyn Groups,
     ) -> bool {
         let queue = &mut self.queues[id];
-        if cx.env.is_upgrading {
-            return false;
-        }
         let (mut count, mut cost, mut admitted) = (0, 0, Vec::new());
         let (is_lone, leads_apart) = (queue.members.len() == 1, queue.members[0].role.is_none());
         for member in queue.members.iter_mut().take(queue.window) {

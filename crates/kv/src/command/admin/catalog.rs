@@ -13,14 +13,10 @@
 //!
 //! PUT changes the rows of users, settings, indexes and backups if each has its expected value
 //! (compare-and-swap). An empty value stands for no row. INSTALL follows if apply depends on one of the rows.
-//! A PUT of an index with FILTER ends with the empty row [`NEEDS_FILTERS`], and one with synonyms with
-//! [`NEEDS_SYNONYMS`].
 
 use bytes::Bytes;
 use kvorum_keyspace::Rule;
-use kvorum_keyspace::catalog::{
-    BACKUP_ROW, Catalog, DICTIONARY_ROW, INDEX_ROW, SWITCHING_ROW, is_of_front_ends,
-};
+use kvorum_keyspace::catalog::{BACKUP_ROW, Catalog, SWITCHING_ROW, is_of_front_ends};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::command::admin::sweep::{self, Sweeping};
@@ -30,7 +26,7 @@ use crate::encode::{Encoder, as_it_is};
 use crate::limits::CATALOG_AHEAD_MS_MAX;
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{Flags, Group, NodeCommand, Run, Spec, Traits};
-use crate::state::{Keyspace, rows};
+use crate::state::Keyspace;
 
 const CHANGE: u16 = 325;
 const INSTALL: u16 = 326;
@@ -39,11 +35,8 @@ const PUT: u16 = 327;
 const AGAIN: &[u8] = b"AGAIN";
 const TOO_LARGE: &str =
     "ERR users, settings and libraries together have at most 2 MiB; nothing was changed";
-/// A dummy metadata row, sent along with a search index definition that has a FILTER. It is never stored.
-/// Release 0.4.0 refuses any change with this row, and so never stores a FILTER that it cannot read.
-const NEEDS_FILTERS: &[u8] = b"?filters";
-/// A marker row that is sent with synonyms, so that release 0.5.0, which cannot read them, refuses them.
-const NEEDS_SYNONYMS: &[u8] = b"?synonyms";
+/// Empty rows that a front end of the previous release adds to the PUT of an index. They are never stored.
+const MARKER_ROWS: [&[u8]; 2] = [b"?filters", b"?synonyms"];
 const NO_CATALOG: Refusal = fixed("ERR this is no catalog, or one of a time that is far ahead");
 
 /// Describes where the slot arguments of KVORUM.CATALOG INSTALL are.
@@ -82,15 +75,6 @@ const CATALOG: &[Spec] = &[
     Spec::shard_write(PUT, "kvorum.catalog|put", -2, resolve_put, apply_put)
         .flags(Flags::ADMIN)
         .needs(Rule::Users)
-        .options_known(|spec, level, args| {
-            let is_known = |name: &[u8]| match name {
-                [INDEX_ROW, ..] => Rule::Documents.holds_at(level),
-                NEEDS_FILTERS => Rule::IndexFilters.holds_at(level),
-                [DICTIONARY_ROW, ..] | NEEDS_SYNONYMS => Rule::Synonyms.holds_at(level),
-                _ => true,
-            };
-            spec.is_known_at(level) && args.iter().skip(2).step_by(3).all(is_known)
-        })
         .traits(Traits::GRANTS_RIGHTS)
         .docs(Group::Kvorum, "kvorum")
         .summary("For front ends: changes users and settings at the shard manager."),
@@ -129,18 +113,7 @@ pub fn change_of_catalog(args: Args<'_>, may_come_again: bool) -> ArgsBuf {
 #[must_use]
 pub fn putting(rows: &[[Vec<u8>; 3]]) -> ArgsBuf {
     let head = [&b"KVORUM.CATALOG"[..], b"PUT"].into_iter();
-    let adds_filter = rows.iter().any(|[name, before, after]| {
-        name.starts_with(&[INDEX_ROW])
-            && before != after
-            && rows::definition_in(after).is_some_and(|index| index.has_filter())
-    });
-    let has_synonyms = rows.iter().any(|[name, _, after]| {
-        name.starts_with(&[INDEX_ROW]) && !rows::synonyms_in(after).is_empty()
-    });
-    let last = [(adds_filter, NEEDS_FILTERS), (has_synonyms, NEEDS_SYNONYMS)]
-        .map(|(is_needed, name)| is_needed.then_some([name, b"", b""]));
     head.chain(rows.iter().flatten().map(Vec::as_slice))
-        .chain(last.into_iter().flatten().flatten())
         .collect()
 }
 
@@ -178,7 +151,7 @@ fn apply_change(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
 fn resolve_put(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let rows = args.skip(2);
     let may_be_put = |at| match rows.get(at) {
-        NEEDS_FILTERS | NEEDS_SYNONYMS => rows.get(at + 2).is_empty(),
+        name if MARKER_ROWS.contains(&name) => rows.get(at + 2).is_empty(),
         name => is_of_front_ends(name) || name.starts_with(&[BACKUP_ROW]),
     };
     if !rows.len().is_multiple_of(3) || !(0..rows.len()).step_by(3).all(may_be_put) {
@@ -223,36 +196,4 @@ fn apply_install(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     keyspace.take_catalog(args.get(1));
     sweep::covers(&sweep::logged_slots(args), replies);
     replies.ok();
-}
-
-#[cfg(test)]
-mod tests {
-    use kvorum_search::{Definition, Synonyms};
-
-    use super::*;
-
-    #[test]
-    fn a_filter_waits_for_its_level() {
-        for (line, level_min) in [("i SCHEMA n TAG", 4), ("i FILTER @n SCHEMA n TAG", 5)] {
-            let argv = Vec::from_iter(line.split(' ').map(str::as_bytes));
-            let row = rows::of_definition(&Definition::parse(&argv).expect("a definition"));
-            let request = putting(&[[b"ii".to_vec(), Vec::new(), row]]);
-            let (args, spec) = (request.as_args(), &CATALOG[2]);
-            let is_known =
-                |level: &u32| spec.options_known.is_some_and(|it| it(spec, *level, args));
-            assert_eq!((1..=5).find(is_known), Some(level_min), "{line}");
-        }
-    }
-
-    #[test]
-    fn synonyms_and_dictionaries_wait_for_their_level() {
-        let index = Definition::parse(&[b"i", b"SCHEMA", b"t", b"TEXT"]).expect("a definition");
-        let synonyms = Synonyms::default().with_words(b"g", &[b"a"]);
-        let row = rows::of_definition(&index.with_synonyms(synonyms.expect("synonyms")));
-        for (name, row) in [(b"ii", row), (b"dd", b"\x01a".to_vec())] {
-            let request = putting(&[[name.to_vec(), Vec::new(), row]]);
-            let is_known = |level| CATALOG[2].knows_options(level, request.as_args());
-            assert_eq!([5, 6].map(is_known), [false, true]);
-        }
-    }
 }

@@ -17,7 +17,7 @@
 
 use kvorum_base::SlotSet;
 use kvorum_base::name::by_sign;
-use kvorum_keyspace::{Reach, Rule};
+use kvorum_keyspace::{Feature, Reach};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -35,7 +35,7 @@ const NOT_ROUTED: Refusal = fixed("ERR only a front end can flush all shards; se
 pub(crate) const SPECS: &[Spec] = &[Spec::shard_write(FLUSH, "kvorum.flush", -2, resolve, apply)
     .flags(Flags::ADMIN)
     .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
-    .needs(Rule::AtomicOverShards)
+    .needs_feature(Feature::AtomicOverShards)
     .docs(Group::Kvorum, "kvorum")
     .summary("For front ends: removes the keys of one database, or of all, in all shards at once.")
     .complexity("O(N) in the number of keys, or of slots if there are no other keys")];

@@ -18,7 +18,7 @@
 use kvorum_base::Index;
 use kvorum_base::cursor::put_block;
 use kvorum_base::name::name_of;
-use kvorum_keyspace::{Point, Rule, Validity};
+use kvorum_keyspace::{Feature, Point, Validity};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 use kvorum_search::blocks_in;
@@ -40,7 +40,7 @@ pub(super) const DRAINING: Sweeping = of_slots(DRAIN, 3, 1);
 pub(super) const HOLDING: Sweeping = of_slots(HOLD, 3, 1);
 
 pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.validate", STEPS)
-    .needs(Rule::AtomicOverShards)
+    .needs_feature(Feature::AtomicOverShards)
     .docs(Group::Kvorum, "kvorum")
     .summary("Commands that make a count, a listing or a search atomic over shards.")];
 
@@ -59,7 +59,7 @@ const fn step(operation: u16, name: &'static str) -> Spec {
         reply(keyspace, args, true, replies);
     })
     .flags(Flags::ADMIN)
-    .needs(Rule::AtomicOverShards)
+    .needs_feature(Feature::AtomicOverShards)
     .docs(Group::Kvorum, "kvorum")
 }
 

@@ -140,7 +140,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Refuses a transaction that contains a keyspace-wide command, such as KEYS. Used where a transaction
-    /// cannot span shards: for a cluster client, and at feature levels before [`Rule::Loans`].
+    /// cannot span shards: that of a cluster client.
     pub fn check_keyed(&self) -> Result<(), Refusal> {
         let mut specs = self.commands().filter_map(table::of_request);
         specs

@@ -13,10 +13,10 @@
 //! that forges its own gets a Lua error, or has fewer permissions.
 //!
 //! The flags ask for the keys that the script reads. An unrestricted caller then carries permissions that
-//! allow everything, since a shard ignores the flags before [`Rule::TrackedScriptReads`].
+//! allow everything, since a shard ignores the flags before [`Feature::TrackedScriptReads`].
 
 use kvorum_base::cursor::{Reader, put_block, put_varint};
-use kvorum_keyspace::Rule;
+use kvorum_keyspace::Feature;
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::commands::{Commands, LASTING_BYTES};
@@ -49,7 +49,7 @@ impl Caller {
         let user = reader.block("user").unwrap_or_default().to_vec();
         let count = reader.varint("selectors").unwrap_or(0);
         let selectors: Option<_> = (0..count).map(|_| read_selector(&mut reader)).collect();
-        let flags = match selectors.is_some() && Rule::TrackedScriptReads.holds_at(level) {
+        let flags = match selectors.is_some() && Feature::TrackedScriptReads.is_on_at(level) {
             true => reader.u8("flags").unwrap_or(0),
             false => 0,
         };

@@ -9,7 +9,7 @@ use kvorum_base::containment::{FAILED, contained};
 use kvorum_base::name::{key_of, name_of};
 use kvorum_base::{SlotSet, UnixMillis};
 use kvorum_keyspace::loans::Name;
-use kvorum_keyspace::{KeysAt, Position, Rule, Validity};
+use kvorum_keyspace::{KeysAt, Position, Validity};
 use kvorum_resp::{Args, Replies};
 use kvorum_search::ShardSearch;
 
@@ -138,10 +138,6 @@ impl Pass {
         let room = (keyspace.own_headroom().step_bytes / 2).max(HEADROOM_BYTES_MIN);
         search.limit_memory(usize::try_from(room).unwrap_or(usize::MAX));
         search.set_building(!unindexed.is_empty());
-        // All shards must read JSON numbers alike, so treat them as text until every node is upgraded.
-        if !keyspace.follows(Rule::IndexFilters) {
-            search.keep_json_as_text();
-        }
         dirty.retain(|name| indexed.contains(keyspace.slot_of(name)));
         Ok(Self {
             search,

@@ -64,7 +64,6 @@ const fn store<const OPERATION: u16>(name: &'static str) -> Spec {
         .first_key(&["OW", "update"])
         .complexity(ALL_MEMBERS)
         .clock(Clock::Unused)
-        .options_known(|_, level, args| are_options_known(level, args.skip(2)))
         .traits(Traits::ONLY_DEL_EVENT)
 }
 
@@ -72,17 +71,8 @@ const fn combine(operation: u16, name: &'static str, run: Read) -> Spec {
     Spec::read(operation, name, -3, run)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, READ_ACCESS)
-        .options_known(|_, level, args| are_options_known(level, args.skip(1)))
         .complexity(ALL_MEMBERS)
         .clock(Clock::Unused)
-}
-
-/// Returns true if a feature level supports the options after the keys.
-fn are_options_known(level: u32, args: Args<'_>) -> bool {
-    let options = keys_of(args, ZUNION).map_or(args.len(), |keys| 1 + keys.len());
-    let is = |at: usize, arg: &[u8]| args.get(at).eq_ignore_ascii_case(arg);
-    Rule::CommandsOf88.holds_at(level)
-        || !(options + 1..args.len()).any(|at| is(at - 1, b"aggregate") && is(at, b"count"))
 }
 
 /// Returns a command's name, for the error "at least 1 input key is needed".

@@ -3,7 +3,7 @@
 //! A group *refers* to an entry that is pending in it, or that it has not read yet.
 
 use kvorum_keyspace::collection::stream::{Group, Id, StreamEdit, StreamRef};
-use kvorum_keyspace::{KeyAccess, Located, Rule};
+use kvorum_keyspace::{Feature, KeyAccess, Located};
 use kvorum_resp::{ArgCursor, Args, Keyword, Replies};
 
 use super::ids::parse_ids;
@@ -138,7 +138,9 @@ impl Trimming {
 
     /// Runs the remaining rounds, and returns the number of removed entries.
     pub(super) fn finish(mut self, keyspace: &mut KeyAccess, at: Located<'_>) -> u64 {
-        while self.rest.is_some() && keyspace.follows(Rule::WholeStreamReads) && keyspace.affords(0)
+        while self.rest.is_some()
+            && keyspace.has_feature(Feature::WholeStreamReads)
+            && keyspace.affords(0)
         {
             edit(keyspace, at, |stream| self.run_round(stream));
         }

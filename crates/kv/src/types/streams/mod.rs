@@ -9,7 +9,7 @@
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Id, Request, StreamEdit, StreamRef};
-use kvorum_keyspace::{KeyAccess, Located, Rule};
+use kvorum_keyspace::{Feature, KeyAccess, Located};
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
@@ -91,7 +91,6 @@ const SPECS: &[Spec] = &[
         .access_notes("UPDATE instead of INSERT because of the optional trimming feature")
         .tips(ANY_OUTPUT)
         .clock(Clock::Used)
-        .options_known(Spec::resolves_at)
         .event(Event::Own)
         .docs(Group::Stream, "5.0.0")
         .summary("Appends an entry to a stream.")
@@ -108,7 +107,6 @@ const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RW", "delete"])
         .tips(ANY_OUTPUT)
         .clock(Clock::Used)
-        .options_known(Spec::resolves_at)
         .docs(Group::Stream, "5.0.0")
         .summary("Removes the oldest entries of a stream.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
@@ -157,7 +155,7 @@ const SPECS: &[Spec] = &[
     .complexity(OF_PART),
 ];
 
-/// The remaining reply budget of a request, which is unlimited under [`Rule::WholeStreamReads`]. The first
+/// The remaining reply budget of a request, which is unlimited under [`Feature::WholeStreamReads`]. The first
 /// entry always fits, however long it is.
 #[derive(Clone, Copy, Debug)]
 struct Room {
@@ -167,7 +165,7 @@ struct Room {
 
 impl Room {
     fn at(level: u32) -> Self {
-        let (entries, bytes) = match Rule::WholeStreamReads.holds_at(level) {
+        let (entries, bytes) = match Feature::WholeStreamReads.is_on_at(level) {
             true => (u64::MAX, u64::MAX),
             false => (STREAM_ENTRIES_AT_ONCE, STREAM_BYTES_AT_ONCE),
         };
@@ -191,7 +189,7 @@ impl Room {
 /// if that takes too long for the event loop, the request is rolled back.
 fn check_limits(keyspace: &KeyAccess, entries: u64) -> Done {
     let units = entries.saturating_mul(LOOKUP_UNITS);
-    let may_go_on = !keyspace.follows(Rule::WholeStreamReads)
+    let may_go_on = !keyspace.has_feature(Feature::WholeStreamReads)
         || keyspace.affords(units)
             && keyspace.has_time_for(units.saturating_mul(LOOKUPS_PER_ENTRY_MAX))
             && keyspace.has_room_for(entries.saturating_mul(LISTED_ELEMENT_BYTES));

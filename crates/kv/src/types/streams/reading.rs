@@ -82,7 +82,6 @@ pub(super) const SPECS: &[Spec] = &[
     .keys(Keys::Streams { from: 4 }, READ_ACCESS)
     .clock(Clock::Used)
     .split(Split::Streams)
-    .options_known(Spec::resolves_at)
     .event(Event::Own)
     .docs(Page::Stream, "5.0.0")
     .summary(

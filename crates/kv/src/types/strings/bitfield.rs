@@ -30,7 +30,6 @@ pub(super) const SPECS: &[Spec] = &[
         .access_notes("This command allows both access and modification of the key")
         .clock(Clock::Unused)
         .cost(|_| Cost::Anything)
-        .options_known(Spec::resolves_at)
         .less_access(|args| only_gets(args).then_some(&["RO", "access"]))
         .event(Event::Named("setbit"))
         .docs(Group::Bitmap, "3.2.0")

@@ -26,7 +26,6 @@ pub(super) const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RW", "access", "update"])
         .clock(Clock::Unused)
         .cost(|args| Cost::of_offset(number(args.get(1)) / 8))
-        .options_known(Spec::resolves_at)
         .docs(Group::Bitmap, "2.2.0")
         .summary("Sets a bit of a string, and returns its old value."),
     Spec::read(GETBIT, "getbit", 3, getbit)
@@ -54,7 +53,6 @@ pub(super) const SPECS: &[Spec] = &[
         .keys(TARGET_AND_SOURCES, &["RO", "access"])
         .first_key(&["OW", "update"])
         .clock(Clock::Unused)
-        .options_known(Spec::resolves_at)
         .event(Event::Named("set"))
         .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::Bitmap, "2.6.0")

@@ -6,7 +6,7 @@
 //! finds.
 
 use bytes::Bytes;
-use kvorum_keyspace::KeyAccess;
+use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::{Args, Replies};
 
 use crate::limits::LCS_TABLE_BYTES_MAX;
@@ -93,9 +93,6 @@ struct Run {
     len: usize,
 }
 
-/// Below this feature level, an LCS table that is too large rolls the whole request back.
-const LEVEL_LCS_ERROR: u32 = 4;
-
 /// The estimated nanoseconds to fill one cell of the LCS table, or to backtrack one step through it.
 const UNITS_PER_PAIR: u64 = 2;
 
@@ -116,7 +113,7 @@ impl Table {
             );
             // As in Redis, a script or transaction goes on after this error. At older feature levels it
             // aborts.
-            return Err(match keyspace.level() >= LEVEL_LCS_ERROR {
+            return Err(match keyspace.follows(Rule::LcsRefuses) {
                 true => refusal,
                 false => refusal.stopping(keyspace),
             });

@@ -65,7 +65,6 @@ const SPECS: &[Spec] = &[
         })
         .reads_values(reads_old)
         .overwrites(|args| args.len() == 3 && args.get(2).is_empty())
-        .options_known(|spec, level, args| args.len() == 3 || spec.resolves_at(level, args))
         .less_access(|args| (!has_arg(args, 3, b"get")).then_some(&["OW", "update"]))
         .docs(Group::String, "1.0.0")
         .summary("Sets a key to a string, replacing a value of any type."),

@@ -11,7 +11,7 @@ use std::time::Instant;
 use crate::clients::libraries::{converse, node_js_with, python_alone};
 use crate::packages::python_with;
 use crate::requests::routers::Router;
-use crate::support::nodes::{Node, cluster_of, primary, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of, primary};
 use crate::support::process::{TIMEOUT, TempDir};
 use crate::support::retry::eventually;
 use crate::topology::moves::{layout, orders};
@@ -21,7 +21,6 @@ use crate::topology::moves::{layout, orders};
 fn runs(scripts: &[&str], program: &Command) {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     let router = Router::start(&dir, &nodes, &[]);
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/programs");
     for port in [nodes[0].redis_port(), router.port] {

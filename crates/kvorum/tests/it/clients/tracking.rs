@@ -10,7 +10,7 @@ use std::process::Command;
 use crate::clients::libraries::{converse, node_js_with, python, with_script};
 use crate::differential::start_redis;
 use crate::requests::one_view::{cluster, say};
-use crate::support::nodes::{Node, cluster_of, primary, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of, primary};
 use crate::support::process::{TempDir, free_port, wait_for};
 use crate::support::resp::{Client, Reply, ok, request};
 use crate::support::shared::{SharedCluster, on_shared_cluster};
@@ -206,7 +206,6 @@ fn bundles_moves_failovers_and_restarts_invalidate_keys_by_name() {
 fn cache_stays_fresh(mut script: Command) {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     let (victim, mut rounds) = (primary(&nodes), 0..);
     script.args([1, 2].map(|ahead| nodes[(victim + ahead) % 3].redis_port().to_string()));
     converse(&mut script, |line| {

@@ -78,16 +78,6 @@ impl Servers {
             wait_for("a front end that knows the cluster", || {
                 (link.query(&["DBSIZE"]) == b":0\r\n").then_some(())
             });
-            // A shard replies like Redis 7.2 once it has heard that all nodes can.
-            for key in ["a", "b", "c"] {
-                wait_for("the newest level", || {
-                    let version = link.query(&["EVAL", "return redis.REDIS_VERSION", "1", key]);
-                    Value::of(&version)
-                        .text()
-                        .starts_with(kvorum_kv::REDIS_VERSION)
-                        .then_some(())
-                });
-            }
             // The few keys are to stay in several shards.
             let node = format!("127.0.0.1:{}", port + 201);
             succeeds(&["ctl", "--cluster", &node, "together", "off"]);

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_kv::Rule;
 use kvorum_resp::ArgsBuf;
 
 use super::servers::{Link, Servers, Value};
@@ -79,10 +78,17 @@ fn is_own(name: &str) -> bool {
     name.contains('.') || is_newer(name)
 }
 
+fn is_after_7_2(since: &str) -> bool {
+    since
+        .split('.')
+        .map(|number| number.parse().unwrap_or(u32::MAX))
+        .ge([7, 3])
+}
+
 fn is_newer(name: &str) -> bool {
     let args: ArgsBuf = name.split('|').collect();
     let spec = kvorum_kv::command::table::of_request(args.as_args());
-    spec.is_some_and(|spec| matches!(spec.rule, Some(Rule::NewerCommands | Rule::CommandsOf88)))
+    spec.is_some_and(|spec| spec.level > kvorum_kv::LEVEL_FIRST && is_after_7_2(spec.since))
 }
 
 /// The same beside Redis 8, of the commands that came after 7.2.

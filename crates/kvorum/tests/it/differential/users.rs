@@ -71,7 +71,9 @@ fn filled<'a>(prng: &mut Prng, request: &'a str) -> Vec<&'a str> {
 /// A request of each command that both have, with keys or numbers for all its arguments.
 fn every_command(admin: &mut Pair, prng: &mut Prng) {
     let is_common = |spec: &&kvorum_kv::Spec| {
-        spec.subcommands.is_empty() && spec.rule.is_none() && spec.since != "kvorum"
+        spec.subcommands.is_empty()
+            && spec.level == kvorum_kv::LEVEL_FIRST
+            && spec.since != "kvorum"
     };
     for spec in table::with_subcommands().filter(is_common) {
         if !prng.chance(1, 4) {

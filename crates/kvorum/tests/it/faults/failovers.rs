@@ -10,7 +10,7 @@ use crate::clients::libraries::{converse, node_js_with};
 use crate::operations::node_states::wait_for_ctl;
 use crate::packages::python_with;
 use crate::requests::routers::Router;
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TIMEOUT, TempDir, wait_for};
 use crate::support::relay::{Network, id, others};
 use crate::support::resp::{Client, Reply, bulk, request};
@@ -33,7 +33,6 @@ impl Stage {
             )]
         };
         let nodes = cluster_of(&dir, 3, 3, relay, &[]);
-        wait_for_newest_level(&nodes);
         Self {
             router: Router::start(&dir, &nodes, &[]),
             nodes,

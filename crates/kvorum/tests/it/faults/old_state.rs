@@ -6,15 +6,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::operations::node_states::{ALL_WELL, wait_for_status};
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, kvorum, refused, succeeds, wait_for};
 use crate::support::resp::{Reply, ask, ok};
 use crate::support::retry::{eventually, eventually_idempotent};
 
 fn started(dir: &TempDir, nodes: u16) -> Vec<Node> {
-    let nodes = cluster_of(dir, nodes, nodes, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
-    nodes
+    cluster_of(dir, nodes, nodes, |_| Vec::new(), &[])
 }
 
 fn write(node: &Node, keys: std::ops::Range<usize>) {

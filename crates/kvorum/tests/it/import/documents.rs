@@ -14,7 +14,7 @@ use super::journal::{next_mark, source};
 use super::standby::{standby_of, wait_for_mark};
 use crate::requests::one_view::say;
 use crate::requests::search::built_index;
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::TempDir;
 use crate::support::resp::{Client, Reply, request};
 use crate::topology::moves::orders;
@@ -35,7 +35,6 @@ const EDITS: [&str; 6] = [
 ];
 
 fn load(from: impl AsRef<Path>, nodes: &[Node]) {
-    wait_for_newest_level(nodes);
     let (is_done, report) = import(
         from.as_ref(),
         &format!("127.0.0.1:{}", nodes[0].redis_port()),

@@ -5,7 +5,7 @@ use std::fs;
 use super::backups::{back_up, is_refused, json, name, one_node, restore};
 use super::files::text;
 use super::sources::script;
-use crate::support::nodes::{Node, wait_for_newest_level};
+use crate::support::nodes::Node;
 use crate::support::process::TempDir;
 use crate::topology::moves::orders;
 use crate::transactions::{connect, say};
@@ -14,9 +14,6 @@ use crate::transactions::{connect, say};
 fn two_clusters() -> ([TempDir; 2], [Vec<Node>; 2]) {
     let dirs = [TempDir::new(), TempDir::new()];
     let clusters = dirs.each_ref().map(|dir| one_node(dir, 3));
-    for nodes in &clusters {
-        wait_for_newest_level(nodes);
-    }
     (dirs, clusters)
 }
 

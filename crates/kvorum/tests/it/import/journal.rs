@@ -19,7 +19,7 @@ use super::backups::{fill_pages, is_refused, json, one_node, restore};
 use super::files::{everything, load_library, text};
 use super::sources::script;
 use super::{assert_same, connect, fill};
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, refused, succeeds, wait_for};
 use crate::support::resp::{Client, Reply};
 use crate::topology::moves::{orders, wait_until_settled};
@@ -48,7 +48,6 @@ pub(crate) fn source(dir: &TempDir, nodes: u16, folder: &Path, more: &[&str]) ->
         |_| flags.iter().map(|flag| (*flag).to_owned()).collect(),
         &[],
     );
-    wait_for_newest_level(&nodes);
     next_mark(&nodes);
     nodes
 }

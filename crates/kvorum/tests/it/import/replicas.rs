@@ -13,7 +13,7 @@ use super::journal::{EDITS, kill_manager, whole_transfers, with_transfers};
 use super::sources::script;
 use super::{assert_same, connect, fill};
 use crate::differential::{REDIS_8, VALKEY_9, start_redis, start_server};
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{Running, TempDir, free_port, kvorum, wait_for};
 use crate::topology::moves::{ctl, orders, wait_until_settled};
 use crate::transactions::{connect as plain, say};
@@ -42,7 +42,6 @@ pub(super) fn wait_until_said(dir: &TempDir, wanted: &str) {
 fn redis_and_valkey_follow_through_a_failover_and_a_move_and_end_equal() {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     let ports = Vec::from_iter(nodes.iter().map(Node::redis_port));
     fill(&mut connect(ports[0]));
     fill_pages(&mut connect(ports[0]));

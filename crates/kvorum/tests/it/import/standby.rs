@@ -20,7 +20,7 @@ use super::sources::script;
 use super::{assert_same, connect, fill};
 use crate::operations::metrics::{figure, page};
 use crate::s3::Server;
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, kvorum, wait_for};
 use crate::topology::moves::{ctl, orders, wait_until_settled};
 use crate::transactions::{connect as plain, say};
@@ -30,7 +30,6 @@ const RESTORER: &str = "kvorum-restore";
 
 pub(super) fn standby_of(dir: &TempDir, nodes: u16, folder: &Path) -> Vec<Node> {
     let nodes = cluster_of(dir, nodes, 2, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     orders(
         &nodes,
         &["standby", "follow", "--wait", "--from", text(folder)],
@@ -255,7 +254,6 @@ fn a_standby_without_a_whole_copy_is_not_promoted() {
         drop(fs::remove_file(backup.unwrap().path().join("2.rdb")));
     }
     let standby = cluster_of(&other_dir, 1, 1, |_| Vec::new(), &[]);
-    wait_for_newest_level(&standby);
     assert!(
         is_refused(
             &standby,
@@ -287,7 +285,6 @@ fn a_standby_follows_a_bucket_and_outlives_it() {
         assert!(output.status.success(), "{args:?}: {output:?}");
     };
     let port = nodes[0].redis_port();
-    wait_for_newest_level(&standby);
     next_mark(&nodes);
     run(&standby, &["standby", "follow"]);
     with_transfers(&[port], || write_large_batch(port));

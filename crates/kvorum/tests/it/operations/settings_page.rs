@@ -45,7 +45,7 @@ CONFIG SET maxmemory 8gb
 CONFIG SET maxmemory default
 ```
 
-The command needs the shard manager, and works once no node runs 0.1.0. It reads sizes as Redis does: `1kb`
+The command needs the shard manager. It reads sizes as Redis does: `1kb`
 is 1,024 bytes and `1k` is 1,000. The cluster places new replicas by `--max-memory`, not by `maxmemory`.
 
 Other processes follow a change within a second. The reply to a change of `maxmemory`, `local-reads`,

@@ -3,9 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
+use kvorum_kv::LEVEL_FLOOR;
+
 use super::fixtures::{self, BALLAST, BALLAST_BYTES, LOANS, MOVED_SLOTS};
 use crate::operations::node_states::wait_for_status;
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of, wait_for_release_level};
 use crate::support::process::{TempDir, free_port, succeeds, wait_for};
 use crate::support::resp::bulk;
 use crate::support::retry::eventually;
@@ -171,7 +173,7 @@ fn with_key(request: &str, key: usize) -> String {
         .replace("}@", &format!("}}key{key}"))
 }
 
-fn check_all(node: &Node, level: usize) {
+pub(super) fn check_all(node: &Node, level: usize) {
     let (port, ballast) = (node.redis_port(), bulk(&"x".repeat(BALLAST_BYTES)));
     for number in 0..BALLAST {
         let key = fixtures::ballast_key(number);
@@ -181,24 +183,36 @@ fn check_all(node: &Node, level: usize) {
     check(port, 3, level);
 }
 
-fn assert_directory_opens(level: usize) {
+/// Unpacks a fixture, and gives its two nodes free ports. Returns their directories and the first port.
+pub(super) fn directories(level: usize) -> (TempDir, [PathBuf; 2], u16) {
     let (dir, port) = (fixtures::unpacked(level), free_port(2));
     let homes = ["node-1", "node-2"].map(|name| dir.path().join(name));
     let [one, two] = homes.each_ref().map(|home| home.to_str().expect("a path"));
     let to = format!("--to=1=127.0.0.1:{port},2=127.0.0.1:{}", port + 1);
     succeeds(&["ctl", "readdress", one, two, &to, "--new-cluster"]);
+    (dir, homes, port)
+}
 
+fn assert_directory_opens(level: usize) {
+    let (_dir, [one, two], port) = directories(level);
     // Alone, node 2 can end neither its move nor its loan, so it must show them.
-    let second = Node::start(two.into(), port + 1);
+    let second = Node::start(two, port + 1);
     wait_for("the open move and loan", || {
         let status = second.status()?.status?;
         let lends = !status.groups.first()?.lent.is_empty();
         (!status.moves.is_empty() && lends == (level >= 2)).then_some(())
     });
-    let nodes = [Node::start(one.into(), port), second];
+    let nodes = [Node::start(one, port), second];
     nodes.iter().for_each(Node::wait_until_ready);
+    if level < LEVEL_FLOOR as usize {
+        for status in nodes.iter().flat_map(|node| node.status()?.status) {
+            let shards = status.groups.iter();
+            assert!(shards.clone().all(|shard| shard.level >= LEVEL_FLOOR));
+            assert!(status.counters["snapshots_stored"] >= shards.count() as u64);
+        }
+    }
     wait_until_settled(&nodes);
-    wait_for_newest_level(&nodes);
+    wait_for_release_level(&nodes);
     let (first, last) = MOVED_SLOTS;
     let layout = wait_for("a shard manager that brings slots together", || {
         layout(&nodes[0]).filter(|layout| layout.together.on.is_some())

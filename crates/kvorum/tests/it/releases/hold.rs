@@ -160,10 +160,11 @@ fn an_order_holds_an_upgrade_of_0_6_0_until_it_is_finished() {
 }
 
 #[test]
-fn a_new_cluster_ignores_the_flag_and_can_hold_its_next_upgrade() {
+fn a_new_cluster_has_the_newest_level_despite_the_flag_and_can_hold_its_next_upgrade() {
     let dir = TempDir::new();
     let nodes = cluster_with(&dir, 1, |_| vec!["--hold-upgrade".to_owned()], &[]);
-    assert_state(&upgrade(&nodes, "status"), false, LEVEL_MAX);
+    assert_state(&upgrade(&nodes, "status"), true, LEVEL_MAX);
+    assert_state(&upgrade(&nodes, "finish"), false, LEVEL_MAX);
     let said = orders(&nodes, &["upgrade", "hold"]);
     assert!(said.contains("for the next upgrade"), "{said}");
     assert_state(&upgrade(&nodes, "status"), true, LEVEL_MAX);

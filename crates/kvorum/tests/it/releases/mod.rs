@@ -2,5 +2,6 @@
 
 pub(crate) mod data;
 mod fixtures;
+mod floor;
 pub(crate) mod hold;
 pub(crate) mod upgrade;

@@ -8,7 +8,7 @@ use crate::operations::node_states::wait_for_status;
 use crate::releases::data::released;
 use crate::requests::routers::Router;
 use crate::support::load::{Load, Manner};
-use crate::support::nodes::{Node, wait_for_newest_level, wait_for_release_level};
+use crate::support::nodes::{Node, wait_for_release_level};
 use crate::support::process::{
     BUILT, TIMEOUT, TempDir, command_for, free_port, succeeds, wait_for,
 };
@@ -256,7 +256,7 @@ fn nodes_of_0_6_0_are_upgraded_one_by_one_under_load() {
     });
     under_load(&mut nodes, &ports, |nodes, load| {
         replace(&mut nodes[2], built, load);
-        wait_for_newest_level(nodes);
+        wait_for_release_level(nodes);
     });
     assert_keys_span_shards();
     wait_and_listen(&all_ports);

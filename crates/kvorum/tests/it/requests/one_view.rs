@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::requests::routers::Router;
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::Reply::{Integer, List};
 use crate::support::resp::{Client, Reply, bulk, ok};
@@ -16,7 +16,6 @@ use crate::support::shared::{SharedCluster, on_shared_cluster};
 /// Three nodes and two routers, of which one lacks the secret and was told of one node; their ports.
 pub(crate) fn cluster(dir: &TempDir) -> (Vec<Node>, [Router; 2], Vec<u16>) {
     let nodes = cluster_of(dir, 3, 3, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     let routers = [
         Router::start(dir, &nodes, &[]),
         Router::start_without_secret(dir, &nodes[..1]),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::operations::metrics::{figure, page};
 use crate::requests::routers::Router;
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, free_port, resident_bytes, succeeds, wait_for};
 use crate::support::resp::{Client, Reply, request};
 use crate::transactions::{connect, flat, say};
@@ -191,7 +191,6 @@ fn a_shard_that_is_down_fails_only_its_own_commands() {
     let mut nodes = [0, 1, 2].map(|at| Node::start(dir.path().join(at.to_string()), port + at));
     let all = nodes.each_ref().map(Node::http).join(",");
     succeeds(&["ctl", "init", "--nodes", &all, "--replicas", "1"]);
-    wait_for_newest_level(&nodes);
     nodes[2].kill();
     let replies = pipeline(
         &mut connect(nodes[0].redis_port()),

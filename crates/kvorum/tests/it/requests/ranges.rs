@@ -283,6 +283,32 @@ fn three_shards_begin_with_the_alphabet_and_an_operator_changes_that() {
     assert_eq!(say(&mut client, "SELECT 1"), "OK");
     assert!(say(&mut client, "KVORUM.RANGE a z").contains("is not ordered"));
     assert_eq!(say(&mut client, "FLUSHDB"), "OK");
+
+    // So do those of a client that has waited since before their database was ordered.
+    assert_eq!(say(&mut waiter, "SELECT 2"), "OK");
+    waiter.send(&["BLPOP", "b{q}", "g{q}", "0"]).expect("sent");
+    wait_for("a blocked client", || {
+        let info = say(&mut cluster.client(1), "INFO clients");
+        info.contains("blocked_clients:1").then_some(())
+    });
+    for order in ["order", "split f", "move g 2", "move a 3"] {
+        cluster.ctl(succeeds, &format!("ranges {order} --database 2"));
+    }
+    wait_for("the ranges' arrival", || {
+        let ranges = cluster
+            .ranges()
+            .into_iter()
+            .filter(|range| range.database == 2);
+        ranges.map(|range| range.shard).eq([3, 2]).then_some(())
+    });
+    let mut pusher = cluster.client(0);
+    assert_eq!(say(&mut pusher, "SELECT 2"), "OK");
+    assert_eq!(say(&mut pusher, "RPUSH g{q} job"), "1");
+    assert_eq!(
+        waiter.reply().expect("a reply"),
+        Reply::List(vec![bulk("g{q}"), bulk("job")])
+    );
+
     assert_eq!(
         cluster
             .ctl(succeeds, "ranges order --database 1")

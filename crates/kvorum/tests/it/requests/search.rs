@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::routers::Router;
 use crate::import::connect;
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TIMEOUT, TempDir, resident_bytes, wait_for};
 use crate::support::resp::{Client, Reply};
 
@@ -62,7 +62,6 @@ fn fill(port: u16, numbers: std::ops::Range<u64>) -> redis::RedisResult<()> {
 fn every_port_answers_for_all_shards_and_knows_each_change_at_once() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     let router = Router::start(&dir, &nodes, &[]);
     let clients = &mut [router.port, nodes[0].redis_port(), nodes[1].port]
         .map(|port| Client::connect(port).unwrap());
@@ -100,7 +99,6 @@ fn every_port_answers_for_all_shards_and_knows_each_change_at_once() {
 fn a_search_needs_all_keys_of_its_index_and_no_transaction() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     converse(
         &mut [Client::connect(nodes[0].redis_port()).unwrap()],
         "HSET item:1 n 1 -> 1
@@ -154,7 +152,6 @@ fn the_documented_rule_lets_a_user_search_and_change_nothing() {
         .find(|line| line.starts_with("ACL SETUSER searcher"));
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     let client = Client::connect(nodes[0].redis_port()).unwrap();
     let script = "-> OK
          ACL SETUSER loose on >word %R~* +@all -@dangerous -> OK
@@ -190,7 +187,6 @@ fn the_documented_rule_lets_a_user_search_and_change_nothing() {
 fn the_texts_that_libraries_compare_are_those_of_redis() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     let client = &mut Client::connect(nodes[0].redis_port()).unwrap();
     for (line, wanted) in [
         ("FT.DROPINDEX i", "Unknown Index name"),
@@ -216,7 +212,6 @@ fn the_texts_that_libraries_compare_are_those_of_redis() {
 fn dropping_deletes_only_documents_and_stops_when_its_client_leaves() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     let (port, mut pipe) = (nodes[0].redis_port(), redis::pipe());
     (0..21_000).for_each(|n| _ = pipe.hset(n, "n", n));
     pipe.exec(&mut connect(port)).unwrap();
@@ -251,7 +246,6 @@ fn dropping_deletes_only_documents_and_stops_when_its_client_leaves() {
 fn a_node_that_is_filled_with_indexed_data_keeps_its_limit() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 2, |_| vec!["--max-memory=64MiB".to_owned()], &[]);
-    wait_for_newest_level(&nodes);
     let (port, idle_bytes) = (nodes[0].redis_port(), resident_bytes(nodes[0].pid()));
     let client = &mut Client::connect(port).unwrap();
     say(client, "FT.CREATE shop SCHEMA n NUMERIC tag TAG words TEXT");
@@ -277,7 +271,6 @@ fn a_node_that_is_filled_with_indexed_data_keeps_its_limit() {
 fn a_graph_has_a_file_that_may_be_damaged_and_goes_with_its_index() {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     let (port, folder) = (nodes[0].redis_port(), nodes[0].dir.join("graphs"));
     let ask = |line: &str| say(&mut Client::connect(port).unwrap(), line);
     let vector = |seed: u64| {
@@ -337,7 +330,6 @@ fn a_graph_has_a_file_that_may_be_damaged_and_goes_with_its_index() {
 fn a_hybrid_search_has_a_cursor_for_each_list() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     let client = &mut Client::connect(nodes[0].redis_port()).unwrap();
     say(
         client,
@@ -370,7 +362,6 @@ fn a_cursor_fetches_each_key_once_while_keys_come_and_go() {
     type Page = (Vec<redis::Value>, u64);
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 3, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     let port = nodes[0].redis_port();
     let (client, reader) = (&mut Client::connect(port).unwrap(), &mut connect(port));
     say(client, "FT.CREATE shop SCHEMA n NUMERIC");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::operations::metrics::{figure, page};
 use crate::requests::routers::Router;
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TIMEOUT, TempDir, wait_for};
 use crate::support::resp::{Client, Reply};
 use crate::topology::moves::orders;
@@ -27,7 +27,6 @@ impl Site {
     fn start() -> Self {
         let dir = TempDir::new();
         let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
-        wait_for_newest_level(&nodes);
         // The queues would soon be in one shard.
         orders(&nodes, &["together", "off"]);
         let routers = [

@@ -7,7 +7,7 @@ use crate::clients::libraries::redis_cli;
 use crate::operations::node_states::{ALL_WELL, wait_for_status};
 use crate::requests::one_view::say;
 use crate::requests::routers::Router;
-use crate::support::nodes::{Node, cluster_of, primary, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of, primary};
 use crate::support::process::{TempDir, resident_bytes, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok, request};
 use crate::topology::membership::join;
@@ -24,7 +24,6 @@ fn start(dir: &TempDir, count: u16, flags: &[&str]) -> (Vec<Node>, Client) {
         |_| flags.iter().map(|flag| (*flag).to_owned()).collect(),
         &[],
     );
-    wait_for_newest_level(&nodes);
     let client = Client::connect(nodes[0].redis_port()).unwrap();
     (nodes, client)
 }
@@ -174,7 +173,6 @@ fn the_only_shard_of_a_full_cache_gets_a_replica_on_a_new_node() {
     let dir = TempDir::new();
     let flags = ["--max-memory=8mb", "--maxmemory-policy=allkeys-lru"];
     let mut nodes = cluster_of(&dir, 3, 1, |_| flags.map(String::from).into(), &[]);
-    wait_for_newest_level(&nodes);
     let mut client = Client::connect(nodes[0].redis_port()).unwrap();
     write(&mut client, "SET key:# $", 0..12 * KEYS_PER_MIB);
     wait_for_full_cache(&nodes, 8 << 20);

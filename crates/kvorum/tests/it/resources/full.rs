@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::control_groups::ControlGroups;
 use crate::operations::node_states::{ALL_WELL, wait_for_status};
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{BUILT, TempDir, free_port, succeeds, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok, request};
 use crate::support::retry::{eventually, eventually_idempotent};
@@ -129,7 +129,6 @@ pub(super) fn three_nodes(dir: &TempDir, binary: &str, shards: &str) -> Vec<Node
         "--nodes",
         &nodes.iter().map(Node::http).collect::<Vec<_>>().join(","),
     ]);
-    wait_for_newest_level(&nodes);
     nodes
 }
 

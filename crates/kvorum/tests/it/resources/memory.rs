@@ -54,11 +54,7 @@ fn assert_compacted(nodes: &[Node], mut meanwhile: impl FnMut()) {
     for node in nodes {
         loop {
             let groups = node.status().and_then(|all| all.status).expect("a status");
-            let data: u64 = groups
-                .groups
-                .iter()
-                .filter_map(|one| one.memory_bytes)
-                .sum();
+            let data: u64 = groups.groups.iter().map(|one| one.memory_bytes).sum();
             let resident = resident_bytes(node.pid());
             let sizes = format!("{} MiB for {} MiB of data", resident >> 20, data >> 20);
             // The status may still have the data from before the removals.

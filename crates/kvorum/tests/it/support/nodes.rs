@@ -233,20 +233,7 @@ pub(crate) fn cluster_of(
     for node in &nodes {
         node.wait_until_ready();
     }
-    wait_for_newest_level(&nodes);
     nodes
-}
-
-/// Waits until every shard has heard that all nodes run this program, and so takes keys of other shards.
-pub(crate) fn wait_for_newest_level(nodes: &[Node]) {
-    for node in nodes {
-        wait_for("the newest level", || {
-            let status = node.status()?.status?;
-            (status.groups.iter())
-                .all(|group| group.level == status.level_max)
-                .then_some(())
-        });
-    }
 }
 
 /// Waits until every shard has the highest level that its node's program knows.

@@ -1,7 +1,7 @@
 //! Orders of `ctl` claim no more than has happened, and act on no guess.
 
 use super::moves::{ctl, layout, orders};
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, free_port, kvorum, succeeds, wait_for};
 
 /// Whether `ctl` succeeds, and its standard error.
@@ -37,7 +37,6 @@ fn no_other_range_moves_in_place_of_an_unknown_one() {
     let all = Vec::from_iter(nodes.iter().map(Node::http)).join(",");
     succeeds(&["ctl", "init", "--nodes", &all, "--replicas", "1"]);
     nodes.iter().for_each(Node::wait_until_ready);
-    wait_for_newest_level(&nodes);
     orders(&nodes, &["ranges", "order"]);
     // Shard 2 has the keys from "i" to "p".
     let before = layout(&nodes[0]).expect("a layout");

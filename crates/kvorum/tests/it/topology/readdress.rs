@@ -6,7 +6,7 @@ use std::process::Command;
 use kvorum_server::addresses::Moved;
 
 use crate::operations::node_states::{ALL_WELL, wait_for_status};
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, free_port, refused, succeeds, wait_for};
 use crate::support::resp::{bulk, ok};
 use crate::support::retry::{eventually, eventually_idempotent};
@@ -16,7 +16,6 @@ use crate::topology::moves::{layout, wait_until_settled};
 /// A stopped cluster with a key, and a copy of each directory with a free port.
 fn copied(dir: &TempDir) -> (Vec<Node>, Vec<(PathBuf, u16)>) {
     let mut nodes = cluster_of(dir, 3, 3, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     assert_eq!(
         eventually(nodes[0].redis_port(), &["SET", "key", "before"]),
         ok()

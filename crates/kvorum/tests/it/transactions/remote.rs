@@ -7,7 +7,7 @@ use std::thread;
 use super::{connect, flat, say};
 use crate::operations::metrics::{figure, page};
 use crate::releases::upgrade::assert_equal_replicas;
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::TempDir;
 use crate::support::resp::Client;
 use crate::topology::moves::orders;
@@ -22,7 +22,6 @@ const COUNT: &str = "for _,key in ipairs(KEYS) do \
 
 fn start(dir: &TempDir) -> (Vec<Node>, Client) {
     let nodes = cluster_of(dir, 3, 3, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
     orders(&nodes, &["together", "off"]);
     let client = connect(nodes[0].redis_port());
     (nodes, client)

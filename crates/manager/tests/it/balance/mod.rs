@@ -468,8 +468,7 @@ fn an_upgraded_cluster_balances_only_its_ranges() {
         assert_eq!(at(0), None);
         at(3000)
     };
-    // Release 0.4.0 places a range as an operator does.
-    assert_matches!(next(&traffic.world), Some(Command::Assign { .. }));
+    // Release 0.4.0 has placed a range as an operator does.
     traffic.world.apply(Command::BeginTogether);
     let (slots, shard) = (SlotRuns::run(1, 2), ShardRef::Group(GroupId(1)));
     traffic.world.apply(Command::Assign {

@@ -12,9 +12,11 @@
 //! 4. Each chunk of a slot move carries the source's level, and the target stages it only at that level or
 //!    above. The source seals only after the target has staged a chunk of its level.
 //!
-//! Admission keeps a command or an option out of a log whose level does not know it
-//! (`store/backend/reach.rs`). `crates/kv/tests/it/first_level.rs` pins level 1 to checksums of the first
-//! release.
+//! Every group begins at the first level, and a directory of an older release may have any. A primary raises
+//! such a group to `Config::level_min` at once, since no node below that is heard. Until then it serves no
+//! request and drives nothing.
+//!
+//! Admission keeps a command out of a log whose level does not know it (`store/backend/reach.rs`).
 
 use kvorum_base::NodeId;
 use kvorum_raft as raft;
@@ -59,9 +61,12 @@ impl Consensus {
         let common = env
             .common_level(members, peers)
             .filter(|_| !peers.is_any_unsure(|node| env.participates(node, members, peers)))
-            .max(follows.then_some(in_use as u16));
-        if let Some(common) = common.filter(|common| u32::from(*common) > level) {
-            let entry = |term, index, clock| encode_level(term, index, clock, common);
+            .max(follows.then_some(in_use as u16))
+            .map_or(env.config.level_min, |common| {
+                env.config.level_min.max(common.into())
+            });
+        if common > level {
+            let entry = |term, index, clock| encode_level(term, index, clock, common as u16);
             // A refused proposal is retried in the next turn.
             let index = self.propose_entry(entry, executor, env).ok();
             self.level_proposed = index.map(|index| (self.raft.term(), index));
@@ -73,14 +78,6 @@ impl Consensus {
         proposed.is_some_and(|((term, index), state)| {
             term == self.raft.term() && index > state.applied()
         })
-    }
-
-    /// On a primary whose unapplied entries may raise the feature level, returns the highest level in its
-    /// log. A new proposal will be applied at that level, even if the applied state or other nodes are still
-    /// at a lower one.
-    pub(crate) fn level_ahead(&self, executor: &Executor) -> Option<u32> {
-        (self.leading(executor) && (!self.may_drive(executor) || self.has_proposed_level(executor)))
-            .then_some(self.level)
     }
 
     /// Records the feature level of a new entry or state. If it rose, returns the effect that persists it.

@@ -20,12 +20,12 @@ use kvorum_raft::{Body, Entry, Message, ProposeRefused, Raft};
 
 use super::executor::Executor;
 use crate::clients::NoPrimary;
-use crate::effect::Level;
+use crate::effect::{Level, Link};
 use crate::env::Env;
 use crate::format::entry::{self, encode_request};
 use crate::format::peer::PeerMessage;
 use crate::log::Log;
-use crate::peers::{LEVEL_SCALED, Peers};
+use crate::peers::Peers;
 use crate::topology::voter_nodes;
 use crate::turn::Outbox;
 use cache::Cache;
@@ -117,9 +117,11 @@ impl Consensus {
         self.raft.is_leader() && executor.has_state()
     }
 
-    /// Returns whether this replica leads and has applied an entry of its term, so its state is current.
+    /// Returns whether this replica leads and has applied an entry of its term, so its state is current. It
+    /// first raises a feature level that is below the floor.
     pub(crate) fn may_drive(&self, executor: &Executor) -> bool {
         self.raft.is_leader()
+            && executor.has_reached_floor()
             && (executor.summary()).is_some_and(|state| state.header().term == self.raft.term())
     }
 
@@ -200,8 +202,7 @@ impl Consensus {
     }
 
     /// Returns whether this follower may delay AppendEntries to save memory. It always may if memory is
-    /// exhausted. Otherwise it must not if the leader runs an older binary, which would respond by sending a
-    /// whole snapshot. Nor may it while it has no state and the quorum needs it, since that could block
+    /// exhausted. Otherwise it must not while it has no state and the quorum needs it, since that could block
     /// writes for minutes.
     pub(crate) fn may_hold_leader_up(&self, executor: &Executor, env: &Env, peers: &Peers) -> bool {
         let members = self.raft.membership();
@@ -209,10 +210,7 @@ impl Consensus {
         let nodes = others.filter_map(|voter| members.nodes.get(voter));
         let heard = nodes.filter(|node| env.is_in_contact(**node, peers));
         let is_dispensable = executor.has_state() || 2 * heard.count() > members.voters.len();
-        let reads_its_disk = self
-            .primary()
-            .is_some_and(|node| peers.can_apply(node, LEVEL_SCALED));
-        env.is_memory_exhausted || is_dispensable && reads_its_disk
+        env.is_memory_exhausted || is_dispensable
     }
 
     /// Proposes the entry that `encode` builds from the term, the next index and the current time.
@@ -313,10 +311,8 @@ impl Consensus {
     /// Sends the followers the index up to which no member needs entries, so that they may discard them.
     pub(crate) fn share_log_floor(&mut self, floor: Index, peers: &mut Peers) {
         self.retention.set_floor(floor);
-        if self.level >= LEVEL_SCALED {
-            for node in self.raft.membership().nodes.values() {
-                peers.send_unless_older(*node, PeerMessage::LogFloor(self.group, floor));
-            }
+        for node in self.nodes() {
+            peers.push(node, Link::Bulk, PeerMessage::LogFloor(self.group, floor));
         }
     }
 

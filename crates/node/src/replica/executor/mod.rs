@@ -21,12 +21,11 @@ use std::collections::BTreeSet;
 
 use kvorum_base::{Bug, Index};
 use kvorum_front::RequestKey;
-use kvorum_kv::Rule;
+use kvorum_kv::LEVEL_FLOOR;
 use kvorum_shard::precautions::LogPosition;
 use kvorum_shard::{ApplyJob, Shard, Summary, Whole};
 
 use crate::background::{Background, Chore};
-use crate::bugs;
 use crate::effect::Discarded;
 use crate::env::Env;
 use crate::eviction::Eviction;
@@ -351,18 +350,10 @@ impl Executor {
             .then(|| Discarded::new((summary, views)))
     }
 
-    /// Returns whether the shard's feature level allows lending keys to other shards.
-    pub(crate) fn lends(&self) -> bool {
-        self.summary().is_some_and(|state| {
-            state.follows(Rule::Loans) || state.has_planted(bugs::LENDS_AT_FIRST_LEVEL)
-        })
-    }
-
-    /// Returns whether the shard's feature level lets ReadIndex requests carry a Raft term. Older binaries
-    /// cannot decode such requests.
-    pub(crate) fn sends_term(&self) -> bool {
-        self.summary()
-            .is_some_and(|state| state.follows(Rule::AsksInTerm))
+    /// Returns whether the state is loaded, and has a feature level at which groups serve.
+    #[inline]
+    pub(crate) fn has_reached_floor(&self) -> bool {
+        (self.summary()).is_some_and(|state| state.level() >= LEVEL_FLOOR)
     }
 
     #[inline]

@@ -197,8 +197,9 @@ impl RangeDriver {
         if self.unreported_reads == 0
             && let Some(primary) = raft.primary()
         {
-            peers.send_if_known(
+            peers.push(
                 primary,
+                crate::effect::Link::Bulk,
                 PeerMessage::RangeRead(raft.group(), Bytes::copy_from_slice(name)),
             );
         }

@@ -83,7 +83,7 @@ impl Requests {
             return;
         }
         if raft.follows(env.config.node, executor) {
-            return self.request_read_index(raft, executor, env, peers);
+            return self.request_read_index(raft, env, peers);
         }
         match raft.leading(executor).then(|| raft.read()) {
             Some(Ok(number)) => self.reads.mark_requested(By::Majority, number, env.now()),

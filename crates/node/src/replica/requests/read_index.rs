@@ -51,7 +51,7 @@ impl Requests {
     pub(crate) fn follows_closely(&self, raft: &Consensus, executor: &Executor, env: &Env) -> bool {
         raft.follows(env.config.node, executor)
             && env.config.announces_replicas
-            && executor.sends_term()
+            && executor.has_reached_floor()
             && env.now_tick >= self.read_index.lags_until_tick
             && raft
                 .leader()
@@ -93,13 +93,7 @@ impl Requests {
         }
     }
 
-    pub(crate) fn request_read_index(
-        &mut self,
-        raft: &Consensus,
-        executor: &Executor,
-        env: &Env,
-        peers: &mut Peers,
-    ) {
+    pub(crate) fn request_read_index(&mut self, raft: &Consensus, env: &Env, peers: &mut Peers) {
         self.read_index.number += 1;
         let number = self.read_index.number;
         self.reads.mark_requested(By::Primary, number, env.now());
@@ -107,20 +101,14 @@ impl Requests {
             let nobody = |_, _| {};
             return (self.reads).confirmed(By::Primary, number, Index::ZERO, env.now(), nobody);
         }
-        self.send_request(ReplicaRequestKind::ReadIndex, raft, executor, env, peers);
+        self.send_request(ReplicaRequestKind::ReadIndex, raft, env, peers);
     }
 
     /// Resends the ReadIndex request if the primary has not answered within a heartbeat interval.
-    pub(crate) fn request_again(
-        &mut self,
-        raft: &Consensus,
-        executor: &Executor,
-        env: &Env,
-        peers: &mut Peers,
-    ) {
+    pub(crate) fn request_again(&mut self, raft: &Consensus, env: &Env, peers: &mut Peers) {
         let due_tick = self.read_index.sent_tick + u64::from(env.config.heartbeat_ticks);
         if self.reads.awaits_primary() && env.now_tick >= due_tick {
-            self.send_request(ReplicaRequestKind::ReadIndex, raft, executor, env, peers);
+            self.send_request(ReplicaRequestKind::ReadIndex, raft, env, peers);
         }
     }
 
@@ -129,7 +117,6 @@ impl Requests {
         &mut self,
         kind: ReplicaRequestKind,
         raft: &Consensus,
-        executor: &Executor,
         env: &Env,
         peers: &mut Peers,
     ) {
@@ -142,8 +129,7 @@ impl Requests {
             replica: raft.id(),
             incarnation: peers.incarnation(),
             number: self.read_index.number,
-            term: (kind == ReplicaRequestKind::ReadIndex && executor.sends_term())
-                .then(|| raft.term()),
+            term: (kind == ReplicaRequestKind::ReadIndex).then(|| raft.term()),
         };
         peers.push(
             primary,

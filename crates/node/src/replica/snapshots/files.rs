@@ -4,7 +4,7 @@
 //! file after a restart or an install is full: only the process that wrote a base knows the versions in it.
 
 use kvorum_base::Index;
-use kvorum_kv::{Keyspace, LEVEL_FIRST, Versions};
+use kvorum_kv::{Keyspace, LEVEL_FLOOR, Versions};
 
 use crate::config::Config;
 use crate::format::chunk::{ChunkWriter, SnapshotHeader};
@@ -74,7 +74,7 @@ impl Files {
         let pays =
             |base: &&Base| config.always_patches || !is_small && base.content.is_most_of(keyspace);
         let base = self.base.as_ref();
-        match base.filter(|base| keyspace.level() > LEVEL_FIRST && pays(base)) {
+        match base.filter(|base| keyspace.level() >= LEVEL_FLOOR && pays(base)) {
             Some(base) => {
                 let (view, versions) = (keyspace.view(), base.content.versions.clone());
                 let writer =

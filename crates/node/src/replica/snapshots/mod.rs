@@ -74,7 +74,12 @@ pub(crate) struct Snapshots {
     /// The file that Raft is installing, between `begin_install` and `end_install`.
     installing: Option<u64>,
     retry_tick: u64,
+    /// For a replica from a release below the floor: the index that a file must reach before the replica
+    /// serves. It is [`UNRAISED`] until the state has reached the floor. Zero for other replicas.
+    owed_index: Index,
 }
+
+const UNRAISED: Index = Index(u64::MAX);
 
 impl Snapshots {
     pub(crate) fn new(group: GroupId) -> Self {
@@ -90,6 +95,16 @@ impl Snapshots {
 
     pub(crate) fn stored_index(&self) -> Index {
         self.files.index
+    }
+
+    /// Makes the replica store a file as soon as its state has reached the floor of feature levels.
+    pub(crate) fn owe_file(&mut self) {
+        self.owed_index = UNRAISED;
+    }
+
+    #[inline]
+    pub(crate) fn is_owed(&self) -> bool {
+        self.owed_index > self.files.index
     }
 
     pub(crate) fn drop_file(&self, number: u64) -> Effect {
@@ -134,6 +149,12 @@ impl Snapshots {
         background: &Background,
         schedule: &Schedule,
     ) -> bool {
+        if let Some(state) = executor.summary().filter(|_| executor.has_reached_floor()) {
+            self.owed_index = self.owed_index.min(state.applied());
+            if self.is_owed() && !self.is_storing() {
+                self.want_now();
+            }
+        }
         if self.is_storing() {
             return false;
         }
@@ -233,6 +254,8 @@ impl Snapshots {
                 self.files.forget_base();
                 self.retry_tick = env.now_tick + SNAPSHOT_RETRY_TICKS;
                 self.timing.failed();
+                // Old entries replay as they ran, so a disk without room for the file closes no shard.
+                self.owed_index = Index::ZERO;
                 if let Some(install) = storing.install {
                     raft.install_failed(install.id);
                     effects.push(Effect::Discard(Discarded::new(install)));

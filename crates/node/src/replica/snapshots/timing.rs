@@ -14,10 +14,9 @@
 //! third of their pipelined writes to snapshots of a state of 170 MB. If most of the state is unchanged, the
 //! file is a patch over the last full one (`kvorum_shard::format::patch`).
 
-use kvorum_kv::LEVEL_FIRST;
-
 use super::Snapshots;
 use crate::background::{Background, Chore};
+use crate::effect::Link;
 use crate::env::Env;
 use crate::format::peer::PeerMessage;
 use crate::limits::{SNAPSHOT_AFTER_UNITS, SNAPSHOT_AFTER_UNITS_PER_BYTE};
@@ -184,10 +183,10 @@ impl Snapshots {
             return;
         }
         schedule.storing_until_tick = env.now_tick + 2;
-        if env.now_tick >= self.timing.next_announce_tick && raft.level() > LEVEL_FIRST {
+        if env.now_tick >= self.timing.next_announce_tick {
             self.timing.next_announce_tick = env.now_tick + ANNOUNCE_TICKS;
             for node in raft.membership().nodes.values() {
-                peers.send_unless_older(*node, PeerMessage::Storing(self.group));
+                peers.push(*node, Link::Bulk, PeerMessage::Storing(self.group));
             }
         }
     }

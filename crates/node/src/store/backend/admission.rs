@@ -17,7 +17,8 @@ use kvorum_kv::{Blocked, Keys, Operation, Poll, burst, keys_of, queries_usage, s
 use super::large::{CommandLimits, check_memory_for_keys};
 use super::questions::{log_question, refusal_of_id};
 use super::reach::{
-    Way, may_count_subscribers, must_go_alone, refusal_by_order, refuse_for_level, way_of,
+    JUST_STARTING, Way, may_count_subscribers, must_go_alone, refusal_by_order, refuse_for_level,
+    way_of,
 };
 use crate::bugs;
 use crate::clients::{number_at, redirect};
@@ -68,6 +69,20 @@ fn finds_nothing(group: &Replica, request: &Request<'_>, way: Way) -> bool {
             && group.requests.reads.has_room()
             && group.keys().is_some_and(|keys| poll.finds_nothing(keys))
     })
+}
+
+/// Turns a request away if its replica is not open yet or is closed to clients, or if its id is outdated.
+#[inline]
+fn refusal_by_state(group: &Replica, request: &Request<'_>) -> Option<Admission> {
+    if !group.is_open() {
+        return Some(JUST_STARTING);
+    }
+    if let Some(refusal) = request.receipt.and_then(|id| refusal_of_id(group, id)) {
+        return Some(Admission::Refused(refusal));
+    }
+    let is_closed = group.summary()?.is_closed()
+        && standby::is_refused(request.operation.spec, request.operation.names().next());
+    is_closed.then(|| Admission::error(standby::CLOSED))
 }
 
 impl Store {
@@ -194,13 +209,8 @@ impl Store {
                 None => NO_PRIMARY_YET,
             };
         }
-        if let Some(refusal) = request.receipt.and_then(|id| refusal_of_id(group, id)) {
-            return Admission::Refused(refusal);
-        }
-        if group.summary().is_some_and(|state| state.is_closed())
-            && standby::is_refused(request.operation.spec, request.operation.names().next())
-        {
-            return Admission::error(standby::CLOSED);
+        if let Some(admission) = refusal_by_state(group, request) {
+            return admission;
         }
         let way = match way {
             Ok(way) => way,
@@ -328,7 +338,6 @@ impl Store {
             let limits = CommandLimits {
                 bytes_max: self.command_bytes_max,
                 raft: &group.raft,
-                executor: &group.executor,
                 env: &self.env,
                 peers: &self.shared.peers,
             };
@@ -381,11 +390,7 @@ impl Store {
         at: usize,
     ) -> Admission {
         let Replica {
-            requests,
-            id,
-            raft,
-            executor,
-            ..
+            requests, id, raft, ..
         } = &mut self.groups[at];
         let Requests {
             reads,
@@ -399,7 +404,6 @@ impl Store {
         let limits = CommandLimits {
             bytes_max: self.command_bytes_max,
             raft,
-            executor,
             env: &self.env,
             peers: &self.shared.peers,
         };

@@ -186,14 +186,8 @@ fn fail_over(
     let mut result = Err("ERR I'm a replica but my master is unknown to me");
     for group in groups.iter_mut() {
         if group.id != MANAGER && group.follows(env.config.node) {
-            let (raft, executor) = (&group.raft, &group.executor);
-            (group.requests).send_request(
-                ReplicaRequestKind::Leadership,
-                raft,
-                executor,
-                env,
-                peers,
-            );
+            let raft = &group.raft;
+            (group.requests).send_request(ReplicaRequestKind::Leadership, raft, env, peers);
             result = Ok(());
         }
     }

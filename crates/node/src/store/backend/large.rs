@@ -9,7 +9,7 @@
 
 use kvorum_front::{Reason, RequestRefusal, human};
 use kvorum_kv::spec::Split;
-use kvorum_kv::{OUT_OF_MEMORY, Operation, Rule};
+use kvorum_kv::{OUT_OF_MEMORY, Operation};
 
 use super::room::may_add_data;
 use crate::clients::encode;
@@ -19,12 +19,10 @@ use crate::headroom::Headrooms;
 use crate::limits::{LARGE_WRITE_COPIES, LENT_KEY_BYTES, LENT_NAME_COPIES, MANY_KEYS};
 use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
-use crate::replica::executor::Executor;
 
 pub(super) struct CommandLimits<'a> {
     pub(super) bytes_max: usize,
     pub(super) raft: &'a Consensus,
-    pub(super) executor: &'a Executor,
     pub(super) env: &'a Env,
     pub(super) peers: &'a Peers,
 }
@@ -82,8 +80,7 @@ impl CommandLimits<'_> {
             .filter(|len| *len >= batch_bytes(&self.env.config))
             .sum();
         let is_of_many_keys = matches!(operation.spec.split, Some(Split::Each(_)));
-        (self.executor.summary()).is_some_and(|state| state.follows(Rule::LargeValues))
-            && (is_of_many_keys || bytes.saturating_sub(long) <= self.bytes_max)
+        is_of_many_keys || bytes.saturating_sub(long) <= self.bytes_max
     }
 
     #[cold]

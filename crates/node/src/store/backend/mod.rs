@@ -54,10 +54,6 @@ impl Groups for Store {
         Some(self.groups.by_slot(slot)?.summary()?.header().point())
     }
 
-    fn versions(&self, slot: Slot, names: &[&[u8]]) -> Option<Vec<u8>> {
-        kvorum_kv::burst::versions(self.groups.by_slot(slot)?.keys()?, names)
-    }
-
     fn has(&self, name: &[u8]) -> bool {
         let group = self.groups.by_slot(self.slot_of_key(name));
         (group.and_then(Replica::keys)).is_some_and(|keyspace| keyspace.is_stored(name))

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use kvorum_front::{Admission, Leadership, Led, Question, ReceiptId, ReplyTo, RequestRefusal};
-use kvorum_kv::Rule;
 
 use super::admission::NO_PRIMARY_YET;
 use crate::bugs;
@@ -52,10 +51,10 @@ pub(super) fn log_question(
     Admission::Taken
 }
 
-/// Returns the replica's term and last index, if it leads and caches write replies for failovers.
+/// Returns the replica's term and last index, if it leads.
 #[inline]
 fn leadership(group: &Replica) -> Option<Leadership> {
-    (group.raft.is_leader() && group.summary()?.follows(Rule::Receipts)).then(|| Leadership {
+    group.leading().then(|| Leadership {
         group: group.id,
         term: group.raft.term(),
         index: group.raft.last_index(),

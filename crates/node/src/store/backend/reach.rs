@@ -6,14 +6,13 @@
 //! 1. The client pipelines `INCR k` and `SET k 5` while `k` is lent. The first is rolled back.
 //! 2. The return of `k` lands between the two in the log. The second runs, then the first, and `k` is 6.
 
-use kvorum_base::SlotSet;
 use kvorum_base::name::database_of;
 use kvorum_front::{
     Admission, Origin, Reason, ReplyTo, Request, RequestRefusal, not_for_cluster_clients,
 };
 use kvorum_kv::spec::{Script, Traits};
 use kvorum_kv::{
-    ChannelForecast, LEVEL_MAX, Operation, PROBE, REFUSAL, Rule, Spec, burst, keys_of_encoded,
+    ChannelForecast, LEVEL_MAX, Operation, PROBE, REFUSAL, Spec, burst, keys_of_encoded,
     meets_all_locks, names_all_keys,
 };
 use kvorum_resp::{Args, ArgsBuf};
@@ -26,7 +25,7 @@ use crate::peers::Peers;
 use crate::replica::Replica;
 use kvorum_kv::limits::NOT_UPGRADED;
 
-const JUST_STARTING: Admission =
+pub(super) const JUST_STARTING: Admission =
     Admission::Later("TRYAGAIN the shard is just starting; nothing was done", 0);
 
 /// The path by which a request reaches its keys, which may be in other shards.
@@ -56,7 +55,7 @@ pub(super) fn way_of(
         return way_of_burst(group, operation, request.home.is_some(), env.now_tick);
     }
     if burst::epoch::is_epoch(operation.spec) {
-        let may_be_home = |state: &Summary| state.follows(Rule::Epochs) && !state.is_closed();
+        let may_be_home = |state: &Summary| !state.is_closed();
         return match group.summary().is_some_and(may_be_home) {
             true => Ok(Way::Epoch),
             false => Err(Admission::Later(DISSOLVED, 0)),
@@ -71,7 +70,7 @@ pub(super) fn way_of(
     if level.is_some_and(|level| !operation.is_known_at(level)) {
         keep_out_of_log(group, request, env, peers)?;
     }
-    if request.is_routed && group.executor.lends() {
+    if request.is_routed {
         let is_here = |name| group.summary().is_some_and(|state| state.serves(name));
         // With sharding by key range, the same key name in two databases may lie in two shards.
         let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
@@ -92,16 +91,6 @@ pub(super) fn way_of(
             () => Way::Plain,
         });
     }
-    if request.is_routed
-        && (has_many_slots || operation.finds_keys())
-        && coming_level(group, env, peers).is_some_and(|level| Rule::Loans.holds_at(level))
-    {
-        return Err(JUST_STARTING);
-    }
-    // Refuse even if this shard owns all of the request's slots: success must not depend on placement.
-    if has_many_slots && **group.served() != SlotSet::all() {
-        return Err(Admission::Refused(RequestRefusal::CROSS_SLOT));
-    }
     match (operation.transaction.as_ref()).map(|transaction| transaction.check_keyed()) {
         Some(Err(refusal)) => Err(Admission::error(refusal)),
         _ => Ok(Way::Plain),
@@ -115,7 +104,7 @@ fn way_of_burst(
     now_tick: u64,
 ) -> Result<Way, Admission> {
     let dissolved = Err(Admission::Later(DISSOLVED, 0));
-    let Some(state) = group.summary().filter(|state| state.follows(Rule::Bursts)) else {
+    let Some(state) = group.summary() else {
         return dissolved;
     };
     if burst::is_shared(burst.spec, burst.args) {
@@ -145,8 +134,8 @@ fn way_of_burst(
     }
 }
 
-/// Keeps a request out of the log if an older binary could not apply it. Such a write is refused. A read is
-/// logged only when a cluster client pipelines it with writes, so it just waits until its connection is idle.
+/// Keeps a request out of the log if the previous release could not apply it. Such a write is refused. A read
+/// is logged only when a cluster client pipelines it with writes, so it waits until its connection is idle.
 #[cold]
 fn keep_out_of_log(
     group: &Replica,
@@ -170,7 +159,7 @@ fn keep_out_of_log(
 /// only after ReadIndex has confirmed that this primary is current. Otherwise this could happen:
 ///
 /// 1. The primary is paused. The others elect another one, which raises the level.
-/// 2. The old primary wakes and refuses an `MSET`, although other clients have already used the feature.
+/// 2. The old primary wakes and refuses a command that other clients have already used.
 ///
 /// A placeholder read has the level as its second argument. If the level has risen, the request is retried.
 pub(super) fn refuse_for_level(
@@ -179,10 +168,8 @@ pub(super) fn refuse_for_level(
     refusal: &RequestRefusal,
     env: &Env,
 ) -> Admission {
-    // Encode `CROSSSLOT` as an empty text. It is the only refusal with a reason of its own.
-    let text = (*refusal.reason() != Reason::CrossSlot).then(|| refusal.text());
     let level = group.summary().map_or(0, Summary::level).to_le_bytes();
-    let args: ArgsBuf = [text.unwrap_or_default(), &level].iter().collect();
+    let args: ArgsBuf = [refusal.text(), &level].iter().collect();
     if !env.config.planted.has(bugs::LEVEL_REFUSAL_UNCONFIRMED) {
         (group.requests.reads).push(to, &REFUSAL, args.as_args(), env.now_tick, env.now_tick);
         return Admission::Taken;
@@ -217,25 +204,19 @@ pub(super) fn refusal_by_order(request: &Request<'_>, env: &Env) -> Option<Admis
 fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
     let level = env.common_level(&group.raft.membership().nodes, peers);
     let level = level.or(env.has_just_begun().then_some(env.config.level_max));
-    let mut ahead = group.raft.level_ahead(&group.executor);
-    ahead.take_if(|_| env.config.planted.has(bugs::LEVEL_IN_LOG_IGNORED));
-    level.map(u32::from).max(ahead)
+    level.map(u32::from)
 }
 
-/// Returns whether the cluster has enabled the feature `rule`, or is about to. In doubt it returns true,
-/// which is safe because a shard refuses a feature that it lacks. A wrong `false` is not safe: pipelined
-/// commands would not be sent as one batch, and so would be reordered.
-pub(crate) fn is_followed(rule: Rule, groups: &[Replica], env: &Env, peers: &Peers) -> bool {
+/// Returns the feature level that the cluster has, or is about to have. In doubt it returns the highest,
+/// which is safe because a shard refuses a feature that it lacks. A lower one would drop guarantees.
+pub(crate) fn expected_level(groups: &[Replica], env: &Env, peers: &Peers) -> u32 {
     let serving = groups.iter().filter(|group| !group.served().is_empty());
     let level = serving.map(|group| group.raft.level()).max();
     let known = peers.level_in_use.max(env.config.level_stored);
-    if rule.holds_at(known.max(level.unwrap_or(0))) {
-        return true;
-    }
     let is_in_doubt = level.is_none() || env.has_just_begun();
     let common = env.common_level(&Default::default(), peers);
     let coming = common.or(is_in_doubt.then_some(env.config.level_max));
-    coming.is_some_and(|level| rule.holds_at(level.into()))
+    known.max(level.max(coming.map(u32::from)).unwrap_or(0))
 }
 
 /// Returns whether an operation includes `COPY` or `MOVE`. Their target key may be in another database, so

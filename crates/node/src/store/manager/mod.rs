@@ -79,8 +79,14 @@ impl Manager {
             for command in self.evidences.take_due(hosting, groups, env) {
                 asks.submit(command.into(), Who::Nobody, groups, env, shared);
             }
-            let plan =
-                (self.planner).plan(primary(groups), asks, reports, has_indexes, env, shared);
+            let plan = (self.planner).plan(
+                primary(groups).is_some(),
+                asks,
+                reports,
+                has_indexes,
+                env,
+                shared,
+            );
             for command in plan.unwrap_or_default() {
                 asks.submit(command.into(), Who::Planner, groups, env, shared);
             }

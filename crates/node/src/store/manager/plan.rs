@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, ReplicaId};
 use kvorum_front::RangeNote;
-use kvorum_kv::Rule;
 use kvorum_manager::{
     BalanceMode, Balancer, Command, Mode, Range, Ranges, Reply, ReportedState, SlotRuns, State,
     Verdict, next_commands, wait_for_room,
@@ -26,8 +25,6 @@ use crate::limits::{
     HAND_OVER_DOUBLINGS_MAX, HAND_OVER_ELECTIONS, MANAGER_CHECK_TICKS, PLAN_COMMANDS_MAX,
     PLAN_PAUSE_TICKS_MAX,
 };
-use crate::peers::LEVEL_BALANCING;
-use crate::replica::Replica;
 use crate::shared::Shared;
 
 #[derive(Debug, Default)]
@@ -61,10 +58,10 @@ struct HandOver {
 }
 
 impl Planner {
-    /// Returns the shard manager's next commands. `primary` is its local replica, if that leads.
+    /// Returns the shard manager's next commands. `is_primary` is true if its local replica leads.
     pub(super) fn plan(
         &mut self,
-        primary: Option<&Replica>,
+        is_primary: bool,
         asks: &ManagerRequests,
         reports: &Reports,
         has_indexes: bool,
@@ -72,25 +69,22 @@ impl Planner {
         shared: &Shared,
     ) -> Option<Vec<Command>> {
         let now = env.now_tick;
-        let Some(primary) = primary else {
+        if !is_primary {
             *self = Self::default();
             return None;
-        };
+        }
         let since = *self.since_tick.get_or_insert(now);
         if asks.has_open_plan() || !self.is_due(now) {
             return None;
         }
         let cluster = env.cluster()?;
-        if cluster.together().mode == Mode::NotBegun
-            && (primary.summary()).is_some_and(|state| state.follows(Rule::Bundles))
-        {
+        if cluster.together().mode == Mode::NotBegun {
             return Some(vec![Command::BeginTogether]);
         }
         let are_complete = reports.are_complete(cluster, since, now);
         // Initialize load balancing. An upgraded cluster first waits for its nodes to report key ranges.
         if cluster.balancing().mode == BalanceMode::NotBegun
             && (are_complete || env.config.balances)
-            && (primary.summary()).is_some_and(|state| state.level() >= LEVEL_BALANCING)
         {
             return Some(vec![Command::BeginBalancing {
                 is_on: env.config.balances,

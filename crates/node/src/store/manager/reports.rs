@@ -159,7 +159,6 @@ impl Reports {
             }
             reported.memory_limits.insert(node, limit);
         }
-        reported.grows = env.config.adds_shards;
         let fresh = (self.loads.iter()).filter(|(node, (_, tick))| {
             now - tick <= LOAD_FRESH_TICKS && cluster.nodes().contains_key(node)
         });

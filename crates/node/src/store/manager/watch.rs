@@ -5,7 +5,7 @@
 //! Of two states the one with more entries in it is newer, unless entries were lost meanwhile
 //! ([`kvorum_manager::State::newness`]).
 //!
-//! A state grows with the cluster, up to hundreds of kilobytes. So a node of feature level 4 that was sent
+//! A state grows with the cluster, up to hundreds of kilobytes. So a node that was sent
 //! the last state gets only the changes ([`crate::format::changes`]). In any doubt it gets the whole state:
 //! from a new primary, while its link is broken, when it does not report the state in time, and when it
 //! cannot apply the changes, which it reports immediately.
@@ -21,7 +21,7 @@ use crate::env::Env;
 use crate::format::changes;
 use crate::format::manager::ManagerMessage;
 use crate::limits::STATE_RETRY_TICKS;
-use crate::peers::{LEVEL_SCALED, Peers};
+use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::shared::Shared;
 
@@ -66,7 +66,7 @@ impl Watchers {
             let (whole, changes) = encoded.get_or_insert_with(|| self.encode(manager));
             let message = match (changes, sent) {
                 (Some((old, changes)), Some((sent, _)))
-                    if *old == sent && peers.shares_level(*node, LEVEL_SCALED) =>
+                    if *old == sent && peers.is_connected(*node) =>
                 {
                     ManagerMessage::StateChanges {
                         old: *old,

@@ -5,7 +5,7 @@ use kvorum_base::NodeId;
 use kvorum_node::bugs;
 use kvorum_node::limits::CATCH_UP_TIMEOUT_SECONDS;
 use kvorum_node::status::CatchUpStatus;
-use kvorum_node::{Control, Event, LEVEL_MAX};
+use kvorum_node::{Control, Event};
 
 use super::races::both_ways;
 use super::{Bench, GROUP, SEGMENT_BYTES};
@@ -18,7 +18,7 @@ impl Bench {
     /// Three nodes with about 600 kB of data.
     fn filled(memory: Option<u64>) -> Self {
         let mut bench = Self::new();
-        (bench.binary_level, bench.cache, bench.memory) = (LEVEL_MAX, 8 << 10, memory);
+        (bench.cache, bench.memory) = (8 << 10, memory);
         bench.chunk_bytes = 16 << 10;
         bench.make(3);
         bench.tick(200);

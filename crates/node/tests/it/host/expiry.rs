@@ -6,7 +6,7 @@ use crate::budget::NODES;
 /// Three nodes with so much memory. The first leads both shards, and the second shard has the tag `{b}`.
 fn bench(memory: u64) -> Bench {
     let mut bench = Bench::new();
-    (bench.binary_level, bench.memory) = (kvorum_node::LEVEL_MAX, Some(memory));
+    bench.memory = Some(memory);
     // The removals of one entry take several turns.
     bench.turn_units = 500_000;
     bench.make_two_shards();

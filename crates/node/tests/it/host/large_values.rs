@@ -1,7 +1,6 @@
 //! Writes that are logged in parts. An entry of the bench has at most 32 kB, so a value of 400 kB is large.
 
 use kvorum_base::NodeId;
-use kvorum_node::LEVEL_MAX;
 
 use super::{Bench, GROUP, config, read_snapshots};
 
@@ -10,7 +9,6 @@ const VALUE_BYTES: usize = 400_000;
 
 fn started(prepare: impl FnOnce(&mut Bench)) -> Bench {
     let mut bench = Bench::new();
-    bench.binary_level = LEVEL_MAX;
     prepare(&mut bench);
     bench.make(3);
     bench.tick(200);
@@ -147,11 +145,8 @@ fn a_snapshot_between_two_parts_has_the_earlier_ones() {
 }
 
 #[test]
-fn a_large_write_is_refused_at_level_4_without_memory_or_with_short_arguments() {
+fn a_large_write_is_refused_without_memory_or_with_short_arguments() {
     let args = ["HSET", "h", "f", &value()];
-    let old = &mut started(|bench| bench.binary_level = 4);
-    assert!(ask(old, &args).ends_with("more than one entry can hold"));
-
     let small = &mut started(|bench| bench.memory = Some(1 << 20));
     let refusal = ask(small, &args);
     assert!(

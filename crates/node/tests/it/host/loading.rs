@@ -143,7 +143,8 @@ fn a_state_from_the_primary_is_not_replaced_by_the_older_loaded_one() {
     let bench = &mut with_snapshots();
     bench.cache = 512;
     restart(bench, &NODES[..2]);
-    bench.tick(20);
+    // The loading follower takes entries only once it finds the third node silent.
+    bench.tick(300);
     // The missed entries must cost more than a snapshot.
     for _ in 0..5 {
         let line = format!("SET large {}", "w".repeat(2000));

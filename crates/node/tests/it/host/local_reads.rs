@@ -12,7 +12,6 @@ impl Bench {
     /// The follower has read `k` in a round that began 2,000 microseconds after the last tick.
     fn make_recent_round(&mut self) {
         (self.staleness, self.preferred) = ("0=500".parse().expect("a bound"), Some(NODES[0]));
-        self.binary_level = kvorum_node::LEVEL_MAX;
         self.make(3);
         self.tick(300);
         self.exchange(

@@ -11,7 +11,7 @@ impl Bench {
 
     fn with_threads_and(second_shard: Option<Slot>) -> (Self, NodeId) {
         let mut bench = Self::new();
-        (bench.binary_level, bench.parallel_units_min) = (kvorum_node::LEVEL_MAX, Some(0));
+        bench.parallel_units_min = Some(0);
         bench.make_three_nodes(second_shard);
         let primary = primary(&mut bench);
         assert_eq!(bench.exchange("c", primary, "SET k 1"), "c: +OK\n");

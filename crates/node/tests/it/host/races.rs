@@ -4,7 +4,6 @@
 use kvorum_base::Bug;
 use kvorum_base::slot::slot_of;
 use kvorum_manager::{Command, Members, NewShard, Outcome, Reply, ShardRef};
-use kvorum_node::LEVEL_MAX;
 use kvorum_node::bugs;
 
 use super::*;
@@ -33,9 +32,8 @@ impl Bench {
         self.tick(300);
     }
 
-    fn restart(&mut self, id: NodeId, binary_level: u16) {
+    fn restart(&mut self, id: NodeId) {
         self.stop(id, true);
-        self.binary_level = binary_level;
         self.start(id);
     }
 
@@ -47,44 +45,21 @@ impl Bench {
     }
 }
 
-/// The others may have elected a primary that has raised the level, and an `MSET` would be refused in vain.
+/// The others may have elected a primary that has raised the level, and the flush would be refused in vain.
 #[test]
 fn a_cut_off_primary_refuses_nothing_for_its_old_level() {
     let refuses = both_ways(bugs::LEVEL_REFUSAL_UNCONFIRMED, |mut bench| {
+        bench.binary_level = LEVEL_FLOOR as u16;
         bench.make_two_shards();
+        bench.exchange("link", NODES[0], "KVORUM.LINK ROUTER");
         bench.cut = vec![(NODES[0], NODES[1]), (NODES[0], NODES[2])];
-        let early = bench.exchange("redis-c", NODES[0], "MSET a 1 b 1");
+        let early = bench.exchange("link", NODES[0], "KVORUM.FLUSH 0");
         bench.cut.clear();
         bench.tick(30);
-        assert!(early.contains("CROSSSLOT") != bench.trace.contains("CROSSSLOT"));
+        assert!(early.contains("is not held") != bench.trace.contains("is not held"));
         !early.is_empty()
     });
     assert_eq!(refuses, [false, true]);
-}
-
-/// The script is applied after the level has risen, so it must be logged as one that may borrow keys.
-#[test]
-fn a_primary_admits_scripts_by_the_level_in_its_log() {
-    let [right, wrong] = both_ways(bugs::LEVEL_IN_LOG_IGNORED, |mut bench| {
-        bench.make_two_shards();
-        for id in [NODES[0], NODES[1]] {
-            bench.restart(id, LEVEL_MAX);
-            bench.tick(300);
-        }
-        // The level is proposed, and before it commits the last node goes back to the older program.
-        (bench.stalled, bench.cut) = (vec![NODES[1]], vec![(NODES[0], NODES[2])]);
-        for binary_level in [LEVEL_MAX, 1] {
-            bench.restart(NODES[2], binary_level);
-            bench.tick(110);
-        }
-        let script = r#"EVAL "redis.call('SET', 'a', 1) return redis.call('INCR', 'b')" 1 a"#;
-        assert_eq!(bench.exchange("redis-c", NODES[0], script), "");
-        bench.stalled.clear();
-        bench.tick(50);
-        bench.trace
-    });
-    assert!(right.contains("redis-c: :1\n"), "{right}");
-    assert!(wrong.contains("redis-c: -"), "{wrong}");
 }
 
 #[test]
@@ -148,24 +123,24 @@ fn a_dead_node_of_a_retired_shard_holds_no_upgrade_up() {
         let shards = vec![ShardRef::Group(groups[0])];
         manager.apply(Command::Leave { shards });
 
-        (bench.binary_level, bench.cut) = (LEVEL_MAX, NODES.map(|id| (id, dead)).into());
+        bench.cut = NODES.map(|id| (id, dead)).into();
         bench.make(3);
         bench.tell(&manager);
         bench.tick(1100);
-        assert_eq!(bench.status_of(NODES[0]).groups[0].level, 1);
+        assert_eq!(bench.status_of(NODES[0]).groups[0].level, LEVEL_FLOOR);
         manager.apply(Command::Retire { group: groups[0] });
         bench.tell(&manager);
         bench.tick(30);
         bench.status_of(NODES[0]).groups[0].level
     });
-    assert_eq!(levels, [u32::from(LEVEL_MAX), 1]);
+    assert_eq!(levels, [LEVEL_MAX.into(), LEVEL_FLOOR]);
 }
 
 #[test]
 fn a_full_cache_evicts_right_after_a_restart() {
     let [right, wrong] = both_ways(bugs::ROOM_UNKNOWN_REFUSED, |mut bench| {
         bench.policies.default = "allkeys-lru".parse().expect("a policy");
-        (bench.binary_level, bench.preferred) = (LEVEL_MAX, Some(NODES[0]));
+        bench.preferred = Some(NODES[0]);
         bench.make(3);
         bench.tick(300);
         for number in 0..100 {
@@ -175,7 +150,7 @@ fn a_full_cache_evicts_right_after_a_restart() {
         bench.tick(30);
         bench.memory = Some(50_000);
         for id in NODES {
-            bench.restart(id, LEVEL_MAX);
+            bench.restart(id);
         }
         // The write comes in the same turn as the deciding vote.
         while !bench.status_of(NODES[0]).groups[0].leading {
@@ -197,7 +172,7 @@ fn a_full_cache_evicts_right_after_a_restart() {
 fn primaries_that_disagree_on_the_coldest_keys_still_evict() {
     let keeps_limit = both_ways(bugs::STALLED_EVICTION_WAITS, |mut bench| {
         bench.policies.default = "allkeys-lru".parse().expect("a policy");
-        (bench.binary_level, bench.memory) = (LEVEL_MAX, Some(100_000));
+        bench.memory = Some(100_000);
         bench.second_shard = Some(slot_of(b"b"));
         bench.make(3);
         bench.tick(300);
@@ -226,11 +201,7 @@ fn primaries_that_disagree_on_the_coldest_keys_still_evict() {
         bench.exchange("c", NODES[0], "SETRANGE {a}large 17000 x");
         read_for_two_seconds(&mut bench);
         let groups = bench.status_of(NODES[0]).groups;
-        groups
-            .iter()
-            .filter_map(|group| group.memory_bytes)
-            .sum::<u64>()
-            <= 100_000
+        groups.iter().map(|group| group.memory_bytes).sum::<u64>() <= 100_000
     });
     assert_eq!(keeps_limit, [true, false]);
 }

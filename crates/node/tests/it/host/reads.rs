@@ -6,7 +6,6 @@ use crate::budget::NODES;
 #[test]
 fn a_large_read_over_shards_shows_no_half_of_a_write_and_borrows_nothing() {
     let mut bench = Bench::new();
-    bench.binary_level = kvorum_node::LEVEL_MAX;
     bench.make_two_shards();
     let args = [vec!["MGET", "a", "b"], vec!["{a}none"; 9000]].concat();
     let mut request = vec![format!("*{}", args.len())];

@@ -3,16 +3,11 @@
 use kvorum_manager::{BalanceMode, State, Step};
 use serde::{Deserialize, Serialize};
 
-/// The error for a request to change load balancing during an upgrade. A node that still runs 0.4.0 could not
-/// decode that request.
-pub const NOT_BEGUN: &str = "refused: the cluster can balance by load only once all nodes run 0.5.0 or \
-    later, the upgrade is not held, and the shard manager has a primary (see 'kvorum ctl upgrade status')";
-
 /// Whether the cluster balances by load.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
-    /// Balancing is unavailable, since the upgrade from a release without it is unfinished.
+    /// Balancing is unavailable, since the shard manager has not begun it yet.
     #[default]
     Unavailable,
     /// The cluster was upgraded. Balancing is off until an operator decides.

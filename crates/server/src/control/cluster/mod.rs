@@ -311,12 +311,10 @@ impl ControlState {
         match request.command {
             Command::RemoveNode { node } => self.maybe_declare_dead(&state, node).await?,
             Command::SetTogether { .. } | Command::ForgetTogether => {
-                self.wait_until(together::has_begun, together::NOT_BEGUN)
-                    .await?;
+                self.wait_until(together::has_begun).await?;
             }
             Command::SetBalancing { .. } => {
-                self.wait_until(balancing::has_begun, balancing::NOT_BEGUN)
-                    .await?;
+                self.wait_until(balancing::has_begun).await?;
             }
             _ => {}
         }
@@ -328,20 +326,16 @@ impl ControlState {
         }
     }
 
-    /// Waits until `has_begun` says that a feature is enabled, which requires that all nodes' versions
-    /// support it. Fails with the text `refusal` after a timeout.
-    async fn wait_until(
-        &self,
-        has_begun: fn(&State) -> bool,
-        refusal: &str,
-    ) -> Result<(), Failure> {
+    /// Waits until `has_begun` is true, which it soon is once a new shard manager has a primary.
+    async fn wait_until(&self, has_begun: fn(&State) -> bool) -> Result<(), Failure> {
         let begun = async {
             while !self.cluster().as_deref().is_some_and(has_begun) {
                 tokio::time::sleep(BEGIN_POLL).await;
             }
         };
         let waited = tokio::time::timeout(BEGIN_TIMEOUT, begun).await;
-        waited.map_err(|_| Failure::Refused(refusal.to_owned()))
+        let why = "refused: the shard manager has no primary yet (see 'kvorum ctl status')";
+        waited.map_err(|_| Failure::Refused(why.to_owned()))
     }
 
     /// Declares a node dead if it is drained and does not answer, so that it can be removed now. Otherwise
@@ -492,7 +486,7 @@ pub struct NodeInfo {
     /// The number of shard replicas on the node. A replica of the shard manager does not count.
     pub replicas: usize,
     pub zone: Option<String>,
-    /// The node's `--host`, or else the host in its peer address. Nodes before 0.5.0 do not report it.
+    /// The node's `--host`, or else the host in its peer address.
     pub host: Option<String>,
 }
 

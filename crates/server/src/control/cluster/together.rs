@@ -5,11 +5,6 @@ use kvorum_manager::limits::BUNDLED_SLOTS_MAX;
 use kvorum_manager::{Bundle, Mode, Reason, State};
 use serde::{Deserialize, Serialize};
 
-/// The error for a request about keeping slots together during an upgrade. A node that still runs the first
-/// release could not decode that request.
-pub(super) const NOT_BEGUN: &str = "refused: the cluster brings slots together only once all nodes run this \
-    version and the shard manager has a primary (see 'kvorum ctl status')";
-
 /// The slots that are kept on one shard because requests use them together.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]

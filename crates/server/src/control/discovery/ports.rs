@@ -2,7 +2,7 @@
 //!
 //! A node or a router has a port for clients and a port for HTTP. Every tool accepts both, and finds the one
 //! that it needs here. The HTTP interface names the port for clients in its status. A node's port for clients
-//! names the HTTP port in its reply to an HTTP request; for routers and older nodes the default is tried.
+//! names the HTTP port in its reply to an HTTP request; for routers the default is tried.
 
 use kvorum_client::ports::with_port;
 use serde::Deserialize;

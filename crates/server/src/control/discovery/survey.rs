@@ -187,13 +187,10 @@ impl Survey {
         let layouts = at_once(&own, |answer| {
             get_soon(&answer.http, "/api/v1/cluster").ok()
         });
-        // Among equally new states, prefer one with host names, which nodes before 0.5.0 leave out.
-        let has_hosts =
-            |layout: &ClusterLayout| layout.nodes.iter().any(|node| node.host.is_some());
         survey.layout = layouts
             .into_iter()
             .flatten()
-            .max_by_key(|layout: &ClusterLayout| (layout.newness(), has_hosts(layout)));
+            .max_by_key(ClusterLayout::newness);
         survey.members = survey.members_among(&answers);
         let is_outsider = |answer: &Answer| {
             let mut members = survey.members.values();
@@ -323,11 +320,8 @@ impl Survey {
     pub fn place_of(&self, node: u64) -> Option<Addresses> {
         let own = self.member(node)?.status.as_ref().map(|own| &own.addresses);
         let listed = || {
-            let members = self.running().flat_map(|process| &process.members);
-            let said = members.filter(|member| member.node == node);
-            // Prefer a report that has the host's name, since nodes before 0.5.0 leave it out.
-            let named = said.max_by_key(|member| member.addresses.host.is_some());
-            named.map(|member| &member.addresses)
+            let mut members = self.running().flat_map(|process| &process.members);
+            Some(&members.find(|member| member.node == node)?.addresses)
         };
         own.or_else(listed)?.to_cluster().ok()
     }
@@ -429,7 +423,6 @@ impl Survey {
         };
         let groups = self.groups();
         let newest = || groups.values().filter_map(Group::newest);
-        let serving = newest().filter(|replica| !replica.slots.is_empty());
         let ordered = BTreeSet::from_iter(self.ranges().iter().map(|range| range.database));
         Topology {
             cluster: self.cluster.clone(),
@@ -439,10 +432,9 @@ impl Survey {
                 .needed_groups()
                 .values()
                 .any(|group| group.primary().is_none()),
-            memory_bytes: newest().map(GroupStatus::counted_bytes).sum(),
+            memory_bytes: newest().map(|group| group.memory_bytes).sum(),
             logical_bytes: newest().map(|replica| replica.logical_bytes).sum(),
             ordered: ordered.into_iter().collect(),
-            level: serving.map(|replica| replica.level).min().unwrap_or(0),
         }
     }
 }

@@ -39,7 +39,7 @@ impl Facts<'_> {
                     rooms.len()
                 ));
             }
-            let sizes = replicas.iter().map(|replica| replica.counted_bytes());
+            let sizes = replicas.iter().map(|replica| replica.memory_bytes);
             let bytes = sizes.max().unwrap_or(0);
             let (staying, free): (Vec<_>, Vec<_>) = rooms
                 .iter()

@@ -177,7 +177,9 @@ mod tests {
             ("a restart", |_, nodes| {
                 recent(&mut nodes[1]).elapsed_ms = 60_000;
             }),
-            ("an older release", |_, nodes| nodes[1].recent = None),
+            ("a node without recent counts", |_, nodes| {
+                nodes[1].recent = None;
+            }),
             ("cluster clients", |_, nodes| {
                 recent(&mut nodes[1]).requests *= 3;
             }),
@@ -191,11 +193,11 @@ mod tests {
                 nodes[0].load.as_mut().expect("a load").shards[0].1 = 9000;
             }),
             ("little room", |_, nodes| {
-                nodes[1].groups[0].logical_bytes = 600;
+                nodes[1].groups[0].memory_bytes = 600;
             }),
             ("much data", |_, nodes| {
                 nodes[1].memory_max_bytes = 0;
-                nodes[1].groups[0].logical_bytes = SHARD_BYTES_TARGET + 1;
+                nodes[1].groups[0].memory_bytes = SHARD_BYTES_TARGET + 1;
             }),
             ("more nodes than replicas", |layout, _| {
                 layout.shards[0].nodes.truncate(2);

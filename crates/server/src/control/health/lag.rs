@@ -1,9 +1,9 @@
 //! Replicas that stay behind their primaries.
 //!
-//! A primary reports the followers that lack entries on their disks. It does not know what they have applied,
-//! and before 0.4.0 it reports nothing. A count of missing entries says little, since under load some are
-//! always in flight. So an observer records each primary's applied index as a *milestone*, and later checks
-//! whether the followers have reached it. A long script delays the primary too, and so raises no alarm.
+//! A primary reports the followers that lack entries on their disks. It does not know what they have applied.
+//! A count of missing entries says little, since under load some are always in flight. So an observer records
+//! each primary's applied index as a *milestone*, and later checks whether the followers have reached it. A
+//! long script delays the primary too, and so raises no alarm.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};

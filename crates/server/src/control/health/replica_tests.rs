@@ -251,6 +251,7 @@ fn a_drain_needs_other_nodes_with_memory() {
             let replica = |group| GroupStatus {
                 group,
                 logical_bytes: 400,
+                memory_bytes: 400,
                 ..GroupStatus::default()
             };
             cluster.node(node).memory_max_bytes = *limit;

@@ -67,12 +67,12 @@ impl Facts<'_> {
         if status.memory_exhausted {
             return Some("its process has nearly all the memory that it may take".to_owned());
         }
-        let limit = limit.filter(|limit| *limit > 0)?;
+        let limit = (limit > 0).then_some(limit)?;
         // Use the size of the group's largest replica: one that lags or is still loading will grow to that.
         let size = |own: &GroupStatus| {
             let all = self.statuses().flat_map(|other| other.replicas());
             let alike = all.filter(|other| other.group == own.group);
-            alike.map(GroupStatus::counted_bytes).max()
+            alike.map(|group| group.memory_bytes).max()
         };
         let used: u64 = status.replicas().filter_map(size).sum();
         let margin = (limit / EVICTION_MARGIN_DIVISOR).min(EVICTION_MARGIN_BYTES_MAX);

@@ -30,7 +30,7 @@ fn said(statuses: [Value; 2]) -> String {
 #[test]
 fn memory_is_full_at_the_limit_or_when_writes_are_refused() {
     let node = |bytes: u64, refuses: bool| {
-        let groups = [json!({"role": "leader", "logical_bytes": bytes})];
+        let groups = [json!({"role": "leader", "memory_bytes": bytes})];
         json!({"memory_max_bytes": 1000, "refuses_for_memory": refuses, "groups": groups})
     };
     let both = "node 2 is OUT OF MEMORY; node 1 is LOW ON MEMORY";

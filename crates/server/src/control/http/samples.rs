@@ -123,7 +123,7 @@ fn replica(group: u64, node: u64) -> GroupStatus {
         last: 5231,
         keys: 43_000 + group,
         logical_bytes: 2_890_000 + group,
-        memory_bytes: Some(2_890_000 + group),
+        memory_bytes: 2_890_000 + group,
         followers: match primary == node {
             true => others.map(follower).collect(),
             false => Vec::new(),

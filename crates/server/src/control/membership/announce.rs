@@ -26,9 +26,9 @@ const POLL: Duration = Duration::from_secs(1);
 /// A node's addresses and memory limit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Announcement {
-    /// The cluster's name, sent from 0.3.0 on. It is all that distinguishes a cluster from a copy of it,
-    /// which has the same secret and node ids.
-    pub cluster: Option<String>,
+    /// The cluster's name. It is all that distinguishes a cluster from a copy of it, which has the same
+    /// secret and node ids.
+    pub cluster: String,
     pub node: u64,
     /// The random number that identifies the node's data directory.
     pub directory: u64,
@@ -51,7 +51,7 @@ impl ControlState {
     /// If the outcome is unknown.
     pub async fn note_announced(&self, said: &Announcement) -> Result<Announced, Failure> {
         let own = self.init_state().plan.map(|plan| plan.cluster_name());
-        if said.cluster.is_some() && said.cluster != own {
+        if own.as_ref() != Some(&said.cluster) {
             return Err("this node belongs to another cluster".to_owned().into());
         }
         let command = Command::UpdateNode {
@@ -76,7 +76,7 @@ impl ControlState {
             return Ok(());
         };
         let said = Announcement {
-            cluster: Some(manifest.plan.cluster_name()),
+            cluster: manifest.plan.cluster_name(),
             node: manifest.node,
             directory: member.directory,
             addresses: self.settings.advertised.clone(),

@@ -25,6 +25,9 @@ pub struct InitState {
     pub addresses: Advertised,
     /// True if the operator started the node with the cluster's secret.
     pub has_secret: bool,
+    /// The highest feature level of the node's binary; 0 for the previous release, which does not say.
+    #[serde(default)]
+    pub level_max: u16,
     /// The node's id in the plan for a new cluster, if it has agreed to one.
     pub node: Option<u64>,
     /// The plan for a new cluster that the node has agreed to. Once the plan is committed, its secret parts
@@ -71,6 +74,7 @@ impl ControlState {
             state: state.to_owned(),
             addresses: self.settings.advertised.clone(),
             has_secret: self.settings.secret.is_some(),
+            level_max: kvorum_node::LEVEL_MAX,
             node: manifest.as_ref().map(|manifest| manifest.node),
             plan: manifest.map(|manifest| manifest.plan),
         }

@@ -17,7 +17,6 @@
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
@@ -55,7 +54,7 @@ pub struct Join {
     #[serde(default)]
     pub is_open: bool,
     /// The highest level (feature version) that the node's binary can apply.
-    #[serde(default = "crate::identity::level_first")]
+    #[serde(default)]
     pub level_max: u32,
 }
 
@@ -88,10 +87,11 @@ impl ControlState {
                 start the new node with the cluster's KVORUM_PASSWORD or --aclfile";
             return Err(reason.to_owned().into());
         }
-        let is_too_old = self.published().is_some_and(|(_, status)| {
-            let mut groups = status.groups.iter().chain(&status.manager);
-            groups.any(|group| group.level > join.level_max)
-        });
+        let is_too_old = join.level_max < manifest.plan.level_min()
+            || self.published().is_some_and(|(_, status)| {
+                let mut groups = status.groups.iter().chain(&status.manager);
+                groups.any(|group| group.level > join.level_max)
+            });
         if is_too_old {
             let reason =
                 "the new node cannot read this cluster's data: start it with the cluster's version";
@@ -181,14 +181,10 @@ impl ControlState {
             return Ok(None);
         }
         cluster?;
+        let (http, process) = ports::find_node(node)?;
+        super::floor::check_peer(&process)?;
         let secret = self.settings.secret.as_ref();
-        client::post(
-            &ports::find_node(node)?.0,
-            "/api/v1/admin/join",
-            join,
-            secret,
-        )
-        .map(Some)
+        client::post(&http, "/api/v1/admin/join", join, secret).map(Some)
     }
 
     /// Returns true if this manifest was written by a join that was interrupted before its last step.
@@ -204,15 +200,9 @@ impl ControlState {
     /// # Errors
     /// If the directory cannot be written.
     pub fn finish_joining(&self, cluster: u64) -> Result<(), String> {
-        self.has_joined.store(true, Ordering::Relaxed);
         self.commit(&Commit { cluster })?;
         self.forget_number();
         Ok(())
-    }
-
-    #[must_use]
-    pub fn has_joined(&self) -> bool {
-        self.has_joined.load(Ordering::Relaxed)
     }
 
     /// Deletes the file with the data directory's random id, which the manifest now holds.

@@ -2,6 +2,7 @@
 
 pub mod announce;
 pub(crate) mod copies;
+pub(crate) mod floor;
 pub mod init;
 pub mod join;
 pub mod remembered;

@@ -18,7 +18,6 @@ use crate::config::Advertised;
 use crate::control::backups::Backups;
 use crate::control::journal::Journal;
 use crate::control::standby::Standby;
-use crate::identity::level_first;
 use crate::sockets::TICK;
 use load::LoadStatus;
 use ranges::RangeInfo;
@@ -117,7 +116,7 @@ pub struct NodeStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<String>,
     /// The highest level (feature version) that the node's binary can apply.
-    #[serde(default = "level_first")]
+    #[serde(default)]
     pub level_max: u32,
     /// True if the node keeps the cluster's feature level from rising, so that an upgrade can be rolled back.
     #[serde(default)]
@@ -318,7 +317,7 @@ impl NodeStatus {
     /// Returns the bytes that count against `memory_max_bytes`.
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
-        self.replicas().map(GroupStatus::counted_bytes).sum()
+        self.replicas().map(|group| group.memory_bytes).sum()
     }
 
     /// Returns the approximate size of snapshots of all replicas.
@@ -411,14 +410,11 @@ pub struct ProcessStatus {
 }
 
 impl ProcessStatus {
-    /// Returns the release that the process runs. Release 0.2.0 wrongly calls itself 0.1.0, so it is
-    /// recognised by its feature level.
+    /// Returns the highest feature level of the process's release, also while it starts: 0.N.x has level N.
     #[must_use]
-    pub fn release(&self) -> &str {
-        match (self.version.as_str(), &self.status) {
-            ("0.1.0", Some(status)) if status.level_max == 2 => "0.2.0",
-            (version, _) => version,
-        }
+    pub fn level_max(&self) -> u32 {
+        let minor = self.version.split('.').nth(1);
+        minor.and_then(|minor| minor.parse().ok()).unwrap_or(0)
     }
 
     /// Returns this process's node id. A starting process does not report one, so this then returns the

@@ -7,11 +7,9 @@
 use std::rc::Rc;
 
 use kvorum_front::policy::Policies;
-use kvorum_kv::Rule;
 
 use super::{Caches, DATABASE};
 use crate::cluster::Cluster;
-use crate::cluster::host::Host;
 use crate::cluster::options::{Danger, Options};
 use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
@@ -31,18 +29,6 @@ pub(in crate::cluster) fn policies(options: &Options) -> Policies {
         policies.databases = "0=volatile-random".parse().expect("a policy");
     }
     policies
-}
-
-/// Returns true if the run needs eviction, and losing this machine could prevent it. A shard keeps its
-/// feature level while a voter is lost, and a new shard's level is too low to evict.
-pub(in crate::cluster) fn could_be_blocked_by_losing(host: &Host, options: &Options) -> bool {
-    let can_evict = host.with_node(|node| {
-        node.hosted().all(|group| {
-            let state = node.inspect(group).and_then(|group| group.summary);
-            state.is_some_and(|state| state.follows(Rule::Eviction))
-        })
-    });
-    (options.evicts || options.evicts_documents()) && can_evict != Some(true)
 }
 
 pub(super) async fn flood(caches: Rc<Caches>) {

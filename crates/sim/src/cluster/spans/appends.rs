@@ -5,13 +5,11 @@ use std::collections::BTreeSet;
 
 use kvorum_front::PortMode;
 use kvorum_history::Outcome;
-use kvorum_kv::Rule;
 
 use super::{Fate, Form, Spanner, Step};
 use crate::checkers::serializable::{self, Access, Lists, Transaction};
 use crate::cluster::client::{Client, Request};
 use crate::cluster::coverage::Mark;
-use crate::cluster::options::Danger;
 use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 use crate::world::Time;
@@ -235,12 +233,9 @@ impl Spanner {
         let head = request(&["KVORUM.ONCE", &token, &number.to_string()]);
         let once = alone([head, step.requests().remove(0)].concat());
         let (called, mut fate) = (self.cluster.world.now(), Fate::Unknown);
-        let may_keep_refusal = self.may_keep_refusal();
         while self.cluster.failure().is_none() {
-            let is_last_try = may_keep_refusal && self.cluster.is_calm.get();
             let mut replies = match self.query_one(&once).await {
                 Fate::Run(replies) => replies,
-                Fate::Refused if is_last_try && fate == Fate::Unknown => break,
                 _ => {
                     self.worker.back_off().await;
                     continue;
@@ -272,16 +267,8 @@ impl Spanner {
             .push(transaction);
     }
 
-    /// Returns whether an exactly-once session may cache an `OOM` error, and so give it to every retry. That
-    /// can happen with a full disk, until all shards have the bug fix [`Rule::WholeSteps`].
-    fn may_keep_refusal(&self) -> bool {
-        let judge = self.cluster.judge.borrow();
-        self.cluster.options.has(Danger::FullDisk) && !judge.owners().all_follow(Rule::WholeSteps)
-    }
-
     pub(super) async fn next_of_session(&mut self) -> Option<(String, u64)> {
         if self.session.is_none()
-            && self.is_promised()
             && let Reply::Bulk(Some(token)) = &self.reply_to(&["KVORUM.SESSION", "86400"]).await?
         {
             self.session = Some((String::from_utf8_lossy(token).into_owned(), 0));
@@ -293,10 +280,9 @@ impl Spanner {
     /// Sends requests in one pipeline, and records their outcomes for the serializability check.
     pub(super) async fn pipeline(&self, client: &Client, steps: &[Step]) -> Vec<Transaction> {
         let (called, (target, mode)) = (self.cluster.world.now(), client.place());
-        let was_ordered = client.is_ordered_at(target, mode);
         let fates = self.ask(client, steps).await;
         let number = self.cluster.spans.borrow().transactions.len();
-        let pipeline = (was_ordered && client.is_ordered_at(target, mode)).then_some(number);
+        let pipeline = client.is_ordered_at(target, mode).then_some(number);
         let transaction = |(step, fate)| Transaction {
             pipeline,
             ..self.transaction(step, fate, called)

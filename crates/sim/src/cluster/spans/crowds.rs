@@ -46,7 +46,7 @@ impl Spanner {
     fn crowd_pipeline(&self, keys: &[String], only_reads: bool) -> Vec<Step> {
         let key = || &keys[self.below(keys.len() as u64) as usize];
         let step = |_| match self.below(4) {
-            0 if self.is_promised() => Step {
+            0 => Step {
                 form: Form::Mget,
                 commands: (0..3).map(|_| read(key())).collect(),
             },

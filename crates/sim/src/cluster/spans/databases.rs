@@ -6,7 +6,7 @@
 
 use kvorum_history::linearizable::{BUDGET, Verdict, check};
 use kvorum_history::{History, Outcome};
-use kvorum_kv::Rule;
+use kvorum_kv::Feature;
 
 use super::{Fate, Spanner, ranges, tagged};
 use crate::checkers::databases::{Contents, Database, Input, KEYS, Output};
@@ -113,7 +113,7 @@ impl Spanner {
     /// Sends one random request on the strings or, in every second phase, on the hashes.
     pub(super) async fn databases(&mut self) {
         let (cluster, client) = (&self.cluster, &self.worker.client);
-        if !(cluster.judge.borrow().owners()).all_follow(Rule::AtomicOverShards) {
+        if !(cluster.judge.borrow().owners()).all_have(Feature::AtomicOverShards) {
             return;
         }
         let (are_hashes, is_ordered) = (self.phase.is_multiple_of(2), cluster.options.is_ordered);

@@ -2,8 +2,6 @@
 //! to a Bloom filter. The three keys lie in different slots and last for the whole run, so they must agree
 //! after every slot move, cross-shard request and crash.
 
-use kvorum_kv::Rule;
-
 use super::{Fate, Spanner, tagged};
 use crate::cluster::coverage::Mark;
 use crate::cluster::reply::Reply;
@@ -21,15 +19,6 @@ pub(super) struct Ledger {
 impl Spanner {
     /// Updates two JSON documents and a Bloom filter in one transaction, and checks that they agree.
     pub(super) async fn documents(&mut self) {
-        if !self
-            .cluster
-            .judge
-            .borrow()
-            .owners()
-            .all_follow(Rule::Documents)
-        {
-            return;
-        }
         let own = self.direct.number as u64;
         let keys = [0, 1, 2].map(|index| tagged(own + index, &format!("document-{own}")));
         let [counter, list, filter] = &keys;

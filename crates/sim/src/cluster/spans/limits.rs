@@ -2,8 +2,6 @@
 //! stay equal. Replicas move these scripts to another thread at different points, and must still generate the
 //! same numbers.
 
-use kvorum_kv::Rule;
-
 use super::Spanner;
 use crate::cluster::client::Answer;
 use crate::cluster::coverage::Mark;
@@ -20,9 +18,6 @@ const SCRIPT: &str = "local drawn = math.random(1e9) \
 impl Spanner {
     pub(super) async fn draw_or_overrun(&self) {
         let cluster = &self.cluster;
-        if !cluster.judge.borrow().owners().all_follow(Rule::WholeSteps) {
-            return;
-        }
         let [one, other, third] = &self.shuffled("drawn", 3)[..] else {
             unreachable!("three keys")
         };

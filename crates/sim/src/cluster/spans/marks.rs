@@ -28,7 +28,7 @@ impl Spanner {
     pub(super) async fn mark(&mut self) {
         let tag = self.worker.unique();
         let before = format!("before-{tag}");
-        if !self.is_promised() || self.reply_to(&["SET", &before, "1"]).await.is_none() {
+        if self.reply_to(&["SET", &before, "1"]).await.is_none() {
             return;
         }
         let (ms, mut views) = (["0", "10", "300"][self.below(3) as usize], Vec::new());

@@ -368,18 +368,12 @@ impl Spanner {
         keys
     }
 
-    /// Returns whether all shards support cross-shard requests. While some still run in the mode of an older
-    /// release, such requests are refused, split, or fail halfway.
-    fn is_promised(&self) -> bool {
-        self.cluster.judge.borrow().owners().have_loans()
-    }
-
     /// Wraps commands into one atomic request of a random kind: MGET, MULTI or a script.
     fn step(&self, commands: Vec<Request>) -> Step {
         let are_gets = commands.iter().all(|args| args[0] == b"GET");
         let form = match self.below(8) {
-            0..3 if are_gets && self.is_promised() => Form::Mget,
-            3..5 if self.is_promised() => Form::Undeclared,
+            0..3 if are_gets => Form::Mget,
+            3..5 => Form::Undeclared,
             5 => Form::Script,
             _ => Form::Multi,
         };
@@ -450,10 +444,7 @@ impl Spanner {
 
     /// Sends atomic groups of commands in one pipeline, without retries, and returns each group's outcome.
     async fn ask(&self, client: &Client, steps: &[Step]) -> Vec<Fate> {
-        let (begun, is_promised) = (
-            self.cluster.world.now(),
-            self.is_promised() && client.is_routed(),
-        );
+        let (begun, is_routed) = (self.cluster.world.now(), client.is_routed());
         let place = client.place();
         let requests: Vec<Vec<Request>> = steps.iter().map(Step::requests).collect();
         let mut answers = client.ask(&requests.concat()).await.into_iter();
@@ -467,7 +458,7 @@ impl Spanner {
             };
             self.cluster
                 .trace(|| format!("client {} at {place:?}: {}", client.number, told()));
-            self.fate(step, answer.clone(), is_promised)
+            self.fate(step, answer.clone(), is_routed)
                 .unwrap_or_else(|| {
                     self.cluster.fail("replies", told());
                     Fate::Unknown
@@ -477,7 +468,7 @@ impl Spanner {
     }
 
     /// Converts the answer to the atomic request `step` into its outcome; `None` for an invalid reply.
-    fn fate(&self, step: &Step, answer: Answer, is_promised: bool) -> Option<Fate> {
+    fn fate(&self, step: &Step, answer: Answer, is_routed: bool) -> Option<Fate> {
         let reply = match answer {
             Answer::Done(reply) => reply,
             Answer::Refused => return Some(Fate::Refused),
@@ -487,7 +478,7 @@ impl Spanner {
             (_, Reply::Error(text))
                 if text.starts_with("CROSSSLOT ") || text.starts_with("EXECABORT ") =>
             {
-                (!is_promised).then_some(Fate::Refused)
+                (!is_routed).then_some(Fate::Refused)
             }
             (Form::Plain, reply) => Some(Fate::Run(vec![reply])),
             (Form::Multi, Reply::Array(replies)) if replies.is_empty() => Some(Fate::NotRun),

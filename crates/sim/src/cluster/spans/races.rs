@@ -23,7 +23,7 @@ impl Spanner {
         let kind = format!("text.race{}", self.cluster.world.now().0);
         let keys = self.shuffled(&kind, TAGS);
         let mut led = (keys.iter()).filter_map(|key| Some((key, self.primary_of(key)?)));
-        let Some((first, one)) = led.next().filter(|_| self.is_promised()) else {
+        let Some((first, one)) = led.next() else {
             return;
         };
         let Some((second, other)) = led.find(|(_, host)| host.index() != one.index()) else {

@@ -73,7 +73,7 @@ impl Spanner {
     /// Retries until the shared database is range-partitioned. Returns false if the run ends first.
     pub(super) async fn await_order(&self) -> bool {
         while !self.cluster.is_closing.get() {
-            if self.is_promised() && self.order(SHARED).await {
+            if self.order(SHARED).await {
                 return true;
             }
             self.cluster.world.sleep(ms(200)).await;

@@ -27,7 +27,6 @@ impl Spanner {
         };
         let any_form = || [Form::Multi, Form::Script, Form::Undeclared][self.below(3) as usize];
         let (client, steps) = match self.below(24) {
-            _ if !self.is_promised() => (self.routed(), vec![alone(self.append(&keys[0]))]),
             // Omit cross-shard writes in every third phase. Those phases test scripts that call KEYS on the
             // fast read-only path, which is unavailable while a cross-shard write has any key locked.
             0..4 if !self.phase.is_multiple_of(3) => {

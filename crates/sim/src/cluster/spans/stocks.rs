@@ -62,7 +62,7 @@ impl Spanner {
             }
             return;
         }
-        if self.cluster.options.has_remote_keys && self.is_promised() && self.below(3) == 0 {
+        if self.cluster.options.has_remote_keys && self.below(3) == 0 {
             let script = [SWEEP, SWEEP, OPEN][self.below(3) as usize];
             self.reply_to(&[
                 "EVAL",
@@ -103,7 +103,7 @@ impl Spanner {
         match self.below(12) {
             0..4 => self.move_element().await,
             4..9 => self.rename_parcel().await,
-            9 if self.is_promised() => self.count_parcels().await,
+            9 => self.count_parcels().await,
             _ => {
                 if let Fate::Run(replies) = self.query_one(&self.step(self.inventory())).await {
                     self.check_inventory(&replies);

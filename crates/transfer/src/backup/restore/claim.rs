@@ -20,7 +20,7 @@ use super::SPREAD;
 use crate::error::Result;
 use crate::moment::nodes::Nodes;
 
-/// The metadata entry with the last restore's phase and random id. kvorum 0.4.0 ignores this entry.
+/// The metadata entry with the last restore's phase and random id.
 const CLAIM_ROW: &[u8] = b"brestorer";
 /// The phase in which a restore shuts clients out. Any keys in the cluster are still the clients' own.
 const CLOSING: &str = "closing";

@@ -42,13 +42,13 @@ use crate::command::scripting::data::has_overlong_data;
 use crate::command::{find, keys_of, table};
 use crate::encode::{Decoded, Encoder};
 use crate::limits::{BURST_REPLY_BYTES, BURST_UNITS, SCRIPT_TEXT_BYTES_MAX};
-use crate::spec::{Clock, Cost, Group, Keys, Run, Script, Spec, Traits};
+use crate::spec::{Clock, Cost, Group, Keys, Run, Script, Spec};
 use crate::state::Keyspace;
 
 pub(crate) use apply::{each_logged, keys_of_logged, logged_members, run_trial};
 pub use plan::Plan;
 pub(crate) use reads::has_long_reads;
-pub use reads::{Flag, ReadMode, is_shared, may_return_time, runs_members, versions};
+pub use reads::{Flag, ReadMode, is_shared, may_return_time, runs_members};
 
 const OPERATION: u16 = 164;
 
@@ -111,7 +111,7 @@ impl Role {
             (Keys::None | Keys::Wrapped { .. } | Keys::Burst, _) => None,
             (Keys::Transaction, _) => Self::of_transaction(&Transaction::parse(args).ok()?),
             _ if Fence::guards(spec) || queries_usage(spec) => None,
-            // A node of an earlier release would reject as malformed a batch with overlong data in a command.
+            // A node of the previous release would take a batch with overlong data for malformed.
             _ if has_overlong_data(spec, args) => None,
             _ if finds_keys(spec) => {
                 (args.get(1).len() <= SCRIPT_TEXT_BYTES_MAX).then_some(Self::Finding)
@@ -204,7 +204,7 @@ impl Builder {
         self.args
     }
 
-    /// Finishes a batch of reads, and returns its arguments. `mode` asks for replies, key versions, or both.
+    /// Finishes a batch of reads, and returns its arguments.
     #[must_use]
     pub fn into_reads(mut self, mode: ReadMode) -> ArgsBuf {
         self.args.push(&mode.encode(self.flags));
@@ -272,12 +272,6 @@ pub fn has_text(spec: &Spec) -> bool {
     spec.script == Some(Script::Text)
 }
 
-/// Returns true if a command only removes its keys, as DEL does. Nodes before 0.6.0 put such a command into a
-/// read-only batch, where it removes nothing and only counts the keys that exist.
-fn only_removes(spec: &Spec) -> bool {
-    spec.has(Traits::ONLY_REMOVES)
-}
-
 /// Returns the script text at `offset` in a batch, which stores each text only once.
 pub(crate) fn text_at<'a>(args: Args<'a>, offset: &[u8]) -> Option<&'a [u8]> {
     let offset = usize::try_from(u64::from_le_bytes(offset.try_into().ok()?)).ok()?;
@@ -301,8 +295,9 @@ pub fn checked(args: Args<'_>) -> Option<&'static Spec> {
         let spec = find(argv).ok()?;
         let fits = match std::ptr::eq(burst, &raw const TRIED) {
             true => speculation::is_candidate(spec, argv) || speculation::is_plain_read(spec),
-            false => Role::of(spec, argv)
-                .is_some_and(|role| burst.is_write() || role == Role::Read || only_removes(spec)),
+            false => {
+                Role::of(spec, argv).is_some_and(|role| burst.is_write() || role == Role::Read)
+            }
         };
         fits.then_some(())?;
         if has_text(spec) {

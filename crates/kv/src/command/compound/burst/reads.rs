@@ -22,23 +22,20 @@ const WANTS_REPLIES: u8 = 1;
 const WANTS_VERSIONS: u8 = 2;
 const HAS_LONG_READS: u8 = 4;
 pub(super) const WANTS_TIMES: u8 = 8;
-/// This flag marks a batch that holds reads of several clients. Nodes below cluster feature level 6 ignore
-/// it, and also `RETURNS_TIME`.
+/// This flag marks a batch that holds reads of several clients.
 const IS_SHARED: u8 = 16;
 const RETURNS_TIME: u8 = 32;
 
-/// What a batch of reads asks the shard to return: replies, key versions, or both.
+/// What a batch of reads asks the shard to return.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadMode {
     /// The reads' replies, with a [`Flag`] for each if `is_shared` or `since` is set.
     Replies {
         /// True if the reads come from several clients. None may then wait for a lock and delay the others.
         is_shared: bool,
-        /// The log position after which key changes are flagged. Needs [`kvorum_keyspace::Rule::Points`].
+        /// The log position after which key changes are flagged.
         since: Option<Point>,
     },
-    /// Only the versions of the reads' keys. No read runs.
-    Versions,
     /// Each read's reply and its keys' versions, taken from the same state of the shard.
     Both,
 }
@@ -55,18 +52,11 @@ pub enum Flag {
 }
 
 impl ReadMode {
-    /// Asks for the reads' replies without key versions, in a batch that serves a single client.
-    pub const REPLIES: Self = Self::Replies {
-        is_shared: false,
-        since: None,
-    };
-
     pub(super) fn encode(self, flags: u8) -> Vec<u8> {
         let (bits, point) = match self {
             Self::Replies { is_shared, since } => {
                 (WANTS_REPLIES | (IS_SHARED * u8::from(is_shared)), since)
             }
-            Self::Versions => (WANTS_VERSIONS, None),
             Self::Both => (WANTS_REPLIES | WANTS_VERSIONS, None),
         };
         let mut bytes = Vec::with_capacity(1 + Point::BYTES);
@@ -115,24 +105,11 @@ pub fn is_shared(spec: &Spec, args: Args<'_>) -> bool {
     std::ptr::eq(spec, &raw const super::READS) && has(args, IS_SHARED)
 }
 
-/// Returns true if a batch runs its commands, which count as requests; false if it only fetches key versions.
+/// Returns true if a batch runs its commands, which count as requests; false if it only fetches key versions,
+/// as a front end of the previous release does that does not know the cluster's level.
 #[must_use]
 pub fn runs_members(spec: &Spec, args: Args<'_>) -> bool {
     spec.is_write() || has(args, WANTS_REPLIES)
-}
-
-/// Encodes the keys' versions for the reply to a read batch; `None` if any key is not served by this shard.
-#[must_use]
-pub fn versions(keyspace: &Keyspace, names: &[&[u8]]) -> Option<Vec<u8>> {
-    let mut versions = Vec::with_capacity(names.len() * size_of::<u64>());
-    for group in names.chunks(WARM_KEYS_MAX) {
-        keyspace.table().warm(group, |name| [*name]);
-        for name in group {
-            let version = keyspace.serves(name).then(|| keyspace.version_of(name))?;
-            versions.extend(version.to_le_bytes());
-        }
-    }
-    Some(versions)
 }
 
 pub(super) fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -165,7 +142,7 @@ pub(super) fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         if runs && (ran == 0 || !budget.is_spent(keyspace, replies.size())) {
             match flag {
                 Flag::Unavailable => replies.null(),
-                _ => read_member(keyspace, member, replies),
+                _ => crate::command::read(member.spec, member.args(), keyspace, replies),
             }
             answer.extend((is_shared || point.is_some()).then_some(flag as u8));
             ran += 1;
@@ -184,15 +161,4 @@ pub(super) fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
 fn is_available(keyspace: &Keyspace, name: &[u8]) -> bool {
     let is_free = || keyspace.loans().lock_on(name).is_none();
     keyspace.serves(name) && (is_free() || keyspace.has_planted(bugs::SHARED_READ_PASSES_LOCK))
-}
-
-/// Runs one read of a batch. Old nodes also send DEL here; it then only counts the keys that exist.
-fn read_member(keyspace: &Keyspace, member: &Member<'_>, replies: &mut Replies<'_>) {
-    if member.spec.is_read() {
-        return crate::command::read(member.spec, member.args(), keyspace, replies);
-    }
-    let names = member.args().iter().skip(1);
-    let found = names.filter_map(|name| keyspace.found(keyspace.locate(name)));
-    keyspace.meter().on_lookups(member.args().len() as u64);
-    replies.integer(found.count() as i64);
 }

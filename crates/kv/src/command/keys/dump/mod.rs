@@ -50,7 +50,6 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["OW", "update"])
         .clock(Clock::Used)
         .cost(|_| Cost::Anything)
-        .options_known(is_payload_known)
         .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::Generic, "2.6.0")
         .summary("Creates a key from a DUMP payload.")
@@ -121,10 +120,6 @@ mod restore {
     pub(crate) const REFUSED: u8 = 2;
     /// The logged value is a complete DUMP payload in Redis's format, so the logged type byte is ignored.
     pub(super) const OF_REDIS: u8 = 4;
-}
-
-fn is_payload_known(_: &Spec, level: u32, args: Args<'_>) -> bool {
-    Rule::PayloadsOfRedis.holds_at(level) || !kvorum_rdb::is_payload(args.get(3))
 }
 
 /// Encodes RESTORE for the log as: key; flags, type and expiry; value.

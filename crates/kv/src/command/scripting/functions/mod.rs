@@ -18,9 +18,9 @@ pub(super) mod libraries;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kvorum_keyspace::Rule;
 use kvorum_keyspace::catalog::Rows;
 use kvorum_keyspace::limits::CATALOG_BYTES_MAX;
+use kvorum_keyspace::{Feature, Rule};
 use kvorum_rdb::Error;
 use kvorum_resp::{Args, Replies};
 
@@ -144,7 +144,7 @@ pub(crate) fn change(
         b"flush" => flush(&mut rows, args).map(|()| None),
         _ => restore(keyspace, &mut rows, args, may_be_done).map(|()| None),
     };
-    if loaded.is_ok() && keyspace.follows(Rule::AtomicLibraries) {
+    if loaded.is_ok() && keyspace.has_feature(Feature::AtomicLibraries) {
         keyspace.meter().on_lookups(4 * rows.len() as u64);
         libraries::begin_switch(keyspace.catalog(), &mut rows);
     }
@@ -325,7 +325,7 @@ fn call(
 /// Returns true if other shards may lack a change of the libraries that this shard has.
 #[inline]
 pub(crate) fn is_switching(keyspace: &Keyspace) -> bool {
-    keyspace.catalog().is_switching() && keyspace.follows(Rule::AtomicLibraries)
+    keyspace.catalog().is_switching() && keyspace.has_feature(Feature::AtomicLibraries)
 }
 
 /// Rolls the request back, so that it waits until every shard has the changed libraries.

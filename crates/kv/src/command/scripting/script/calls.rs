@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use kvorum_base::name::key_of;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_keyspace::loans::Name;
-use kvorum_keyspace::{Limit, Reach, Rule};
+use kvorum_keyspace::{Feature, Limit, Reach, Rule};
 use kvorum_lua::{Heap, HostCall, Native, Value, number};
 use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, ArgsBuf, Replies, Version};
@@ -524,7 +524,7 @@ impl<'a> Calls<'a> {
     /// Returns the number of subscribers with which a command replies; see [`crate::ChannelForecast`].
     fn count_subscribers(&self, command: ListenCommand, channel: &[u8]) -> i64 {
         let keyspace = self.keyspace();
-        if !self.is_result_used || !keyspace.follows(Rule::SubscriberCounts) {
+        if !self.is_result_used || !keyspace.has_feature(Feature::SubscriberCounts) {
             return 0;
         }
         if let Some(reader) = self.reader {
@@ -626,7 +626,7 @@ fn admitted(args: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8
 pub(crate) fn may_call(spec: &Spec, level: u32) -> bool {
     let is_known_here = match spec.run {
         Run::Node(NodeCommand::Listen(ListenCommand::Numsub | ListenCommand::Shardnumsub)) => {
-            Rule::SubscriberCounts.holds_at(level)
+            Feature::SubscriberCounts.is_on_at(level)
         }
         Run::Node(command) => {
             spec.is_message()

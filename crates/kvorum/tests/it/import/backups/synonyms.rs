@@ -8,7 +8,7 @@ use super::{back_up, one_node, restore};
 use crate::import::journal::{next_mark, source};
 use crate::import::standby::{standby_of, wait_for_mark};
 use crate::requests::search::converse;
-use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::TempDir;
 use crate::support::resp::Client;
 use crate::topology::moves::orders;
@@ -69,7 +69,6 @@ fn synonyms_and_dictionaries_serve_all_shards_and_come_back_from_a_backup() {
     let dir = TempDir::new();
     let folder = &dir.path().join("backups");
     let nodes = &cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
-    wait_for_newest_level(nodes);
     run(nodes, WRITES);
     run(nodes, READS);
     back_up(nodes, folder, &[]);
@@ -89,9 +88,6 @@ fn synonyms_and_dictionaries_serve_all_shards_and_come_back_from_a_backup() {
 fn an_export_has_indexes_synonyms_aliases_and_dictionaries_as_commands() {
     let [dir, other] = [(); 2].map(|()| TempDir::new());
     let (nodes, target) = (&one_node(&dir, 3), &one_node(&other, 1));
-    [nodes, target]
-        .iter()
-        .for_each(|nodes| wait_for_newest_level(nodes));
     run(nodes, WRITES);
     run(nodes, "FT.ALIASADD a i -> OK");
     let path = dir.path().join("dump.rdb").display().to_string();
@@ -115,7 +111,6 @@ fn an_export_has_indexes_synonyms_aliases_and_dictionaries_as_commands() {
 fn dictionaries_leave_room_for_users() {
     let dir = TempDir::new();
     let nodes = &one_node(&dir, 1);
-    wait_for_newest_level(nodes);
     let words = Vec::from_iter((0..2000).map(|number| format!("{number:0240}"))).join(" ");
     let adding = |name, reply| format!("FT.DICTADD {name} {words} -> {reply}\n");
     run(

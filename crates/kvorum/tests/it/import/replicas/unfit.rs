@@ -10,7 +10,7 @@ use crate::import::backups::{json, one_node};
 use crate::import::files::{ask, everything, text};
 use crate::import::sources::script;
 use crate::import::{assert_same, connect};
-use crate::support::nodes::{Node, wait_for_newest_level};
+use crate::support::nodes::Node;
 use crate::support::process::{Running, TempDir, free_port, wait_for};
 use crate::support::resp::request;
 use crate::topology::moves::orders;
@@ -182,7 +182,6 @@ fn a_replica_that_would_lose_a_part_of_a_value_stops_the_export() {
 fn search_indexes_stay_behind_only_with_consent() {
     let dir = TempDir::new();
     let nodes = one_node(&dir, 2);
-    wait_for_newest_level(&nodes);
     let start = |flags| Pair::start(&nodes, flags, REDIS_72, &[]);
     let mut early = start(&[]).following();
     script(nodes[0].redis_port(), "FT.CREATE i SCHEMA t TEXT; SET a 1");
@@ -228,7 +227,6 @@ fn find(stream: &[u8], part: &[u8]) -> Option<usize> {
 fn a_changed_bloom_filter_is_created_anew() {
     let dirs = [TempDir::new(), TempDir::new()];
     let [nodes, copy] = dirs.each_ref().map(|dir| one_node(dir, 2));
-    wait_for_newest_level(&copy);
     script(
         nodes[0].redis_port(),
         "BF.ADD filter a; PEXPIREAT filter 4102444800000",

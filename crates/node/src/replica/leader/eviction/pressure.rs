@@ -12,7 +12,6 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::NodeId;
-use kvorum_kv::Rule;
 
 use super::Evictor;
 use crate::limits::{EVICTION_MARGIN_BYTES_MAX, EVICTION_MARGIN_DIVISOR};
@@ -97,11 +96,7 @@ impl Evictor {
         if raft.leading(executor) {
             self.measured_term = raft.term();
         }
-        if !raft.leading(executor)
-            || executor
-                .summary()
-                .is_none_or(|state| !state.follows(Rule::Eviction))
-        {
+        if !raft.leading(executor) {
             self.room = None;
             return None;
         }

@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 use kvorum_base::GroupId;
 use kvorum_front::{ReceiptId, ReplyTo, RequestRefusal};
-use kvorum_kv::Rule;
 use kvorum_kv::burst::epoch;
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_resp::ArgsBuf;
@@ -268,8 +267,7 @@ impl Primary<'_> {
     /// Validates and encodes this shard's part of a cross-shard batch of many clients' pipelined writes.
     /// Returns the keys that the part uses, and counts its commands in the request statistics.
     pub(super) fn resolve_parts(&mut self, wants: &Wants) -> Option<Wants> {
-        let fragments = (wants.parts()).filter(|_| self.keyspace.follows(Rule::Epochs))?;
-        epoch::resolve(fragments, self.keyspace, |spec| {
+        epoch::resolve(wants.parts()?, self.keyspace, |spec| {
             self.out.counters.count_request(spec.is_write());
         })
     }

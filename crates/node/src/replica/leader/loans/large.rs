@@ -1,29 +1,19 @@
 //! Avoids copying large values between shards. A lender lists them before it locks anything, and then
 //!
 //! 1. the request moves to the shard of the largest value, if that far exceeds the data it uses here;
-//! 2. or its commands are sent to the value ([`super::remote`]); before [`Rule::RemoteKeys`] only those of a
-//!    plain transaction are, as one trial (a tentative run) for each key;
+//! 2. or its commands are sent to the value ([`super::remote`]);
 //! 3. or the value is copied after all (it *travels*), in chunks.
 //!
 //! A session's record is stored with the first key, so a request in a session never moves to another shard.
 
-use std::collections::BTreeMap;
-
-use kvorum_base::{GroupId, Reader, SlotSet};
+use kvorum_base::{GroupId, SlotSet};
 use kvorum_front::{Origin, RequestRefusal};
-use kvorum_kv::loans::{LoanId, Name, Phase, Wants};
-use kvorum_kv::{Command, Keys, Rule};
+use kvorum_kv::loans::{Name, Wants};
+use kvorum_kv::{Command, Keys};
 
 use super::primary::Primary;
 use super::requests::Request;
-use crate::format::loans::Age;
-use crate::limits::{
-    HOME_AT_BYTES, LOAN_BYTES_MAX, ROUND_TRIP_VALUES_MAX, TRAVEL_COPIES, TRIAL_BYTES,
-};
-
-/// A request's keys with large values in other shards. Each maps to the encoded commands to run at its shard,
-/// or to `None` if the value is to be copied here.
-pub(super) type LargeKeys = BTreeMap<Name, Option<Vec<u8>>>;
+use crate::limits::{HOME_AT_BYTES, LOAN_BYTES_MAX, ROUND_TRIP_VALUES_MAX, TRAVEL_COPIES};
 
 impl Primary<'_> {
     /// Returns how many value bytes this shard and `other` can exchange, given their nodes' free memory.
@@ -45,7 +35,6 @@ impl Primary<'_> {
             bytes += size;
             let is_large = size >= self.scaled(HOME_AT_BYTES)
                 || size >= trip_bytes / ROUND_TRIP_VALUES_MAX
-                    && keyspace.follows(Rule::RemoteKeys)
                     && (size >= trip_bytes * ROUND_TRIP_VALUES_MAX
                         || keyspace.collection_len(keyspace.locate(name)) > 0);
             large.extend(is_large.then(|| (name.clone(), size)));
@@ -78,21 +67,8 @@ impl Primary<'_> {
                 .deadline_tick
                 .max(self.env.now_tick + self.env.config.deadline_ticks / 2);
         }
-        if self.keyspace.follows(Rule::RemoteKeys) && request.large.values().all(Option::is_none) {
-            let large = large.cloned().collect();
-            self.add_remote(request, large);
-            return None;
-        }
-        for (name, bytes) in large {
-            request.travelling_bytes += bytes;
-            let is_for_trial = *bytes >= self.scaled(TRIAL_BYTES);
-            let trial = is_for_trial.then(|| command.trial_for(name)).flatten();
-            let fits = |trial: &Vec<u8>| trial.len() + name.len() <= self.step_bytes_max() / 2;
-            let known = request.large.entry(name.clone());
-            if known.or_insert(trial.filter(fits)).is_none() && is_for_trial {
-                request.copied_slot = Some(self.env.ranges.slot_of(name));
-            }
-        }
+        let large = large.cloned().collect();
+        self.add_remote(request, large);
         None
     }
 
@@ -113,63 +89,5 @@ impl Primary<'_> {
             .map(|(_, bytes)| bytes)
             .sum::<u64>()
             .max(drawing.unwrap_or(0))
-    }
-
-    /// Finds or creates the loan (remote lock) under which the shard of key `name` tentatively runs the
-    /// commands in `trial`. `None` while the key's slot moves.
-    pub(super) fn loan_for_trial(
-        &mut self,
-        request: &Request,
-        age: Age,
-        name: &[u8],
-        trial: &[u8],
-    ) -> Option<LoanId> {
-        if let Some((id, _)) = self
-            .trials_of(request)
-            .find(|(_, wants)| wants.keys.contains_key(name))
-        {
-            return Some(id);
-        }
-        let mut wants = Wants {
-            trial: trial.to_vec(),
-            ..Wants::default()
-        };
-        wants.add(name, false);
-        Some(self.new_loan(self.owner_of(name)?, wants.into(), age, true))
-    }
-
-    /// Returns the locks under which other shards tentatively run this transaction's commands on their large
-    /// values. Locks for the commands of a script are left out.
-    pub(super) fn trials_of<'a>(
-        &'a self,
-        request: &'a Request,
-    ) -> impl Iterator<Item = (LoanId, &'a Wants)> {
-        let loans = request
-            .loans
-            .iter()
-            .take_while(|_| !request.large.is_empty());
-        let wants = loans.filter_map(|id| Some((*id, &*self.work.home.loan(*id)?.wants)));
-        wants.filter(|(_, wants)| !wants.trial.is_empty() && !wants.has_remote_trial())
-    }
-
-    /// Returns whether this shard has applied the results of what other shards ran for `request`.
-    pub(super) fn has_trials_applied(&self, request: &Request) -> bool {
-        let mut loans = self.trials_of(request).map(|(id, _)| self.borrowed(id));
-        loans.all(|loan| loan.is_some_and(|loan| loan.phase != Phase::Arriving))
-    }
-
-    /// Encodes the transaction, replacing each command that another shard has run by that command's reply.
-    /// Returns `None` if one of them failed.
-    pub(super) fn with_trials(&self, request: &Request) -> Option<Vec<u8>> {
-        let replies = self.trials_of(request).map(|(id, wants)| {
-            Some((
-                &wants.keys.keys().next()?[..],
-                Reader::new(self.keyspace.loans().trial_replies(id)?),
-            ))
-        });
-        let command =
-            Command::decode(&request.command).with_replies(replies.collect::<Option<_>>()?)?;
-        (command.len() + request.loans.len() * size_of::<LoanId>() <= self.step_bytes_max())
-            .then_some(command)
     }
 }

@@ -9,9 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::{SlotSet, Term, UnixMillis};
-use kvorum_kv::Rule;
 use kvorum_kv::loans::{
-    ByName, LoanId, LockedAt, Name, ParcelChunk, RemoteTrial, Wants, remove_all, trial_of_burst,
+    ByName, LoanId, LockedAt, Name, ParcelChunk, RemoteTrial, Wants, remove_all,
 };
 use kvorum_shard::Summary;
 
@@ -207,19 +206,13 @@ impl Primary<'_> {
     }
 
     /// Returns whether this shard may run the commands in `wants` tentatively, until another shard commits
-    /// them. The cluster must have enabled such runs, and no slot move may be delaying writes to the keys.
+    /// them. No slot move may be delaying writes to the keys.
     pub(super) fn may_try(&self, wants: &Wants) -> bool {
         let is_held_back = |name: &Name| {
             self.driver
                 .holds_back(self.keyspace.slot_of(name), self.env.now_tick)
         };
-        let rule = match trial_of_burst(&wants.trial) {
-            Some(_) => Rule::Bursts,
-            None if wants.has_remote_trial() => Rule::RemoteKeys,
-            None => return true,
-        };
-        self.keyspace.follows(rule)
-            && (self.driver.is_idle() || !wants.keys.keys().any(is_held_back))
+        wants.trial.is_empty() || self.driver.is_idle() || !wants.keys.keys().any(is_held_back)
     }
 
     /// Returns the locks of lent keys that would block a command on the keys in `wants` if it were proposed

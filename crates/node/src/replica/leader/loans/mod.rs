@@ -134,7 +134,7 @@ impl LoanDriver {
         raft: &Consensus,
         executor: &Executor,
     ) {
-        if !raft.may_drive(executor) || !executor.lends() {
+        if !raft.may_drive(executor) {
             return;
         }
         if !executor.is_away_long() {

@@ -15,7 +15,7 @@ use kvorum_front::{Origin, ReplyTo, RequestKey, RequestRefusal};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::{
-    Keys, Keyspace, Reach, Rule, Spec, Terms, burst, finds_keys, keys_of, meets_all_locks, pace_of,
+    Keys, Keyspace, Reach, Spec, Terms, burst, finds_keys, keys_of, meets_all_locks, pace_of,
 };
 use kvorum_resp::Args;
 use kvorum_shard::{Ran, Shard, run_read};
@@ -332,7 +332,7 @@ fn run_as_step(
 fn is_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, clients: &Clients) -> bool {
     !spec.flags.has(Flags::FAST)
         && spec.is_read()
-        && (finds_keys(spec) && keyspace.follows(Rule::Loans)
+        && (finds_keys(spec)
             || pace_of(keyspace, spec, args, 0).is_some()
             || clients.front.lacks_room_for_replies() && may_copy_much(spec, args))
 }

@@ -82,7 +82,7 @@ impl RoundTrips {
 impl Primary<'_> {
     /// Plans to run commands at the shards of these large values, unless they need the value copied here.
     pub(super) fn add_remote(&mut self, request: &mut Request, mut large: BTreeMap<Name, u64>) {
-        large.retain(|name, _| !request.trips.has(name) && !request.large.contains_key(name));
+        large.retain(|name, _| !request.trips.has(name) && !request.large.contains(name));
         let (command, trips) = (Command::decode(&request.command), &mut request.trips);
         if trips.is_empty() {
             // Fix the random seed, so that every rerun of the request behaves the same. The seed's last three
@@ -150,7 +150,7 @@ impl Primary<'_> {
             }
             trial.commands.remove(&name);
             request.travelling_bytes += bytes;
-            request.large.insert(name, None);
+            request.large.insert(name);
         }
         request.trips.trial_bytes = trial.wants().bytes();
     }

@@ -24,7 +24,6 @@ use kvorum_kv::{Command, Fixed, Operation, Reach};
 use super::bursts::{Planned, timeout_ticks};
 use super::epochs::Epochs;
 use super::home::Stage;
-use super::large::LargeKeys;
 use super::primary::Primary;
 use super::remote::RoundTrips;
 use crate::clients::{DISSOLVED, redirect};
@@ -88,7 +87,8 @@ pub(super) struct Request {
     reach: Reach,
     pub(super) deadline_tick: u64,
     pub(super) wants: Arc<Wants>,
-    pub(super) large: LargeKeys,
+    /// The keys whose large values are to be copied here from other shards.
+    pub(super) large: BTreeSet<Name>,
     /// The total size in bytes of the values in `large`.
     pub(super) travelling_bytes: u64,
     pub(super) trips: RoundTrips,
@@ -153,7 +153,7 @@ impl Request {
             command,
             reach,
             deadline_tick,
-            large: LargeKeys::new(),
+            large: BTreeSet::new(),
             travelling_bytes: 0,
             trips: RoundTrips::default(),
             copied_slot: None,
@@ -394,7 +394,7 @@ impl Primary<'_> {
                     && request.names().any(|name| guarded.keys.contains(name));
             match waits.or(is_behind.then_some(Obstacle::Others)) {
                 Some(obstacle) => request.obstacle = obstacle,
-                None => proposed.extend(self.run(request, age).map(|batch| (batch, age))),
+                None => proposed.push_back((self.run(request, age), age)),
             }
         }
         for id in &request.loans {
@@ -475,8 +475,7 @@ impl Primary<'_> {
         let lender = self.borrow_all(&request.loans)?;
         let obstacle = (locks.first().map(|lock| Obstacle::Home(lock.home))).or(lender);
         self.recall(locks, age);
-        let is_ready = request.is_burst || self.has_trials_applied(request);
-        Ok(obstacle.or((!is_ready).then_some(Obstacle::Others)))
+        Ok(obstacle)
     }
 
     /// Returns the ids of the loans (locks on other shards' keys) that cover a request's foreign keys. Reuses
@@ -500,12 +499,8 @@ impl Primary<'_> {
             match shared.filter(|id| questions.is_empty() && home.is_of_use(*id, &request.wants)) {
                 Some(id) if !request.trips.has(name) || home.brings_large(id) => loans.push(id),
                 _ if request.trips.has(name) => remote.push(name),
-                _ if let Some(Some(trial)) = request.large.get(name) => {
-                    let loan = self.loan_for_trial(request, age, name, trial);
-                    loans.push(loan.ok_or(Obstacle::Move)?);
-                }
                 _ => {
-                    let is_apart = questions.is_empty() && request.large.contains_key(name);
+                    let is_apart = questions.is_empty() && request.large.contains(name);
                     let wants = missing
                         .entry((self.owner_of(name).ok_or(Obstacle::Move)?, is_apart))
                         .or_default();
@@ -553,7 +548,7 @@ impl Primary<'_> {
         let is_too_large = wants.bytes() > self.step_bytes_max();
         let knows_sizes = request
             .large
-            .keys()
+            .iter()
             .any(|name| wants.keys.contains_key(name));
         let id = self.new_loan(lender, wants.into(), age, knows_sizes);
         if is_too_large {
@@ -562,22 +557,14 @@ impl Primary<'_> {
         id
     }
 
-    /// Adds a request to the next log entry. Returns `None` if commands that the request ran at another
-    /// shard, on large values there, have failed. The request will then copy those values here instead.
-    fn run(&mut self, request: &mut Request, age: Age) -> Option<BatchNumber> {
-        let (mut trials, tried) = if let Some(planned) = request.planned.take() {
-            (planned.trials, Some(Some(planned.command)))
-        } else {
-            let trials: Vec<LoanId> = self.trials_of(request).map(|(id, _)| id).collect();
-            let tried = (!trials.is_empty()).then(|| self.with_trials(request));
-            (trials, tried)
-        };
-        if tried == Some(None) {
-            request.large.values_mut().for_each(|trial| *trial = None);
-            (request.loans, self.work.needs_pass) = (Vec::new(), true);
-            return None;
-        }
-        let command = tried.iter().flatten().next().unwrap_or(&request.command);
+    /// Adds a request to the next log entry.
+    fn run(&mut self, request: &mut Request, age: Age) -> BatchNumber {
+        let planned = request.planned.take();
+        let (trials, planned) = planned
+            .map(|planned| (planned.trials, planned.command))
+            .unzip();
+        let mut trials = trials.unwrap_or_default();
+        let command = planned.as_ref().unwrap_or(&request.command);
         if request.findings >= FINDINGS_TO_FIX {
             request.fixed.get_or_insert(Fixed {
                 clock: self.keyspace.clock(),
@@ -603,6 +590,6 @@ impl Primary<'_> {
             }
         });
         request.batch = Some(batch);
-        request.batch
+        batch
     }
 }
