@@ -1,11 +1,17 @@
-"""Runs the load generators redis-benchmark and `kvorum bench run`."""
+"""Runs the load generators redis-benchmark, `kvorum bench run` and rounds.c."""
 
 import json
 import re
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from functools import cache
+from pathlib import Path
 from typing import Any, NamedTuple
 
-from processes import BenchError, require, run
+from processes import BenchError, require, run, temporary_directory
+
+# rounds.c gives up on a silent server after 30 s, except while it connects.
+ROUNDS_OVERRUN_SECONDS_MAX = 60
 
 
 class Timing(NamedTuple):
@@ -45,6 +51,45 @@ def kvorum_bench(binary: str, *flags: object, allow_errors: bool = False) -> Any
     if not allow_errors and (result["errors"] or result["misses"]):
         raise BenchError(f"the load got errors ({result['errors']}) or missed keys ({result['misses']})")
     return result
+
+
+class Exchange(NamedTuple):
+    """The commands that a client of rounds.c sends in one write, and the lines of their replies."""
+
+    commands: Sequence[Sequence[object]]
+    reply_lines: int
+
+    def words(self) -> list[object]:
+        return [word for command in self.commands for word in (",", *command)][1:]
+
+
+class Answered(NamedTuple):
+    exchanges: int
+    seconds: float
+    # The share of a core that the generator used.
+    generator_cores: float
+
+
+class Generator(NamedTuple):
+    """A build of rounds.c, which fails at the first error reply or absent value."""
+
+    program: Path
+    clients: int
+    keys: int
+
+    def send(self, ports: Sequence[int], exchange: Exchange, seconds: float) -> Answered:
+        flags = [",".join(map(str, ports)), self.clients, self.keys, seconds, exchange.reply_lines]
+        output = run(self.program, *flags, *exchange.words(), timeout=seconds + ROUNDS_OVERRUN_SECONDS_MAX)
+        exchanges, taken, used = map(float, output.split())
+        return Answered(int(exchanges), taken, used / taken)
+
+
+@contextmanager
+def built_generator(parent: str | None, clients: int, keys: int) -> Iterator[Generator]:
+    require("cc")
+    with temporary_directory(parent) as directory:
+        run("cc", "-O2", "-o", directory / "rounds", Path(__file__).with_name("rounds.c"))
+        yield Generator(directory / "rounds", clients, keys)
 
 
 class Case(NamedTuple):

@@ -1,29 +1,39 @@
-// The load of bench/transactions; redis-benchmark cannot send MULTI and EXEC. Each of 50 clients sends a
-// round of commands in one write, reads the replies, and sends the next round.
+// A load generator for what redis-benchmark cannot send: different commands in one write, and to several ports.
+// Each client sends a round of commands in one write, reads the replies, and sends the next round.
 //
-//   rounds PORT SECONDS LINES WORD ... [, WORD ...] ...
+//   rounds PORT[,PORT...] CLIENTS KEYS SECONDS LINES WORD ... [, WORD ...] ...
 //
-// LINES is the number of lines in a round's replies. Each round draws the tags {A}, {B} and {C} anew, from
-// different shards of a new three-shard cluster. The program prints thousand rounds a second, and the share
-// of a core that it used itself. An error reply ends it.
+// The clients are spread over the ports. LINES is the number of lines in a round's replies. Each round fills in:
+//
+//   {A} {B} {C}    at the start of a word: tags from different shards of a new three-shard cluster
+//   __rand_int__   a random number below KEYS, another at each place, as in redis-benchmark
+//   #########      the number of the round
+//
+// The program prints the answered rounds, their seconds, and the seconds of processor time that it used itself.
+// An error reply or an absent value ends it with a failure.
+#define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <err.h>
-#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/epoll.h>
 #include <time.h>
 #include <unistd.h>
 
-enum { CLIENTS = 50, SHARDS = 3, TAGS = 30000, TAG_LEN = 5, WORDS_MAX = 64, PATIENCE_MS = 30000 };
+enum { SHARDS = 3, TAGS = 30000, TAG_LEN = 5, PATIENCE_MS = 30000 };
+enum { PORTS_MAX = 16, CLIENTS_MAX = 1000, HOLES_MAX = 1000 };
+// The kinds of holes below RANDOM are the letters of the tags.
+enum { RANDOM = SHARDS, SERIAL };
+static const char RANDOM_MARK[] = "__rand_int__", SERIAL_MARK[] = "#########";
 
 static char tags[SHARDS][TAGS][TAG_LEN];
 static int tag_count[SHARDS];
 
 static char *request;
 static size_t request_len;
-// Where the request has tags, and which.
-static struct { long at; int letter; } holes[WORDS_MAX];
+// The places of the request that each round fills in.
+static struct hole { long at; int kind; } holes[HOLES_MAX];
 static int hole_count;
 
 static double seconds_of(clockid_t clock) {
@@ -46,6 +56,15 @@ static void sort_tags_into_shards(void) {
     }
 }
 
+static void add_hole(long at, int kind) {
+    if (hole_count == HOLES_MAX) errx(2, "a round has more than %d places to fill in", HOLES_MAX);
+    holes[hole_count++] = (struct hole){at, kind};
+}
+
+static void find_holes(const char *mark, int kind) {
+    for (char *at = request; (at = strstr(at, mark)); at += strlen(mark)) add_hole(at - request, kind);
+}
+
 static void encode(char **words, int count) {
     FILE *out = open_memstream(&request, &request_len);
     for (int at = 0; at < count; at++) {
@@ -59,24 +78,36 @@ static void encode(char **words, int count) {
                 continue;
             }
             fprintf(out, "$%zu\r\n{", strlen(word) - 1 + TAG_LEN);
-            holes[hole_count].at = ftell(out);
-            holes[hole_count++].letter = word[1] - 'A';
+            add_hole(ftell(out), word[1] - 'A');
             fprintf(out, "%*s%s\r\n", TAG_LEN, "", word + 2);
         }
     }
     fclose(out);
+    find_holes(RANDOM_MARK, RANDOM);
+    find_holes(SERIAL_MARK, SERIAL);
 }
 
-static void send_round(int client) {
+static void write_digits(char *place, int len, long number) {
+    for (; len > 0; number /= 10) place[--len] = '0' + number % 10;
+}
+
+static void send_round(int client, long keys) {
+    static long serial;
     char *drawn[SHARDS];
     int shard = random() % SHARDS, step = 1 + random() % 2;
     for (int letter = 0; letter < SHARDS; letter++, shard = (shard + step) % SHARDS)
         drawn[letter] = tags[shard][random() % tag_count[shard]];
-    for (int at = 0; at < hole_count; at++) memcpy(request + holes[at].at, drawn[holes[at].letter], TAG_LEN);
+    for (struct hole *hole = holes; hole < holes + hole_count; hole++) {
+        char *place = request + hole->at;
+        if (hole->kind == RANDOM) write_digits(place, strlen(RANDOM_MARK), random() % keys);
+        else if (hole->kind == SERIAL) write_digits(place, strlen(SERIAL_MARK), serial);
+        else memcpy(place, drawn[hole->kind], TAG_LEN);
+    }
+    serial++;
     if (write(client, request, request_len) != (ssize_t)request_len) err(1, "write");
 }
 
-// All values are positive numbers, so a minus sign is an error or an absent value.
+// No value has a minus sign, so one means an error or an absent value, also inside the reply to EXEC.
 static int read_lines(int client) {
     char bytes[4096];
     int len = read(client, bytes, sizeof bytes), lines = 0;
@@ -86,33 +117,56 @@ static int read_lines(int client) {
     return lines;
 }
 
-int main(int count, char **words) {
-    if (count < 5 || count > WORDS_MAX) errx(2, "usage: rounds PORT SECONDS LINES WORD ... [, WORD ...] ...");
-    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(atoi(words[1]))};
+// Waits for a reply, so that the server has accepted the connection before the clock starts.
+static int connect_to(int port) {
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(port)};
     address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    double seconds = atof(words[2]);
-    int lines_each = atoi(words[3]), lines[CLIENTS] = {0}, rounds = 0;
-    sort_tags_into_shards();
-    encode(words + 4, count - 4);
+    int client = socket(AF_INET, SOCK_STREAM, 0);
+    if (connect(client, (struct sockaddr *)&address, sizeof address)) err(1, "connect to port %d", port);
+    if (dprintf(client, "*1\r\n$4\r\nPING\r\n") < 0) err(1, "write");
+    while (read_lines(client) == 0) {}
+    return client;
+}
 
-    struct pollfd clients[CLIENTS];
-    for (int at = 0; at < CLIENTS; at++) {
-        clients[at] = (struct pollfd){.fd = socket(AF_INET, SOCK_STREAM, 0), .events = POLLIN};
-        if (connect(clients[at].fd, (struct sockaddr *)&address, sizeof address)) err(1, "connect");
+int main(int count, char **words) {
+    if (count < 7) errx(2, "usage: rounds PORT[,PORT...] CLIENTS KEYS SECONDS LINES WORD ... [, WORD ...] ...");
+    int ports[PORTS_MAX], port_count = 0, client_count = atoi(words[2]), lines_each = atoi(words[5]);
+    for (char *port; (port = strsep(&words[1], ","));) {
+        if (port_count == PORTS_MAX) errx(2, "there are more than %d ports", PORTS_MAX);
+        ports[port_count++] = atoi(port);
     }
-    double begin = seconds_of(CLOCK_MONOTONIC), spent = 0;
-    for (int at = 0; at < CLIENTS; at++) send_round(clients[at].fd);
-    for (int busy = CLIENTS; busy > 0;) {
-        if (poll(clients, CLIENTS, PATIENCE_MS) <= 0) errx(1, "%d clients get no reply", busy);
+    long keys = atol(words[3]), rounds = 0;
+    double seconds = atof(words[4]);
+    if (client_count < 1 || client_count > CLIENTS_MAX) errx(2, "there must be 1 to %d clients", CLIENTS_MAX);
+    if (keys < 1) errx(2, "there must be a key");
+    // With the numbers of the run before, a write would often change nothing.
+    srandom(getpid());
+    sort_tags_into_shards();
+    encode(words + 6, count - 6);
+
+    static struct client { int socket, lines; } clients[CLIENTS_MAX];
+    static struct epoll_event events[CLIENTS_MAX];
+    int waiting = epoll_create1(0);
+    for (int at = 0; at < client_count; at++) {
+        clients[at].socket = connect_to(ports[at % port_count]);
+        struct epoll_event readable = {.events = EPOLLIN, .data.ptr = &clients[at]};
+        if (epoll_ctl(waiting, EPOLL_CTL_ADD, clients[at].socket, &readable)) err(1, "epoll_ctl");
+    }
+    double begin = seconds_of(CLOCK_MONOTONIC), used_before = seconds_of(CLOCK_PROCESS_CPUTIME_ID), spent = 0;
+    for (int at = 0; at < client_count; at++) send_round(clients[at].socket, keys);
+    for (int busy = client_count; busy > 0;) {
+        int ready = epoll_wait(waiting, events, client_count, PATIENCE_MS);
+        if (ready <= 0) errx(1, "%d clients get no reply", busy);
         spent = seconds_of(CLOCK_MONOTONIC) - begin;
-        for (int at = 0; at < CLIENTS; at++) {
-            if (!clients[at].revents || (lines[at] += read_lines(clients[at].fd)) < lines_each) continue;
-            if (lines[at] > lines_each) errx(1, "the replies have %d lines", lines[at]);
-            lines[at] = 0;
+        for (int at = 0; at < ready; at++) {
+            struct client *client = events[at].data.ptr;
+            if ((client->lines += read_lines(client->socket)) < lines_each) continue;
+            if (client->lines > lines_each) errx(1, "the replies have %d lines", client->lines);
+            client->lines = 0;
             rounds++;
-            if (spent < seconds) send_round(clients[at].fd);
+            if (spent < seconds) send_round(client->socket, keys);
             else busy--;
         }
     }
-    printf("%f %f\n", rounds / spent / 1000, seconds_of(CLOCK_PROCESS_CPUTIME_ID) / spent);
+    printf("%ld %f %f\n", rounds, spent, seconds_of(CLOCK_PROCESS_CPUTIME_ID) - used_before);
 }
