@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from processes import BenchError, uninterrupted, wait_until
@@ -42,3 +42,20 @@ def limited_group(name: str, cores: float, period_us: int = PERIOD_US) -> Iterat
     finally:
         with uninterrupted():
             wait_until(try_removing, f"cannot remove {group}", seconds=10)
+
+
+@contextmanager
+def limited_groups(name: str, count: int, cores: float | None, period_us: int = PERIOD_US) -> Iterator[list[Path]]:
+    """A group for each of `count` servers, or none without a limit."""
+    with ExitStack() as stack:
+        try:
+            names = (f"{name}-{number}" for number in range(count))
+            groups = [stack.enter_context(limited_group(each, cores, period_us)) for each in names] if cores else []
+        except (BenchError, OSError) as error:
+            raise BenchError(f"cannot limit the servers ({error}): run as root, or pass --cores all") from error
+        yield groups
+
+
+def thread_flags(cores: float | None) -> list[object]:
+    """Gives a node that enters its group later the threads that it would choose within the limit."""
+    return ["--threads", max(1, int(cores))] if cores else []

@@ -11,7 +11,7 @@ from itertools import count, pairwise
 from typing import NamedTuple
 
 from generators import redis_benchmark
-from resp import Client, encode, key
+from resp import Client, call, encode, fill, key
 
 VALUE = "x" * 100
 RANDOM = "__rand_int__"
@@ -21,6 +21,9 @@ LARGE_VALUE_KEYS = 1000
 # A placeholder in a pipeline, which each batch replaces with a new number of the same length.
 SERIAL = "#" * 9
 _serials = count(10 ** (len(SERIAL) - 1))
+
+JOB = f"job:{SERIAL}"
+ADD_JOB = [["HSET", JOB, "data", VALUE], ["SADD", "jobs", JOB], ["RPUSH", "queue", JOB]]
 
 RATE_LIMITER = """local hits = redis.call('INCR', KEYS[1])
 if hits == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
@@ -110,6 +113,16 @@ class Load:
     # The cluster moves two of the load's slots to one shard after a few seconds: see docs/operate/together.md.
     forms_bundle: bool = False
 
+    def set_up(self, port: int, keys: int) -> None:
+        """Gives a new server what the load needs before its first run."""
+        if self.filled:
+            fill(port, range(keys))
+        if self.preparation:
+            with Client(port) as client:
+                client.pipe(map(self.preparation, range(keys)))
+        if self.script:
+            call(port, "SCRIPT", "LOAD", self.script)
+
 
 def evalsha(script: str, *arguments: object) -> list[object]:
     return ["EVALSHA", hashlib.sha1(script.encode()).hexdigest(), *arguments]
@@ -140,8 +153,7 @@ def large_transactions(keys: int) -> list[bytes]:
 
 
 def job_transaction(_keys: int) -> list[bytes]:
-    job = f"job:{SERIAL}"
-    return [transaction(encode("HSET", job, "data", VALUE), encode("SADD", "jobs", job), encode("RPUSH", "queue", job))]
+    return [transaction(*(encode(*command) for command in ADD_JOB))]
 
 
 def counting_scripts(_keys: int) -> list[bytes]:
@@ -225,3 +237,4 @@ COLLECTIONS = [
     into_collection("large-sadd", "SADD", "members", f"member:{RANDOM}"),
 ]
 LOADS = EVERYDAY + COLLECTIONS
+BY_NAME = {load.name: load for load in LOADS}

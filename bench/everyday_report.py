@@ -2,12 +2,20 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from statistics import geometric_mean, median
+from statistics import median
 
 from alternation import Round, by_side
 from everyday_loads import COLLECTIONS
 from everyday_runs import Run
-from summary import number, print_header, print_row, ratios, with_range
+from summary import (
+    Overall,
+    number,
+    over_loads,
+    print_header,
+    print_row,
+    ratios,
+    with_range,
+)
 
 REDIS, THREE_REDIS, ONE_NODE = "Redis", "three Redis", "one node"
 
@@ -35,15 +43,6 @@ class Result:
     title: str
     servers: dict[str, Figures]
     rounds: list[Round[Run]]
-
-
-@dataclass(frozen=True)
-class Overall:
-    """One cluster under all loads."""
-
-    geometric_mean: float
-    weakest_share: float
-    weakest_load: str
 
 
 def summarise(rounds: Sequence[Round[Run]]) -> dict[str, Figures]:
@@ -74,10 +73,7 @@ def overall(results: Sequence[Result]) -> dict[str, Overall]:
         if results[0].servers[name].shares_of_three:
             shares = [(median(result.servers[name].shares_of_three), result.title) for result in results]
             comparisons[f"{name} beside {THREE_REDIS}"] = shares
-    return {
-        name: Overall(geometric_mean(share for share, _ in shares), *min(shares))
-        for name, shares in comparisons.items()
-    }
+    return {name: over_loads(shares) for name, shares in comparisons.items()}
 
 
 def clusters_of(results: Sequence[Result]) -> list[str]:

@@ -1,11 +1,12 @@
 """Runs one load of bench/everyday on one server, and measures what it costs."""
 
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from everyday_loads import Load
 from host import own_processor_seconds, processor_seconds
-from resp import Client, call, fill
+from resp import call
 from servers import Cluster, Redis
 
 # A tiny run says little about the rate, so the next one is at most this many times as large.
@@ -37,6 +38,16 @@ def next_batches(batches: int, seconds_taken: float, seconds_wanted: float) -> i
     return max(1, round(batches * min(GROWTH_MAX, seconds_wanted / seconds_taken)))
 
 
+def wait_until_idle(pids: Sequence[int], seconds_max: float, idle_cores: float = IDLE_CORES) -> None:
+    """Lets followers and snapshots finish: their work belongs to this run, and would slow the next server."""
+    deadline = time.monotonic() + seconds_max
+    while time.monotonic() < deadline:
+        before = processor_seconds(pids)
+        time.sleep(IDLE_INTERVAL_SECONDS)
+        if processor_seconds(pids) - before < idle_cores * IDLE_INTERVAL_SECONDS:
+            return
+
+
 class Runner:
     """Sizes each run by the rate of the previous one, so that a slow server takes no longer than a fast one."""
 
@@ -48,13 +59,7 @@ class Runner:
         self._batches = 1
 
     def warm_up(self) -> None:
-        if self._load.filled:
-            fill(self._port, range(self._keys))
-        if self._load.preparation:
-            with Client(self._port) as client:
-                client.pipe(map(self._load.preparation, range(self._keys)))
-        if self._load.script:
-            call(self._port, "SCRIPT", "LOAD", self._load.script)
+        self._load.set_up(self._port, self._keys)
         # The first run pays for new connections between the nodes, so its length does not end the calibration.
         self._send()
         while self._send().seconds < self._seconds / 8:
@@ -67,7 +72,7 @@ class Runner:
     def measure(self) -> Run:
         if self._load.grows:
             call(self._port, "FLUSHALL", "SYNC")
-            self._wait_until_idle()
+            wait_until_idle(self._pids, 2 * self._seconds)
         return self._send()
 
     def _send(self) -> Run:
@@ -77,7 +82,7 @@ class Runner:
         server_before, generator_before = processor_seconds(self._pids), own_processor_seconds()
         seconds, p50_ms, p99_ms = send()
         generator = own_processor_seconds() - generator_before
-        self._wait_until_idle()
+        wait_until_idle(self._pids, 2 * self._seconds)
         server = processor_seconds(self._pids) - server_before
         self._batches = next_batches(batches, seconds, self._seconds)
         commits = self._commits() - commits_before
@@ -85,12 +90,3 @@ class Runner:
 
     def _commits(self) -> int:
         return self._cluster.committed_entries() if self._cluster else 0
-
-    def _wait_until_idle(self) -> None:
-        """Lets followers and snapshots finish: their work belongs to this run, and would slow the next server."""
-        deadline = time.monotonic() + 2 * self._seconds
-        while time.monotonic() < deadline:
-            before = processor_seconds(self._pids)
-            time.sleep(IDLE_INTERVAL_SECONDS)
-            if processor_seconds(self._pids) - before < IDLE_CORES * IDLE_INTERVAL_SECONDS:
-                return

@@ -7,10 +7,12 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
+import tempfile
+from collections.abc import Callable, Sequence
+from fnmatch import fnmatchcase
 from pathlib import Path
 
-from processes import STOP_SIGNALS, BenchError, kill_tools, require
+from processes import STOP_SIGNALS, BenchError, kill_tools, require, run
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -83,6 +85,33 @@ def positive(text: str) -> float:
     if not 0 < float(text) < math.inf:
         raise argparse.ArgumentTypeError("must be a positive number")
     return float(text)
+
+
+def core_limit(text: str) -> float | None:
+    return None if text == "all" else positive(text)
+
+
+def writable(path: str) -> str:
+    if not os.access(os.path.dirname(path) or ".", os.W_OK):
+        raise argparse.ArgumentTypeError(f"cannot write {path}")
+    return path
+
+
+def matching_loads(names: Sequence[str], text: str) -> list[str]:
+    """The names that match one of the patterns in a text such as 'rpush,get-*'."""
+    patterns = text.split(",")
+    for pattern in patterns:
+        if not any(fnmatchcase(name, pattern) for name in names):
+            raise argparse.ArgumentTypeError(f"no load matches '{pattern}'; --help lists them")
+    return [name for name in names if any(fnmatchcase(name, pattern) for pattern in patterns)]
+
+
+def data_file_system(parent: str | None) -> str:
+    """The kind of file system under --dir. Warns if it is memory."""
+    file_system = run("df", "-PT", parent or tempfile.gettempdir()).splitlines()[-1].split()[1]
+    if file_system == "tmpfs":
+        progress("warning: the data is in memory, where a sync costs nothing; name a disk with --dir")
+    return file_system
 
 
 def release_build() -> str:

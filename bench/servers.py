@@ -165,22 +165,25 @@ class Redis(NamedTuple):
 
 
 @contextmanager
-def redis_server(port: int, parent: str | None, settings: Sequence[object] = DURABLE) -> Iterator[Redis]:
-    require("redis-server")
+def redis_server(
+    port: int, parent: str | None, settings: Sequence[object] = DURABLE, program: str = "redis-server"
+) -> Iterator[Redis]:
+    require(program)
     with temporary_directory(parent) as directory:
-        command = ["redis-server", "--bind", "127.0.0.1", "--port", port, "--dir", directory, "--save", "", *settings]
+        command = [program, "--bind", "127.0.0.1", "--port", port, "--dir", directory, "--save", "", *settings]
         with daemon(command, directory / "redis.log", [port]) as process:
             process.wait_for_log("Ready to accept connections")
             yield Redis(process, directory, port)
 
 
 @contextmanager
-def three_redis(port: int, parent: str | None) -> Iterator[Redis]:
+def three_redis(port: int, parent: str | None, program: str = "redis-server") -> Iterator[Redis]:
     """A Redis and two replicas on the next ports. All sync each write, but the master does not wait for the others."""
     with ExitStack() as stack:
-        master = stack.enter_context(redis_server(port, parent, [*DURABLE, "--repl-diskless-sync-delay", 0]))
+        master = stack.enter_context(redis_server(port, parent, [*DURABLE, "--repl-diskless-sync-delay", 0], program))
         following = [*DURABLE, "--replicaof", "127.0.0.1", port]
-        replicas = [stack.enter_context(redis_server(port + number, parent, following)).process for number in (1, 2)]
+        starts = (redis_server(port + number, parent, following, program) for number in (1, 2))
+        replicas = [stack.enter_context(start).process for start in starts]
         for replica in replicas:
             replica.wait_for_log("Background AOF rewrite finished successfully")
         yield master._replace(replicas=replicas)

@@ -2,7 +2,22 @@
 
 import math
 from collections.abc import Sequence
-from statistics import median, quantiles
+from dataclasses import dataclass
+from statistics import geometric_mean, median, quantiles
+
+
+@dataclass(frozen=True)
+class Overall:
+    """One cluster under all loads."""
+
+    geometric_mean: float
+    weakest_share: float
+    weakest_load: str
+
+
+def over_loads(shares: Sequence[tuple[float, str]]) -> Overall:
+    """Takes each load's share of a reference's rate, with the load's title."""
+    return Overall(geometric_mean(share for share, _ in shares), *min(shares))
 
 
 def ratios(figures: Sequence[float], reference: Sequence[float]) -> list[float]:
