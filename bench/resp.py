@@ -91,6 +91,10 @@ def call(port: int, *arguments: object) -> bytes:
         return client.call(*arguments)
 
 
+def parse_info(reply: bytes) -> dict[str, str]:
+    return dict(line.split(":", 1) for line in reply.decode().splitlines() if ":" in line)
+
+
 def fill(port: int, numbers: Iterable[int], value_bytes: int = 100) -> None:
     """Writes the keys that redis-benchmark asks for: a miss would be a cheaper request."""
     template = encode("SET", key(0), "x" * value_bytes).replace(key(0).encode(), b"key:%012d")

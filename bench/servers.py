@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from processes import Daemon, daemon, require, run, temporary_directory, wait_until
+from resp import call, parse_info
 
 # Distances from `kvorum up --port`, as in a cluster with default ports. Node i adds i to all but the router's.
 CLUSTER, REPLICA, PEER, ONE_REDIS, HTTP, ROUTER = 0, 50, 100, 150, 200, 379
@@ -184,9 +185,15 @@ def three_redis(port: int, parent: str | None, program: str = "redis-server") ->
         following = [*DURABLE, "--replicaof", "127.0.0.1", port]
         starts = (redis_server(port + number, parent, following, program) for number in (1, 2))
         replicas = [stack.enter_context(start).process for start in starts]
-        for replica in replicas:
-            replica.wait_for_log("Background AOF rewrite finished successfully")
+        wait_until(lambda: is_following(port + 1) and is_following(port + 2), f"a replica of {program} does not attach")
         yield master._replace(replicas=replicas)
+
+
+def is_following(port: int) -> bool:
+    """Whether a replica has its master's data, and has started its own AOF."""
+    info = parse_info(call(port, "INFO", "replication", "persistence"))
+    is_rewriting = "1" in (info["aof_rewrite_in_progress"], info["aof_rewrite_scheduled"])
+    return info["master_link_status"] == "up" and info["aof_enabled"] == "1" and not is_rewriting
 
 
 def describe_build(binary: str) -> str:
