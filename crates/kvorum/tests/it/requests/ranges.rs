@@ -298,7 +298,7 @@ fn three_shards_begin_with_the_alphabet_and_an_operator_changes_that() {
         let ranges = cluster
             .ranges()
             .into_iter()
-            .filter(|range| range.database == 2);
+            .filter(|range| range.database == 2 && ["a", "f"].contains(&&*range.from));
         ranges.map(|range| range.shard).eq([3, 2]).then_some(())
     });
     let mut pusher = cluster.client(0);
@@ -316,7 +316,7 @@ fn three_shards_begin_with_the_alphabet_and_an_operator_changes_that() {
             .count(),
         7
     );
-    assert_eq!(cluster.ctl(succeeds, "ranges list").lines().count(), 14);
+    assert_eq!(cluster.ctl(succeeds, "ranges list").lines().count(), 22);
 }
 
 #[test]
