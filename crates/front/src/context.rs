@@ -5,8 +5,8 @@ use std::sync::Arc;
 use kvorum_base::Slot;
 use kvorum_kv::burst::epoch;
 use kvorum_kv::command::table;
-use kvorum_kv::{Keys, keys_of, names_all_keys};
-use kvorum_resp::ArgsBuf;
+use kvorum_kv::{Keys, Spec, keys_of, names_all_keys};
+use kvorum_resp::{Args, ArgsBuf};
 
 use crate::bugs;
 use crate::connection::Clients;
@@ -131,36 +131,32 @@ impl Context {
     /// state.
     fn stamp(&mut self, request: &SubRequest) {
         let (spec, args) = (request.spec, request.args.as_args());
-        let shows_keys = !matches!(
-            request.owner,
-            Owner::Message { .. }
-                | Owner::Feed
-                | Owner::Copies
-                | Owner::Manager(_)
-                | Owner::Broadcast(_)
-        );
-        if !shows_keys || request.is_for_round() {
-            return;
+        match request.owner {
+            Owner::Message(_) | Owner::Feed | Owner::Copies => {}
+            Owner::Manager(_) | Owner::Broadcast(_) => {}
+            // Its members are stamped before they are answered.
+            Owner::Batch(_) => {}
+            _ if request.is_for_round() => {}
+            _ if epoch::is_epoch(spec) => {
+                for member in epoch::members(args) {
+                    self.stamp_keys(member.spec, member.args());
+                }
+            }
+            Owner::Sweep | Owner::InOrder => self.clients.stamps.stamp_all(),
+            _ => self.stamp_keys(spec, args),
         }
+    }
+
+    pub(crate) fn stamp_keys(&mut self, spec: &'static Spec, args: Args<'_>) {
         let planted = self.env.config.planted;
         if planted.has(bugs::WRITE_UNSTAMPED) && spec.is_write()
             || planted.has(bugs::REMOTE_READ_UNSTAMPED) && !spec.is_write()
         {
             return;
         }
-        if epoch::is_epoch(spec) {
-            for member in epoch::members(args) {
-                (self.clients.stamps).stamp(keys_of(member.spec, member.args()));
-            }
-            return;
-        }
         let mut names = keys_of(spec, args).peekable();
-        let is_sweep = matches!(request.owner, Owner::Sweep | Owner::InOrder);
-        let mut lists_all_keys = !is_sweep && names.peek().is_some() && names_all_keys(spec, args);
-
-        lists_all_keys |= planted.has(bugs::UNDECLARED_UNSTAMPED);
-
-        match lists_all_keys {
+        let lists_all_keys = names.peek().is_some() && names_all_keys(spec, args);
+        match lists_all_keys || planted.has(bugs::UNDECLARED_UNSTAMPED) {
             true => self.clients.stamps.stamp(names),
             false => self.clients.stamps.stamp_all(),
         }
@@ -191,7 +187,13 @@ pub(crate) fn own_call(request_id: RequestId, argv: &ArgsBuf, deadline_tick: u64
     Call::new(request_id, PortMode::Redis, spec, args, deadline_tick)
 }
 
+/// Builds the call of a sub-request that belongs to no single client, and gets its arguments separately.
+pub(crate) fn own_call_of(spec: &'static Spec, deadline_tick: u64) -> Call<'static> {
+    let (request_id, args) = (RequestId::by_nobody(0), Args::new(&[], &[]));
+    Call::new(request_id, PortMode::Redis, spec, args, deadline_tick)
+}
+
 /// Looks up the spec of a command that the front end has generated or already validated.
-pub(crate) fn spec_of(args: &ArgsBuf) -> &'static kvorum_kv::Spec {
+pub(crate) fn spec_of(args: &ArgsBuf) -> &'static Spec {
     table::of_request(args.as_args()).expect("a command of the table")
 }

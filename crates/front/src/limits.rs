@@ -286,6 +286,28 @@ pub const BURST_GROWTH: usize = 4;
 /// takes three round trips.
 pub const STRETCHES_MAX: usize = 2;
 
+/// The most emptied queues that are kept for reuse.
+pub(crate) const SPARE_QUEUES_MAX: usize = 256;
+
+/// The most commands that such a queue has room for, so that all take about 1 MiB.
+pub(crate) const SPARE_MEMBERS_MAX: usize = 32;
+
+/// The most buffers of answered commands that are kept for reuse.
+pub(crate) const SPARE_BUFFERS_MAX: usize = 2048;
+
+/// The largest such buffer, so that all take at most 1 MiB.
+pub(crate) const SPARE_BUFFER_BYTES_MAX: usize = 512;
+
+/// The estimated nanoseconds after which a read batch runs no further command, so that its turn ends.
+pub(crate) const READ_BATCH_UNITS: u64 = 10_000_000;
+
+/// The bytes of replies after which it runs none, so that they are sent before more are made.
+pub(crate) const READ_BATCH_REPLY_BYTES: u64 = 4 << 20;
+
+/// The fewest reads before a pipeline's first write, or after its last, that stay out of the log. They cost
+/// a round of their own, and save each replica their work.
+pub(crate) const UNLOGGED_READS_MIN: usize = 4;
+
 /// Under overload, multi-client batches are throttled so that each is answered within about this many ticks.
 /// If one took longer, the shard that runs it would start to resend its requests to other shards.
 pub(crate) const BURST_WINDOW_TICKS: usize = 15;
@@ -307,6 +329,12 @@ pub(crate) const POSTPONED_TICKS_MAX: u64 = 100;
 /// Ticks for which a front end stops sharing batches after a shared one was refused. This applies both to
 /// commands batched with those of other front ends, and to scripts batched with those of other clients.
 pub(crate) const SHARING_PAUSE_TICKS: u64 = 100;
+
+/// How long scripts stay out of batches after one has published a message.
+pub(crate) const PUBLISHING_PAUSE_TICKS: u64 = 6000;
+
+/// The largest mean size of the scripts' texts in a run. Each member carries its text, and a burst only one.
+pub(crate) const MEMBER_TEXT_BYTES_MAX: usize = 1024;
 
 /// The most ticks for which a front end stops merging its cross-shard batches with those of other front ends
 /// after refusals. The pause doubles up to this limit while its unmerged batches fail too.

@@ -99,6 +99,11 @@ impl Monitors {
         }
     }
 
+    /// Returns true if a monitor here is shown the requests that other front ends forward.
+    pub(crate) fn shows_forwarded(&self, cx: &Context) -> bool {
+        self.clients.iter().any(|conn| !is_one_redis(cx, *conn))
+    }
+
     /// Returns true if a monitor in this process or in another one wants the commands that run here.
     #[inline]
     pub(crate) fn wants_calls(&self) -> bool {

@@ -123,6 +123,19 @@ impl KeyAccess {
         self.table.locate(key)
     }
 
+    /// For a command with many keys, which is about to use its key number `at`: prefetches the next `keys`
+    /// where the previous ones end. Its caller has prefetched the first ones.
+    #[inline]
+    pub fn warm_further<'a, Keys: Iterator<Item = &'a [u8]>>(
+        &self,
+        at: usize,
+        keys: impl FnOnce() -> Keys,
+    ) {
+        if at > 0 && at.is_multiple_of(crate::WARM_KEYS_MAX) {
+            self.table.warm(keys(), Some);
+        }
+    }
+
     /// Looks up a key. Returns `None` if it is absent or expired.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Found<'_>> {

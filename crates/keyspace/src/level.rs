@@ -40,6 +40,8 @@ pub enum Feature {
     TrackedScriptReads,
     /// Calls of a changed function wait until every shard has its new library.
     AtomicLibraries,
+    /// A front end sends the writes of all its clients to a shard as one batch of logged commands.
+    Batches,
 }
 
 impl Feature {

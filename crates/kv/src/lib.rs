@@ -57,11 +57,11 @@ pub use command::admin::sweep::{
 };
 pub use command::admin::view::{NO_VIEW, named_view, read_view};
 pub use command::admin::{mark, page, ranges, standby, validation};
-pub use command::compound::burst;
 pub use command::compound::session::Session;
 pub use command::compound::speculation;
 pub use command::compound::transaction::{Part, Transaction};
 pub use command::compound::trial::run_trial;
+pub use command::compound::{batch, burst};
 pub use command::cost::{may_be_long, pace_of};
 pub use command::keys::everywhere::answer_question;
 pub use command::keys::object::{NO_LFU, queries_frequency, queries_usage};
@@ -78,8 +78,8 @@ pub use command::scripting::script::{REDIS_VERSION, check_script, digest};
 pub use command::scripting::texts::{texts_of_logged, texts_of_request};
 pub use command::search;
 pub use command::{
-    Command, CrossSlot, apply, begin, find, keys_of, keys_of_encoded, permissions, read, resolve,
-    slot_of_keys, waits_across_slots, waits_ms,
+    Command, CrossSlot, KeysOf, apply, begin, find, keys_of, keys_of_encoded, permissions, read,
+    resolve, slot_of_keys, waits_across_slots, waits_ms,
 };
 pub use kvorum_keyspace::catalog::{self, Catalog};
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};

@@ -10,7 +10,7 @@ use std::ops::Range;
 use crate::arg_cursor::ArgCursor;
 
 /// The arguments of one request, the command name first. Cheap to copy: two slices.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub struct Args<'a> {
     bytes: &'a [u8],
     ranges: &'a [Range<u32>],
@@ -150,6 +150,7 @@ impl ArgsBuf {
     ///
     /// # Panics
     /// If all arguments together come to 4 GiB; the limits on a request lie far below.
+    #[inline]
     pub fn push(&mut self, argument: &[u8]) {
         let start = self.bytes.len();
         let end = start + argument.len();
@@ -159,10 +160,21 @@ impl ArgsBuf {
     }
 
     #[must_use]
+    #[inline]
     pub fn as_args(&self) -> Args<'_> {
         Args::new(&self.bytes, &self.ranges)
     }
 
+    /// Replaces the arguments, and keeps the allocations if they suffice.
+    #[inline]
+    pub fn refill(&mut self, args: Args<'_>) {
+        self.clear();
+        self.bytes.reserve_exact(args.payload_bytes());
+        self.ranges.reserve_exact(args.len());
+        args.iter().for_each(|argument| self.push(argument));
+    }
+
+    #[inline]
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.ranges.clear();

@@ -30,13 +30,20 @@ pub fn put_unsigned(out: &mut Vec<u8>, mut value: u64) {
 /// Parses an integer, only in the canonical form that [`put_integer`] writes: no plus sign, no leading zeros,
 /// no spaces, no `-0`.
 #[must_use]
+#[inline]
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
+    match *text {
+        [digit @ b'0'..=b'9'] => Some((digit - b'0').into()),
+        _ => parse_digits(text),
+    }
+}
+
+fn parse_digits(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
         _ => (false, text),
     };
     match digits {
-        [b'0'] if !negative => return Some(0),
         [b'1'..=b'9', ..] => {}
         _ => return None,
     }

@@ -27,4 +27,10 @@ kvorum_base::bugs! {
     LOCKED_SLOT_SEALED = "locked-slot-sealed",
     /// A write's sender has restricted it to one Raft term, but the write runs in a later term anyway.
     WRITE_OUTLIVES_TERM = "write-outlives-term",
+    /// The members of a batch run although an earlier one of their client has stopped.
+    RUN_PASSES_STOP = "run-passes-stop",
+    /// A batch ends by the replies that this replica has kept, not by their uncut sizes.
+    STOP_BY_LOCAL_LIMIT = "stop-by-local-limit",
+    /// A shard that has never given a slot away runs a batch without checking its members' slots.
+    BATCH_TRUSTS_MAP = "batch-trusts-map",
 }

@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use kvorum_kv::Keyspace;
 use kvorum_resp::Replies;
-use kvorum_resp::limits::REPLY_BYTES_MAX;
+use kvorum_resp::limits::{REPLY_BYTES_MAX, REPLY_LACKS_MEMORY, REPLY_TOO_LONG};
 
 use crate::limits::{INLINE_DRAFT_BYTES_MAX, RECEIPT_REPLY_BYTES_MAX};
 
@@ -18,25 +18,34 @@ const DRAFT_BYTES_MIN: usize = 32 << 20;
 pub struct Draft {
     /// The reply in its stored encoding, from which RESP2 or RESP3 is produced.
     pub stored: Vec<u8>,
-    /// True if the reply was too long to keep, and is truncated.
-    pub is_cut: bool,
-    /// True if the reply was truncated for exceeding `REPLY_BYTES_MAX`, and not for lack of free memory.
-    pub is_too_long: bool,
+    /// If the reply was too long to keep, and is truncated: the error that replaces it.
+    pub cut: Option<&'static str>,
     /// True if the bytes are the same in RESP2 and RESP3.
     pub is_plain: bool,
 }
 
 impl Draft {
-    /// Buffers the reply that `write` produces. A command is rolled back once its reply's estimated size
-    /// reaches `room` bytes. The estimate may be too low, so the buffer truncates the reply only a little
-    /// beyond `room`.
+    /// Buffers the reply that `write` produces, if it fits about `room` bytes.
     pub fn of(room: Option<usize>, write: impl FnOnce(&mut Replies<'_>)) -> Self {
-        Self::within(
-            room.map_or(REPLY_BYTES_MAX, |room| {
-                (room + room / 256).max(DRAFT_BYTES_MIN)
-            }),
-            write,
-        )
+        Self::within(Self::bytes_max(room, 0), write)
+    }
+
+    /// Returns the size limit of a buffer that holds `used` bytes before a reply. A command is rolled back
+    /// once its reply's estimated size reaches `room` bytes. The estimate may be too low, so the buffer
+    /// truncates the reply only a little beyond `room`.
+    #[inline]
+    pub(crate) fn bytes_max(room: Option<usize>, used: usize) -> usize {
+        room.map_or(REPLY_BYTES_MAX, |room| {
+            used + (room + room / 256).max(DRAFT_BYTES_MIN)
+        })
+    }
+
+    pub(crate) fn of_plain(stored: Vec<u8>) -> Self {
+        Self {
+            stored,
+            cut: None,
+            is_plain: true,
+        }
     }
 
     /// As [`Self::of`], for the request that runs under `keyspace`'s limits. If that runs on the event loop
@@ -52,7 +61,7 @@ impl Draft {
         let draft = Self::within(INLINE_DRAFT_BYTES_MAX, |replies| {
             write(&mut keyspace, replies);
         });
-        if draft.is_cut {
+        if draft.cut.is_some() {
             keyspace.guard().leave_event_loop();
         }
         draft
@@ -68,11 +77,26 @@ impl Draft {
         let mut replies = Replies::draft(&mut stored, bytes_max);
         write(&mut replies);
         Self {
-            is_cut: replies.is_cut(),
-            is_too_long: replies.size() > REPLY_BYTES_MAX,
+            cut: replies.is_cut().then(|| text_of_cut(replies.size())),
             is_plain: replies.is_plain(),
             stored,
         }
+    }
+}
+
+/// Returns the room for the running request's reply. The primary wrote a limit into the entry, but other
+/// clients' unread replies may have used up that memory on this node.
+#[inline]
+pub(crate) fn room_now(keyspace: &Keyspace) -> Option<usize> {
+    let free = keyspace.own_headroom().reply_bytes;
+    (keyspace.reply_room(1)).map(|room| (room as u64).min(free) as usize)
+}
+
+/// Returns the error that replaces a truncated reply of this size.
+pub(crate) fn text_of_cut(size: usize) -> &'static str {
+    match size > REPLY_BYTES_MAX {
+        true => REPLY_TOO_LONG,
+        false => REPLY_LACKS_MEMORY,
     }
 }
 

@@ -67,8 +67,7 @@ fn reply_to(burst: &EpochBurst, trials: &mut [Reader<'_>]) -> Draft {
     stored.extend_from_slice(format!(":{count}\r\n$0\r\n\r\n").as_bytes());
     Draft {
         stored,
-        is_cut: false,
-        is_too_long: false,
+        cut: None,
         is_plain,
     }
 }

@@ -5,6 +5,7 @@ use kvorum_base::receipt::Question;
 use kvorum_kv::loans::LoanId;
 use kvorum_kv::{TakenBack, Work};
 
+use crate::batch::BatchAnswer;
 use crate::draft::Draft;
 use crate::epoch::EpochReplies;
 use crate::moves::Whereabouts;
@@ -37,6 +38,10 @@ pub enum Executed {
     EpochReply,
     /// An internal command without a reply was applied, such as one for lending keys between shards.
     LoanStep,
+    /// A member or a marker of a batch that has not ended. A batch is one request, with one reply.
+    InBatch,
+    /// The last marker of a batch.
+    Batch(Box<BatchAnswer>),
 }
 
 /// The refusal of a command whose slot this shard does not own, or is handing over, as of this entry.

@@ -5,10 +5,14 @@
 use kvorum_base::Slot;
 use kvorum_base::name::database_of;
 use kvorum_base::receipt::{Question, ReceiptId};
+use kvorum_kv::batch::Marker;
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::ranges::moves_boundary;
-use kvorum_kv::{Command, Keys, Keyspace, Reach, Terms, WARM_KEYS_MAX, standby, warm_bytes};
+use kvorum_kv::{
+    Command, Keys, KeysOf, Keyspace, Reach, Terms, WARM_KEYS_MAX, standby, warm_bytes,
+};
 
+use crate::batch::OpenBatch;
 use crate::bugs;
 use crate::executed::{Executed, NotServed};
 use crate::format::entry::Commands;
@@ -44,6 +48,8 @@ pub struct Runner<'a> {
     pub moves: &'a Moves,
     /// The most work units for one command. A command that needs more ends as [`Executed::Long`].
     pub timeout_units: u64,
+    /// The batch that the next command belongs to, if any.
+    pub batch: &'a mut Option<OpenBatch>,
 }
 
 impl<'a> Logged<'a> {
@@ -61,39 +67,33 @@ impl Runner<'_> {
     /// Checks and runs one command. If it [needs no rollback](Executed::Plain), the caller runs it instead.
     #[inline(always)]
     pub fn execute(
-        &self,
+        &mut self,
         keyspace: &mut Keyspace,
         logged: &Logged<'_>,
         is_awaited: bool,
     ) -> Executed {
         keyspace.leave_mark();
         let Some(command) = &logged.command else {
-            return self.execute_internal(keyspace, logged.bytes);
+            return match Marker::read(logged.bytes) {
+                Some(marker) => self.follow(marker, keyspace, logged),
+                None => self.execute_internal(keyspace, logged.bytes),
+            };
         };
-        let is_late = logged.id.is_some_and(|id| id.term != self.at.0);
-        if is_late && !keyspace.has_planted(bugs::WRITE_OUTLIVES_TERM) {
-            return Executed::TooLate;
+        if self.batch.is_some() {
+            return self.execute_member(keyspace, logged.bytes, command, is_awaited);
         }
-        if keyspace.is_closed() && standby::is_refused(command.spec(), command.keys().next()) {
-            return Executed::Closed;
+        if self.is_late(keyspace, logged) {
+            return Executed::TooLate;
         }
         if moves_boundary(command.spec()) {
             keyspace.table_mut().set_leaving(self.moves.leaving());
         }
-        let reach = if is_step(logged.bytes) {
-            Reach::Cluster
-        } else {
-            Reach::Shard
-        };
-        if let Some(refusal) = refusal_of(self.moves, keyspace, command, reach)
-            && !keyspace.has_planted(bugs::WRITE_AFTER_SEALED)
-        {
-            return Executed::NotServed(refusal);
-        }
-        let terms = Terms {
-            reach: (reach == Reach::Cluster || may_meet_lock(keyspace, command)).then_some(reach),
-            pace: command.pace(keyspace, self.timeout_units),
-            is_awaited,
+        let terms = match self.terms_of(keyspace, logged.bytes, command, self.moves.has_sealed) {
+            Ok(terms) => Terms {
+                is_awaited,
+                ..terms
+            },
+            Err(refusal) => return refusal,
         };
         if terms.reach.is_none() && terms.pace.is_none() {
             return Executed::Plain;
@@ -102,6 +102,79 @@ impl Runner<'_> {
             ran if ran.is_long() => Executed::Long,
             ran => Executed::Ran(ran),
         }
+    }
+
+    #[inline]
+    fn is_late(&self, keyspace: &Keyspace, logged: &Logged<'_>) -> bool {
+        logged.id.is_some_and(|id| id.term != self.at.0)
+            && !keyspace.has_planted(bugs::WRITE_OUTLIVES_TERM)
+    }
+
+    /// Returns the terms under which a command runs if nobody awaits it, or why it must not run here.
+    #[inline(always)]
+    fn terms_of(
+        &self,
+        keyspace: &Keyspace,
+        logged: &[u8],
+        command: &Command<'_>,
+        checks_slots: bool,
+    ) -> Result<Terms, Executed> {
+        if keyspace.is_closed() && standby::is_refused(command.spec(), command.keys().next()) {
+            return Err(Executed::Closed);
+        }
+        let reach = if is_step(logged) {
+            Reach::Cluster
+        } else {
+            Reach::Shard
+        };
+        if (checks_slots || keyspace.ranges().ordered() != 0)
+            && let Some(refusal) = refusal_of(self.moves, keyspace, command, reach)
+            && !keyspace.has_planted(bugs::WRITE_AFTER_SEALED)
+        {
+            return Err(Executed::NotServed(refusal));
+        }
+        Ok(Terms {
+            reach: (reach == Reach::Cluster || may_meet_lock(keyspace, command)).then_some(reach),
+            pace: command.pace(keyspace, self.timeout_units),
+            is_awaited: false,
+        })
+    }
+
+    fn execute_member(
+        &mut self,
+        keyspace: &mut Keyspace,
+        logged: &[u8],
+        command: &Command<'_>,
+        is_awaited: bool,
+    ) -> Executed {
+        let batch = self.batch.as_ref().expect("an open batch");
+        let checks_slots = batch.checks_slots || self.moves.has_sealed;
+        let terms = (batch.has_turn(keyspace))
+            .then(|| self.terms_of(keyspace, logged, command, checks_slots));
+        let batch = self.batch.as_mut().expect("an open batch");
+        match terms {
+            Some(Ok(terms)) if batch.run(keyspace, command, terms, is_awaited) => {}
+            Some(Ok(_)) => return Executed::Long,
+            Some(Err(_)) | None => batch.stop(),
+        }
+        Executed::InBatch
+    }
+
+    fn follow(&mut self, marker: Marker, keyspace: &Keyspace, logged: &Logged<'_>) -> Executed {
+        match (marker, &mut *self.batch) {
+            (Marker::Begin, None) => {
+                let is_late = self.is_late(keyspace, logged);
+                *self.batch = Some(OpenBatch::new(keyspace, logged.id, is_late));
+            }
+            (Marker::Run(members), Some(batch)) => batch.begin_run(members),
+            (Marker::Stop, Some(batch)) => batch.stop(),
+            (Marker::End, batch @ Some(_)) => {
+                let answer = batch.take().and_then(OpenBatch::end);
+                return answer.map_or(Executed::TooLate, |answer| Executed::Batch(answer.into()));
+            }
+            _ => panic!("{marker:?} is out of place in entry {}", self.at.1),
+        }
+        Executed::InBatch
     }
 
     /// Runs an internal command, which fetches a stored reply, evicts keys, counts subscribers or lends keys.
@@ -122,7 +195,7 @@ impl Runner<'_> {
     /// awaits it, or if replicas must keep it for a query after a failover.
     #[inline]
     pub(crate) fn execute_to_draft(
-        &self,
+        &mut self,
         keyspace: &mut Keyspace,
         logged: &Logged<'_>,
         is_awaited: bool,
@@ -148,9 +221,14 @@ pub fn each_logged(
     let mut group = Vec::with_capacity(WARM_KEYS_MAX);
     while !commands.rest().is_empty() {
         decode_group(&mut commands, &mut group);
-        warm_keys(keyspace, &group);
-        if !group.iter().all(|logged| each(keyspace, logged)) {
-            return;
+        let mut warm = 0;
+        for (at, logged) in group.iter().enumerate() {
+            if at == warm {
+                warm += warm_keys(keyspace, &group[at..]);
+            }
+            if !each(keyspace, logged) {
+                return;
+            }
         }
     }
 }
@@ -169,17 +247,19 @@ fn decode_group<'a>(commands: &mut Commands<'a>, group: &mut Vec<Logged<'a>>) {
     group.truncate(len);
 }
 
-/// Prefetches the commands' keys into the CPU cache. Skips a command that wraps a batch of pipelined
-/// commands, which does its own prefetching, and large commands, whose keys are slow to list.
+/// Prefetches the first commands' keys into the CPU cache, and returns how many commands that covers. Skips a
+/// burst, which does its own prefetching, and large commands, whose keys are slow to list.
 #[inline]
-fn warm_keys(keyspace: &mut Keyspace, group: &[Logged<'_>]) {
-    let small = group
-        .iter()
-        .filter(|logged| logged.bytes.len() <= WARMED_BYTES_MAX)
-        .flat_map(|logged| &logged.command);
+fn warm_keys(keyspace: &Keyspace, group: &[Logged<'_>]) -> usize {
     let table = keyspace.table();
-    table.warm(small.filter(|command| !command.is_burst()), Command::keys);
+    let count = table.warm(group, |logged| match &logged.command {
+        Some(command) if logged.bytes.len() <= WARMED_BYTES_MAX && !command.is_burst() => {
+            command.keys()
+        }
+        _ => KeysOf::default(),
+    });
     table.warm_slots();
+    count
 }
 
 /// Returns a refusal if this shard does not serve the command's slots. Only this check at apply is decisive:
@@ -191,9 +271,6 @@ fn refusal_of(
     command: &Command<'_>,
     reach: Reach,
 ) -> Option<NotServed> {
-    if !moves.has_sealed && keyspace.ranges().ordered() == 0 {
-        return None;
-    }
     let gone = match reach {
         Reach::Shard => command.slot_not_served(keyspace),
         // A cross-shard command may use other shards' keys. But an exactly-once session keeps its state in
@@ -259,6 +336,14 @@ mod tests {
     use kvorum_resp::ArgsBuf;
 
     use super::*;
+    use crate::format::loans::{LoanStep, put_step};
+
+    #[test]
+    fn a_member_that_finds_keys_is_a_step() {
+        let mut step = Vec::new();
+        put_step(&mut step, &LoanStep::Run(None, Vec::new(), b""));
+        assert_eq!(step, kvorum_kv::batch::FINDS_KEYS);
+    }
 
     #[test]
     fn a_write_that_was_admitted_before_the_shard_closed_is_refused_in_the_log() {
@@ -271,7 +356,8 @@ mod tests {
             kvorum_kv::resolve(spec, args.as_args(), &mut bytes).unwrap();
             let mut logged = Logged::default();
             logged.decode(&bytes);
-            let runner = Runner {
+            let mut runner = Runner {
+                batch: &mut None,
                 at: LockedAt::default(),
                 moves: &Moves::default(),
                 timeout_units: u64::MAX,

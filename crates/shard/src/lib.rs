@@ -9,11 +9,12 @@
 //! | `execution`, `move_steps`, `precautions` | one command; one entry of a move; apply after a crash |
 //! | `steps` | the steps of loans, and commands that can be rolled back |
 //! | `executed` | the results of a command |
-//! | `epoch` | the step that runs the bursts of all front ends |
+//! | `epoch`, `batch` | the step that runs the bursts of all front ends; the writes of one front end |
 //! | `format`, `draft` | entries, snapshots and replies as bytes |
 //! | `moves`, `orders`, `limits`, `bugs` | the state beside the keyspace; limits; planted bugs |
 //! | `rope` | bytes that arrive in many entries |
 
+mod batch;
 pub mod bugs;
 mod draft;
 mod epoch;
@@ -30,6 +31,7 @@ mod shard;
 mod steps;
 mod summary;
 
+pub use batch::{BatchAnswer, OpenBatch};
 pub use draft::Draft;
 pub use epoch::EpochReplies;
 pub use executed::{Executed, NotServed, Ran};

@@ -19,6 +19,10 @@ pub const LOAN_UNITS_PER_BYTE: u64 = 40;
 /// The size of the largest reply that replicas keep for the write's sender to fetch after a failover.
 pub const RECEIPT_REPLY_BYTES_MAX: usize = RECEIPTS_BYTES_MAX / 2;
 
+/// The bytes of replies after which a batch runs no further member. Replicas must stop at the same one, so a
+/// change needs a new feature level.
+pub(crate) const BATCH_REPLY_BYTES: usize = RECEIPT_REPLY_BYTES_MAX / 2;
+
 /// The size of a final reply at which a request is rerun on a thread of its own. The bytes so far are wasted,
 /// and fresh memory can be so slow that filling more of it causes an election.
 pub(crate) const INLINE_DRAFT_BYTES_MAX: usize = 8 << 20;

@@ -12,7 +12,7 @@ use kvorum_kv::{
 use kvorum_resp::{Args, Replies};
 
 use crate::bugs;
-use crate::draft::Draft;
+use crate::draft::{Draft, room_now};
 use crate::epoch::apply_epoch;
 use crate::executed::{Executed, Ran};
 use crate::format::loans::{LoanStep, is_step, read_step};
@@ -144,10 +144,7 @@ pub(crate) fn run_for_draft(
     if is_awaited && let Some(work) = command.begin(keyspace) {
         return Ran::Begun(work);
     }
-    // Also limit the reply to the memory that is free on this node now. The primary wrote a limit into the
-    // entry, but other clients' unread replies may have used up that memory.
-    let free = keyspace.own_headroom().reply_bytes;
-    let room = (keyspace.reply_room(1)).map(|room| (room as u64).min(free) as usize);
+    let room = room_now(keyspace);
     let apply = |keyspace: &mut Keyspace, replies: &mut Replies<'_>| match command.is_burst()
         && !tried.is_empty()
     {

@@ -144,15 +144,17 @@ impl Clients {
     ) {
         let (request_id, spec, args) = (call.request_id, call.spec, call.args);
         let is_select = matches!(spec.run, Run::Node(NodeCommand::Select));
-        let refusal = match slot_of_keys(keys_of(spec, args)) {
+        let refusal = match () {
             _ if matches!(spec.run, Run::Node(NodeCommand::Search(_))) => {
                 Some(RequestRefusal::error(NO_SEARCH))
             }
             _ if !spec.may_be_queued() && !is_select => Some(RequestRefusal::error(NOT_ALLOWED)),
             _ if call.mode == PortMode::Redis => None,
             _ if is_about_all(spec) => Some(RequestRefusal::error(NOT_ALLOWED)),
-            Err(CrossSlot) => Some(RequestRefusal::CROSS_SLOT),
-            Ok(slot) => slot.and_then(|slot| groups.redirection(call.mode, slot)),
+            _ => match slot_of_keys(keys_of(spec, args)) {
+                Err(CrossSlot) => Some(RequestRefusal::CROSS_SLOT),
+                Ok(slot) => slot.and_then(|slot| groups.redirection(call.mode, slot)),
+            },
         };
         if let Some(request_refusal) = refusal {
             return self.refuse(request_id, args, request_refusal.text());

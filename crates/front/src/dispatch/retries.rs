@@ -59,6 +59,14 @@ impl Dispatcher {
             {
                 self.doubt(env, id);
             }
+            // The batch has run, but its answer was left out for its size. The receipt has the short replies.
+            (Outcome::Done([b'-', ..]), _)
+                if matches!(request.owner, Owner::Batch(_))
+                    && request.question.is_some()
+                    && !env.has_passed(request.last_tick()) =>
+            {
+                self.doubt(env, id);
+            }
             // This front end lacks the memory for the reply, so a retry at the primary would fail too.
             (Outcome::Refused(refusal), _) if refusal.text() == UNREAD_REPLIES.as_bytes() => {
                 return Some(self.table.remove(id));
@@ -173,8 +181,8 @@ impl Dispatcher {
     /// Fails the sub-requests that have certainly not run and may contain a command of this client.
     pub(crate) fn withdraw(&mut self, conn: ConnId, refusal: &RequestRefusal) {
         let unsent = self.table.select(|request| {
-            let may_be_own =
-                request.request_id.conn == conn || matches!(request.owner, Owner::Burst(_));
+            let may_be_own = request.request_id.conn == conn
+                || matches!(request.owner, Owner::Batch(_) | Owner::Burst(_));
             may_be_own && !request.is_handed() && !request.is_in_doubt
         });
         unsent

@@ -40,6 +40,7 @@ impl Dispatcher {
             } = self.table[id];
             if !is_in_doubt && is_needless(request_id.conn, owner)
                 || spec.is_read()
+                    && !matches!(owner, Owner::ReadBatch(_))
                     && clients.get(request_id.conn).is_none()
                     && !burst::is_shared(spec, self.table[id].args.as_args())
             {

@@ -73,7 +73,11 @@ pub(crate) enum Owner {
     Probe(u64),
     /// The blocked clients whose commands are retried in the batch with this number.
     Tries(u64),
-    /// A batch of pipelined commands, by its number. The outcome goes to the clients that sent them.
+    /// A batch of writes for one shard, by its number.
+    Batch(u64),
+    /// The ReadIndex round of a batch of reads at a replica in this process, by the batch's number.
+    ReadBatch(u64),
+    /// A burst of pipelined commands, by its number. The outcome goes to the clients that sent them.
     Burst(u64),
     /// A batch of reads that is split by shard: the batch's number, and the index of this shard's part.
     Reads(u64, u32),

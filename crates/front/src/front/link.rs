@@ -10,6 +10,7 @@
 //!   reads behind the unanswered writes of the link would send nearly all of them through the log.
 
 use kvorum_base::Slot;
+use kvorum_kv::batch::{self, BATCH};
 use kvorum_kv::burst::epoch::{self, EPOCH};
 use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 use kvorum_kv::{Keys, PROBE, Spec, burst};
@@ -24,6 +25,8 @@ use crate::outcome::RequestRefusal;
 use crate::request::{Call, Ran};
 
 const NO_BURST: &str = "ERR this is no valid burst";
+const NO_SECRET: &str = "ERR only a link that has proved the cluster's secret may send a batch";
+const MONITORED: &str = "ERR MONITOR cannot show a batch: send its commands as requests";
 const NO_LINK: &str = "ERR only a router waits for others: send the command itself";
 
 impl Front {
@@ -36,6 +39,7 @@ impl Front {
         let is_link = self.cx.clients[request_id.conn].is_link();
         match (&*Keyword::of(args.get(1)), is_link) {
             (b"burst" | b"reads" | b"try", true) => self.serve_burst(call, args, None, groups),
+            (b"batch", true) => self.serve_batch(call, groups),
             (b"epoch", true) => self.serve_epoch(call, groups),
             (b"scripts", true) => self.reply_scripts(call),
             (b"receipt" | b"copies" | b"feed", true) => return self.submit(call, groups),
@@ -179,6 +183,21 @@ impl Front {
         let count = usize::from(burst::runs_members(spec, args)) * args.len();
         let (specs, members) = (burst::specs(args), burst::members(args));
         self.run_members(&call, specs.take(count), members.take(count), groups);
+    }
+
+    /// Runs KVORUM.LINK BATCH: the writes of another front end's clients, in their logged form.
+    fn serve_batch(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
+        let is_trusted = self.cx.clients[call.request_id.conn].link_key.is_some();
+        let text = match batch::Header::of(&BATCH, call.args) {
+            _ if !is_trusted => NO_SECRET,
+            None => NO_BURST,
+            Some(_) if self.monitors.shows_forwarded(&self.cx) => MONITORED,
+            Some(_) => {
+                let (call, specs) = (call.with_args(&BATCH, call.args), batch::specs(call.args));
+                return self.run_members(&call, specs, std::iter::empty(), groups);
+            }
+        };
+        (self.cx.clients).conclude(call.request_id, &RequestRefusal::error(text).into());
     }
 
     /// Runs KVORUM.LINK EPOCH: a batch of commands that another front end has already split by shard.

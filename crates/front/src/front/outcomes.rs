@@ -17,6 +17,7 @@ use crate::dispatch::table::{Owner, SubRequest};
 use crate::fanout::flush;
 use crate::limits::{OUTPUT_BYTES_MAX, SMALL_READ_BYTES};
 use crate::outcome::{Outcome, RequestRefusal};
+use crate::pipeline::read_batches::CountRead;
 use crate::pipeline::speculation::long::LongSpeculation;
 use crate::pubsub::publishing::report_doubtful_messages;
 use crate::request::{Cause, Origin, ReplyTo};
@@ -59,14 +60,22 @@ impl Front {
         }
     }
 
-    /// Runs [`kvorum_kv::speculation::CONFIRM`]: after a ReadIndex round, checks that the keys which a script
-    /// has read outside the Raft log are unchanged.
-    pub fn confirm(&mut self, to: ReplyTo, replica: Replica<'_>) {
+    /// Runs [`kvorum_kv::speculation::CONFIRM`], whose ReadIndex round has shown `replica` to be current.
+    /// Checks that the keys which a script has read outside the Raft log are unchanged, or runs a batch of
+    /// reads. `count` is told of those reads. It is `None` if they could show keys that have expired.
+    pub fn confirm(&mut self, to: ReplyTo, replica: Replica<'_>, count: Option<CountRead<'_>>) {
         if let Some((ticket, _)) = self.cx.dispatcher.take_attempt(to.seq) {
-            let request = self.cx.dispatcher.finish(ticket);
-            self.cx.release(&request);
-            if let Owner::Speculation(number, index) = request.owner {
-                (self.pipelines).confirm_speculations(&mut self.cx, (number, index), replica);
+            let (request, cx) = (self.cx.dispatcher.finish(ticket), &mut self.cx);
+            cx.release(&request);
+            match request.owner {
+                Owner::Speculation(number, index) => {
+                    (self.pipelines).confirm_speculations(cx, (number, index), replica);
+                }
+                Owner::ReadBatch(number) => {
+                    let current = count.map(|count| (replica.keyspace, count));
+                    self.pipelines.end_read_batch(cx, number, current);
+                }
+                owner => unreachable!("{owner:?} has asked for a round"),
             }
             self.settle();
         }
@@ -246,6 +255,8 @@ impl Front {
         cx.env.counters.unknown += u64::from(matches!(outcome, Outcome::Unknown(_)));
         match request.owner {
             Owner::Client | Owner::Message(_) => cx.clients.conclude(request_id, outcome),
+            Owner::Batch(number) => self.pipelines.batch_answered(cx, number, outcome),
+            Owner::ReadBatch(number) => self.pipelines.end_read_batch(cx, number, None),
             Owner::Burst(number) => self.pipelines.burst_answered(cx, number, outcome),
             Owner::Reads(number, part) => {
                 self.pipelines.reads_answered(cx, number, part, outcome);

@@ -179,7 +179,8 @@ impl Front {
 
     fn route(&mut self, call: &Call<'_>, groups: &dyn Groups) -> Ran {
         let (request_id, spec, args) = (call.request_id, call.spec, call.args);
-        if keys_of(spec, args).next().is_none() {
+        // Listing a transaction's keys would parse it once more. Its shard refuses a malformed one.
+        if spec.keys != Keys::Transaction && keys_of(spec, args).next().is_none() {
             if spec.all_keys.is_some() {
                 return self.fanout.sweep(&mut self.cx, call, SlotSet::all());
             }

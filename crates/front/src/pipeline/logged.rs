@@ -18,7 +18,7 @@ use kvorum_resp::Version;
 use super::Pipelines;
 use super::epochs::{Epochs, request_of};
 use super::homes::{Contention, own_home};
-use super::plan::{PlanHints, Sharing};
+use super::plan::Sharing;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
 use super::split::{Placement, Split};
@@ -37,8 +37,7 @@ use crate::pacer::Pacer;
 use crate::request::Call;
 
 const REPLIES_LOST: &[u8] =
-    b"UNKNOWN it may or may not have happened: a command that was sent with it has a \
-    reply of more than 128 MiB";
+    b"UNKNOWN it may or may not have happened: the replies that were sent with its own were too large";
 const UNREAD: RequestRefusal = RequestRefusal::unavailable(
     "TRYAGAIN the reply was lost with that of a later write; nothing was changed",
 );
@@ -97,11 +96,12 @@ impl Bursts {
         self.windows.get(&route).is_none_or(Window::has_room)
     }
 
-    pub(super) fn hints(&self, env: &Env) -> PlanHints {
-        PlanHints {
-            shares_scripts: env.now_tick >= self.scripts_alone_until_tick,
-            was_all_led: env.now_tick < self.postpones_until_tick,
-        }
+    pub(super) fn shares_scripts(&self, env: &Env) -> bool {
+        env.now_tick >= self.scripts_alone_until_tick
+    }
+
+    pub(super) fn was_all_led(&self, env: &Env) -> bool {
+        env.now_tick < self.postpones_until_tick
     }
 
     /// Makes the next batch for `route` wait until the one just sent is answered. `is_epoch` means that
@@ -280,24 +280,20 @@ impl Pipelines {
 
     pub(crate) fn burst_answered(&mut self, cx: &mut Context, number: u64, outcome: &Outcome<'_>) {
         let Sent { ids, split, .. } = self.bursts.end(number, outcome, &cx.env);
-        let doubt = match outcome {
-            Outcome::Done(reply) if let Some(answers) = Answers::parse(reply) => {
-                return match &split {
-                    Some(split) => self.answer_epoch(cx, &ids, split, &answers.replies),
-                    None => self.answer_clients(cx, &ids, answers.replies),
-                };
-            }
-            Outcome::Refused(_) => None,
-            Outcome::Unknown(text) => Some(*text),
-            Outcome::Done(_) => Some(REPLIES_LOST),
-        };
-        let doubt = doubt.filter(|_| !cx.env.config.planted.has(bugs::UNKNOWN_BURST_REPEATED));
+        if let Some(answers) = outcome.value().ok().and_then(Answers::parse) {
+            return match &split {
+                Some(split) => self.answer_epoch(cx, &ids, split, &answers.replies),
+                None => self.answer_clients(cx, &ids, answers.replies),
+            };
+        }
         let may_pass = outcome.reason() == Some(&Reason::Unavailable);
         for id in ids {
+            if split.is_none() || doubt_of(outcome, &cx.env).is_some() {
+                self.dissolve(cx, id, outcome);
+                continue;
+            }
             let queue = &mut self.queues[id];
-            if split.is_none() || doubt.is_some() {
-                queue.window = 0;
-            } else if may_pass
+            if may_pass
                 && queue.refusals < EPOCH_TRIES_MAX
                 && !cx.env.has_passed(queue.deadline_tick())
             {
@@ -305,11 +301,17 @@ impl Pipelines {
             } else {
                 self.bursts.epochs.pause(&cx.env);
             }
-            if let Some(text) = doubt {
-                self.answer_in_doubt(cx, id, text);
-            }
             self.queues.end_flight(id);
         }
+    }
+
+    /// Ends a flight that has brought no replies. The queue's next command goes alone.
+    pub(super) fn dissolve(&mut self, cx: &mut Context, id: QueueId, outcome: &Outcome<'_>) {
+        self.queues[id].window = 0;
+        if let Some(text) = doubt_of(outcome, &cx.env) {
+            self.answer_in_doubt(cx, id, text);
+        }
+        self.queues.end_flight(id);
     }
 
     /// Gives a batch's replies to its clients. Missing replies at the end mean that those commands did not
@@ -358,7 +360,7 @@ impl Pipelines {
     }
 
     /// Lets a client's queue send more after its batch has run. `cut` is how many commands ran, if not all.
-    fn go_on(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
+    pub(super) fn go_on(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
         self.queues[id].conflicts = 0;
         match cut {
             // None of this client's commands ran, since other clients used up the batch's limits. Send its
@@ -390,7 +392,7 @@ impl Pipelines {
 
     /// Calls `answer` for each of a client's batched commands. If `answer` returns `None`, stops and returns
     /// that command's position. It skips each PUBLISH, which was not sent with the batch and stays queued.
-    fn answer_burst(
+    pub(super) fn answer_burst(
         &mut self,
         cx: &mut Context,
         id: QueueId,
@@ -404,6 +406,7 @@ impl Pipelines {
                 kept.push(member);
             } else if answer(cx, &member).is_some() {
                 self.release(cx, &member);
+                self.queues.recycle(member.args);
             } else {
                 cut = Some(at);
                 kept.push(member);
@@ -414,5 +417,15 @@ impl Pipelines {
             .for_each(|member| members.push_front(member));
         self.queues[id].members = members;
         cut
+    }
+}
+
+/// For an outcome without replies, returns the error of the writes if they may have run.
+fn doubt_of<'a>(outcome: &Outcome<'a>, env: &Env) -> Option<&'a [u8]> {
+    match outcome {
+        _ if env.config.planted.has(bugs::UNKNOWN_BURST_REPEATED) => None,
+        Outcome::Refused(_) => None,
+        Outcome::Unknown(text) => Some(text),
+        Outcome::Done(_) => Some(REPLIES_LOST),
     }
 }

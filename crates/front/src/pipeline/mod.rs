@@ -1,8 +1,8 @@
 //! Pipelines of one-Redis clients: their commands take effect in order, and share commits.
 //!
-//! A connection's commands on keys wait in a *queue*, as its *members*. A queue has one *flight* at a time: a
-//! *burst* (a batch) of its first commands ([`kvorum_kv::burst`]), or the first command alone. That is the
-//! only rule of order.
+//! A connection's commands on keys wait in a *queue*, as its *members*. A queue has one *flight* at a time:
+//! its first commands as a run of a [batch](kvorum_kv::batch) or as a [burst](kvorum_kv::burst), or the first
+//! command alone. That is the only rule of order.
 //!
 //! Mostly a connection has one queue. With `pipeline-order key` it has one for each shard. A command over
 //! several slots then waits until those are empty.
@@ -11,19 +11,22 @@
 //! its error like any request. Then the bursts grow again. So no limit or error of a burst reaches a client.
 //!
 //! - [`queue`], [`queues`]: the state; [`plan`]: what a queue sends next;
-//! - [`logged`]: bursts that go through a log; [`window`]: how many at a time; [`epochs`], [`homes`]: where;
-//! - [`reads`]: bursts of reads; [`split`]: the parts of a burst by shard;
+//! - [`batches`], [`read_batches`]: writes for one shard, and reads at its replica in this process;
+//! - [`logged`]: other bursts through a log; [`window`]: how many at a time; [`epochs`], [`homes`]: where;
+//! - [`reads`]: other reads; [`split`]: the parts of a burst by shard;
 //! - [`speculation`]: scripts, transactions and polls that might only read, and reads that combine shards.
 //!
 //! A cluster client's commands form no bursts. They share commits in the primary's batch anyway, each needs
 //! its own redirect, and a burst would cost them about a tenth of their rate.
 
+mod batches;
 mod epochs;
 mod homes;
 mod logged;
 mod plan;
 pub(crate) mod queue;
 mod queues;
+pub(crate) mod read_batches;
 mod reads;
 pub(crate) mod speculation;
 mod split;
@@ -46,10 +49,12 @@ use crate::limits::{MEMBER_COST_MAX, STALLED_GRACE_DIVISOR};
 use crate::outcome::{RequestRefusal, SYNTAX};
 use crate::request::{Call, Cause, Ran, RequestId};
 use crate::settings::{PIPELINE_ORDERS, Setting};
+use batches::Batches;
 use logged::Bursts;
-use plan::Plan;
+use plan::{Plan, PlanHints};
 use queue::{Flight, Member, cost_of};
 use queues::{QueueId, Queues, Scope};
+use read_batches::ReadBatches;
 use reads::Readings;
 use speculation::long::LongSpeculation;
 use speculation::{Eligibility, Speculations};
@@ -61,7 +66,9 @@ const LATE: RequestRefusal = RequestRefusal::unavailable(
 #[derive(Default, Debug)]
 pub(crate) struct Pipelines {
     queues: Queues,
+    batches: Batches,
     bursts: Bursts,
+    read_batches: ReadBatches,
     readings: Readings,
     speculations: Speculations,
 }
@@ -102,7 +109,7 @@ impl Pipelines {
         let member = Member {
             request_id,
             spec,
-            args: args.into(),
+            args: self.queues.keep(args),
             role,
             eligibility: Eligibility::of(call, role),
             learnt: None,
@@ -163,8 +170,17 @@ impl Pipelines {
                 must_borrow = own.members[0].must_borrow(cx, groups) && own.window > 0;
                 queue = own;
             }
-            match plan::next(queue, cx, groups, self.bursts.hints(&cx.env)) {
+            let hints = PlanHints {
+                batched: self.batches.batched(&cx.env),
+                batches_long_reads: self.read_batches.takes_long_reads(&cx.env),
+                readable: self.read_batches.due_shard(),
+                shares_scripts: self.bursts.shares_scripts(&cx.env),
+                was_all_led: self.bursts.was_all_led(&cx.env),
+            };
+            match plan::next(queue, cx, groups, hints) {
                 Plan::Alone(_) if must_borrow => self.log_burst(cx, id, 1, None, groups),
+                Plan::Run(count, shard) => self.join_batch(id, count, shard),
+                Plan::ReadRun(count, shard) => self.join_read_batch(id, count, shard),
                 Plan::Reads(count, is_shared) => self.read(cx, id, count, is_shared, groups),
                 Plan::Logged(count, sharing) => self.log_burst(cx, id, count, sharing, groups),
                 Plan::Alone(shard) => {
@@ -176,6 +192,8 @@ impl Pipelines {
                 }
             }
         }
+        self.send_batches(cx);
+        self.send_read_batches(cx);
         self.send_shared_reads(cx, groups);
         self.send_shared_bursts(cx, groups);
         None
@@ -358,7 +376,8 @@ impl Pipelines {
         let queues = self.queues.ids().map(|id| &self.queues[id]);
         // Subtract one for a batch in flight, since `cx.dispatcher.len()` already counts it as one request.
         let queued = queues.map(|queue| queue.members.len() - queue.in_flight().min(1));
-        cx.dispatcher.len() + queued.sum::<usize>()
+        let runs = self.batches.further_runs() + self.read_batches.further_runs();
+        cx.dispatcher.len() + queued.sum::<usize>() + runs
     }
 
     /// Returns the total bytes of the requests in the pipeline queues or on their way to shards.
@@ -386,7 +405,10 @@ fn only_slot(env: &Env, call: &Call<'_>) -> Option<Slot> {
 
 /// Returns the shard that probably has a key. A wrong guess makes the request slower, but not incorrect.
 fn shard_of(cx: &Context, name: &[u8], groups: &dyn Groups) -> Shard {
-    shard_of_slot(cx, cx.env.ranges.slot_of(name), groups)
+    match cx.dispatcher.remote.sole_group() {
+        Some(group) => Shard::Led(group),
+        None => shard_of_slot(cx, cx.env.ranges.slot_of(name), groups),
+    }
 }
 
 #[inline]

@@ -1,15 +1,20 @@
 //! What a queue sends next. Any plan keeps the order; a good one needs few commits.
 
 use kvorum_kv::burst::{Role, epoch};
-use kvorum_kv::{may_be_long, names_all_keys};
+use kvorum_kv::spec::Group;
+use kvorum_kv::{Poll, may_be_long, names_all_keys};
 
-use super::queue::{Member, Queue};
+use super::batches::Batched;
+use super::queue::{Member, Queue, text_bytes};
 use super::shard_of;
 use crate::backend::Shard;
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
-use crate::limits::{BURST_COST_MAX, READ_TRIES_MAX, SHARED_KEYS_MAX, STRETCHES_MAX};
+use crate::limits::{
+    BURST_COST_MAX, MEMBER_TEXT_BYTES_MAX, READ_TRIES_MAX, SHARED_KEYS_MAX, STRETCHES_MAX,
+    UNLOGGED_READS_MIN,
+};
 use crate::merge::merge_of;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,7 +23,11 @@ pub(super) enum Plan {
     Alone(Shard),
     /// Send this many commands, which only read. The flag says whether other clients' reads may join them.
     Reads(usize, bool),
-    /// Send this many commands as one batch through a Raft log. With `Some`, other clients may share it.
+    /// Read this many commands at the shard's replica in this process.
+    ReadRun(usize, Shard),
+    /// Send this many commands as a run of the shard's next batch.
+    Run(usize, Shard),
+    /// Send this many commands as one burst through a Raft log. With `Some`, other clients may share it.
     Logged(usize, Option<Sharing>),
 }
 
@@ -39,6 +48,11 @@ pub(super) enum Sharing {
 /// Recent history that limits how the next batch of commands is planned.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PlanHints {
+    pub(super) batched: Batched,
+    /// A shard whose replica in this process is known to serve reads.
+    pub(super) readable: Option<Shard>,
+    /// True unless a read in a read batch has recently been too long for it.
+    pub(super) batches_long_reads: bool,
     /// True unless a batch with several clients' scripts was refused recently.
     pub(super) shares_scripts: bool,
     /// True if all slots had a primary a moment ago, so that one without is likely to get one soon.
@@ -58,6 +72,19 @@ struct Prefix {
     has_long_reads: bool,
     /// True if a command needs the values of keys from several shards together.
     needs_values: bool,
+    /// The shard of the first command.
+    shard: Option<Shard>,
+    /// The number of plain reads before any other command.
+    head_reads: usize,
+    /// How many of these, from the first on, any current replica can answer.
+    replica_reads: usize,
+    /// The number of commands up to the last one that is no plain read.
+    logged_len: usize,
+    has_write: bool,
+    /// The total size of the scripts' texts.
+    text_bytes: usize,
+    /// True if a command cannot be a member of a batch or a read batch.
+    needs_request: bool,
 }
 
 /// Returns true if each shard can run its part of this command independently.
@@ -68,9 +95,7 @@ fn splits(member: &Member) -> bool {
 pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, hints: PlanHints) -> Plan {
     let (first, shares_scripts) = (&queue.members[0], hints.shares_scripts);
     let alone = || Plan::Alone(shard_of(cx, first.first_key(), groups));
-    let borrows = matches!(first.role, Some(Role::Finding | Role::Transaction { .. }));
-    let may_share = || splits(first) || shares_scripts && borrows && first.keys().nth(1).is_some();
-    if first.role.is_none() || queue.window == 0 || queue.members.len() == 1 && !may_share() {
+    if first.role.is_none() || queue.window == 0 {
         return alone();
     }
     let (stretch, all) = prefixes(queue, cx, groups);
@@ -85,6 +110,13 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, hints: Plan
         stretch
     };
     let (spans, is_lone) = (prefix.stretches > 1, prefix.len == 1 && !splits(first));
+    if !spans && let Some(plan) = run_of(queue, prefix, cx, groups, hints) {
+        return plan;
+    }
+    let borrows = matches!(first.role, Some(Role::Finding | Role::Transaction { .. }));
+    if queue.members.len() == 1 && !(splits(first) || shares_scripts && borrows) {
+        return alone();
+    }
     if may_read(prefix) && !is_lone {
         return Plan::Reads(prefix.len, !prefix.has_long_reads && !queue.reads_alone);
     }
@@ -98,6 +130,72 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, hints: Plan
         }
         len => Plan::Logged(len, sharing),
     }
+}
+
+/// Returns true if a lone command surely or probably needs a log entry. The primary answers a poll that finds
+/// nothing without one, but only if it comes alone.
+#[inline]
+fn is_logged(member: &Member, groups: &dyn Groups) -> bool {
+    let finds_data = |poll: Poll<'_>| {
+        member.spec.group != Group::Stream && poll.sources().any(|name| groups.has(name))
+    };
+    member.spec.is_write()
+        && Poll::at_primary(member.spec, member.args.as_args()).is_none_or(finds_data)
+}
+
+/// Plans commands of one shard as a run of a batch or of a read batch, if they can be one.
+///
+/// Every replica runs a logged read. So where a read round is cheap, the reads before the first write go
+/// first, and those after the last write follow, each in a flight of their own.
+#[inline]
+fn run_of(
+    queue: &Queue,
+    prefix: Prefix,
+    cx: &Context,
+    groups: &dyn Groups,
+    hints: PlanHints,
+) -> Option<Plan> {
+    let (first, shard) = (&queue.members[0], prefix.shard?);
+    let client = cx.clients.get(first.request_id.conn);
+    // Shards cannot tell whose change a member is, which a client that tracks keys must know.
+    if prefix.needs_request || client.is_some_and(|client| client.tracker.is_some()) {
+        return None;
+    }
+    let slot = || cx.env.ranges.slot_of(first.first_key());
+    let has_replica =
+        || hints.readable == Some(shard) || groups.leads(slot()) || groups.follows_closely(slot());
+    let read_run = |count: usize| {
+        let wants_follower = client.is_some_and(|client| client.is_readonly);
+        let fits = !queue.reads_alone && (hints.batches_long_reads || !prefix.has_long_reads);
+        (count == prefix.replica_reads && fits && !wants_follower && has_replica())
+            .then_some(Plan::ReadRun(count, shard))
+    };
+    if !prefix.needs_log {
+        return read_run(prefix.len);
+    }
+    let may_batch = match hints.batched {
+        Batched::None => false,
+        Batched::AllButScripts => !prefix.finds_keys,
+        Batched::All => true,
+    };
+    if !(may_batch && prefix.has_write && matches!(shard, Shard::Led(_)))
+        || prefix.len == 1 && !is_logged(first, groups)
+        || prefix.len > 1 && prefix.text_bytes > prefix.len * MEMBER_TEXT_BYTES_MAX
+        || cx.env.config.links.key.is_none() && !groups.leads(slot())
+    {
+        return None;
+    }
+    let is_worth_a_round = |reads: usize| {
+        reads >= UNLOGGED_READS_MIN && has_replica() && !cx.dispatcher.remote.has_far_node()
+    };
+    Some(if is_worth_a_round(prefix.head_reads) {
+        let is_shared = !prefix.has_long_reads && !queue.reads_alone;
+        read_run(prefix.head_reads).unwrap_or(Plan::Reads(prefix.head_reads, is_shared))
+    } else if is_worth_a_round(prefix.len - prefix.logged_len) {
+        Plan::Run(prefix.logged_len, shard)
+    } else {
+        Plan::Run(prefix.len, shard)
+    })
 }
 
 /// Decides which kind of multi-client batch these multi-shard commands may join; `None` for no sharing.
@@ -139,6 +237,7 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, hints: PlanHints) -> 
 fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix) {
     let (mut stretch, mut all) = (Prefix::default(), Prefix::default());
     let (mut cost, mut last, mut passes_message, mut has_messages) = (0, None, false, false);
+    let sole = cx.dispatcher.remote.sole_group();
     for (at, member) in queue.members.iter().enumerate().take(queue.window) {
         let Some(role) = member.role else {
             if !member.spec.is_message() {
@@ -160,23 +259,59 @@ fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix
         if cost > BURST_COST_MAX || reorders {
             break;
         }
-        let mut keys = member.keys();
-        let name = keys.next().unwrap_or_default();
-        let mut others = keys.peekable();
-        if all.stretches <= STRETCHES_MAX || others.peek().is_some() && !splits(member) {
-            let shard = shard_of(cx, name, groups);
-            let spans = others.any(|name| shard_of(cx, name, groups) != shard);
-            all.stretches += usize::from(last.replace(shard) != Some(shard))
-                + usize::from(spans) * STRETCHES_MAX;
-            all.needs_values |= spans && !splits(member);
+        match sole {
+            Some(group) => (all.stretches, all.shard) = (1, Some(Shard::Led(group))),
+            None => all.place(member, &mut last, cx, groups),
         }
-        all.len = at + 1;
-        all.needs_log = all.needs_log || passes_message || all.needs_values || role != Role::Read;
-        all.finds_keys |= role == Role::Finding;
-        all.has_long_reads |= role == Role::Read && may_be_long(member.spec, member.args.as_args());
+        all.count(at, member, role, cx);
+        all.needs_log |= passes_message || all.needs_values;
         if all.stretches == 1 {
             stretch = all;
         }
     }
     (stretch, all)
+}
+
+impl Prefix {
+    /// Notes the shards of the next command. `last` is the shard of the previous one.
+    fn place(
+        &mut self,
+        member: &Member,
+        last: &mut Option<Shard>,
+        cx: &Context,
+        groups: &dyn Groups,
+    ) {
+        let mut keys = member.keys();
+        let name = keys.next().unwrap_or_default();
+        let mut others = keys.peekable();
+        if self.stretches <= STRETCHES_MAX || others.peek().is_some() && !splits(member) {
+            let shard = shard_of(cx, name, groups);
+            let spans = others.any(|name| shard_of(cx, name, groups) != shard);
+            self.stretches += usize::from(last.replace(shard) != Some(shard))
+                + usize::from(spans) * STRETCHES_MAX;
+            self.needs_values |= spans && !splits(member);
+            self.shard.get_or_insert(shard);
+        }
+    }
+
+    /// Notes what the command at position `at` does.
+    #[inline]
+    fn count(&mut self, at: usize, member: &Member, role: Role, cx: &Context) {
+        let (spec, ranges) = (member.spec, &cx.env.ranges);
+        self.len = at + 1;
+        if role == Role::Read {
+            self.head_reads += usize::from(self.head_reads == at);
+            self.replica_reads += usize::from(self.replica_reads == at && spec.may_read_locally());
+            self.has_long_reads |= may_be_long(spec, member.args.as_args());
+        } else {
+            (self.logged_len, self.needs_log) = (at + 1, true);
+            self.has_write |= spec.is_write();
+            self.finds_keys |= role == Role::Finding;
+            self.text_bytes += text_bytes(spec, member.args.as_args());
+        }
+        // Keys that are sharded by range count in the load of their ranges when their request is admitted.
+        self.needs_request |= member.has_messages
+            || member.learnt.is_some()
+            || ranges.ordered() != 0 && member.keys().any(|name| ranges.is_ordered(name));
+    }
 }

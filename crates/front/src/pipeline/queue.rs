@@ -30,8 +30,12 @@ pub(crate) struct Member {
 
 /// Returns the cost of a request in a batch, in bytes. A script's text is sent only once, and is not counted.
 pub(super) fn cost_of(spec: &Spec, args: Args<'_>) -> usize {
-    let text_bytes = if has_text(spec) { args.get(1).len() } else { 0 };
-    args.payload_bytes() - text_bytes + args.len() * ARG_COST
+    args.payload_bytes() - text_bytes(spec, args) + args.len() * ARG_COST
+}
+
+/// Returns the size of a script's text; 0 for another command.
+pub(super) fn text_bytes(spec: &Spec, args: Args<'_>) -> usize {
+    if has_text(spec) { args.get(1).len() } else { 0 }
 }
 
 impl Member {
@@ -85,7 +89,7 @@ pub(super) struct Queue {
     /// How often in a row this queue's commands were refused in a batch merged with other front ends'
     /// batches.
     pub(super) refusals: u8,
-    /// True if the next reads get a batch of their own, in which they can wait for a locked key.
+    /// True if the next reads get a request of their own, in which they can wait for a locked key.
     pub(super) reads_alone: bool,
     /// True if this queue has ever held a command that may be tried as a read, without a Raft log entry.
     pub(super) has_candidates: bool,
@@ -114,6 +118,14 @@ impl Queue {
             stalls: 0,
             stall: None,
         }
+    }
+
+    /// Makes an empty queue as new, and keeps its allocation.
+    pub(super) fn reset(&mut self, version: Version) {
+        *self = Self {
+            members: std::mem::take(&mut self.members),
+            ..Self::new(version)
+        };
     }
 
     /// Returns true if this queue, the connection's main one, accepts the next command. A command that could

@@ -12,11 +12,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Index, IndexMut};
 
 use kvorum_base::{ConnId, Slot};
-use kvorum_resp::Version;
+use kvorum_resp::{Args, ArgsBuf, Version};
 
 use super::queue::{Flight, Member, Queue};
 use super::speculation::Eligibility;
 use crate::backend::Shard;
+use crate::limits::{
+    SPARE_BUFFER_BYTES_MAX, SPARE_BUFFERS_MAX, SPARE_MEMBERS_MAX, SPARE_QUEUES_MAX,
+};
 use crate::request::RequestId;
 
 /// Which of its connection's commands a queue holds.
@@ -43,10 +46,58 @@ struct ByKey {
 pub(super) struct Queues {
     /// The queues, in a vector by connection index for fast lookup. Indexes are reused, so an entry may also
     /// hold the queues of closed connections.
-    places: Vec<BTreeMap<QueueId, Box<Queue>>>,
+    places: Vec<Place>,
     by_key: BTreeMap<ConnId, ByKey>,
     due: VecDeque<QueueId>,
     bytes: usize,
+    /// Emptied queues and the buffers of answered commands. Most requests need one of each, and reused memory
+    /// is still in the processor's cache.
+    #[expect(clippy::vec_box, reason = "the allocation is what is kept")]
+    spare_queues: Vec<Box<Queue>>,
+    spare_args: Vec<ArgsBuf>,
+}
+
+/// The queues of the connections with one index.
+#[derive(Default, Debug)]
+struct Place {
+    /// Mostly the only one.
+    first: Option<(QueueId, Box<Queue>)>,
+    others: BTreeMap<QueueId, Box<Queue>>,
+}
+
+impl Place {
+    #[inline]
+    fn get(&self, id: QueueId) -> Option<&Queue> {
+        match &self.first {
+            Some((own, queue)) if *own == id => Some(queue),
+            _ => self.others.get(&id).map(Box::as_ref),
+        }
+    }
+
+    #[inline]
+    fn get_mut(&mut self, id: QueueId) -> Option<&mut Queue> {
+        match &mut self.first {
+            Some((own, queue)) if *own == id => Some(queue),
+            _ => self.others.get_mut(&id).map(Box::as_mut),
+        }
+    }
+
+    fn insert(&mut self, id: QueueId, queue: Box<Queue>) {
+        match self.first {
+            None => self.first = Some((id, queue)),
+            Some(_) => _ = self.others.insert(id, queue),
+        }
+    }
+
+    fn remove(&mut self, id: QueueId) -> Option<Box<Queue>> {
+        let first = self.first.take_if(|(own, _)| *own == id);
+        (first.map(|(_, queue)| queue)).or_else(|| self.others.remove(&id))
+    }
+
+    fn ids(&self) -> impl Iterator<Item = QueueId> {
+        let first = self.first.iter().map(|(id, _)| id);
+        first.chain(self.others.keys()).copied()
+    }
 }
 
 fn index_of(conn: ConnId) -> usize {
@@ -73,12 +124,15 @@ impl Queues {
         let id = (member.request_id.conn, scope);
         self.bytes += member.args.memory_bytes();
         if self.places.len() <= index_of(id.0) {
-            self.places.resize_with(index_of(id.0) + 1, BTreeMap::new);
+            self.places.resize_with(index_of(id.0) + 1, Place::default);
         }
-        let queue = self.places[index_of(id.0)].entry(id).or_insert_with(|| {
+        if self.get(id).is_none() {
+            let mut queue = (self.spare_queues.pop()).unwrap_or_else(|| Queue::new(version).into());
+            queue.reset(version);
+            self.places[index_of(id.0)].insert(id, queue);
             self.due.push_back(id);
-            Box::new(Queue::new(version))
-        });
+        }
+        let queue = &mut self[id];
         queue.has_candidates |=
             !matches!(member.eligibility, Eligibility::None | Eligibility::Read);
         queue.members.push_back(member);
@@ -88,23 +142,40 @@ impl Queues {
         self.bytes -= member.args.memory_bytes();
     }
 
-    pub(super) fn get(&self, id: QueueId) -> Option<&Queue> {
-        self.places.get(index_of(id.0))?.get(&id).map(Box::as_ref)
+    /// Returns a copy of a command's arguments.
+    #[inline]
+    pub(super) fn keep(&mut self, args: Args<'_>) -> ArgsBuf {
+        let mut kept = self.spare_args.pop().unwrap_or_default();
+        kept.refill(args);
+        kept
     }
 
+    #[inline]
+    pub(super) fn recycle(&mut self, args: ArgsBuf) {
+        if self.spare_args.len() < SPARE_BUFFERS_MAX
+            && args.memory_bytes() <= SPARE_BUFFER_BYTES_MAX
+        {
+            self.spare_args.push(args);
+        }
+    }
+
+    #[inline]
+    pub(super) fn get(&self, id: QueueId) -> Option<&Queue> {
+        self.places.get(index_of(id.0))?.get(id)
+    }
+
+    #[inline]
     fn get_mut(&mut self, id: QueueId) -> Option<&mut Queue> {
-        let place = self.places.get_mut(index_of(id.0))?;
-        place.get_mut(&id).map(Box::as_mut)
+        self.places.get_mut(index_of(id.0))?.get_mut(id)
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = QueueId> {
-        self.places.iter().flat_map(BTreeMap::keys).copied()
+        self.places.iter().flat_map(Place::ids)
     }
 
     pub(super) fn ids_of(&self, conn: ConnId) -> impl Iterator<Item = QueueId> {
         let place = self.places.get(index_of(conn)).into_iter();
-        let from_first = place.flat_map(move |place| place.range((conn, Scope::Main)..));
-        (from_first.map(|(id, _)| *id)).take_while(move |id| id.0 == conn)
+        place.flat_map(Place::ids).filter(move |id| id.0 == conn)
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -175,14 +246,20 @@ impl Queues {
     }
 
     fn remove(&mut self, id @ (conn, scope): QueueId) {
-        self.places[index_of(conn)].remove(&id);
+        let queue = self.places[index_of(conn)].remove(id);
+        let is_small = |queue: &Queue| queue.members.capacity() <= SPARE_MEMBERS_MAX;
+        if self.spare_queues.len() < SPARE_QUEUES_MAX {
+            self.spare_queues
+                .extend(queue.filter(|queue| is_small(queue)));
+        }
         if scope != Scope::Main && self.ids_of(conn).next().is_none() {
             self.by_key.remove(&conn);
         }
     }
 
     pub(super) fn check(&self) {
-        for (id, queue) in self.places.iter().flatten() {
+        for id in self.ids() {
+            let queue = &self[id];
             assert_eq!(
                 id.1 != Scope::Main,
                 self.has_by_key(id.0),
@@ -190,7 +267,7 @@ impl Queues {
             );
             if queue.flight == Flight::None {
                 assert!(!queue.members.is_empty(), "{id:?} is empty");
-                assert!(self.due.contains(id), "{id:?} is forgotten");
+                assert!(self.due.contains(&id), "{id:?} is forgotten");
             }
         }
         if self.ids().next().is_none() {
@@ -206,12 +283,14 @@ impl Queues {
 impl Index<QueueId> for Queues {
     type Output = Queue;
 
+    #[inline]
     fn index(&self, id: QueueId) -> &Queue {
         self.get(id).expect("a queue")
     }
 }
 
 impl IndexMut<QueueId> for Queues {
+    #[inline]
     fn index_mut(&mut self, id: QueueId) -> &mut Queue {
         self.get_mut(id).expect("a queue")
     }

@@ -28,6 +28,9 @@ pub struct Counters {
     pub speculation_fetches: u64,
     /// The number of runs outside the Raft log that were so long that they needed another thread.
     pub long_speculations: u64,
+    /// The number of batches of writes sent, and of the runs in them that have stopped.
+    pub batches: u64,
+    pub stopped_runs: u64,
     pub redirects: u64,
     /// The number of backoffs of requests, after a refusal or because a node could not be reached.
     pub parked: u64,

@@ -6,6 +6,7 @@ use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
 use kvorum_front::{Admission, Groups, PendingRequests, ReplyTo, Request};
 use kvorum_kv::Demand;
+use kvorum_kv::speculation::CONFIRM;
 use kvorum_resp::ArgsBuf;
 
 use crate::cluster::Cluster;
@@ -56,6 +57,10 @@ impl Groups for OwnGroups<'_> {
     }
 
     fn submit(&mut self, request: &Request<'_>, _: Option<&mut PendingRequests>) -> Admission {
+        // These groups have no ReadIndex rounds to share: the simulator tests read batches.
+        if std::ptr::eq(request.operation.spec, &raw const CONFIRM) {
+            return Admission::Later("TRYAGAIN there are no rounds", 0);
+        }
         if self.taken.len() >= self.cluster.room {
             return Admission::Later("TRYAGAIN there is no room", 0);
         }

@@ -64,28 +64,33 @@ impl Prefetched {
 }
 
 impl Table {
-    /// Prefetches the keys of these commands; at most [`WARM_KEYS_MAX`] keys count.
+    /// Prefetches the keys of the first commands, at most [`WARM_KEYS_MAX`]. Returns after how many commands
+    /// to prefetch again: at least one, and perhaps more than there are.
     #[inline]
     pub fn warm<'a, Command, Keys: IntoIterator<Item = &'a [u8]>>(
         &self,
         commands: impl IntoIterator<Item = Command>,
         keys_of: impl Fn(Command) -> Keys,
-    ) {
+    ) -> usize {
         if self.keys.len() < WORTHWHILE_KEYS {
-            return;
+            return WARM_KEYS_MAX;
         }
         // Two nested loops, since a flattened iterator would copy each command's key iterator.
-        let (mut keys, mut len) = ([&[][..]; WARM_KEYS_MAX], 0);
-        'all: for command in commands {
+        let (mut keys, mut len, mut whole) = ([&[][..]; WARM_KEYS_MAX], 0, 0);
+        'all: for command in commands.into_iter().take(WARM_KEYS_MAX) {
+            let start = len;
             for key in keys_of(command) {
-                keys[len] = key;
-                len += 1;
                 if len == WARM_KEYS_MAX {
+                    len = if whole > 0 { start } else { len };
                     break 'all;
                 }
+                keys[len] = key;
+                len += 1;
             }
+            whole += 1;
         }
         self.warm_keys(&keys[..len]);
+        whole.max(1)
     }
 
     fn warm_keys(&self, keys: &[&[u8]]) {

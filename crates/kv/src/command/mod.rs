@@ -153,9 +153,14 @@ pub fn resolve(spec: &Spec, args: Args<'_>, out: &mut Vec<u8>) -> Result<(), Ref
 
 /// Validates and encodes a write that a script calls, by the rules of feature level `level`.
 pub(crate) fn resolve_at(level: u32, spec: &Spec, args: Args<'_>) -> Result<Vec<u8>, Refusal> {
-    let mut encoded = Vec::new();
+    let mut encoded = Vec::with_capacity(logged_bytes(args));
     resolve_into(spec, args, &mut Encoder::new(&mut encoded).at_level(level))?;
     Ok(encoded)
+}
+
+/// Estimates the size of a command's logged form, so that its buffer seldom grows.
+pub(crate) fn logged_bytes(args: Args<'_>) -> usize {
+    args.payload_bytes() + 2 * args.len() + 32
 }
 
 fn resolve_into(spec: &Spec, args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -374,6 +379,12 @@ impl<'a> Command<'a> {
             false => run(self.spec, keyspace, args, replies),
         }
     }
+
+    /// Applies a command that every replica runs, so that even a read gives the same reply on all of them.
+    #[inline]
+    pub fn apply_everywhere(&self, keyspace: &mut Keyspace, replies: &mut Replies<'_>) {
+        run(self.spec, keyspace, self.decoded.args(), replies);
+    }
 }
 
 fn read_logged<'a>(bytes: &'a [u8], decoded: &mut Decoded<'a>) -> &'static Spec {
@@ -465,7 +476,7 @@ pub fn keys_of_encoded(command: &[u8]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct KeysOf<'a> {
     args: Args<'a>,
     next: usize,

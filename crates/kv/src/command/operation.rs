@@ -7,9 +7,9 @@ use kvorum_keyspace::LEVEL_MAX;
 use kvorum_resp::Args;
 
 use crate::command::admin::fence::Fence;
-use crate::command::compound::burst;
 use crate::command::compound::session::Session;
 use crate::command::compound::transaction::Transaction;
+use crate::command::compound::{batch, burst};
 use crate::command::{KeysOf, resolve_into, table};
 use crate::encode::Encoder;
 use crate::refusal::Refusal;
@@ -69,6 +69,12 @@ impl<'a> Operation<'a> {
         matches!(self.spec.keys, Keys::Burst)
     }
 
+    #[must_use]
+    #[inline]
+    pub fn batch(&self) -> Option<batch::Header> {
+        batch::Header::of(self.spec, self.args)
+    }
+
     /// Returns true if any command in a pipelined batch satisfies `is_such`.
     pub fn has_member(&self, is_such: &dyn Fn(&Operation<'_>) -> bool) -> bool {
         let mut members = burst::members(self.args);
@@ -96,6 +102,7 @@ impl<'a> Operation<'a> {
                     .filter_map(table::of_request)
                     .any(grows),
                 None if self.is_burst() => self.has_member(&|member| member.needs_memory()),
+                None if let Some(header) = self.batch() => header.needs_memory,
                 None => grows(self.spec),
             }
     }

@@ -127,6 +127,7 @@ impl Operation<'_> {
     pub fn finds_keys(&self) -> bool {
         match &self.transaction {
             None if self.is_burst() => self.has_member(&|member| member.finds_keys()),
+            None if let Some(header) = self.batch() => header.finds_keys,
             None => finds_keys(self.spec),
             Some(transaction) => transaction
                 .commands()

@@ -3,12 +3,12 @@
 pub(crate) mod long;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use kvorum_base::{NodeId, Slot};
-use kvorum_front::{Front, Origin, ReplyTo, RequestRefusal};
+use kvorum_front::{Front, Origin, ReplyTo, RequestKey, RequestRefusal};
 use kvorum_kv::loans::Wants;
 use kvorum_kv::{Keys, Keyspace, OUT_OF_MEMORY, Operation, Spec, TakenBack};
-use kvorum_resp::limits::{REPLY_LACKS_MEMORY, REPLY_TOO_LONG};
 use kvorum_resp::{Args, replay};
 use kvorum_shard::{Draft, Ran};
 
@@ -37,8 +37,17 @@ pub(crate) struct ReadyRead<'a> {
 pub(crate) struct Clients {
     pub(crate) front: Front,
     pub(crate) long_reads: LongReads,
-    /// The replies of scripts that wait until the other nodes have their messages, by the front end's ticket.
-    unconfirmed: BTreeMap<u64, (Draft, ReplyTo)>,
+    /// The requests whose scripts have published messages that the other nodes may still lack.
+    unconfirmed: BTreeMap<RequestKey, Unconfirmed>,
+    /// The request that each of the front end's tickets belongs to.
+    tickets: BTreeMap<u64, RequestKey>,
+}
+
+#[derive(Default, Debug)]
+struct Unconfirmed {
+    tickets: usize,
+    /// `None` while the rest of a batch is being applied.
+    reply: Option<(Draft, ReplyTo)>,
 }
 
 impl Clients {
@@ -47,6 +56,7 @@ impl Clients {
             front: Front::new(config.of_front()),
             long_reads: LongReads::default(),
             unconfirmed: BTreeMap::new(),
+            tickets: BTreeMap::new(),
         }
     }
 
@@ -71,11 +81,7 @@ impl Clients {
         let front = &mut self.front;
         match to {
             None => {}
-            Some(to) if draft.is_cut => {
-                let text = match draft.is_too_long {
-                    true => REPLY_TOO_LONG,
-                    false => REPLY_LACKS_MEMORY,
-                };
+            Some(to) if let Some(text) = draft.cut => {
                 front.answer(to, |replies| replies.error(text));
             }
             Some(to) if !draft.is_plain => {
@@ -90,22 +96,41 @@ impl Clients {
                 return None;
             }
         }
-        (!draft.is_cut).then_some(draft.stored)
+        draft.cut.is_none().then_some(draft.stored)
     }
 
-    /// Keeps the reply of a script that has published, if it must wait for the other nodes. Returns whether
-    /// it must. Otherwise the client's next message could overtake those of the script.
-    pub(crate) fn hold_for_messages(&mut self, draft: &Draft, to: ReplyTo) -> bool {
-        let ticket = self.front.hold_script_reply();
-        (self.unconfirmed).extend(ticket.map(|ticket| (ticket, (draft.clone(), to))));
-        ticket.is_some()
+    /// Makes a request's reply wait until the other nodes have the messages that its script has just
+    /// published. Otherwise the client's next message could overtake them.
+    pub(crate) fn await_messages(&mut self, to: ReplyTo) {
+        if let Some(ticket) = self.front.hold_script_reply() {
+            self.tickets.insert(ticket, to.key());
+            self.unconfirmed.entry(to.key()).or_default().tickets += 1;
+        }
+    }
+
+    /// As [`Self::send`], but keeps the reply back while it [awaits messages](Self::await_messages).
+    #[inline]
+    pub(crate) fn send_or_hold(&mut self, draft: Draft, to: Option<ReplyTo>) -> Option<Vec<u8>> {
+        let Some((to, held)) = to.and_then(|to| Some((to, self.unconfirmed.get_mut(&to.key())?)))
+        else {
+            return self.send(draft, to);
+        };
+        held.reply = Some((draft.clone(), to));
+        self.send(draft, None)
     }
 
     /// Sends the replies of the scripts whose messages have reached the other nodes.
     pub(crate) fn send_confirmed(&mut self) {
         for ticket in self.front.take_due_tickets() {
-            if let Some((draft, to)) = self.unconfirmed.remove(&ticket) {
-                self.send(draft, Some(to));
+            if let Some(key) = self.tickets.remove(&ticket)
+                && let Entry::Occupied(mut held) = self.unconfirmed.entry(key)
+            {
+                held.get_mut().tickets -= 1;
+                if held.get().tickets == 0
+                    && let Some((draft, to)) = held.remove().reply
+                {
+                    self.send(draft, Some(to));
+                }
             }
         }
     }

@@ -197,8 +197,8 @@ impl Replica {
         {
             let mut clients = Clients::new(&env.config);
             let (shard, mut host) = self.host_for(&entry, &mut clients, env, shared);
-            let moves = Arc::clone(shard.moves());
-            host.run_commands(shard.keyspace_mut(), &moves, &mut commands, u64::MAX);
+            let (keyspace, runner) = shard.runner_for(&entry);
+            host.run_commands(keyspace, runner, &mut commands, u64::MAX);
         }
     }
 

@@ -9,10 +9,10 @@ use kvorum_kv::loans::LockedAt;
 use kvorum_kv::standby::CLOSED;
 use kvorum_kv::{Changes, Command, Headroom, Keyspace, Reach, TakenBack};
 use kvorum_resp::Replies;
-use kvorum_shard::moves::{Moves, Whereabouts};
+use kvorum_shard::moves::Whereabouts;
 use kvorum_shard::{
-    Draft, EpochReplies, Executed, Host, Logged, NotServed, Ran, Runner, Summary, each_logged,
-    step_of,
+    BatchAnswer, Draft, EpochReplies, Executed, Host, Logged, NotServed, Ran, Runner, Summary,
+    each_logged, step_of,
 };
 
 use super::executor::needs_keys;
@@ -47,9 +47,10 @@ pub(super) struct Applying<'a> {
     /// True if the entry came from the primary, not from the local disk.
     pub(super) is_replicated: bool,
     pub(super) queue: &'a mut Queue,
-    /// The client to answer for each command. Empty if the clients have already received a timeout error.
+    /// The client to answer for each request: a command, or a whole batch of them. Empty if the clients have
+    /// already received a timeout error.
     pub(super) waiting: &'a [ReplyTo],
-    /// The number of commands completed so far.
+    /// The number of requests completed so far.
     pub(super) count: usize,
     pub(super) receipts: &'a mut Receipts,
     pub(super) epoch_replies: &'a mut VecDeque<Result<Draft, RequestRefusal>>,
@@ -68,14 +69,14 @@ impl Host for Applying<'_> {
     fn run(
         &mut self,
         keyspace: &mut Keyspace,
-        moves: &Moves,
+        runner: Runner<'_>,
         commands: &mut Commands<'_>,
         budget: &mut u64,
     ) {
         let (counters, count) = (&self.out.counters, self.count);
         let (evicted, applied) = (counters.evicted_keys, counters.commands_applied);
         let (lookups, spent) = (keyspace.effects().lookups(), self.clients.spent(keyspace));
-        self.run_commands(keyspace, moves, commands, *budget);
+        self.run_commands(keyspace, runner, commands, *budget);
         *budget = budget.saturating_sub(self.clients.spent(keyspace) - spent);
         self.notify_clients(keyspace);
         let counters = &mut self.out.counters;
@@ -135,7 +136,7 @@ impl Applying<'_> {
     pub(super) fn run_commands(
         &mut self,
         keyspace: &mut Keyspace,
-        moves: &Moves,
+        runner: Runner<'_>,
         commands: &mut Commands<'_>,
         budget: u64,
     ) {
@@ -146,7 +147,7 @@ impl Applying<'_> {
             let shows_keys = needs_keys(keyspace.ranges().ordered(), self.env, self.eviction);
             match (self.queue.costs).are_high(commands.rest().len(), shows_keys, &self.env.config) {
                 true => self.queue.apply(Extent::Parallel),
-                false => units += self.run_here(keyspace, moves, commands, budget),
+                false => units += self.run_here(keyspace, runner, commands, budget),
             }
         }
         let count = self.out.counters.commands_applied - applied;
@@ -185,11 +186,12 @@ impl Applying<'_> {
         for (result, bytes) in applied.results.into_iter().zip(commands) {
             let to = self.next_client();
             logged.decode(bytes);
+            let is_in_batch = matches!(result.executed, Executed::InBatch);
             self.pass_on(keyspace, &logged, result.executed, to);
             if let Some(to) = to {
                 self.clients.front.show_calls(to, result.calls);
             }
-            self.feed(result.changes, &logged, to);
+            self.feed(result.changes, &logged, to, is_in_batch);
             self.count_work(keyspace, &logged, to, mean_units);
         }
         if applied.is_next_long {
@@ -202,15 +204,11 @@ impl Applying<'_> {
     fn run_here(
         &mut self,
         keyspace: &mut Keyspace,
-        moves: &Moves,
+        mut runner: Runner<'_>,
         commands: &mut Commands<'_>,
         budget: u64,
     ) -> u64 {
-        let runner = Runner {
-            at: self.at,
-            moves,
-            timeout_units: self.env.config.timeout_units,
-        };
+        runner.timeout_units = self.env.config.timeout_units;
         let mut spent = self.clients.spent(keyspace);
         let spent_max = spent.saturating_add(budget);
         let before = keyspace.meter().certain();
@@ -221,9 +219,11 @@ impl Applying<'_> {
                 self.queue.apply(Extent::Long);
                 return false;
             }
+            let is_in_batch = matches!(executed, Executed::InBatch);
             self.pass_on(keyspace, logged, executed, to);
             self.clients.show_calls(to, keyspace);
-            self.feed(keyspace.effects_mut().take_changes(), logged, to);
+            let changes = keyspace.effects_mut().take_changes();
+            self.feed(changes, logged, to, is_in_batch);
             commands.next();
             let earlier = std::mem::replace(&mut spent, self.clients.spent(keyspace));
             self.count_work(keyspace, logged, to, spent - earlier);
@@ -257,7 +257,7 @@ impl Applying<'_> {
         executed: Executed,
         to: Option<ReplyTo>,
     ) {
-        self.count += 1;
+        self.count += usize::from(!matches!(executed, Executed::InBatch));
         if let Some(command) = &logged.command {
             self.out.counters.commands_applied += command.count();
             if command.spec().is_write() {
@@ -307,10 +307,20 @@ impl Applying<'_> {
                 }
                 (_, None) => {}
             },
-            (Executed::LoanStep, _) => {}
+            (Executed::Batch(answer), _) => self.end_batch(*answer, to),
+            (Executed::InBatch, Some(member)) => self.await_messages(keyspace, member, to),
+            (Executed::LoanStep | Executed::InBatch, _) => {}
             (Executed::Plain | Executed::Ran(_), None) | (Executed::Long, _) => {
                 unreachable!("no result of this command")
             }
+        }
+    }
+
+    fn end_batch(&mut self, answer: BatchAnswer, to: Option<ReplyTo>) {
+        let BatchAnswer { id, draft, .. } = answer;
+        let stored = self.clients.send_or_hold(draft, to);
+        if let Some(id) = id {
+            (self.receipts).keep(id, answer.receipt.or(stored), self.at, self.env.now_tick);
         }
     }
 
@@ -348,12 +358,18 @@ impl Applying<'_> {
 
     /// For client-side caching: sends the keys that a command has changed to the proxies that track them.
     #[inline]
-    fn feed(&mut self, changes: Option<Changes>, logged: &Logged<'_>, to: Option<ReplyTo>) {
+    fn feed(
+        &mut self,
+        changes: Option<Changes>,
+        logged: &Logged<'_>,
+        to: Option<ReplyTo>,
+        is_in_batch: bool,
+    ) {
         if let Some(changes) = changes {
             let single = logged
                 .command
                 .as_ref()
-                .filter(|command| !command.is_burst());
+                .filter(|command| !command.is_burst() && !is_in_batch);
             let by = single.map(|command| ChangedBy {
                 id: logged.id,
                 to,
@@ -399,13 +415,20 @@ impl Applying<'_> {
         to: Option<ReplyTo>,
         id: Option<ReceiptId>,
     ) {
-        let may_have_published =
-            !keyspace.effects().side_effects.messages.is_empty() && command.finds_keys();
-        let to =
-            to.filter(|to| !(may_have_published && self.clients.hold_for_messages(&draft, *to)));
-        let stored = self.clients.send(draft, to);
+        self.await_messages(keyspace, command, to);
+        let stored = self.clients.send_or_hold(draft, to);
         if let Some(id) = id {
             self.receipts.keep(id, stored, self.at, self.env.now_tick);
+        }
+    }
+
+    /// Holds the reply to `to` back if `command`, which has just run, may have published.
+    #[inline]
+    fn await_messages(&mut self, keyspace: &Keyspace, command: &Command<'_>, to: Option<ReplyTo>) {
+        if !keyspace.effects().side_effects.messages.is_empty()
+            && let Some(to) = to.filter(|_| command.finds_keys())
+        {
+            self.clients.await_messages(to);
         }
     }
 

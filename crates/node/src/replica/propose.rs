@@ -85,7 +85,7 @@ impl Replica {
                     .take_due(self.raft.commit(), turn, env.now(), is_applying)
         {
             self.count_subscribers(&mut batch, front, &mut shared.forecast);
-            let (commands, bytes) = (batch.replies.len(), batch.builder.bytes());
+            let (commands, bytes) = (batch.clients, batch.builder.bytes());
             let headroom = shared.headrooms.of_entry(self.raft.nodes(), &batch.replies);
             batch.builder.headroom = Some(headroom);
             let is_long = bytes > batch_bytes(&env.config) + command_bytes_max(&env.config);
@@ -107,6 +107,7 @@ impl Replica {
                         index,
                         term: self.raft.term(),
                         replies: batch.replies,
+                        clients: batch.clients,
                         number: batch.number,
                         proposed_tick: env.now().tick,
                         saved_bytes: saved,

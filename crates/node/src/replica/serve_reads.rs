@@ -2,7 +2,7 @@
 
 use kvorum_base::name::database_of;
 use kvorum_base::{ConnId, Index, UnixMillis};
-use kvorum_front::{Front, LocalRead, Origin, RequestRefusal, put_slots};
+use kvorum_front::{Front, LocalRead, Origin, ReplyTo, RequestRefusal, put_slots};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::speculation::{self, CONFIRM};
 use kvorum_kv::validation::{self, PauseRequest};
@@ -28,6 +28,7 @@ use crate::limits::{
 use crate::meter::{Meter, Reader};
 use crate::peers::Peers;
 use crate::shared::Shared;
+use crate::turn::Outbox;
 
 impl Replica {
     pub(crate) fn is_sole_voter(&self) -> bool {
@@ -155,13 +156,12 @@ impl Replica {
         let (state, queue) = self.executor.here().expect("a shard to read");
         let (keyspace, spent_before) = (state.keyspace(), clients.spent(state.keyspace()));
         let at = Reading::new(&self.raft, state, env, &shared.peers);
-        let (mut has_more, mut counted) = (false, clients.worked(keyspace));
-        let mut returning = Vec::new();
+        let (units, mut has_more, mut returning) = (shared.budget.read_units, false, Vec::new());
+        let (mut counted, meter) = (clients.worked(keyspace), &mut shared.meter);
         let run = |read: ReadyRead<'_>, size: &mut Size| {
             let (to, spec, args, since_tick) = (read.to, read.spec, read.args, read.since_tick);
             let (mut waits_since, is_served) = (None, at.serves(spec, args));
-            let is_keyless = spec.keys == Keys::None;
-            let pause = is_keyless.then(|| PauseRequest::of(spec, args)).flatten();
+            let pause = pause_in(read);
             let progress = pause.map_or(PauseProgress::Done, |request| {
                 let (batches, loans) = (&self.requests.batches, &mut self.loans);
                 (self.write_pause).serve(request, since_tick, keyspace, batches, loans, env)
@@ -170,13 +170,15 @@ impl Replica {
             // A pause stops the shard's clock too, so a read must not wait for the clock in its own pause.
             let is_early = is_clock_late && spec.is_read() && pause.is_none() && has_ended();
             // Decide first whether the read must wait: `check_read` may already run and answer it.
-            let is_slow = !spec.flags.has(Flags::FAST) && spec.is_read();
-            let is_held = is_early || is_slow && clients.holds_back(read, env);
+            let is_held = is_early || is_slow(spec) && clients.holds_back(read, env);
             let checked = match is_served && !is_held && progress == PauseProgress::Done {
                 true => self.loans.check_read(at, read, size, clients, queue),
                 false => Checked::Free,
             };
-            if checked != Checked::Free
+            if checked == Checked::Free && std::ptr::eq(spec, &raw const CONFIRM) {
+                at.confirm(to, is_clock_late, clients, meter, &mut shared.out);
+                counted = clients.worked(keyspace);
+            } else if checked != Checked::Free
                 || answer_stand_in(at, &self.raft, read, is_served, is_early, clients)
             {
                 waits_since = (checked == Checked::Waits).then_some(since_tick);
@@ -195,12 +197,12 @@ impl Replica {
                 has_more |= waits_since.is_some();
             }
             if waits_since.is_none() {
-                counted = at.count(read, counted, clients, &mut shared.meter);
+                counted = at.count(read, counted, clients, meter);
                 if let Some(PauseRequest::Read { token }) = pause {
                     (self.write_pause).release(token, &mut self.loans, env.now_tick);
                 }
             }
-            let has_time = clients.spent(keyspace) - spent_before < shared.budget.read_units;
+            let has_time = clients.spent(keyspace) - spent_before < units;
             has_more |= !has_time;
             Attempt {
                 waits_since,
@@ -208,8 +210,7 @@ impl Replica {
             }
         };
         let is_left = (self.requests.reads).run_ready(state.applied(), keyspace, run);
-        let left = &mut shared.budget.read_units;
-        *left = left.saturating_sub(clients.spent(keyspace) - spent_before);
+        shared.budget.read_units = units.saturating_sub(clients.spent(keyspace) - spent_before);
         self.give_back_reads_of(returning, &mut clients.front);
         // A read blocked by a lock or an expiry needs no extra iteration: applying the next entry retries it.
         shared.out.more_to_do |= is_left && has_more;
@@ -239,6 +240,34 @@ impl<'a> Reading<'a> {
     /// `RPOP` that is run as a read because its key seems empty, since such a write does its own slot check.
     fn serves(&self, spec: &'static Spec, args: Args<'_>) -> bool {
         self.state.slot_not_served(spec, args).is_none() || spec.is_write() && spec.waits.is_none()
+    }
+
+    /// Shows the front end this replica, which a ReadIndex round has just proved current.
+    fn confirm(
+        self,
+        to: ReplyTo,
+        is_clock_late: bool,
+        clients: &mut Clients,
+        meter: &mut Meter,
+        out: &mut Outbox,
+    ) {
+        let (keyspace, reader) = (
+            self.state.keyspace(),
+            Reader::of(to.origin, self.is_primary),
+        );
+        let replica = speculation::Replica {
+            group: self.group,
+            keyspace,
+            applied: self.state.applied(),
+            is_primary: self.is_primary,
+            is_away: false,
+            expiry_of_view: None,
+        };
+        let mut count = |spec: &Spec, args: Args<'_>, units| {
+            out.counters.count_request(false);
+            meter.count_read((self.group, keyspace), reader, spec, args, units);
+        };
+        (clients.front).confirm(to, replica, (!is_clock_late).then_some(&mut count));
     }
 
     /// Adds a finished read's work to its slots' load. `counted` is the value of the work counter before the
@@ -284,6 +313,16 @@ fn is_clock_late(keyspace: &Keyspace, now: UnixMillis) -> bool {
         && (keyspace.next_expiry()).is_some_and(|expiry| expiry < now)
 }
 
+#[inline]
+fn pause_in(read: ReadyRead<'_>) -> Option<PauseRequest> {
+    (read.spec.keys == Keys::None).then(|| PauseRequest::of(read.spec, read.args))?
+}
+
+#[inline]
+fn is_slow(spec: &Spec) -> bool {
+    !spec.flags.has(Flags::FAST) && spec.is_read()
+}
+
 /// Returns whether a read would show a key or field that had already expired when the read arrived. This can
 /// happen because a shard's clock advances only with the timestamps of log entries, and the next entry may be
 /// waiting for a slow fsync.
@@ -310,19 +349,7 @@ fn shows_expired(
         })
 }
 
-/// Wraps a replica that ReadIndex has just proved current, for scripts that read it without a log entry.
-fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
-    speculation::Replica {
-        group: at.group,
-        keyspace: at.state.keyspace(),
-        applied: at.state.applied(),
-        is_primary: at.is_primary,
-        is_away: false,
-        expiry_of_view: None,
-    }
-}
-
-/// Answers a read that only stands in for a confirmation or a refusal, or gives back one that the shard does
+/// Answers a read that only stands in for a query or a refusal, or gives back one that the shard does
 /// not serve. Returns false for any other read. `is_early` says that the shard's clock must advance first.
 #[inline]
 fn answer_stand_in(
@@ -335,9 +362,7 @@ fn answer_stand_in(
 ) -> bool {
     let (to, spec, args, keyspace) = (read.to, read.spec, read.args, at.state.keyspace());
     let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);
-    if std::ptr::eq(spec, &raw const CONFIRM) {
-        clients.front.confirm(to, as_current(at));
-    } else if matches!(spec.run, Run::Node(_)) {
+    if matches!(spec.run, Run::Node(_)) {
         answer_front_end(at, raft, read, &mut clients.front);
     } else if std::ptr::eq(spec, &raw const PROBE) && !is_early {
         clients.front.answer_probe(to, keyspace);

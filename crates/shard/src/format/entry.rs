@@ -46,7 +46,7 @@
 //!
 //! Commands are opaque bytes here. Some are steps of [`loans`](super::loans). From level 3 on, a command may
 //! begin with a `ReceiptId`, or be a `Question`. From level 7 on, the first two may count
-//! [`subscribers`](super::subscribers).
+//! [`subscribers`](super::subscribers), and some are the markers of a [batch](kvorum_kv::batch).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -166,6 +166,11 @@ impl EntryBuilder {
         self.length_bytes = used;
         self.count += 1;
         Ok(())
+    }
+
+    /// Adds commands that already have their lengths in front.
+    pub fn push_encoded(&mut self, commands: &[u8]) {
+        self.bytes.extend_from_slice(commands);
     }
 
     /// Inserts a command before all others.

@@ -39,6 +39,7 @@ use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::receipt::{Question, ReceiptId};
 use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
 use kvorum_kv::Fixed;
+use kvorum_kv::batch::Marker;
 use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelChunk, Wants};
 
 use super::{put_numbers, read_count, read_flag};
@@ -268,12 +269,14 @@ pub fn is_step(logged: &[u8]) -> bool {
 #[inline]
 pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
     match logged {
+        [0..=254, ..] => Some(logged),
         [255, 255, 1, ..] if let Ok(LoanStep::Run(.., command)) = read_step(logged) => {
             Some(command)
         }
         _ => (!is_step(logged)
             && !super::eviction::is_eviction(logged)
             && !super::subscribers::is_subscriber_counts(logged)
+            && Marker::read(logged).is_none()
             && Question::decode(logged).is_none())
         .then_some(logged),
     }

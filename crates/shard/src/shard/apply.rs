@@ -18,7 +18,6 @@
 
 use std::sync::Arc;
 
-use kvorum_kv::loans::LockedAt;
 use kvorum_kv::{Keyspace, Rule};
 use kvorum_manager::{Command, MANAGER, Reply, Request};
 use kvorum_raft::{Entry, Membership, Payload};
@@ -34,7 +33,6 @@ use crate::limits::{
     ENTRY_BYTES_PER_EXPIRED, ENTRY_BYTES_TARGET, ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_FIRST,
     EXPIRED_PER_ENTRY, EXPIRED_UNITS, RECORDING_UNITS,
 };
-use crate::moves::Moves;
 use crate::orders::{Taken, members_of};
 use crate::precautions::{CarefulEntry, Precautions};
 use crate::rope::Rope;
@@ -43,11 +41,11 @@ use crate::summary::Summary;
 /// Receives each result while an entry is applied, so that a reply goes straight into its client's output.
 pub trait Host {
     /// Runs one or more commands with a [`Runner`], removes them from the front of `commands`, and deducts
-    /// their cost (estimated in ns) from `budget`.
+    /// their cost (estimated in ns) from `budget`. The runner has no work limit until the host sets one.
     fn run(
         &mut self,
         keyspace: &mut Keyspace,
-        moves: &Moves,
+        runner: Runner<'_>,
         commands: &mut Commands<'_>,
         budget: &mut u64,
     );
@@ -78,7 +76,7 @@ pub enum Decision {
 }
 
 /// A [`Host`] that discards all results, for replaying an entry for which no client waits.
-struct Unobserved(LockedAt);
+struct Unobserved;
 
 impl Shard {
     /// Applies the next entry within a budget of work units. If it returns `None`, the entry is unfinished:
@@ -101,18 +99,9 @@ impl Shard {
         }
         self.keyspace.begin_entry(entry.index);
         self.keyspace.advance_clock(entry::clock(entry));
-        if self.begun == 0 {
-            if entry.term != self.header.term {
-                self.keyspace.close_loans();
-            }
-            if self.has_expiry_backlog() {
-                let by_size = entry.data.len().min(ENTRY_BYTES_TARGET) / ENTRY_BYTES_PER_EXPIRED;
-                self.remove_expired(EXPIRED_FIRST + by_size, budget, host);
-            }
-            self.bytes_before = self.logical_bytes();
-        }
         let mut content = entry::content(entry);
         if self.begun == 0 {
+            self.prepare_for(entry, budget, host);
             self.collect_part(entry, &content);
         }
         let joined = self.joined.clone();
@@ -129,13 +118,17 @@ impl Shard {
             state.keyspace.set_logged_headroom(commands.headroom());
             commands.skip_to(self.begun);
             match &careful {
-                None => host.run(&mut state.keyspace, &state.header.moves, commands, budget),
-                Some(careful) => self.run_singly(careful, commands, budget, host),
+                None => {
+                    let (keyspace, runner) = self.runner_for(entry);
+                    host.run(keyspace, runner, commands, budget);
+                }
+                Some(careful) => self.run_singly(entry, careful, commands, budget, host),
             }
             self.begun = commands.offset();
             if !commands.rest().is_empty() {
                 return None;
             }
+            assert!(self.batch.is_none(), "an open batch in {}", entry.index);
             while self.logical_bytes() > self.bytes_before && self.has_expiry_backlog() {
                 if *budget == 0 {
                     return None;
@@ -151,6 +144,18 @@ impl Shard {
         let units = ENTRY_UNITS + bytes as u64 * ENTRY_UNITS_PER_BYTE;
         *budget = budget.saturating_sub(units);
         Some(decision)
+    }
+
+    /// Does what precedes an entry's commands: closes an earlier term's loans, and removes expired keys.
+    fn prepare_for(&mut self, entry: &Entry, budget: &mut u64, host: &mut impl Host) {
+        if entry.term != self.header.term {
+            self.keyspace.close_loans();
+        }
+        if self.has_expiry_backlog() {
+            let by_size = entry.data.len().min(ENTRY_BYTES_TARGET) / ENTRY_BYTES_PER_EXPIRED;
+            self.remove_expired(EXPIRED_FIRST + by_size, budget, host);
+        }
+        self.bytes_before = self.logical_bytes();
     }
 
     /// Collects the parts of a batch that spans several entries, and joins them at the last one. Also
@@ -190,19 +195,22 @@ impl Shard {
     #[cold]
     fn run_singly(
         &mut self,
+        entry: &Entry,
         careful: &CarefulEntry<'_>,
         commands: &mut Commands<'_>,
         budget: &mut u64,
         host: &mut impl Host,
     ) {
-        let state = &mut self.state;
         while let Some((logged, mut one)) = commands.only_next() {
             if !careful.skips(one.offset()) {
                 careful.begin(one.offset(), logged);
-                host.run(&mut state.keyspace, &state.header.moves, &mut one, budget);
+                let (keyspace, runner) = self.runner_for(entry);
+                host.run(keyspace, runner, &mut one, budget);
                 if !one.rest().is_empty() {
                     return;
                 }
+            } else if let Some(batch) = &mut self.batch {
+                batch.stop();
             }
             commands.next();
             *budget = budget.saturating_sub(RECORDING_UNITS);
@@ -213,9 +221,20 @@ impl Shard {
         careful.begin(usize::MAX, &[]);
     }
 
+    /// Returns the keyspace, and a runner without a work limit for the commands of `entry`.
+    pub fn runner_for(&mut self, entry: &Entry) -> (&mut Keyspace, Runner<'_>) {
+        let runner = Runner {
+            at: (entry.term, entry.index),
+            moves: &self.state.header.moves,
+            timeout_units: u64::MAX,
+            batch: &mut self.batch,
+        };
+        (&mut self.state.keyspace, runner)
+    }
+
     /// Applies an old entry to completion, and discards its results.
     pub fn replay(&mut self, entry: &Entry, precautions: &Precautions) {
-        let (mut budget, mut host) = (u64::MAX, Unobserved((entry.term, entry.index)));
+        let (mut budget, mut host) = (u64::MAX, Unobserved);
         let is_whole = self
             .apply(entry, &mut budget, &mut host, precautions)
             .is_some();
@@ -303,15 +322,10 @@ impl Host for Unobserved {
     fn run(
         &mut self,
         keyspace: &mut Keyspace,
-        moves: &Moves,
+        mut runner: Runner<'_>,
         commands: &mut Commands<'_>,
         _: &mut u64,
     ) {
-        let runner = Runner {
-            at: self.0,
-            moves,
-            timeout_units: u64::MAX,
-        };
         let lookups = keyspace.effects().lookups();
         each_logged(commands.clone(), keyspace, |keyspace, logged| {
             let executed = runner.execute_to_draft(keyspace, logged, false);

@@ -15,6 +15,7 @@ use kvorum_kv::{Keyspace, Spec};
 use kvorum_raft::Entry;
 use kvorum_resp::Args;
 
+use crate::batch::OpenBatch;
 use crate::format::chunk::SnapshotHeader;
 use crate::format::entry::put_taken;
 use crate::format::moves::moves_crc;
@@ -30,6 +31,8 @@ pub struct Shard {
     bytes_before: u64,
     /// The entry being applied, if it had to be rebuilt by restoring script texts or joining a batch's parts.
     joined: Option<Entry>,
+    /// The batch whose members are being applied. It ends within its entry.
+    batch: Option<OpenBatch>,
     planted: Planted,
 }
 
@@ -51,6 +54,7 @@ impl Shard {
             begun: 0,
             bytes_before: 0,
             joined: None,
+            batch: None,
             planted,
         })
     }

@@ -10,7 +10,7 @@ use kvorum_raft::Entry;
 
 use super::Shard;
 use crate::executed::{Executed, Ran};
-use crate::execution::{Runner, each_logged};
+use crate::execution::each_logged;
 use crate::format::entry::{self, Content};
 use crate::limits::REPLY_BYTES_PER_UNIT;
 use crate::precautions::Precautions;
@@ -19,7 +19,7 @@ use crate::precautions::Precautions;
 #[derive(Debug)]
 pub struct ApplyJob {
     pub entry: Entry,
-    /// For each remaining command, whether a local client awaits its reply.
+    /// For each remaining request, whether a local client awaits its reply.
     pub awaited: Vec<bool>,
     /// Two limits, in work units of about a nanosecond. Once the job has used the first, no further command
     /// begins. The second is the maximum for a single command.
@@ -52,8 +52,8 @@ impl ApplyJob {
     /// Runs the job's commands on `shard`. The event loop then calls `apply`, whose host must only deliver
     /// the results, and not run the commands again.
     pub fn run(&self, shard: &mut Shard) -> Applied {
-        let keyspace = &mut shard.state.keyspace;
-        let entry = shard.joined.as_ref().unwrap_or(&self.entry);
+        let joined = shard.joined.clone();
+        let entry = joined.as_ref().unwrap_or(&self.entry);
         let Content::Commands(mut commands) = entry::content(entry) else {
             unreachable!("only commands leave the event loop");
         };
@@ -67,16 +67,12 @@ impl ApplyJob {
             careful.begin(one.offset(), logged);
             commands = one;
         }
-        let (units_max, timeout_units) = self.bounds;
-        let runner = Runner {
-            at: (self.entry.term, self.entry.index),
-            moves: &shard.state.header.moves,
-            timeout_units,
-        };
-        let (mut applied, mut reply_bytes) = (Applied::default(), 0);
+        let ((keyspace, mut runner), units_max) = (shard.runner_for(&self.entry), self.bounds.0);
+        runner.timeout_units = self.bounds.1;
+        let (mut applied, mut reply_bytes, mut requests) = (Applied::default(), 0, 0);
         let (spent, certain) = (keyspace.spent(), keyspace.meter().certain());
         each_logged(commands, keyspace, |keyspace, logged| {
-            let is_awaited = self.awaited.get(applied.results.len()) == Some(&true);
+            let is_awaited = self.awaited.get(requests) == Some(&true);
             let executed = runner.execute_to_draft(keyspace, logged, is_awaited);
             if matches!(executed, Executed::Long) {
                 applied.is_next_long = true;
@@ -85,6 +81,7 @@ impl ApplyJob {
             if let Executed::Ran(Ran::Replied(draft)) = &executed {
                 reply_bytes += draft.stored.len() as u64;
             }
+            requests += usize::from(!matches!(executed, Executed::InBatch));
             applied.results.push(CommandResult {
                 executed,
                 changes: keyspace.effects_mut().take_changes(),

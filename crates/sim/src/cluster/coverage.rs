@@ -42,6 +42,10 @@ marks! {
     SpeculationFetches = "fetches of speculations",
     /// A script or transaction that ran without a Raft log entry was so slow that it moved to another thread.
     LongSpeculations = "long speculations",
+    /// A node has sent the writes of its clients to a shard as one batch.
+    Batches = "batches of writes",
+    /// A member of a batch could not run, and its client's commands were sent again.
+    StoppedRuns = "runs stopped in batches",
     /// One transaction changed JSON documents and a Bloom filter in several shards.
     DocumentsOverShards = "steps on documents over shards",
     /// A search gave the same result by index as by a full scan, on every shard.

@@ -374,7 +374,7 @@ impl Cluster {
         }
     }
 
-    fn count_speculations(&self, before: &kvorum_front::Counters, after: &kvorum_front::Counters) {
+    fn count_at_front(&self, before: &kvorum_front::Counters, after: &kvorum_front::Counters) {
         type Count = fn(&kvorum_front::Counters) -> u64;
         const COUNTS: &[(Mark, Count)] = &[
             (Mark::SpeculationsConfirmed, |of| of.speculations_confirmed),
@@ -382,6 +382,8 @@ impl Cluster {
             (Mark::SpeculationConflicts, |of| of.speculation_conflicts),
             (Mark::SpeculationFetches, |of| of.speculation_fetches),
             (Mark::LongSpeculations, |of| of.long_speculations),
+            (Mark::Batches, |of| of.batches),
+            (Mark::StoppedRuns, |of| of.stopped_runs),
         ];
         let mut coverage = self.coverage.borrow_mut();
         for (mark, count) in COUNTS {

@@ -8,7 +8,9 @@ use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Ring, Session};
 use kvorum_sim::world::ms;
 
-use crate::scenes::{ask, at_primary, counted, move_key, options, outcome, recover, stage, tell};
+use crate::scenes::{
+    ask, at_primary, counted, lock_c, move_key, options, outcome, recover, stage, tell,
+};
 
 /// A client of the router, which has a point of each shard with one of these keys. The keys hold 1.
 async fn reader(ring: &Ring, keys: &[&str]) -> Session {
@@ -241,15 +243,6 @@ fn a_point_does_not_fit_a_shard_after_its_recovery() {
         ring.accept_losses();
         args
     });
-}
-
-/// Begins a transaction at shard 1 that has locked `c`, and whose home hears of that only 200 ms later.
-async fn lock_c(ring: &Ring) -> Session {
-    let writer = ring.connect(1);
-    ring.enable(2, 1, false);
-    tell(ring, &writer, "MULTI; SET b 2; SET c 2; EXEC").await;
-    ring.enable(2, 1, true);
-    writer
 }
 
 #[test]

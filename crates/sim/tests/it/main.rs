@@ -3,6 +3,7 @@
 mod administration;
 mod all_keys;
 mod balance;
+mod batches;
 mod catalog;
 mod distance;
 mod epochs;

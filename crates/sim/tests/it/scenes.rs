@@ -102,3 +102,12 @@ pub(crate) fn counted(ring: &Ring, count: fn(&Counters) -> u64) -> u64 {
     let counts = (hosts.iter()).filter_map(|host| host.with_node(|node| count(node.counters())));
     counts.sum()
 }
+
+/// Begins a transaction at shard 1 that has locked `c`, and whose home hears of that only 200 ms later.
+pub(crate) async fn lock_c(ring: &Ring) -> Session {
+    let writer = ring.connect(1);
+    ring.enable(2, 1, false);
+    tell(ring, &writer, "MULTI; SET b 2; SET c 2; EXEC").await;
+    ring.enable(2, 1, true);
+    writer
+}

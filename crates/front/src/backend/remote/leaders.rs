@@ -19,6 +19,8 @@ pub(super) struct Shards {
     /// For each slot, an index into `groups`; out of range if the slot has no primary.
     index_of_slot: Vec<u16>,
     is_complete: bool,
+    /// The group that has all slots, if one does.
+    sole: Option<GroupId>,
     first_slot: Option<Slot>,
 }
 
@@ -36,6 +38,9 @@ impl Shards {
         Self {
             groups: all.iter().map(|led| led.leadership.group).collect(),
             is_complete: !index_of_slot.contains(&u16::MAX),
+            sole: (index_of_slot.iter().all(|index| *index == index_of_slot[0]))
+                .then(|| Some(all.get(usize::from(index_of_slot[0]))?.leadership.group))
+                .flatten(),
             first_slot: all.iter().find_map(|led| led.slots.iter().next()),
             index_of_slot,
         }
@@ -75,6 +80,12 @@ impl Remote {
         let shards = self.shards();
         let index = shards.index_of_slot[usize::from(slot.get())];
         shards.groups.get(usize::from(index)).copied()
+    }
+
+    /// Returns the group that serves all slots, if one does.
+    #[inline]
+    pub(crate) fn sole_group(&self) -> Option<GroupId> {
+        self.shards().sole
     }
 
     /// Returns true if each slot is in a group with a primary.

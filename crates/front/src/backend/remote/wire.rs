@@ -9,6 +9,7 @@
 //! KVORUM.LINK PROOF proof                      -> OK; of the secret that replaces the one of the handshake
 //! KVORUM.LINK SCRIPTS hash ... | FORGET        -> the texts of scripts | OK
 //! KVORUM.LINK BURST|READS|TRY ...              -> many commands: see `kvorum_kv::burst`
+//! KVORUM.LINK BATCH ...                        -> the writes of many clients: see `kvorum_kv::batch`
 //! KVORUM.LINK EPOCH ...                        -> the same, split by shard: see `kvorum_kv::burst::epoch`
 //! KVORUM.LINK AT slot command ...              -> the command, with this slot as its home
 //! KVORUM.LINK MONITORED lines                  -> OK; a router's lines for MONITOR: see `crate::monitor`

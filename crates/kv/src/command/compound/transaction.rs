@@ -31,14 +31,14 @@
 
 use kvorum_base::name::{by_sign, is_its_own_name};
 use kvorum_keyspace::Rule;
-use kvorum_resp::number::parse_integer;
+use kvorum_resp::number::{parse_integer, put_integer};
 use kvorum_resp::{Args, ArgsBuf, Replies, is_one_reply, replay};
 
 use crate::bugs;
 use crate::command::keys::renaming::{is_copy, parse_database};
 use crate::command::naming::{self, checked_name};
 use crate::command::reach::is_about_all;
-use crate::command::{KeysOf, declared_keys_of, find, name_of, resolve, run, table};
+use crate::command::{KeysOf, declared_keys_of, find, logged_bytes, name_of, resolve, run, table};
 use crate::encode::{Decoded, Encoder, number};
 use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_UNITS_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
@@ -183,18 +183,32 @@ impl<'a> Transaction<'a> {
 
     #[must_use]
     pub fn args(&self) -> ArgsBuf {
-        let mut args: ArgsBuf = [Self::spec().name, &self.versions.len().to_string()]
-            .iter()
-            .collect();
+        let size_of_part = |part: &Part<'_>| match part {
+            Part::Command(command) => (command.len(), command.payload_bytes()),
+            Part::Answered(reply) => (1, reply.len()),
+        };
+        let of_versions = self.versions.iter().map(|(key, _)| (1, key.len()));
+        let (count, bytes) = (self.parts.iter().map(size_of_part).chain(of_versions))
+            .fold((3, 32), |(count, bytes), (more, len)| {
+                (count + more + 1, bytes + len + 8)
+            });
+        let (mut args, mut digits) = (ArgsBuf::with_capacity(count, bytes), Vec::with_capacity(20));
+        let mut push_number = |args: &mut ArgsBuf, number: i64| {
+            digits.clear();
+            put_integer(&mut digits, number);
+            args.push(&digits);
+        };
+        args.push(Self::spec().name.as_bytes());
+        push_number(&mut args, self.versions.len() as i64);
         for (key, version) in &self.versions {
             args.push(key);
-            args.push(version.to_string().as_bytes());
+            push_number(&mut args, *version);
         }
-        args.push(self.parts.len().to_string().as_bytes());
+        push_number(&mut args, self.parts.len() as i64);
         for part in &self.parts {
             match part {
                 Part::Command(command) => {
-                    args.push(command.len().to_string().as_bytes());
+                    push_number(&mut args, command.len() as i64);
                     command.iter().for_each(|arg| args.push(arg));
                 }
                 Part::Answered(reply) => {
@@ -241,6 +255,9 @@ impl<'a> Transaction<'a> {
         let mut command = Vec::new();
         for part in &self.parts {
             command.clear();
+            if let Part::Command(args) = part {
+                command.reserve(logged_bytes(*args));
+            }
             encode_part(*part, &mut command)?;
             out.argument(&command);
         }

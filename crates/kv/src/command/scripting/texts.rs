@@ -5,7 +5,7 @@ use kvorum_base::texts::TEXT_BYTES_MIN;
 use kvorum_resp::Args;
 
 use crate::command::compound::transaction::{self, Transaction};
-use crate::command::compound::{burst, session};
+use crate::command::compound::{batch, burst, session};
 use crate::command::permissions::carried::without_permissions;
 use crate::command::table;
 use crate::encode::Decoded;
@@ -33,6 +33,10 @@ pub fn texts_of_request(spec: &Spec, args: Args<'_>, each: Each<'_>) {
                 }
             }
             burst::scripts(args).for_each(|arg| note(arg, each));
+        }
+        _ if batch::Header::of(spec, args).is_some_and(|header| header.finds_keys) => {
+            let members = batch::commands(args).filter_map(batch::member_in);
+            members.for_each(|member| texts_of_logged(member, each));
         }
         _ if burst::has_text(spec) && args.len() > 1 => note(args.get(1), each),
         _ => {}

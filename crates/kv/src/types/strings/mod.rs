@@ -245,7 +245,8 @@ fn get(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 
 fn mget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     replies.array(args.len() - 1);
-    for key in args.iter().skip(1) {
+    for (at, key) in args.iter().skip(1).enumerate() {
+        keyspace.warm_further(at, || args.skip(1 + at).iter());
         reply_text(text(keyspace.get(key)).unwrap_or(None), replies);
     }
 }
@@ -634,8 +635,9 @@ fn apply_msetnx(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
 }
 
 fn put_pairs(keyspace: &mut KeyAccess, args: Args<'_>) {
-    let mut rest = args.iter();
-    while let (Some(key), Some(value)) = (rest.next(), rest.next()) {
+    for at in 0..args.len() / 2 {
+        keyspace.warm_further(at, || args.skip(2 * at).iter().step_by(2));
+        let (key, value) = (args.get(2 * at), args.get(2 * at + 1));
         keyspace.put(keyspace.locate(key), Fresh::Text(value), Lifetime::Endless);
     }
 }

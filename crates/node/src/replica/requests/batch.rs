@@ -30,8 +30,10 @@ pub(crate) type BatchNumber = u64;
 #[derive(Debug)]
 pub(crate) struct OpenBatch {
     pub(crate) builder: EntryBuilder,
-    /// The client to answer for each command, in order.
+    /// The client to answer for each request, in order.
     pub(crate) replies: Vec<ReplyTo>,
+    /// The number of clients that wait. A front end's request may stand for many.
+    pub(crate) clients: usize,
     pub(crate) number: BatchNumber,
     since_tick: u64,
     /// True if some command should be proposed now, and not just with the next write or tick.
@@ -48,6 +50,7 @@ pub(crate) struct PendingBatch {
     pub(crate) term: Term,
     /// The clients that still await a reply to this batch. Emptied when they get a timeout error.
     pub(crate) replies: Vec<ReplyTo>,
+    pub(crate) clients: usize,
     pub(crate) number: BatchNumber,
     pub(crate) proposed_tick: u64,
     /// The bytes saved by replacing repeated script texts in the entry with references.
@@ -92,6 +95,7 @@ impl OpenBatch {
         Self {
             builder: EntryBuilder::new(),
             replies,
+            clients: 0,
             number,
             since_tick: 0,
             is_urgent: false,
@@ -135,7 +139,13 @@ impl Batches {
 
     /// Records which client awaits the command just added. Returns the number of its batch.
     pub(crate) fn added(&mut self, reply_to: ReplyTo) -> BatchNumber {
+        self.added_for(reply_to, 1)
+    }
+
+    /// As [`Self::added`], for the commands of several clients that get one reply.
+    pub(crate) fn added_for(&mut self, reply_to: ReplyTo, clients: usize) -> BatchNumber {
         self.open.replies.push(reply_to);
+        self.open.clients += clients;
         self.open.is_urgent = true;
         self.open.number
     }
@@ -196,7 +206,7 @@ impl Batches {
     }
 
     fn take_open(&mut self) -> OpenBatch {
-        self.gathering.closed(self.open.replies.len());
+        self.gathering.closed(self.open.clients);
         let next = OpenBatch::new(self.open.number + 1, self.spare.pop().unwrap_or_default());
         std::mem::replace(&mut self.open, next)
     }
@@ -265,10 +275,8 @@ impl Batches {
             return None;
         }
         let last = self.pending.back();
-        let (open, unanswered) = (
-            self.open.replies.len(),
-            last.map_or(0, |last| last.replies.len()),
-        );
+        let unanswered = last.filter(|last| !last.replies.is_empty());
+        let (open, unanswered) = (self.open.clients, unanswered.map_or(0, |last| last.clients));
         let due = self.open.builder.bytes() >= BATCH_BYTES_EAGER
             || self.open.since_tick < now.tick
             || self.pacer.may_overlap(now.us)

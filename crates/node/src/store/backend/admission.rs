@@ -107,6 +107,9 @@ impl Store {
             let slot = request.home.unwrap_or_else(of_home);
             return self.admit_to_slot(request, order, slot, true);
         }
+        if let Some(header) = request.operation.batch() {
+            return self.admit_to_slot(request, order, header.slot, true);
+        }
         if epoch::is_epoch(request.operation.spec) {
             let slot = epoch::home_of(request.operation.args);
             return self.admit_to_slot(request, order, slot, true);
@@ -231,8 +234,10 @@ impl Store {
         {
             return admission;
         }
-        if way == Way::Epoch {
-            return self.take_for_epoch(request, at, slot);
+        match way {
+            Way::Epoch => return self.take_for_epoch(request, at, slot),
+            Way::Batch(header) => return self.take_batch(request, header, at),
+            Way::Plain | Way::Finding | Way::Gathering => {}
         }
         let (group, forecast) = (&self.groups[at], &mut self.shared.forecast);
         let has_reads = (order.as_ref()).is_some_and(|order| order.reads.contains(&group.id));

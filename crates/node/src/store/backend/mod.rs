@@ -2,10 +2,11 @@
 //!
 //! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: overload;
 //! - [`reach`]: whether it needs other shards, or may meet a lock; [`large`]: whether it is too long;
-//! - [`questions`]: queries of front ends about the outcome of writes;
+//! - [`batches`]: the writes of a front end's clients; [`questions`]: its queries about their outcome;
 //! - [`cluster_commands`], [`info`], [`wait_command`]: queries of cluster clients about node and cluster.
 
 mod admission;
+mod batches;
 pub(crate) mod cluster_commands;
 mod info;
 mod keyless;

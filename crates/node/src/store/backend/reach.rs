@@ -12,7 +12,7 @@ use kvorum_front::{
 };
 use kvorum_kv::spec::{Script, Traits};
 use kvorum_kv::{
-    ChannelForecast, LEVEL_MAX, Operation, PROBE, REFUSAL, Spec, burst, keys_of_encoded,
+    ChannelForecast, LEVEL_MAX, Operation, PROBE, REFUSAL, Spec, batch, burst, keys_of_encoded,
     meets_all_locks, names_all_keys,
 };
 use kvorum_resp::{Args, ArgsBuf};
@@ -39,6 +39,8 @@ pub(super) enum Way {
     Gathering,
     /// The request is a batch of pipelined writes, to be combined with others into one cross-shard batch.
     Epoch,
+    /// The request has the writes of a front end's clients. Each stops at apply if it lacks a key.
+    Batch(batch::Header),
 }
 
 /// Decides how a request gets its keys, which may be in other shards. `Err` if it must wait or is refused.
@@ -53,6 +55,13 @@ pub(super) fn way_of(
     let operation = request.operation;
     if operation.is_burst() {
         return way_of_burst(group, operation, request.home.is_some(), env.now_tick);
+    }
+    if let Some(header) = operation.batch() {
+        let has_level = |state: &Summary| state.level() >= header.level.into();
+        return match group.summary().is_some_and(has_level) {
+            true => Ok(Way::Batch(header)),
+            false => Err(Admission::error(NOT_UPGRADED)),
+        };
     }
     if burst::epoch::is_epoch(operation.spec) {
         let may_be_home = |state: &Summary| !state.is_closed();

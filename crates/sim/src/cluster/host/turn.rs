@@ -67,7 +67,7 @@ impl Host {
         let has_installed = counters.snapshots_installed > process.counted.snapshots_installed;
         process.counted = counters;
         let at_front = *process.node.front().counters();
-        cluster.count_speculations(&process.counted_at_front, &at_front);
+        cluster.count_at_front(&process.counted_at_front, &at_front);
         process.counted_at_front = at_front;
         let mut judge = cluster.judge.borrow_mut();
         let seen = judge.observe(

@@ -48,7 +48,7 @@ use crate::state::Keyspace;
 pub(crate) use apply::{each_logged, keys_of_logged, logged_members, run_trial};
 pub use plan::Plan;
 pub(crate) use reads::has_long_reads;
-pub use reads::{Flag, ReadMode, is_shared, may_return_time, runs_members};
+pub use reads::{Flag, ReadMode, is_available, is_shared, may_return_time, runs_members};
 
 const OPERATION: u16 = 164;
 
@@ -263,7 +263,7 @@ fn end_reply(replies: &mut Replies<'_>, ran: usize, places: usize, versions: &[u
 /// Returns true for any batch of pipelined commands. It is never retried; its reply contains the errors.
 #[must_use]
 pub fn is_any(spec: &Spec) -> bool {
-    spec.keys == Keys::Burst || epoch::is_epoch(spec)
+    spec.keys == Keys::Burst || epoch::is_epoch(spec) || super::batch::is_batch(spec)
 }
 
 /// Returns true if the second argument of a command is the text of a script.

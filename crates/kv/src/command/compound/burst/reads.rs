@@ -6,7 +6,7 @@
 //!          with versions: that of each key (8 bytes); the times, if asked for
 //! ```
 
-use kvorum_keyspace::{Point, WARM_KEYS_MAX};
+use kvorum_keyspace::Point;
 use kvorum_resp::{Args, Replies};
 
 use super::{Budget, Member, end_reply, members};
@@ -125,16 +125,16 @@ pub(super) fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     let members: Vec<Member<'_>> = members(args).collect();
     let places = if runs { members.len() } else { 0 };
     let (budget, mut ran, mut answer) = (Budget::new(keyspace), 0, Vec::with_capacity(places));
-    let mut warm_keys = 0_usize;
+    let mut warm = 0;
     replies.array(places + 2);
     for (at, member) in members.iter().enumerate() {
-        if warm_keys == 0 {
-            (keyspace.table()).warm(&members[at..], |member| keys_of(member.spec, member.args()));
-            warm_keys = WARM_KEYS_MAX;
+        if at == warm {
+            warm += (keyspace.table())
+                .warm(&members[at..], |member| keys_of(member.spec, member.args()));
         }
         let mut flag = Flag::Unchanged;
         for name in keys_of(member.spec, member.args()) {
-            (flag, warm_keys) = (flag.max(flag_of(name)), warm_keys.saturating_sub(1));
+            flag = flag.max(flag_of(name));
             if tells_versions {
                 answer.extend_from_slice(&keyspace.version_of(name).to_le_bytes());
             }
@@ -158,7 +158,9 @@ pub(super) fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     end_reply(replies, ran, places, &answer);
 }
 
-fn is_available(keyspace: &Keyspace, name: &[u8]) -> bool {
+/// Returns true if this shard serves a key, and has not lent it.
+#[must_use]
+pub fn is_available(keyspace: &Keyspace, name: &[u8]) -> bool {
     let is_free = || keyspace.loans().lock_on(name).is_none();
     keyspace.serves(name) && (is_free() || keyspace.has_planted(bugs::SHARED_READ_PASSES_LOCK))
 }

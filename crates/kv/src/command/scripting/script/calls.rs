@@ -76,6 +76,9 @@ const BLOCKING: &[&str] = &[
     "wait",
 ];
 
+/// Room for a number as text.
+const NUMBER_BYTES: usize = 32;
+
 /// An amount of work that makes the interpreter abort a script at its next call or loop, uncatchably.
 const BEYOND_ANY_LIMIT: u64 = 1 << 62;
 
@@ -576,12 +579,12 @@ fn args_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<A
             return Err(OUT_OF_MEMORY.into());
         }
     }
-    let mut args = ArgsBuf::with_capacity(arguments.len(), bytes);
+    let mut args = ArgsBuf::with_capacity(arguments.len(), bytes + NUMBER_BYTES);
     for argument in arguments {
         match argument {
             Value::Text(text) => args.push(text),
             Value::Number(number) if is_of_72 => {
-                let mut digits = Vec::new();
+                let mut digits = Vec::with_capacity(NUMBER_BYTES);
                 // Adding 0.0 turns -0.0 into 0.0, which is written as 0.
                 put_double(&mut digits, number + 0.0);
                 args.push(&digits);

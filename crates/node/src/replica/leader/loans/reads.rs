@@ -312,7 +312,7 @@ fn run_as_step(
         let bytes_max = lacks_room.then_some(SMALL_READ_BYTES);
         match run_read(keyspace, spec, args, terms, bytes_max) {
             ran if ran.is_long() => *size = Size::Long,
-            Ran::Replied(draft) if lacks_room && draft.is_cut => *size = Size::Large,
+            Ran::Replied(draft) if lacks_room && draft.cut.is_some() => *size = Size::Large,
             ran => return Some(ran),
         }
     }

@@ -205,11 +205,22 @@ impl WaitingRequests {
     /// Returns whether a new write must queue behind an older request that keeps being rolled back.
     #[inline]
     pub(crate) fn guards(&self, operation: &Operation<'_>) -> bool {
+        self.has_guards() && self.guards_keys(operation.names(), || operation.finds_keys())
+    }
+
+    #[inline]
+    pub(crate) fn has_guards(&self) -> bool {
+        !self.guarded.keys.is_empty() && !self.all.is_empty()
+    }
+
+    /// As [`Self::guards`], for a write of these keys while [`Self::has_guards`] holds.
+    pub(crate) fn guards_keys<'a>(
+        &self,
+        mut names: impl Iterator<Item = &'a [u8]>,
+        finds_keys: impl FnOnce() -> bool,
+    ) -> bool {
         let Guarded { keys, is_all } = &self.guarded;
-        !keys.is_empty()
-            && !self.all.is_empty()
-            && (*is_all && operation.finds_keys()
-                || operation.names().any(|name| keys.contains(name)))
+        *is_all && finds_keys() || names.any(|name| keys.contains(name))
     }
 
     /// Returns whether any of these keys is reserved for an older request that keeps being rolled back.

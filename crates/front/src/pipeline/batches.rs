@@ -1,0 +1,210 @@
+//! Writes for one shard: each turn, the runs of all due clients leave as one [batch](kvorum_kv::batch).
+//!
+//! A batch is one sub-request, with one admission and one receipt. A member that has stopped goes alone next,
+//! and then waits for its key or gets its error like any request. So do the first members of a refused batch.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::Slot;
+use kvorum_kv::batch::answer::{Answer, Answers};
+use kvorum_kv::batch::{BATCH, Builder};
+use kvorum_kv::burst::Role;
+use kvorum_kv::{Feature, Refusal};
+use kvorum_resp::replay_stored;
+
+use super::Pipelines;
+use super::queue::{Flight, Member};
+use super::queues::QueueId;
+use crate::backend::Shard;
+use crate::context::{Context, own_call_of};
+use crate::dispatch::table::{Owner, SubRequest};
+use crate::env::Env;
+use crate::limits::{
+    BURST_COST_MAX, PUBLISHING_PAUSE_TICKS, SHARING_PAUSE_TICKS, SMALL_READ_BYTES,
+};
+use crate::outcome::{Outcome, Reason};
+
+const REPLY_LOST: Outcome<'_> = Outcome::Unknown(
+    b"UNKNOWN it may or may not have happened: its reply was lost, and was too long for its shard to keep",
+);
+
+#[derive(Default, Debug)]
+pub(super) struct Batches {
+    /// For each shard, the queues whose runs form its next batches.
+    due: BTreeMap<Shard, Vec<QueueId>>,
+    sent: BTreeMap<u64, Vec<QueueId>>,
+    last_number: u64,
+    /// No batch is sent before this tick, since a node has refused one for a lasting reason.
+    paused_until_tick: u64,
+    /// Scripts stay out of batches until this tick. One that has stopped probably needs the keys of other
+    /// shards each time, and one that publishes delays the replies of its whole batch.
+    scripts_paused_until_tick: u64,
+}
+
+/// Which commands may join a batch now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Batched {
+    None,
+    AllButScripts,
+    All,
+}
+
+impl Batches {
+    pub(super) fn batched(&self, env: &Env) -> Batched {
+        if !Feature::Batches.is_on_at(env.level) || env.now_tick < self.paused_until_tick {
+            Batched::None
+        } else if env.now_tick < self.scripts_paused_until_tick {
+            Batched::AllButScripts
+        } else {
+            Batched::All
+        }
+    }
+
+    fn pause_scripts(&mut self, env: &Env, ticks: u64) {
+        self.scripts_paused_until_tick = self.scripts_paused_until_tick.max(env.now_tick + ticks);
+    }
+
+    /// Returns the number of runs in flight, less one for each batch.
+    pub(super) fn further_runs(&self) -> usize {
+        self.sent.values().map(|ids| ids.len() - 1).sum()
+    }
+}
+
+impl Pipelines {
+    /// Makes a queue's first `count` commands a run of the next batch for `shard`.
+    pub(super) fn join_batch(&mut self, id: QueueId, count: usize, shard: Shard) {
+        self.queues[id].flight = Flight::Burst(count);
+        self.batches.due.entry(shard).or_default().push(id);
+    }
+
+    pub(super) fn send_batches(&mut self, cx: &mut Context) {
+        while let Some((_, due)) = self.batches.due.pop_first() {
+            let mut due = due.into_iter().peekable();
+            while let Some(first) = due.peek() {
+                let slot = (cx.env.ranges).slot_of(self.queues[*first].members[0].first_key());
+                self.send_batch(cx, slot, &mut due);
+            }
+        }
+    }
+
+    /// Sends as many of the due runs as fit one batch.
+    fn send_batch(
+        &mut self,
+        cx: &mut Context,
+        slot: Slot,
+        due: &mut impl Iterator<Item = QueueId>,
+    ) {
+        let (mut builder, mut ids) = (Builder::new(slot), Vec::with_capacity(due.size_hint().0));
+        let mut deadline_tick = 0;
+        while builder.bytes() < BURST_COST_MAX
+            && let Some(id) = due.next()
+        {
+            if self.add_run(cx, id, &mut builder) {
+                deadline_tick = deadline_tick.max(self.flight_deadline(cx, id));
+                ids.push(id);
+            } else {
+                self.queues.end_flight(id);
+            }
+        }
+        if ids.is_empty() {
+            return;
+        }
+        self.batches.last_number += 1;
+        cx.env.counters.batches += 1;
+        let (call, number) = (own_call_of(&BATCH, deadline_tick), self.batches.last_number);
+        let request = builder.into_request();
+        cx.send_request(SubRequest::new(&call, request, slot, Owner::Batch(number)));
+        self.batches.sent.insert(number, ids);
+    }
+
+    /// Encodes a queue's flight, as far as the batch has room. A command with wrong arguments gets its error
+    /// here, since it has no effect wherever it stands. Returns false if no command is left.
+    fn add_run(&mut self, cx: &mut Context, id: QueueId, builder: &mut Builder) -> bool {
+        let queue = &mut self.queues[id];
+        let (mut left, mut count, before) = (queue.in_flight(), 0, builder.bytes());
+        let mut wrong: Vec<(Member, Refusal)> = Vec::new();
+        while left > 0 && builder.bytes() < BURST_COST_MAX {
+            let Member {
+                spec, args, role, ..
+            } = &queue.members[count];
+            match role.map_or(Ok(()), |role| builder.push(spec, args.as_args(), role)) {
+                Ok(()) => count += 1,
+                Err(refusal) => wrong.extend(queue.members.remove(count).zip(Some(refusal))),
+            }
+            left -= 1;
+        }
+        builder.end_run();
+        queue.flight = Flight::Burst(count);
+        for (member, refusal) in wrong {
+            self.answer_member(cx, &member, |replies| replies.error_bytes(refusal.text()));
+        }
+        builder.bytes() > before
+    }
+
+    pub(crate) fn batch_answered(&mut self, cx: &mut Context, number: u64, outcome: &Outcome<'_>) {
+        let ids = self
+            .batches
+            .sent
+            .remove(&number)
+            .expect("a batch that was sent");
+        if cx.clients.stamps.is_on() {
+            for member in ids.iter().flat_map(|id| self.queues[*id].burst()) {
+                cx.stamp_keys(member.spec, member.args.as_args());
+            }
+        }
+        let Some(mut answers) = outcome.value().ok().and_then(Answers::parse) else {
+            if outcome.reason() == Some(&Reason::Final) {
+                self.batches.paused_until_tick = cx.env.now_tick + SHARING_PAUSE_TICKS;
+            }
+            return ids
+                .into_iter()
+                .for_each(|id| self.dissolve(cx, id, outcome));
+        };
+        if answers.has_published {
+            self.batches.pause_scripts(&cx.env, PUBLISHING_PAUSE_TICKS);
+        }
+        for id in ids {
+            let mut own = answers.by_ref().take(self.queues[id].burst().count());
+            let mut stopped = None;
+            let cut = self.answer_burst(cx, id, |cx, member| {
+                let answer = own.next()?;
+                stopped = member.role.filter(|_| answer == Answer::Stopped);
+                reply(cx, member, answer)
+            });
+            own.for_each(drop);
+            cx.env.counters.stopped_runs += u64::from(stopped.is_some());
+            if stopped == Some(Role::Finding) {
+                self.batches.pause_scripts(&cx.env, SHARING_PAUSE_TICKS);
+            }
+            if stopped.is_some() && cut != Some(0) {
+                self.note_progress(cx, id, cut);
+            }
+            self.go_on(cx, id, if stopped.is_some() { Some(0) } else { cut });
+        }
+    }
+}
+
+/// Gives a member's client its reply. Returns `None` if the member must be sent again.
+#[inline]
+fn reply(cx: &mut Context, member: &Member, answer: Answer<'_>) -> Option<()> {
+    let (clients, request_id) = (&mut cx.clients, member.request_id);
+    match answer {
+        // A long reply is shared with the buffer that it came in, unless it comes from a receipt.
+        Answer::Plain(reply)
+            if reply.len() > SMALL_READ_BYTES
+                && (clients.memory.passing.as_ptr_range()).contains(&reply.as_ptr()) =>
+        {
+            let reply = clients.memory.passing.slice_ref(reply);
+            clients.reply(request_id, |replies| replies.adopt(&reply, reply.len()));
+        }
+        Answer::Plain(reply) => clients.reply(request_id, |replies| replies.encoded(reply)),
+        Answer::Stored(stored) => clients.reply(request_id, |replies| {
+            if replay_stored(stored, replies).is_err() {
+                REPLY_LOST.write_reply(replies);
+            }
+        }),
+        Answer::Lost if member.spec.is_write() => clients.conclude(request_id, &REPLY_LOST),
+        Answer::Lost | Answer::Stopped => return None,
+    }
+    Some(())
+}
