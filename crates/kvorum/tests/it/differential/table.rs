@@ -97,8 +97,8 @@ pub(super) fn newer_differences(servers: &Servers) -> Vec<String> {
     let [redis, mut kvorum] = links
         .each_mut()
         .map(|link| described(&link.query(&["COMMAND"])));
-    // Only Valkey has DELIFEQ.
-    kvorum.retain(|name, _| is_newer(name) && name != "delifeq");
+    // Only Valkey has DELIFEQ. The commands with a dot are those of kvorum and of modules.
+    kvorum.retain(|name, _| is_newer(name) && name != "delifeq" && !name.contains('.'));
     let mut found = Vec::new();
     compare(&redis, kvorum.iter(), &mut found);
     found

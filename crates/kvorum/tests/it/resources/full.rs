@@ -129,6 +129,7 @@ pub(super) fn three_nodes(dir: &TempDir, binary: &str, shards: &str) -> Vec<Node
         "--nodes",
         &nodes.iter().map(Node::http).collect::<Vec<_>>().join(","),
     ]);
+    nodes.iter().for_each(Node::wait_until_ready);
     nodes
 }
 

@@ -239,7 +239,8 @@ fn the_previous_release_and_this_one_change_each_others_clusters() {
         node
     };
     let first = start(&old, "first", &[]);
-    run(kvorum(&["ctl", "init", "--nodes", &first.http()]).envs(PASSWORD)).expect("a cluster");
+    let init = ["ctl", "init", "--nodes", &first.http()];
+    run(command_for(&old, &init).envs(PASSWORD)).expect("a cluster");
     first.wait_until_ready();
     let second = start(BUILT.as_ref(), "second", &["--join", &first.http()]);
     wait_for("the manager's state", || {

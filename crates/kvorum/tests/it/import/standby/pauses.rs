@@ -1,12 +1,13 @@
 //! A standby keeps its data when an operator pauses it, or its source is recovered from a lost majority.
 
 use super::{answer, assert_has, standby_of, wait_for_log, wait_for_mark};
+use crate::clients::libraries::run;
 use crate::import::backups::is_refused;
 use crate::import::files::text;
 use crate::import::journal::{next_mark, source};
 use crate::releases::data::released;
 use crate::support::nodes::Node;
-use crate::support::process::{BUILT, TempDir, free_port, succeeds, wait_for};
+use crate::support::process::{BUILT, TempDir, command_for, free_port, wait_for};
 use crate::topology::moves::orders;
 
 pub(super) fn wait_for_pause(node: &Node) {
@@ -98,21 +99,10 @@ fn a_standby_of_0_6_0_follows_obeys_a_pause_and_is_upgraded() {
     let folder = &dir.path().join("backups");
     let nodes = source(&dir, 1, folder, &[]);
     let home = other_dir.path().join("node");
-    let mut standby = [Node::start_binary(
-        &released("0.6.0"),
-        home,
-        free_port(1),
-        &[],
-        &[],
-    )];
-    succeeds(&[
-        "ctl",
-        "init",
-        "--nodes",
-        &standby[0].http(),
-        "--shards",
-        "1",
-    ]);
+    let old = released("0.6.0");
+    let mut standby = [Node::start_binary(&old, home, free_port(1), &[], &[])];
+    let init = ["ctl", "init", "--nodes", &standby[0].http(), "--shards=1"];
+    run(&mut command_for(&old, &init)).expect("a cluster");
     wait_for("its last level", || {
         standby[0].group().filter(|group| group.level == 6)
     });
