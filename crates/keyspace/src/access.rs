@@ -123,8 +123,8 @@ impl KeyAccess {
         self.table.locate(key)
     }
 
-    /// For a command with many keys, which is about to use its key number `at`: prefetches the next `keys`
-    /// where the previous ones end. Its caller has prefetched the first ones.
+    /// Prefetches a command's further keys. Call it before using key number `at`; `keys` yields that key and
+    /// the later ones. It acts only where the last prefetch ends, which the command's caller has begun.
     #[inline]
     pub fn warm_further<'a, Keys: Iterator<Item = &'a [u8]>>(
         &self,

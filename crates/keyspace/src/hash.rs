@@ -73,6 +73,7 @@ fn whole_word(bytes: &[u8]) -> u64 {
 }
 
 /// Returns the hash of a byte string, its length included.
+#[inline]
 pub fn bytes(data: &[u8]) -> u64 {
     let mut state = SEED ^ data.len() as u64;
     let mut second = KEYS[3];
@@ -103,8 +104,10 @@ pub fn bytes(data: &[u8]) -> u64 {
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
 /// Hashes a value as the sum of its block hashes, so that an edit rehashes only the blocks it touches.
+#[inline]
 pub(crate) fn value(data: &[u8]) -> u64 {
     match data.len() {
+        0 => 0,
         1..=BLOCK_BYTES => bytes(data),
         _ => blocks(data, 0..usize::MAX),
     }

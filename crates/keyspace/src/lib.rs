@@ -49,11 +49,12 @@
 //! | `value` | strings and collections as values |
 //! | `collection` | the tree, and the types that it stores |
 //! | `budget`, `compaction` | counts work; tracks the progress of defragmentation |
-//! | `position`, `hash`, `level`, `limits`, `bugs` | basic types and constants |
+//! | `position`, `hash`, `cache`, `level`, `limits`, `bugs` | basic types, helpers and constants |
 
 mod access;
 mod budget;
 pub mod bugs;
+mod cache;
 pub mod catalog;
 pub mod collection;
 mod compaction;
@@ -83,6 +84,7 @@ mod views;
 
 pub use access::{Found, KeyAccess};
 pub use budget::Meter;
+pub use cache::warm_bytes;
 pub use collection::Lifetime;
 pub use compaction::Compaction;
 pub use effects::{Changed, Changes, Effects, KeyEvent, ScriptCall, SideEffects};
@@ -98,7 +100,7 @@ pub use snapshot::frozen::Frozen;
 pub use snapshot::view::{Item, KeyItem, MetaItem, SlotItem, View};
 pub use stamps::{Point, Validity};
 pub use step::{Guard, Headroom, Limit, Pace, Reach, Step, Subscribers, TakenBack, Terms};
-pub use storage::directory::{WARM_KEYS_MAX, warm_bytes};
+pub use storage::directory::WARM_KEYS_MAX;
 pub use storage::{KeyBucket, KeyWalk, StoredKey};
 pub use table::{Resident, Table, Versions};
 pub use value::chunks::Chunks;

@@ -121,7 +121,7 @@ pub(crate) const UNITS_PER_GARBAGE_STEP: u64 =
 pub(crate) const GARBAGE_STEPS_MAX: u64 = 128;
 
 /// The depth, in inner nodes, of the B-tree of the largest collections.
-pub(crate) const PATH_NODES: usize = 4;
+pub(crate) const PATH_NODES: usize = 5;
 
 /// The most elements that one change in a slot migration removes: in a sorted set each may cost a lookup.
 pub(crate) const SPLICE_REMOVED_MAX: u64 = 1024;

@@ -88,11 +88,12 @@ impl Rng {
             self.fix(Some(fixed));
             return Prng::new(fixed.seed);
         }
-        let mut seed = Vec::with_capacity(32);
-        let version = table.slot_version(slot);
-        for number in [version, clock.get(), count, u64::from(slot.get())] {
-            seed.extend_from_slice(&number.to_le_bytes());
-        }
-        Prng::new(locator.draw(&seed))
+        let seed = [
+            table.slot_version(slot),
+            clock.get(),
+            count,
+            slot.get().into(),
+        ];
+        Prng::new(locator.draw(seed.map(u64::to_le_bytes).as_flattened()))
     }
 }

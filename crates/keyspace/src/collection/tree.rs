@@ -44,8 +44,8 @@ pub(crate) use sums::Sums;
 /// The most elements in a tree that is a single leaf. The leaves of larger trees never hold more.
 const ROOT_ELEMENTS_MAX: u64 = 128;
 
-/// How many children an inner node has at most.
-const NODE_CHILDREN_MAX: usize = 64;
+/// How many children an inner node has at most. A search or an edit reads about half of them.
+const NODE_CHILDREN_MAX: usize = 32;
 
 /// A sequence of elements. Cloning increments one reference count.
 #[derive(Clone, Debug)]

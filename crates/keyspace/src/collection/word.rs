@@ -118,12 +118,16 @@ impl<'a> Word<'a> {
     /// Decodes the first member, field or value in `packed`, and advances `packed` past it.
     #[inline(always)]
     pub(super) fn unpack(packed: &mut &'a [u8]) -> Self {
-        let first = packed[0];
+        let (first, ahead) = (packed[0], packed.first_chunk());
         let (word, rest) = packed.split_at(len_of_first(packed));
         *packed = rest;
         let with = |high: i64| (word[1..].iter()).fold(high, |high, low| high << 8 | *low as i64);
         match first {
             ..INTEGER => Self::Text(&word[1..]),
+            // One load is quicker than a loop. The shifts drop the width in front, and the words behind.
+            INTEGER..WIDE_INTEGER if let Some(ahead) = ahead => {
+                Self::Integer((u64::from_be_bytes(*ahead) << 4 >> (68 - 8 * word.len())) as i64)
+            }
             INTEGER..WIDE_INTEGER => Self::Integer(with(i64::from(first & 0xf))),
             WIDE_INTEGER..LONG_TEXT => Self::Integer(with(-1)),
             LONG_TEXT => Self::Text(&word[5..]),

@@ -35,8 +35,8 @@ use triomphe::Arc;
 pub(crate) use bucket::Bucket;
 use bucket::{Copies, own};
 pub(crate) use difference::{Compared, Difference, Side, Span};
-pub use fetch::{WARM_KEYS_MAX, warm_bytes};
-pub(crate) use fetch::{fetch, prefetch_lines};
+pub use fetch::WARM_KEYS_MAX;
+pub(crate) use fetch::fetch;
 
 use crate::compaction::Compaction;
 use crate::limits::BUCKET_ITEMS_MAX;

@@ -18,13 +18,13 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use kvorum_base::UnixMillis;
 
+use crate::cache::prefetch_lines;
 use crate::collection::tree::Node;
 use crate::collection::{Collection, CollectionRef, Edit, Kind};
 use crate::compaction::Compaction;
 use crate::hash::{self, BLOCK_BYTES, Weight};
 use crate::limits::{INLINE_BYTES_MAX, INLINE_KEY_BYTES_MAX, KEY_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use crate::position::Locator;
-use crate::storage::directory::prefetch_lines;
 use crate::value::chunks::Chunks;
 use crate::value::{Fresh, Text, Value, ValueRef};
 
@@ -128,6 +128,14 @@ impl Entry {
                 }
                 _ => panic!("the caller knows the type"),
             },
+        }
+    }
+
+    /// Undoes [`Self::take_collection`], if the collection is unchanged. An inline one was only copied.
+    #[inline]
+    pub(crate) fn give_back(&mut self, collection: Collection) {
+        if matches!(self, Self::Large(_)) {
+            self.put_collection(collection, self.version());
         }
     }
 

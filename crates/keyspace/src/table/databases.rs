@@ -140,7 +140,8 @@ impl Table {
 
     /// Returns true if `slots` includes every slot that this shard owns and has keys in.
     pub(crate) fn holds_only(&self, slots: &SlotSet) -> bool {
-        (self.slots.with_keys(&self.served)).all(|(slot, _)| slots.contains(slot))
+        *slots == *self.served
+            || (self.slots.with_keys(&self.served)).all(|(slot, _)| slots.contains(slot))
     }
 
     /// Returns the names of a slot's keys in one database, or in all.

@@ -104,7 +104,8 @@ impl Table {
             version = self.slots.next_version(slot);
             Edited::Changed
         } else {
-            Edited::Unchanged
+            entry.give_back(collection);
+            return (result, Edited::Unchanged);
         };
         entry.put_collection(collection, version);
         let (after, new) = (entry.weight(), entry.due());

@@ -68,15 +68,13 @@ impl Form {
         self != Self::Scores
     }
 
-    /// Returns the element limit of a non-root leaf. A change in the middle of a leaf rehashes up to half of
-    /// its elements, so forms that are changed at random positions get short leaves.
+    /// Returns the element limit of a non-root leaf. A search passes half of a leaf's elements, and a change
+    /// rehashes up to as many, so forms that are used at random positions get short leaves.
     #[inline]
     pub(super) fn leaf_elements_max(self) -> u64 {
         match self {
-            Self::HashedMembers | Self::HashedFields | Self::Scored | Self::Keys | Self::Blocks => {
-                32
-            }
-            Self::Values | Self::Members | Self::Fields | Self::Stream | Self::Scores => 64,
+            Self::Values | Self::Members | Self::Fields | Self::Stream => 64,
+            _ => 32,
         }
     }
 
@@ -187,7 +185,7 @@ impl Form {
     }
 
     /// Calls `look` with the element in its external encoding. `scratch` holds the bytes that must be built.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn with_record<R>(
         self,
         element: &Element<'_>,

@@ -13,12 +13,14 @@ use std::ops::Range;
 
 use triomphe::Arc;
 
-use super::Form;
+use super::{Form, Sums};
+use crate::cache::warm_bytes;
 use crate::collection::element::{Element, Rank};
 use crate::collection::stream::packing::LeafBase;
 use crate::collection::word::Word;
 use crate::compaction::Compaction;
 use crate::limits::allocation_size;
+use crate::position::Locator;
 
 const LEN_BYTES: usize = 4;
 const REFERENCE_COUNT_BYTES: usize = size_of::<usize>();
@@ -152,8 +154,31 @@ impl<'a> Elements<'a> {
         self
     }
 
+    /// Returns the sums of the first `count` elements.
+    pub(super) fn sums(mut self, count: u64, locator: &Locator, scratch: &mut Vec<u8>) -> Sums {
+        let mut sums = Sums::NONE;
+        macro_rules! add_all {
+            ($form:expr) => {
+                for _ in 0..count {
+                    let element = $form.unpack(self.shared, &mut self.rest);
+                    $form.with_record(&element, locator, scratch, |record| sums.push(record));
+                }
+            };
+        }
+        // The forms that are edited at random positions get a specialized loop.
+        match self.form {
+            Form::Scored => add_all!(Form::Scored),
+            Form::HashedMembers => add_all!(Form::HashedMembers),
+            Form::HashedFields => add_all!(Form::HashedFields),
+            form => add_all!(form),
+        }
+        sums
+    }
+
     /// Searches sorted elements for a sort key. Returns its index and element, or else its insertion point.
     pub(super) fn search(mut self, rank: Rank, name: &[u8]) -> Result<(u64, Element<'a>), u64> {
+        // An element's position depends on the previous one's length, so the cache misses could not overlap.
+        warm_bytes(&self.rest[..self.rest.len().min(LEAF_BYTES_MAX)]);
         let mut index = match self.form {
             Form::Stream => self.leap(rank, name),
             _ => self.pass_lower(rank),

@@ -146,8 +146,10 @@ impl<'a> Row<'a> {
     #[inline]
     fn child_with(self, children: &[Child], rank: Rank, name: &[u8]) -> usize {
         let beginning = beginning_of(rank, name);
-        // Search the cached eight-byte key prefixes first, which is fast. Read leaves only to break a tie.
-        let at = children[1..].partition_point(|child| child.beginning <= beginning);
+        // Compare the cached eight-byte key prefixes first, and read leaves only to break a tie. A binary
+        // search would wait for each of its cache misses in turn.
+        let is_before = |child: &&Child| child.beginning <= beginning;
+        let at = children[1..].iter().filter(is_before).count();
         if children[at].beginning != beginning {
             return at;
         }

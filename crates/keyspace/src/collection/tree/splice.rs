@@ -59,13 +59,27 @@ impl<'a> Tools<'a> {
         if !form.is_summed() {
             return Sums::counting(elements.count() as u64);
         }
-        self.scratch.clear();
-        self.scratch.reserve(BUFFER_BYTES);
-        let mut sums = Sums::NONE;
+        let (mut sums, locator, scratch) = (Sums::NONE, self.locator, self.scratch());
         for element in elements {
-            sums = sums.then(form.with_record(&element, self.locator, &mut self.scratch, Sums::of));
+            form.with_record(&element, locator, scratch, |record| sums.push(record));
         }
         sums
+    }
+
+    /// As [`Self::sums_of`], for the first `count` of a leaf's elements.
+    #[inline]
+    fn sums_in(&mut self, form: Form, elements: Elements<'_>, count: u64) -> Sums {
+        match count > 0 && form.is_summed() {
+            true => elements.sums(count, self.locator, self.scratch()),
+            false => Sums::counting(count),
+        }
+    }
+
+    #[inline]
+    fn scratch(&mut self) -> &mut Vec<u8> {
+        self.scratch.clear();
+        self.scratch.reserve(BUFFER_BYTES);
+        &mut self.scratch
     }
 }
 
@@ -176,7 +190,7 @@ impl Splicing<'_, '_> {
     }
 
     /// Edits a leaf in place, without unpacking the other elements. Returns `false`, and changes nothing, if
-    /// the leaf would overflow, or if the edit replaces all its elements or its first stream entry.
+    /// the leaf would overflow, or if the edit replaces all elements of a stream's leaf, or its first entry.
     fn splice_within(
         &mut self,
         child: &mut Child,
@@ -190,7 +204,9 @@ impl Splicing<'_, '_> {
         };
         let count = len - (to - from) + fresh.len() as u64;
         let is_entry = |element: &Element<'_>| matches!(element.rank, Rank::Id(_));
-        let begins_anew = from == 0 && (to == len || to > 0 && fresh.first().is_some_and(is_entry));
+        let begins_anew = form == Form::Stream
+            && from == 0
+            && (to == len || to > 0 && fresh.first().is_some_and(is_entry));
         let is_long = |element: &Element<'_>| form.packed_len(element) > LEAF_BYTES_MAX;
         if begins_anew || count > self.leaf_elements_max.max(len) || fresh.iter().any(is_long) {
             return false;
@@ -211,12 +227,11 @@ impl Splicing<'_, '_> {
         if !fresh.is_empty() && bytes - gone.len() + tools.packed.len() > LEAF_BYTES_MAX {
             return false;
         }
-        let old = tools.sums_of(form, removed.take((to - from) as usize));
+        let old = tools.sums_in(form, removed, to - from);
         let new = tools.sums_of(form, fresh.iter().copied());
         child.sums = child.sums.replaced(from, old, new, |side| match side {
-            _ if !form.is_summed() => Sums::NONE,
-            Side::Before => tools.sums_of(form, all.take(from as usize)),
-            Side::Behind => tools.sums_of(form, behind.take((len - to) as usize)),
+            Side::Before => tools.sums_in(form, all, from),
+            Side::Behind => tools.sums_in(form, behind, len - to),
         });
         leaf.replace(gone, &tools.packed);
         child.memory_bytes = Child::memory_with(leaf);

@@ -51,7 +51,7 @@ impl Sums {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn of(record: Record<'_>) -> Self {
         let plain = hash::numbers([hash::bytes(record.key), hash::value(record.value)]);
         let with = |expiry: UnixMillis| hash::numbers([plain, expiry.get()]);
@@ -70,6 +70,15 @@ impl Sums {
             bytes: self.bytes + next.bytes,
             hash: plus(times(self.hash, power(&POWERS, next.count)), next.hash),
         }
+    }
+
+    /// Appends one element to the sequence.
+    #[inline(always)]
+    pub(super) fn push(&mut self, record: Record<'_>) {
+        let one = Self::of(record);
+        self.count += 1;
+        self.bytes += one.bytes;
+        self.hash = plus(times(self.hash, BASE), one.hash);
     }
 
     /// Returns the sums after an edit at index `before`, which replaces elements with sums `old` by ones with
@@ -105,7 +114,7 @@ impl Sums {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn power(powers: &Powers, mut exponent: u64) -> u64 {
     let (mut product, mut byte) = (powers[0][exponent as usize % 256], 0);
     while exponent >= 256 {

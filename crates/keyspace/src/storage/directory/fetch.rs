@@ -12,8 +12,6 @@ use crate::position::Position;
 /// caches until they are used.
 pub const WARM_KEYS_MAX: usize = 32;
 
-const CACHE_LINE_BYTES: usize = 64;
-
 /// The distance from an item within which the interpolation search's second guess usually lands.
 const NEAR_DISTANCE: usize = 2;
 
@@ -87,22 +85,6 @@ impl<T: Clone> Directory<T> {
         }
         found
     }
-}
-
-#[inline]
-pub fn warm_bytes(bytes: &[u8]) {
-    black_box(prefetch_lines(bytes));
-}
-
-/// Reads a byte of each cache line. The result has no meaning.
-#[inline]
-pub(crate) fn prefetch_lines(bytes: &[u8]) -> u64 {
-    let (mut at, mut seen) = (0, bytes.last().copied().unwrap_or(0));
-    while at < bytes.len() {
-        seen ^= bytes[at];
-        at += CACHE_LINE_BYTES;
-    }
-    seen.into()
 }
 
 #[cfg(test)]
