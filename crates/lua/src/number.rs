@@ -1,5 +1,7 @@
 //! Parses and formats numbers as C's `strtod` and `printf` do, with the same result on every machine.
 
+use core::fmt::NumBuffer;
+
 /// The longest text that is parsed as a number.
 pub(crate) const DIGITS_MAX: usize = 1000;
 
@@ -40,16 +42,22 @@ pub(crate) fn parse_in(digits: &str, base: u32) -> Option<f64> {
 /// Formats a number as `tostring` does: with at most 14 significant digits.
 #[must_use]
 pub fn text_of(number: f64) -> String {
-    if number == number.trunc() && number.abs() < 1e14 {
-        // -0 is written with its sign, which an integer does not have.
-        let sign = if number == 0.0 && number.is_sign_negative() {
-            "-"
-        } else {
-            ""
-        };
-        return format!("{sign}{}", number as i64);
-    }
     general(number, 14, false)
+}
+
+/// Appends a number as [`general`] formats it without trailing zeros.
+pub(crate) fn put_general(number: f64, digits: usize, out: &mut Vec<u8>) {
+    match as_integer(number, digits) {
+        Some(integer) => out.extend(integer.format_into(&mut NumBuffer::new()).as_bytes()),
+        None => out.extend(general(number, digits, false).as_bytes()),
+    }
+}
+
+/// Returns a number that `%g` writes as an integer. That excludes -0, which is written with its sign.
+fn as_integer(number: f64, digits: usize) -> Option<i64> {
+    let integer = number as i64;
+    let is_short = integer.unsigned_abs() < 10_u64.pow(digits.min(15) as u32);
+    (is_short && (integer as f64).to_bits() == number.to_bits()).then_some(integer)
 }
 
 /// Formats as `%.*g`: at most `digits` digits, with an exponent for very large or small numbers. The
@@ -60,6 +68,9 @@ pub fn general(number: f64, digits: usize, is_alternate: bool) -> String {
         return not_finite(number);
     }
     let digits = digits.max(1);
+    if let Some(integer) = as_integer(number, digits).filter(|_| !is_alternate) {
+        return integer.to_string();
+    }
     // Rounding may carry into a new leading digit, so take the exponent from the rounded text.
     let scientific = format!("{number:.*e}", digits - 1);
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));

@@ -242,11 +242,13 @@ impl Run<'_> {
         };
         let len = values.iter().map(len).sum();
         self.take(len)?;
-        let mut bytes = Vec::with_capacity(len);
+        // The extra room is for a number.
+        let mut bytes = Vec::with_capacity(len + 24);
         for value in values {
             match value {
                 Value::Text(text) => bytes.extend_from_slice(text),
-                other => bytes.extend_from_slice(&other.to_text().unwrap_or_default()),
+                Value::Number(number) => crate::number::put_general(*number, 14, &mut bytes),
+                _ => {}
             }
         }
         Ok(Value::Text(bytes.into()))

@@ -11,6 +11,9 @@ use siphasher::sip::SipHasher13;
 
 use crate::value::{ClosureId, CoroutineId, Native, TableId, Text, Value};
 
+/// The most keys among which comparing finds a string sooner than hashing it.
+const UNHASHED_KEYS_MAX: usize = 8;
+
 /// The key of the tables' hash function, so that no client can craft colliding keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Secret(pub(crate) [u8; 16]);
@@ -149,7 +152,10 @@ impl Table {
         if (self.map.get_index(hinted)).is_some_and(|(known, _)| key.equivalent(known)) {
             return Some(hinted);
         }
-        let at = self.map.get_index_of(&key)?;
+        let at = match self.map.len() {
+            ..=UNHASHED_KEYS_MAX => self.map.keys().position(|known| key.equivalent(known))?,
+            _ => self.map.get_index_of(&key)?,
+        };
         hint.set(at as u8);
         Some(at)
     }

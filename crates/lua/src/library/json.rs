@@ -125,7 +125,7 @@ fn write_number(run: &Run<'_>, number: f64, out: &mut Vec<u8>) -> Result<(), Fai
     if !number.is_finite() && !settings.takes_invalid_numbers {
         return Err(cannot(&number.into(), "must not be NaN or Inf"));
     }
-    out.extend(number::general(number, settings.digits, false).bytes());
+    number::put_general(number, settings.digits, out);
     Ok(())
 }
 
@@ -133,7 +133,10 @@ fn write_text(run: &mut Run<'_>, text: &[u8], out: &mut Vec<u8>) -> Result<(), F
     run.take(text.len())?;
     run.spend(text.len())?;
     out.push(b'"');
-    for byte in text {
+    let is_special = |byte: &u8| matches!(byte, b'"' | b'\\' | b'/' | 0..0x20 | 0x7f);
+    let (plain, rest) = text.split_at(text.iter().position(is_special).unwrap_or(text.len()));
+    out.extend_from_slice(plain);
+    for byte in rest {
         match byte {
             b'"' | b'\\' | b'/' => out.extend([b'\\', *byte]),
             0x08 => out.extend(b"\\b"),
