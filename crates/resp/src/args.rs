@@ -94,6 +94,19 @@ impl<'a> Args<'a> {
         self.ranges.iter().map(|range| range.len()).sum()
     }
 
+    /// Returns the bytes from the first to the last of some arguments, with whatever lies between them.
+    ///
+    /// # Panics
+    /// If `positions` is empty, or exceeds the arguments.
+    #[must_use]
+    pub fn framed(&self, positions: Range<usize>) -> &'a [u8] {
+        let (first, last) = (
+            &self.ranges[positions.start],
+            &self.ranges[positions.end - 1],
+        );
+        &self.bytes[first.start as usize..last.end as usize]
+    }
+
     /// Returns `len` arguments from `position` on; `None` if there are fewer.
     #[must_use]
     pub fn part(&self, position: usize, len: usize) -> Option<Self> {
@@ -168,10 +181,16 @@ impl ArgsBuf {
     /// Replaces the arguments, and keeps the allocations if they suffice.
     #[inline]
     pub fn refill(&mut self, args: Args<'_>) {
-        self.clear();
-        self.bytes.reserve_exact(args.payload_bytes());
-        self.ranges.reserve_exact(args.len());
+        self.reset(args.len(), args.payload_bytes());
         args.iter().for_each(|argument| self.push(argument));
+    }
+
+    /// Removes all arguments, and makes room for `count` new ones with so many `bytes`.
+    #[inline]
+    pub fn reset(&mut self, count: usize, bytes: usize) {
+        self.clear();
+        self.bytes.reserve_exact(bytes);
+        self.ranges.reserve_exact(count);
     }
 
     #[inline]

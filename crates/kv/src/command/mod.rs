@@ -34,7 +34,7 @@ use crate::command::scripting::script::Access;
 use crate::encode::Decoded;
 use crate::limits::{BEGIN_UNITS, COMMAND_UNITS, KEY_BYTES_MAX, KEYLESS_UNITS};
 use crate::refusal::{self, OUT_OF_MEMORY, Refusal};
-use crate::spec::keys::{range_of, variable_positions};
+use crate::spec::keys::{counted_at, range_of, variable_positions};
 use crate::spec::{AllKeys, Group, Handler, Keys, Run, Spec, Spread, Traits};
 use crate::state::Keyspace;
 use crate::types::streams;
@@ -152,8 +152,15 @@ pub fn resolve(spec: &Spec, args: Args<'_>, out: &mut Vec<u8>) -> Result<(), Ref
 }
 
 /// Validates and encodes a write that a script calls, by the rules of feature level `level`.
-pub(crate) fn resolve_at(level: u32, spec: &Spec, args: Args<'_>) -> Result<Vec<u8>, Refusal> {
-    let mut encoded = Vec::with_capacity(logged_bytes(args));
+/// The result reuses the memory of `encoded`.
+pub(crate) fn resolve_at(
+    level: u32,
+    spec: &Spec,
+    args: Args<'_>,
+    mut encoded: Vec<u8>,
+) -> Result<Vec<u8>, Refusal> {
+    encoded.clear();
+    encoded.reserve_exact(logged_bytes(args));
     resolve_into(spec, args, &mut Encoder::new(&mut encoded).at_level(level))?;
     Ok(encoded)
 }
@@ -500,9 +507,20 @@ impl<'a> KeysOf<'a> {
 
     #[inline(always)]
     fn with(keys: &Keys, args: Args<'a>, name: i32, keeps_data: bool) -> Self {
-        let (next, end, step) = range_of(*keys, args.len(), name);
-        let listed = match keys {
+        let (mut next, mut end, mut step) = range_of(*keys, args.len(), name);
+        let listed = match *keys {
             Keys::Range { .. } => Vec::new(),
+            // These keys are a range too, since none is overlong.
+            Keys::Counted {
+                at,
+                has_target: false,
+                step: distance,
+            } if args.payload_bytes() <= KEY_BYTES_MAX => {
+                let keys = counted_at(at - name as usize, distance, args.len(), |at| args.get(at));
+                let keys = keys.unwrap_or_default();
+                (next, end, step) = (keys.start, keys.end, distance);
+                Vec::new()
+            }
             _ => Self::listed(*keys, args, name, keeps_data),
         };
         Self {

@@ -70,7 +70,7 @@ impl<'a> Poll<'a> {
             Blocked { spec, args }.note_poll(keyspace);
             return replies.null_array();
         }
-        let logged = match resolve_at(keyspace.level(), spec, args) {
+        let logged = match resolve_at(keyspace.level(), spec, args, Vec::new()) {
             Ok(logged) => logged,
             Err(refusal) => return refusal.reply(replies),
         };

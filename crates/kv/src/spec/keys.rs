@@ -127,20 +127,27 @@ pub(crate) fn variable_positions<'a>(
         has_target,
         step,
     } = keys
+        && let Some(counted) = counted_at(at - name as usize, step, len, &arg)
     {
-        let at = at - name as usize;
-        let count = (at < len).then(|| parse_integer(arg(at))).flatten();
-        let count = count.and_then(|count| usize::try_from(count).ok());
-        if let Some(count) = count.filter(|count| count.saturating_mul(step) < len - at) {
-            let first = 1 - name as usize;
-            target = first..first + usize::from(has_target);
-            (rest, distance) = (at + 1..at + 1 + count * step, step);
-        }
+        let first = 1 - name as usize;
+        (target, rest, distance) = (first..first + usize::from(has_target), counted, step);
     }
     if let Some(at) = stored_at(keys, len, name, arg) {
         rest = at..at + 1;
     }
     target.chain(rest.step_by(distance))
+}
+
+/// Returns the arguments that the number of keys at position `at` covers; `None` if that number is invalid.
+#[inline]
+pub(crate) fn counted_at<'a>(
+    at: usize,
+    step: usize,
+    len: usize,
+    arg: impl Fn(usize) -> &'a [u8],
+) -> Option<std::ops::Range<usize>> {
+    let count = usize::try_from((at < len).then(|| parse_integer(arg(at)))??).ok()?;
+    (count.saturating_mul(step) < len - at).then(|| at + 1..at + 1 + count * step)
 }
 
 /// Returns the position of the key after the last STORE or STOREDIST option, if there is one.

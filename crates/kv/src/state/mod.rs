@@ -43,6 +43,15 @@ pub(crate) struct Interpreter {
     pub(crate) machines: [Option<(u32, Machine)>; 2],
     /// The parsed scripts and libraries, by text. Comparing a long text is far cheaper than hashing it.
     pub(crate) read: [BTreeMap<Box<[u8]>, Kept>; 2],
+    pub(crate) buffers: CallBuffers,
+}
+
+/// The memory for a command that a script calls. It is reused, and so stays in the processor's cache.
+#[derive(Default, Debug)]
+pub(crate) struct CallBuffers {
+    pub(crate) args: kvorum_resp::ArgsBuf,
+    pub(crate) logged: Vec<u8>,
+    pub(crate) reply: Vec<u8>,
 }
 
 #[derive(Clone, Debug)]

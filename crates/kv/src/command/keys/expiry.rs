@@ -102,7 +102,8 @@ fn encode_expire(
 ) -> Result<(), Refusal> {
     let conditions = parse_conditions(args)?;
     let value = parse_integer(args.get(2)).ok_or(NOT_AN_INTEGER)?;
-    let mut change = vec![conditions];
+    let mut change = Vec::with_capacity(10);
+    change.push(conditions);
     unit.expiry(value, name)?.put(&mut change);
     out.begin(EXPIRE, 2).argument(args.get(1)).argument(&change);
     Ok(())

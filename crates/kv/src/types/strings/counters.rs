@@ -3,8 +3,9 @@
 //! A counter's increment is in the log, not its result: the proposer of pipelined entries does not
 //! know the value. So errors that depend on the value are replies of apply.
 
+use kvorum_keyspace::collection::Word;
 use kvorum_keyspace::{Fresh, KeyAccess, Lifetime};
-use kvorum_resp::number::{parse_integer, put_integer};
+use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::decimal::Decimal;
@@ -98,8 +99,7 @@ fn apply_incrby(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
     let Some(new) = old.checked_add(increment) else {
         return OVERFLOW.reply(replies);
     };
-    let mut digits = Vec::with_capacity(20);
-    put_integer(&mut digits, new);
+    let digits = Word::Integer(new).bytes();
     keyspace.put(at, Fresh::Text(&digits), Lifetime::AsBefore);
     replies.integer(new);
 }

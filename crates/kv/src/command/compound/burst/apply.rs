@@ -117,21 +117,31 @@ pub(super) fn keys_of_member<'a>(member: &'a Logged<'_>) -> KeysOf<'a> {
 /// An iterator over logged commands that decodes a group ahead, so that their keys are prefetched together.
 struct Ahead<'a, Rest> {
     group: VecDeque<Logged<'a>>,
+    /// The number of commands at the front of `group` whose keys are prefetched.
+    warm: usize,
     rest: Rest,
 }
 
 impl<'a, Rest: Iterator<Item = Logged<'a>>> Ahead<'a, Rest> {
     fn new(rest: Rest) -> Self {
         let group = VecDeque::new();
-        Self { group, rest }
+        Self {
+            group,
+            warm: 0,
+            rest,
+        }
     }
 
     fn next(&mut self, keyspace: &Keyspace) -> Option<Logged<'a>> {
         if self.group.is_empty() {
             self.group.extend(self.rest.by_ref().take(WARM_KEYS_MAX));
-            keyspace.table().warm(&self.group, keys_of_member);
+            self.warm = 0;
+        }
+        if self.warm == 0 {
+            self.warm = keyspace.table().warm(&self.group, keys_of_member);
             keyspace.table().warm_slots();
         }
+        self.warm -= 1;
         self.group.pop_front()
     }
 }

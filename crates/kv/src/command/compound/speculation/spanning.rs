@@ -120,7 +120,7 @@ impl Reader<'_> {
         self.blank().meter().add(units);
         let args: ArgsBuf = [b"RESTORE", name, b"0", payload].iter().collect();
         let spec = find(args.as_args()).ok()?;
-        let logged = resolve_at(copies.level(), spec, args.as_args()).ok()?;
+        let logged = resolve_at(copies.level(), spec, args.as_args(), Vec::new()).ok()?;
         apply(copies, &logged, &mut Replies::nobody());
         copies.is_stored(name).then_some(())
     }

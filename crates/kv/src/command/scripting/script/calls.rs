@@ -4,7 +4,7 @@
 //! their scripts. A cluster client's script has only the keys of its shard. Another key is refused as in a
 //! Redis Cluster, and so is a command about all keys, unless one shard has them all.
 
-use std::collections::BTreeSet;
+use std::mem::take;
 
 use kvorum_base::name::key_of;
 use kvorum_base::{Slot, SlotSet};
@@ -31,7 +31,7 @@ use crate::limits::{
 };
 use crate::refusal::Refusal;
 use crate::spec::{AllKeys, Flags, Group, Keys, ListenCommand, NodeCommand, Run, Spec, Traits};
-use crate::state::Keyspace;
+use crate::state::{CallBuffers, Keyspace};
 use crate::types::timeouts::wait_numbers;
 
 /// The memory overhead of a message that a script publishes, beyond its arguments.
@@ -75,6 +75,9 @@ const BLOCKING: &[&str] = &[
     "bzpopmax",
     "wait",
 ];
+
+/// The largest buffer that is kept for the next call.
+const KEPT_BUFFER_BYTES_MAX: usize = 4096;
 
 /// Room for a number as text.
 const NUMBER_BYTES: usize = 32;
@@ -123,8 +126,9 @@ pub(super) struct Calls<'a> {
     version: Version,
     /// False if the script discards the reply of the command that it is calling.
     is_result_used: bool,
-    /// The keys that the script's request names, if the script can write.
-    named: BTreeSet<&'a [u8]>,
+    /// The keys that the script's request names, if the script can write. They are sorted.
+    named: Vec<&'a [u8]>,
+    pub(super) buffers: CallBuffers,
     /// The work of the script's commands so far.
     spent: u64,
     /// The work units that the request had left when the script started; `None` without a work limit.
@@ -159,10 +163,11 @@ impl<'a> Calls<'a> {
             .current_step()
             .next_script_us()
             .or(fixed.map(|fixed| fixed.seed));
-        let named = match access {
-            Access::Everything(_) => asked.names.iter().copied().collect(),
-            Access::Reads(_) => BTreeSet::new(),
+        let mut named = match access {
+            Access::Everything(_) => asked.names.clone(),
+            Access::Reads(_) => Vec::new(),
         };
+        named.sort_unstable();
         Self {
             permissions: caller.permissions,
             reads: caller.is_tracking.then(|| Reads::new(&asked.names)),
@@ -175,6 +180,7 @@ impl<'a> Calls<'a> {
             version: Version::Resp2,
             is_result_used: true,
             named,
+            buffers: CallBuffers::default(),
             spent: 0,
             guesses: (fixed.is_some() || asked.reader.is_some()).then(Guesses::default),
         }
@@ -279,18 +285,21 @@ impl<'a> Calls<'a> {
         }
         self.spent += by_command;
         *spent += by_command;
-        match &reply {
+        let result = match &reply {
             _ if self.keyspace().guard().is_stopped() => Err(Value::Nil),
             Ok(reply) if reply.starts_with(b"-") => Err(values::value(reply, self.version, heap)),
             Ok(reply) => Ok(values::value(reply, self.version, heap)),
             Err(text) => Err(heap.new_record("err", Value::text(text))),
-        }
+        };
+        self.buffers.reply = kept(reply.unwrap_or_default());
+        result
     }
 
     /// Runs a command and returns its reply, in the encoding that serves both RESP versions.
     fn run(&mut self, arguments: &[Value], heap: &mut Heap) -> Result<Vec<u8>, Vec<u8>> {
         let is_of_72 = self.keyspace().follows(Rule::ScriptsOf72);
-        let args = args_of(self.keyspace(), arguments, is_of_72)?;
+        let args = take(&mut self.buffers.args);
+        let args = args_of(self.keyspace(), arguments, is_of_72, args)?;
         heap.take(args.as_args().payload_bytes());
         self.keyspace().meter().add(COMMAND_UNITS);
         self.keyspace()
@@ -308,6 +317,9 @@ impl<'a> Calls<'a> {
         self.keyspace()
             .effects()
             .note_call(self.database, args.as_args());
+        if args.memory_bytes() <= KEPT_BUFFER_BYTES_MAX {
+            self.buffers.args = args;
+        }
         reply
     }
 
@@ -330,7 +342,7 @@ impl<'a> Calls<'a> {
 
     /// Implements `redis.acl_check_cmd`.
     fn would_allow(&self, arguments: &[Value], spent: &mut u64) -> Result<Value, Vec<u8>> {
-        let args = args_of(self.keyspace(), arguments, true)?;
+        let args = args_of(self.keyspace(), arguments, true, ArgsBuf::new())?;
         let (args, level) = (args.as_args(), self.keyspace().level());
         let spec = table::of_request(args).filter(|spec| spec.is_known_at(level));
         let spec = spec.ok_or("ERR Invalid command passed to redis.acl_check_cmd()")?;
@@ -356,7 +368,8 @@ impl<'a> Calls<'a> {
             let text = b" command is not allowed with BLOCK option from scripts";
             return Err([b"ERR ", name, text].concat());
         }
-        let (mut reply, lacks) = (Vec::with_capacity(SHORT_REPLY_BYTES), self.lacks());
+        let (mut reply, lacks) = (take(&mut self.buffers.reply), self.lacks());
+        reply.reserve(SHORT_REPLY_BYTES);
         let mut replies = Replies::stored_within(
             &mut reply,
             self.keyspace()
@@ -417,14 +430,17 @@ impl<'a> Calls<'a> {
             }
             (Access::Reads(keyspace), _) => command::read(spec, args, keyspace, replies),
             (Access::Everything(keyspace), Run::Write { .. }) => {
-                let encoded = command::resolve_at(keyspace.level(), spec, args)?;
-                let unnamed = keys_of(spec, args).filter(|key| !self.named.contains(key));
+                let logged = take(&mut self.buffers.logged);
+                let encoded = command::resolve_at(keyspace.level(), spec, args, logged)?;
+                let unnamed =
+                    keys_of(spec, args).filter(|key| self.named.binary_search(key).is_err());
                 let unnamed: Vec<Name> = unnamed.map(Name::from).collect();
                 (unnamed.iter()).for_each(|key| keyspace.guard().keep(key.len()));
                 keyspace.effects_mut().side_effects.touched.extend(unnamed);
                 // Apply the logged form of the command, since keyspace events are derived from that.
                 let was_full = keyspace.is_full();
                 command::apply(keyspace, &encoded, replies);
+                self.buffers.logged = kept(encoded);
                 // As in Redis, once one write of a script has passed the memory check, later ones are exempt.
                 if !was_full || replies.failure() != Some(OUT_OF_MEMORY.as_bytes()) {
                     keyspace.admit();
@@ -550,8 +566,22 @@ impl<'a> Calls<'a> {
     }
 }
 
-/// Converts the Lua arguments of `redis.call` to a command's arguments.
-fn args_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
+/// Empties a buffer for the next call. A large one is freed.
+fn kept(mut buffer: Vec<u8>) -> Vec<u8> {
+    buffer.clear();
+    match buffer.capacity() {
+        ..=KEPT_BUFFER_BYTES_MAX => buffer,
+        _ => Vec::new(),
+    }
+}
+
+/// Converts the Lua arguments of `redis.call` to a command's arguments, in the memory of `args`.
+fn args_of(
+    keyspace: &Keyspace,
+    arguments: &[Value],
+    is_of_72: bool,
+    mut args: ArgsBuf,
+) -> Result<ArgsBuf, Vec<u8>> {
     if arguments.is_empty() {
         return Err(b"ERR Please specify at least one argument for this redis lib call".to_vec());
     }
@@ -579,7 +609,7 @@ fn args_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<A
             return Err(OUT_OF_MEMORY.into());
         }
     }
-    let mut args = ArgsBuf::with_capacity(arguments.len(), bytes + NUMBER_BYTES);
+    args.reset(arguments.len(), bytes + NUMBER_BYTES);
     for argument in arguments {
         match argument {
             Value::Text(text) => args.push(text),

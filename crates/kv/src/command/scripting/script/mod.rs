@@ -235,6 +235,7 @@ pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &m
             return replies.error(&text);
         }
     };
+    let buffers = std::mem::take(&mut interpreter.buffers);
     let machine = interpreter.machine(access.keyspace(), form);
     // The first key's slot seeds `math.random` and TIME. Outside the Raft log, `reader` supplies both
     // instead.
@@ -249,7 +250,9 @@ pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &m
     let limits = limits(access.keyspace(), seed);
     let only_reads = asked.function.map_or(kept.only_reads, Function::only_reads);
     let mut calls = Calls::new(access, asked, only_reads, slot);
+    calls.buffers = buffers;
     let (reply, spent) = execute(machine, &kept.script, asked, limits, &mut calls);
+    interpreter.buffers = std::mem::take(&mut calls.buffers);
     let (keyspace, by_commands) = (calls.keyspace(), calls.spent());
     // Charge the interpreter's own work; the script's Redis commands are charged already. Cap it, since
     // `spent` includes the arbitrarily large cost of any operation that was refused as too costly.
