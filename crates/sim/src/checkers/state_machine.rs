@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use kvorum_base::cursor::Reader;
 use kvorum_base::{Index, Malformed, ReplicaId, Term};
-use kvorum_kv::Command;
 use kvorum_manager::Request;
 use kvorum_node::format::entry::{self, Commands, Content};
 use kvorum_node::format::short::outline;
@@ -146,10 +145,12 @@ impl StateMachine {
     }
 
     fn note_sessions(&mut self, commands: Commands<'_>) {
+        // An outline cannot be decoded, since its zeros may cover the lengths of arguments.
+        let once = kvorum_kv::command::table::lookup(b"kvorum.once").expect("a command");
         for command in commands {
             if let Some(command) =
                 kvorum_node::format::loans::command_in(kvorum_front::ReceiptId::split(command).1)
-                && Command::decode(command).spec().name == "kvorum.once"
+                && command.starts_with(&once.operation.to_le_bytes())
                 && let Ok(name) = name_of_once(command)
                 && !self.once.insert(name)
             {
