@@ -110,4 +110,14 @@ kvorum_base::bugs! {
     WATCH_FORGOTTEN = "watch-forgotten",
     /// A tracking client gets the invalidation for its own write before the reply to that write.
     OWN_WRITE_TOLD_EARLY = "own-write-told-early",
+    /// A client's next commands join a batch while a stopped one waits for its key.
+    RUN_IN_TWO_BATCHES = "run-in-two-batches",
+    /// A client joins a batch of reads whose ReadIndex round has already begun.
+    READ_JOINS_LATE = "read-joins-late",
+    /// Batches are sent and logged before all nodes know them.
+    BATCH_ABOVE_LEVEL = "batch-above-level",
+    /// A link that has not proved the cluster's secret may send a batch.
+    UNTRUSTED_BATCH_LOGGED = "untrusted-batch-logged",
+    /// A blocking pop in a batch takes an element for which another client is blocked.
+    POP_PASSES_WAITER = "pop-passes-waiter",
 }

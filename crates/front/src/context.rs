@@ -189,7 +189,7 @@ pub(crate) fn own_call(request_id: RequestId, argv: &ArgsBuf, deadline_tick: u64
 
 /// Builds the call of a sub-request that belongs to no single client, and gets its arguments separately.
 pub(crate) fn own_call_of(spec: &'static Spec, deadline_tick: u64) -> Call<'static> {
-    let (request_id, args) = (RequestId::by_nobody(0), Args::new(&[], &[]));
+    let (request_id, args) = (RequestId::by_nobody(0), Args::default());
     Call::new(request_id, PortMode::Redis, spec, args, deadline_tick)
 }
 

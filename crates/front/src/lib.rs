@@ -79,7 +79,7 @@ pub use acl::first::FirstUsers;
 pub use backend::error_texts::outcome_of;
 pub use backend::local::{Admission, Groups, LocalRead, PendingRequests, Request};
 pub use backend::remote::wire::put_slots;
-pub use backend::wait_queues::is_nothing;
+pub use backend::wait_queues::{Waiters, is_nothing};
 pub use config::{Config, LinkKeys, address};
 pub use connection::headroom::LinkHeadrooms;
 pub use event::{Effect, Event, LinkId, PortMode, Process};

@@ -289,19 +289,19 @@ pub const STRETCHES_MAX: usize = 2;
 /// The most emptied queues that are kept for reuse.
 pub(crate) const SPARE_QUEUES_MAX: usize = 256;
 
-/// The most commands that such a queue has room for, so that all take about 1 MiB.
+/// The most commands that a queue has room for if it is kept for reuse, so that all kept ones take 1 MiB.
 pub(crate) const SPARE_MEMBERS_MAX: usize = 32;
 
 /// The most buffers of answered commands that are kept for reuse.
 pub(crate) const SPARE_BUFFERS_MAX: usize = 2048;
 
-/// The largest such buffer, so that all take at most 1 MiB.
+/// The largest buffer of a command that is kept for reuse, so that all kept ones take at most 1 MiB.
 pub(crate) const SPARE_BUFFER_BYTES_MAX: usize = 512;
 
 /// The estimated nanoseconds after which a read batch runs no further command, so that its turn ends.
 pub(crate) const READ_BATCH_UNITS: u64 = 10_000_000;
 
-/// The bytes of replies after which it runs none, so that they are sent before more are made.
+/// The bytes of replies after which a read batch runs no further command, so that they are sent first.
 pub(crate) const READ_BATCH_REPLY_BYTES: u64 = 4 << 20;
 
 /// The fewest reads before a pipeline's first write, or after its last, that stay out of the log. They cost

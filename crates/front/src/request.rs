@@ -125,6 +125,8 @@ pub(crate) enum Cause {
     Keys,
     /// Waits for all other nodes to answer a query. Inside MULTI, it waits before the command is queued.
     Broadcast,
+    /// Is or follows a [tentative](crate::pipeline::tentative) command, which may block for any time.
+    Tentative,
 }
 
 /// `Ok` if a request is answered or in flight. `Err` if it must wait, and nothing of it has happened.

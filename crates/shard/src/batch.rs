@@ -7,6 +7,7 @@
 //! | A stop holds to the end of its run, also across pauses | a SET overtakes an INCR of a locked key |
 //! | Replies count with their uncut sizes, and reads run everywhere | replicas end at different members |
 //! | Each member's slots are checked, since admission has not seen them | a new shard takes foreign keys |
+//! | A blocking pop that finds nothing is a stop | it replies null, and its client's next command runs |
 //! | A stopped member is not retried here | it runs twice, since its front end sends it again |
 
 use kvorum_base::receipt::ReceiptId;
@@ -32,6 +33,8 @@ pub struct OpenBatch {
     /// The number of members that are left in the current run; 0 between runs.
     run_left: u16,
     is_stopped: bool,
+    /// True if the next member is a blocking pop.
+    is_pop: bool,
     /// The total size of the replies, however much of them this replica keeps.
     reply_size: usize,
     answer: Writer,
@@ -59,6 +62,7 @@ impl OpenBatch {
             checks_slots: !has_all && !keyspace.has_planted(bugs::BATCH_TRUSTS_MAP),
             run_left: 0,
             is_stopped: false,
+            is_pop: false,
             reply_size: 0,
             answer: Writer::default(),
         }
@@ -66,6 +70,10 @@ impl OpenBatch {
 
     pub(crate) fn begin_run(&mut self, members: u16) {
         self.run_left = members;
+    }
+
+    pub(crate) fn expect_pop(&mut self) {
+        self.is_pop = true;
     }
 
     /// Returns true if the next member may run, as far as the earlier ones decide that.
@@ -79,8 +87,8 @@ impl OpenBatch {
     }
 
     /// Passes over a member without running it, and stops its run.
-    pub(crate) fn stop(&mut self) {
-        if !self.is_over() {
+    pub(crate) fn stop(&mut self, keyspace: &Keyspace) {
+        if !self.is_over() && !keyspace.has_planted(bugs::RECEIPT_LACKS_STOPS) {
             self.answer.push_stop();
         }
         self.end_member(true);
@@ -88,7 +96,7 @@ impl OpenBatch {
 
     #[inline]
     fn end_member(&mut self, stops: bool) {
-        self.run_left = self.run_left.saturating_sub(1);
+        (self.run_left, self.is_pop) = (self.run_left.saturating_sub(1), false);
         self.is_stopped = (self.is_stopped || stops) && self.run_left > 0;
     }
 
@@ -112,6 +120,15 @@ impl OpenBatch {
         }
         if messages(keyspace) > messages_before {
             self.answer.note_message();
+        }
+        // No replica cuts so short a reply, since the batch ends long before its answer is full.
+        if self.is_pop
+            && self.answer.ends_with_null()
+            && !keyspace.has_planted(bugs::RUN_PASSES_POP)
+        {
+            self.answer.take_back();
+            self.stop(keyspace);
+            return true;
         }
         self.reply_size += size;
         self.end_member(false);
@@ -156,7 +173,7 @@ impl OpenBatch {
             }
             _ => {
                 self.answer.take_back();
-                self.stop();
+                self.stop(keyspace);
             }
         }
         true

@@ -33,4 +33,8 @@ kvorum_base::bugs! {
     STOP_BY_LOCAL_LIMIT = "stop-by-local-limit",
     /// A shard that has never given a slot away runs a batch without checking its members' slots.
     BATCH_TRUSTS_MAP = "batch-trusts-map",
+    /// A batch's answer, which is also its receipt, has no result for a member that has stopped.
+    RECEIPT_LACKS_STOPS = "receipt-lacks-stops",
+    /// A blocking pop that finds nothing in a batch replies null, and its client's next commands run.
+    RUN_PASSES_POP = "run-passes-pop",
 }

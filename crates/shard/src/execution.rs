@@ -155,7 +155,7 @@ impl Runner<'_> {
         match terms {
             Some(Ok(terms)) if batch.run(keyspace, command, terms, is_awaited) => {}
             Some(Ok(_)) => return Executed::Long,
-            Some(Err(_)) | None => batch.stop(),
+            Some(Err(_)) | None => batch.stop(keyspace),
         }
         Executed::InBatch
     }
@@ -167,7 +167,8 @@ impl Runner<'_> {
                 *self.batch = Some(OpenBatch::new(keyspace, logged.id, is_late));
             }
             (Marker::Run(members), Some(batch)) => batch.begin_run(members),
-            (Marker::Stop, Some(batch)) => batch.stop(),
+            (Marker::Stop, Some(batch)) => batch.stop(keyspace),
+            (Marker::Pop, Some(batch)) => batch.expect_pop(),
             (Marker::End, batch @ Some(_)) => {
                 let answer = batch.take().and_then(OpenBatch::end);
                 return answer.map_or(Executed::TooLate, |answer| Executed::Batch(answer.into()));

@@ -9,6 +9,7 @@ use kvorum_kv::speculation::Replica;
 use kvorum_kv::{Demand, Keyspace, NodeCommand, Operation, Point, Spec};
 use kvorum_resp::{Args, Replies};
 
+use super::wait_queues::Waiters;
 use crate::event::{PortMode, Process};
 use crate::outcome::RequestRefusal;
 use crate::ranges::RangeTable;
@@ -32,6 +33,7 @@ pub struct Request<'a> {
     pub reads_at_replicas: bool,
     /// True if the request is a blocking command whose client is in the wait queues of its keys.
     pub waits: bool,
+    pub waiters: Waiters<'a>,
     /// The slot whose shard must run the request, if that is not the slot of its first key.
     pub home: Option<Slot>,
     /// The id under which replicas store the reply, so that the front end can fetch it after a failover.

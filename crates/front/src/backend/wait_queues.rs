@@ -124,7 +124,28 @@ pub(crate) struct WaitQueues {
     planted: Planted,
 }
 
+/// The clients that are blocked on the keys of this node's primaries.
+#[derive(Clone, Copy, Debug)]
+pub struct Waiters<'a>(&'a WaitQueues);
+
+impl Waiters<'_> {
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns true if a client is blocked on this key.
+    #[must_use]
+    pub fn are_on(self, name: &[u8]) -> bool {
+        self.0.has_queue(name) && !self.0.planted.has(bugs::POP_PASSES_WAITER)
+    }
+}
+
 impl WaitQueues {
+    pub(crate) fn waiters(&self) -> Waiters<'_> {
+        Waiters(self)
+    }
+
     pub(crate) fn new(planted: Planted) -> Self {
         Self {
             planted,

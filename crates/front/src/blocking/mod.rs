@@ -254,6 +254,7 @@ impl Blocking {
                 },
                 write,
             );
+            cx.clients.forget_arrivals(conn);
         }
     }
 
@@ -327,6 +328,7 @@ impl Blocking {
         let Some(client) = cx.clients.touch(conn) else {
             return;
         };
+        client.is_killed = true;
         match self.clients.get(&conn).filter(|wait| !wait.is_undecided()) {
             Some(wait) => client.connection.close_before(wait.request_id.seq),
             None => client.connection.close_when_answered(),

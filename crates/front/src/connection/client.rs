@@ -107,6 +107,8 @@ pub(crate) struct Client {
     pub(super) pending: Pending,
     /// True if the client sends no more. It is closed once all its requests are answered.
     pub(crate) has_ended: bool,
+    /// True if the server is closing the connection, as for CLIENT KILL.
+    pub(crate) is_killed: bool,
     /// True if the client has more unread output than `client-output-buffer-limit` allows.
     pub(super) is_deaf: bool,
     /// The number of consecutive checks, one a second, that found the output above the soft limit.

@@ -32,7 +32,12 @@ impl Held {
     pub(crate) fn renew_deadline(&mut self, env: &Env) {
         if matches!(
             self.cause,
-            Cause::Pause | Cause::Earlier | Cause::Broadcast | Cause::Keys | Cause::Messages
+            Cause::Pause
+                | Cause::Earlier
+                | Cause::Broadcast
+                | Cause::Tentative
+                | Cause::Keys
+                | Cause::Messages
         ) {
             self.deadline_tick = env.deadline_tick();
         }
@@ -51,6 +56,7 @@ impl Held {
             Cause::Pause
             | Cause::Earlier
             | Cause::Broadcast
+            | Cause::Tentative
             | Cause::Users
             | Cause::Feeds
             | Cause::Messages

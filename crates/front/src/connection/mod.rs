@@ -137,6 +137,13 @@ impl Clients {
         }
     }
 
+    /// Keeps a client's unanswered requests out of the slow log, since they have waited behind a blocked one.
+    pub(crate) fn forget_arrivals(&mut self, conn: ConnId) {
+        if let Some(client) = self.get_mut(conn) {
+            client.pending = Default::default();
+        }
+    }
+
     /// Checks the requests whose replies were just written, and adds the slow ones to the slow log.
     pub(crate) fn log_slow(&mut self) {
         for conn in self.flushed.drain(..) {

@@ -199,6 +199,7 @@ impl Dispatcher {
             is_routed: is_link || mode == PortMode::Redis,
             reads_at_replicas: call.at_follower || is_readonly || mode == PortMode::Replica,
             waits: self.wait_queues.trying(to).is_some(),
+            waiters: self.wait_queues.waiters(),
             home: call.home,
             receipt: call.receipt,
             was_held: call.was_held,

@@ -6,7 +6,8 @@
 //! (`KVORUM.SLOTS`), and that shard says which it covered. A sweep waits for a sealed slot.
 //!
 //! A one-Redis client's sweep is about all slots. DBSIZE, KEYS and RANDOMKEY ask all shards at once, and are
-//! [validated](crate::validation). Its flush is no sweep, but [one transaction](flush). A cluster
+//! [validated](crate::validation). Its flush is no sweep, but [one transaction](flush). With one shard, most
+//! reads need [no sweep](crate::pipeline::tentative). A cluster
 //! client's sweep is about the slots of the shards that its port stands for; a read restarts if one leaves.
 //!
 //! The keys of an ordered database move from slot to slot. Each reply about one has a checksum, the *seam*,
@@ -313,6 +314,17 @@ impl Fanout {
             Err(text) => cx.clients.reply_error(call.request_id, text),
         }
         Ok(())
+    }
+
+    /// Returns the arguments with which one shard runs a command about all keys: RANDOMKEY gets a number.
+    pub(crate) fn with_chance(&mut self, call: &Call<'_>) -> ArgsBuf {
+        match call.spec.all_keys {
+            Some(AllKeys::Random) => {
+                let chance = self.chance.next_u64().to_string();
+                call.args.skip(1).behind(&[call.spec.name, &chance])
+            }
+            _ => call.args.into(),
+        }
     }
 
     /// Counts the keys of all databases, for INFO.

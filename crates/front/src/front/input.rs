@@ -19,6 +19,8 @@ use crate::receipt::ReceiptId;
 use crate::request::{Call, Cause, Ran, RequestId};
 use crate::sentinel::commands::is_common;
 
+const CLOSING: &str = "ERR the connection is being closed";
+
 impl Front {
     /// Runs the requests in one read from a client's socket, and buffers the bytes that must wait.
     pub(super) fn take_input(&mut self, conn: ConnId, data: &[u8], groups: &mut dyn Groups) {
@@ -210,6 +212,9 @@ impl Front {
     #[inline]
     fn prepare(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         if call.mode == PortMode::Redis {
+            if self.pipelines.keeps_back(call.request_id.conn, call.spec) {
+                (self.cx.clients.after_earlier(call.request_id)).map_err(|_| Cause::Tentative)?;
+            }
             self.fanout.broadcast(&mut self.cx, call, &self.scripts)?;
         }
         let spelled_out = self.scripts.spelled_out(call.spec, call.args);
@@ -241,7 +246,8 @@ impl Front {
     /// Retries a client's held requests, and then runs its buffered input. Unless `all` is set, it retries
     /// only those that waited for the client's earlier requests or for answers from other nodes.
     pub(super) fn resume(&mut self, conn: ConnId, all: bool, groups: &mut dyn Groups) {
-        let is_due = |cause| all || matches!(cause, Cause::Earlier | Cause::Broadcast);
+        let is_due =
+            |cause| all || matches!(cause, Cause::Earlier | Cause::Broadcast | Cause::Tentative);
         while let Some(client) = self.cx.clients.touch(conn)
             && let Some(&Held {
                 request_id, cause, ..
@@ -263,10 +269,29 @@ impl Front {
         self.run_backlog(conn, groups);
     }
 
+    /// Refuses a request that has waited behind a blocking pop, if its client is killed. It may also have
+    /// been in a batch while its permissions changed.
+    fn check_again(&mut self, call: &Call<'_>) -> Result<(), Vec<u8>> {
+        let (conn, spec) = (call.request_id.conn, call.spec);
+        let (env, client) = (&self.cx.env, &self.cx.clients[conn]);
+        if client.is_killed {
+            Err(CLOSING.into())
+        } else if env.is_following && following::is_write(spec) && client.is_read_only(env) {
+            Err(following::READONLY.into())
+        } else if client.restricted.is_some() && spec.is_of_shards() && !client.is_exempt(spec) {
+            (self.acl).check_permissions(&mut self.cx, conn, spec, call.args)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Retries a waiting request, or refuses it at its deadline. Returns the request if it must wait longer.
     fn try_held(&mut self, mut held: Held, groups: &mut dyn Groups) -> Option<Held> {
         let (env, client) = (&self.cx.env, &self.cx.clients[held.request_id.conn]);
         held.renew_deadline(env);
+        if held.cause == Cause::Tentative {
+            held.request_id.stamp = self.cx.clients.statistics.stamp(held.spec);
+        }
         let mode = client.mode_for(env, held.spec);
         let args = held.args.as_args();
         let call = Call {
@@ -278,11 +303,14 @@ impl Front {
             // This request waited for answers from other nodes. Meanwhile CLIENT KILL may have discarded the
             // MULTI that it belongs to, and it must not run outside that transaction.
             Cause::Broadcast if client.connection.is_closing() => {
-                let text = "ERR the connection is being closed";
+                self.cx.clients.reply_error(held.request_id, CLOSING);
+                return None;
+            }
+            Cause::Tentative if let Err(text) = self.check_again(&call) => {
                 self.cx.clients.reply_error(held.request_id, text);
                 return None;
             }
-            Cause::Broadcast => self.prepare(&call, groups).err()?,
+            Cause::Broadcast | Cause::Tentative => self.prepare(&call, groups).err()?,
             _ => self.run(&call, groups).err()?,
         };
         let Some(refusal) = held.refusal_if_overdue(&self.cx.env) else {

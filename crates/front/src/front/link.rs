@@ -187,7 +187,8 @@ impl Front {
 
     /// Runs KVORUM.LINK BATCH: the writes of another front end's clients, in their logged form.
     fn serve_batch(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
-        let is_trusted = self.cx.clients[call.request_id.conn].link_key.is_some();
+        let is_trusted = self.cx.clients[call.request_id.conn].link_key.is_some()
+            || (self.cx.env.config.planted).has(crate::bugs::UNTRUSTED_BATCH_LOGGED);
         let text = match batch::Header::of(&BATCH, call.args) {
             _ if !is_trusted => NO_SECRET,
             None => NO_BURST,

@@ -26,6 +26,7 @@ use crate::limits::{MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX};
 use crate::merge::merge_of;
 use crate::outcome::RequestRefusal;
 use crate::pipeline::queue::Member;
+use crate::pipeline::tentative::tries_all_keys;
 use crate::pubsub::listeners::Kind;
 use crate::request::{Call, Cause, Origin, Ran, ReplyTo};
 
@@ -139,6 +140,7 @@ impl Front {
         if call.spec.waits.is_some() && !self.cx.clients.is_link(call.request_id.conn) {
             match kvorum_kv::waits_ms(call.spec, call.args) {
                 Ok(None) => {}
+                Ok(Some(_)) if self.pipelines.tries_pop(&self.cx, call, self.is_last_input) => {}
                 Ok(Some(ms)) => return self.blocking.wait_for_keys(&mut self.cx, call, ms),
                 Err(_)
                     if call.mode != PortMode::Redis
@@ -181,6 +183,10 @@ impl Front {
         let (request_id, spec, args) = (call.request_id, call.spec, call.args);
         // Listing a transaction's keys would parse it once more. Its shard refuses a malformed one.
         if spec.keys != Keys::Transaction && keys_of(spec, args).next().is_none() {
+            if tries_all_keys(&self.cx, call, groups) {
+                let args = self.fanout.with_chance(call);
+                return (self.pipelines).join(&mut self.cx, &call.with(spec, &args), false, groups);
+            }
             if spec.all_keys.is_some() {
                 return self.fanout.sweep(&mut self.cx, call, SlotSet::all());
             }

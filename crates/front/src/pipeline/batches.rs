@@ -3,10 +3,8 @@
 //! A batch is one sub-request, with one admission and one receipt. A member that has stopped goes alone next,
 //! and then waits for its key or gets its error like any request. So do the first members of a refused batch.
 
-use std::collections::BTreeMap;
-
 use kvorum_base::Slot;
-use kvorum_kv::batch::answer::{Answer, Answers};
+use kvorum_kv::batch::answer::{Answer, Results};
 use kvorum_kv::batch::{BATCH, Builder};
 use kvorum_kv::burst::Role;
 use kvorum_kv::{Feature, Refusal};
@@ -15,7 +13,8 @@ use kvorum_resp::replay_stored;
 use super::Pipelines;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
-use crate::backend::Shard;
+use super::runs::Runs;
+use crate::bugs;
 use crate::context::{Context, own_call_of};
 use crate::dispatch::table::{Owner, SubRequest};
 use crate::env::Env;
@@ -30,10 +29,7 @@ const REPLY_LOST: Outcome<'_> = Outcome::Unknown(
 
 #[derive(Default, Debug)]
 pub(super) struct Batches {
-    /// For each shard, the queues whose runs form its next batches.
-    due: BTreeMap<Shard, Vec<QueueId>>,
-    sent: BTreeMap<u64, Vec<QueueId>>,
-    last_number: u64,
+    pub(super) runs: Runs,
     /// No batch is sent before this tick, since a node has refused one for a lasting reason.
     paused_until_tick: u64,
     /// Scripts stay out of batches until this tick. One that has stopped probably needs the keys of other
@@ -51,7 +47,9 @@ pub(super) enum Batched {
 
 impl Batches {
     pub(super) fn batched(&self, env: &Env) -> Batched {
-        if !Feature::Batches.is_on_at(env.level) || env.now_tick < self.paused_until_tick {
+        let is_on =
+            Feature::Batches.is_on_at(env.level) || env.config.planted.has(bugs::BATCH_ABOVE_LEVEL);
+        if !is_on || env.now_tick < self.paused_until_tick {
             Batched::None
         } else if env.now_tick < self.scripts_paused_until_tick {
             Batched::AllButScripts
@@ -63,22 +61,11 @@ impl Batches {
     fn pause_scripts(&mut self, env: &Env, ticks: u64) {
         self.scripts_paused_until_tick = self.scripts_paused_until_tick.max(env.now_tick + ticks);
     }
-
-    /// Returns the number of runs in flight, less one for each batch.
-    pub(super) fn further_runs(&self) -> usize {
-        self.sent.values().map(|ids| ids.len() - 1).sum()
-    }
 }
 
 impl Pipelines {
-    /// Makes a queue's first `count` commands a run of the next batch for `shard`.
-    pub(super) fn join_batch(&mut self, id: QueueId, count: usize, shard: Shard) {
-        self.queues[id].flight = Flight::Burst(count);
-        self.batches.due.entry(shard).or_default().push(id);
-    }
-
     pub(super) fn send_batches(&mut self, cx: &mut Context) {
-        while let Some((_, due)) = self.batches.due.pop_first() {
+        while let Some((_, due)) = self.batches.runs.due.pop_first() {
             let mut due = due.into_iter().peekable();
             while let Some(first) = due.peek() {
                 let slot = (cx.env.ranges).slot_of(self.queues[*first].members[0].first_key());
@@ -109,12 +96,12 @@ impl Pipelines {
         if ids.is_empty() {
             return;
         }
-        self.batches.last_number += 1;
         cx.env.counters.batches += 1;
-        let (call, number) = (own_call_of(&BATCH, deadline_tick), self.batches.last_number);
-        let request = builder.into_request();
-        cx.send_request(SubRequest::new(&call, request, slot, Owner::Batch(number)));
-        self.batches.sent.insert(number, ids);
+        let (call, owner) = (
+            own_call_of(&BATCH, deadline_tick),
+            Owner::Batch(self.batches.runs.begin(ids)),
+        );
+        cx.send_request(SubRequest::new(&call, builder.into_request(), slot, owner));
     }
 
     /// Encodes a queue's flight, as far as the batch has room. A command with wrong arguments gets its error
@@ -142,17 +129,13 @@ impl Pipelines {
     }
 
     pub(crate) fn batch_answered(&mut self, cx: &mut Context, number: u64, outcome: &Outcome<'_>) {
-        let ids = self
-            .batches
-            .sent
-            .remove(&number)
-            .expect("a batch that was sent");
+        let ids = self.batches.runs.end(number);
         if cx.clients.stamps.is_on() {
             for member in ids.iter().flat_map(|id| self.queues[*id].burst()) {
                 cx.stamp_keys(member.spec, member.args.as_args());
             }
         }
-        let Some(mut answers) = outcome.value().ok().and_then(Answers::parse) else {
+        let Some(mut answers) = outcome.value().ok().and_then(Results::parse) else {
             if outcome.reason() == Some(&Reason::Final) {
                 self.batches.paused_until_tick = cx.env.now_tick + SHARING_PAUSE_TICKS;
             }

@@ -12,6 +12,7 @@
 //!
 //! - [`queue`], [`queues`]: the state; [`plan`]: what a queue sends next;
 //! - [`batches`], [`read_batches`]: writes for one shard, and reads at its replica in this process;
+//!   [`runs`]: what they share; [`tentative`]: blocking pops and counts in them;
 //! - [`logged`]: other bursts through a log; [`window`]: how many at a time; [`epochs`], [`homes`]: where;
 //! - [`reads`]: other reads; [`split`]: the parts of a burst by shard;
 //! - [`speculation`]: scripts, transactions and polls that might only read, and reads that combine shards.
@@ -28,8 +29,10 @@ pub(crate) mod queue;
 mod queues;
 pub(crate) mod read_batches;
 mod reads;
+mod runs;
 pub(crate) mod speculation;
 mod split;
+pub(crate) mod tentative;
 mod window;
 
 use kvorum_base::slot::SLOT_COUNT;
@@ -58,6 +61,7 @@ use read_batches::ReadBatches;
 use reads::Readings;
 use speculation::long::LongSpeculation;
 use speculation::{Eligibility, Speculations};
+use tentative::is_tentative;
 
 const LATE: RequestRefusal = RequestRefusal::unavailable(
     "TRYAGAIN an earlier command of this connection was not answered in time; nothing was done",
@@ -104,14 +108,20 @@ impl Pipelines {
                 .as_ref()
                 .is_some_and(|tracker| tracker.options.has_no_loop);
         let may_share = !needs_author && cost_of(spec, args) <= MEMBER_COST_MAX;
-        let role = Role::of(spec, args).filter(|_| may_share);
+        let role = match spec.all_keys {
+            None => Role::of(spec, args).filter(|_| may_share),
+            Some(_) => may_share.then_some(Role::Read),
+        };
         let scope = self.scope_for(cx, call, role.is_some(), groups)?;
         let member = Member {
             request_id,
             spec,
             args: self.queues.keep(args),
             role,
-            eligibility: Eligibility::of(call, role),
+            eligibility: match is_tentative(spec) {
+                true => Eligibility::None,
+                false => Eligibility::of(call, role),
+            },
             learnt: None,
             has_messages,
             deadline_tick,
@@ -156,6 +166,13 @@ impl Pipelines {
 
     /// Sends a batch from each idle queue. Returns early with any command that cannot be batched.
     pub(crate) fn send_bursts(&mut self, cx: &mut Context, groups: &dyn Groups) -> Option<Member> {
+        let mut hints = PlanHints {
+            batched: self.batches.batched(&cx.env),
+            batches_long_reads: self.read_batches.takes_long_reads(&cx.env),
+            readable: None,
+            shares_scripts: self.bursts.shares_scripts(&cx.env),
+            was_all_led: self.bursts.was_all_led(&cx.env),
+        };
         while let Some(id) = self.queues.next_due() {
             self.refuse_stalled(cx, id, groups);
             let Some(mut queue) = self.queues.get(id) else {
@@ -170,17 +187,16 @@ impl Pipelines {
                 must_borrow = own.members[0].must_borrow(cx, groups) && own.window > 0;
                 queue = own;
             }
-            let hints = PlanHints {
-                batched: self.batches.batched(&cx.env),
-                batches_long_reads: self.read_batches.takes_long_reads(&cx.env),
-                readable: self.read_batches.due_shard(),
-                shares_scripts: self.bursts.shares_scripts(&cx.env),
-                was_all_led: self.bursts.was_all_led(&cx.env),
-            };
             match plan::next(queue, cx, groups, hints) {
+                Plan::Run(count, shard) => {
+                    self.batches.runs.join(&mut self.queues, id, count, shard);
+                }
+                Plan::ReadRun(count, shard) => {
+                    hints.readable = Some(shard);
+                    self.join_read_batch(cx, id, count, shard);
+                }
+                _ if queue.has_tentative => self.hand_back(cx, id),
                 Plan::Alone(_) if must_borrow => self.log_burst(cx, id, 1, None, groups),
-                Plan::Run(count, shard) => self.join_batch(id, count, shard),
-                Plan::ReadRun(count, shard) => self.join_read_batch(id, count, shard),
                 Plan::Reads(count, is_shared) => self.read(cx, id, count, is_shared, groups),
                 Plan::Logged(count, sharing) => self.log_burst(cx, id, count, sharing, groups),
                 Plan::Alone(shard) => {
@@ -188,6 +204,9 @@ impl Pipelines {
                         .queues
                         .begin_alone(id, shard, self.flight_deadline(cx, id));
                     self.release(cx, &member);
+                    if cx.env.config.planted.has(bugs::RUN_IN_TWO_BATCHES) {
+                        self.queues.end_flight(id);
+                    }
                     return Some(member);
                 }
             }
@@ -376,7 +395,7 @@ impl Pipelines {
         let queues = self.queues.ids().map(|id| &self.queues[id]);
         // Subtract one for a batch in flight, since `cx.dispatcher.len()` already counts it as one request.
         let queued = queues.map(|queue| queue.members.len() - queue.in_flight().min(1));
-        let runs = self.batches.further_runs() + self.read_batches.further_runs();
+        let runs = self.batches.runs.further() + self.read_batches.runs.further();
         cx.dispatcher.len() + queued.sum::<usize>() + runs
     }
 

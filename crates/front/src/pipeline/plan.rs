@@ -81,6 +81,8 @@ struct Prefix {
     /// The number of commands up to the last one that is no plain read.
     logged_len: usize,
     has_write: bool,
+    /// True if a read is about all keys. It must stay out of the log, where it would see only one shard.
+    reads_all_keys: bool,
     /// The total size of the scripts' texts.
     text_bytes: usize,
     /// True if a command cannot be a member of a batch or a read batch.
@@ -158,7 +160,9 @@ fn run_of(
     let (first, shard) = (&queue.members[0], prefix.shard?);
     let client = cx.clients.get(first.request_id.conn);
     // Shards cannot tell whose change a member is, which a client that tracks keys must know.
-    if prefix.needs_request || client.is_some_and(|client| client.tracker.is_some()) {
+    // A pop for a client that has left would lose its element.
+    if prefix.needs_request || client.map_or(queue.has_tentative, |client| client.tracker.is_some())
+    {
         return None;
     }
     let slot = || cx.env.ranges.slot_of(first.first_key());
@@ -256,7 +260,9 @@ fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix
             _ => member.has_messages && (passes_message || all.finds_keys),
         };
         has_messages |= member.has_messages;
-        if cost > BURST_COST_MAX || reorders {
+        let logs_all_keys = (all.reads_all_keys || member.spec.all_keys.is_some())
+            && (all.needs_log || passes_message || role != Role::Read);
+        if cost > BURST_COST_MAX || reorders || logs_all_keys {
             break;
         }
         match sole {
@@ -301,7 +307,9 @@ impl Prefix {
         self.len = at + 1;
         if role == Role::Read {
             self.head_reads += usize::from(self.head_reads == at);
-            self.replica_reads += usize::from(self.replica_reads == at && spec.may_read_locally());
+            let is_of_any_replica = spec.may_read_locally() || spec.all_keys.is_some();
+            self.replica_reads += usize::from(self.replica_reads == at && is_of_any_replica);
+            self.reads_all_keys |= spec.all_keys.is_some();
             self.has_long_reads |= may_be_long(spec, member.args.as_args());
         } else {
             (self.logged_len, self.needs_log) = (at + 1, true);

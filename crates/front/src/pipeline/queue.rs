@@ -93,6 +93,8 @@ pub(super) struct Queue {
     pub(super) reads_alone: bool,
     /// True if this queue has ever held a command that may be tried as a read, without a Raft log entry.
     pub(super) has_candidates: bool,
+    /// True if this queue may hold a [tentative](super::tentative) command.
+    pub(super) has_tentative: bool,
     /// How many commands in a row joined the connection's main queue although they needed only per-key order.
     guests: usize,
     /// No queued command times out before this tick. It advances whenever earlier commands are answered.
@@ -113,6 +115,7 @@ impl Queue {
             refusals: 0,
             reads_alone: false,
             has_candidates: false,
+            has_tentative: false,
             guests: 0,
             until_tick: 0,
             stalls: 0,

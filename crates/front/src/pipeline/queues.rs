@@ -16,6 +16,7 @@ use kvorum_resp::{Args, ArgsBuf, Version};
 
 use super::queue::{Flight, Member, Queue};
 use super::speculation::Eligibility;
+use super::tentative::is_tentative;
 use crate::backend::Shard;
 use crate::limits::{
     SPARE_BUFFER_BYTES_MAX, SPARE_BUFFERS_MAX, SPARE_MEMBERS_MAX, SPARE_QUEUES_MAX,
@@ -135,6 +136,7 @@ impl Queues {
         let queue = &mut self[id];
         queue.has_candidates |=
             !matches!(member.eligibility, Eligibility::None | Eligibility::Read);
+        queue.has_tentative |= is_tentative(member.spec);
         queue.members.push_back(member);
     }
 

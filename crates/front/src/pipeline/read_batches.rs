@@ -7,8 +7,6 @@
 //! A read that meets a lock, another shard's key or a limit stops its run. That run goes on by a
 //! [request of its own](super::reads), which can wait, and so do all runs if the round fails.
 
-use std::collections::BTreeMap;
-
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_kv::burst::is_available;
 use kvorum_kv::command::read_contained;
@@ -20,7 +18,9 @@ use kvorum_resp::{Args, ArgsBuf};
 use super::Pipelines;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
+use super::runs::Runs;
 use crate::backend::Shard;
+use crate::bugs;
 use crate::connection::Clients;
 use crate::context::{Context, own_call_of};
 use crate::dispatch::table::{Owner, SubRequest};
@@ -38,9 +38,7 @@ pub(crate) type CountRead<'a> = &'a mut dyn FnMut(&Spec, Args<'_>, u64);
 
 #[derive(Default, Debug)]
 pub(super) struct ReadBatches {
-    due: BTreeMap<Shard, Vec<QueueId>>,
-    sent: BTreeMap<u64, Vec<QueueId>>,
-    last_number: u64,
+    pub(super) runs: Runs,
     /// Reads that may be long stay out until this tick, since one has stopped, and so wasted its round.
     long_paused_until_tick: u64,
 }
@@ -49,27 +47,30 @@ impl ReadBatches {
     pub(super) fn takes_long_reads(&self, env: &Env) -> bool {
         env.now_tick >= self.long_paused_until_tick
     }
-
-    /// Returns a shard whose replica has just been found fit for reads.
-    pub(super) fn due_shard(&self) -> Option<Shard> {
-        self.due.first_key_value().map(|(shard, _)| *shard)
-    }
-
-    /// Returns the number of runs in flight, less one for each batch.
-    pub(super) fn further_runs(&self) -> usize {
-        self.sent.values().map(|ids| ids.len() - 1).sum()
-    }
 }
 
 impl Pipelines {
     /// Makes a queue's first `count` commands a run of the next read batch for `shard`.
-    pub(super) fn join_read_batch(&mut self, id: QueueId, count: usize, shard: Shard) {
-        self.queues[id].flight = Flight::Burst(count);
-        self.read_batches.due.entry(shard).or_default().push(id);
+    #[inline]
+    pub(super) fn join_read_batch(
+        &mut self,
+        cx: &Context,
+        id: QueueId,
+        count: usize,
+        shard: Shard,
+    ) {
+        let runs = &mut self.read_batches.runs;
+        if cx.env.config.planted.has(bugs::READ_JOINS_LATE)
+            && let Some(ids) = runs.sent.values_mut().next()
+        {
+            self.queues[id].flight = Flight::Burst(count);
+            return ids.push(id);
+        }
+        runs.join(&mut self.queues, id, count, shard);
     }
 
     pub(super) fn send_read_batches(&mut self, cx: &mut Context) {
-        while let Some((shard, mut ids)) = self.read_batches.due.pop_first() {
+        while let Some((shard, mut ids)) = self.read_batches.runs.due.pop_first() {
             let (mut runs, mut members, mut deadline_tick) = (0, 0, 0);
             while members < MEMBERS_MAX
                 && let Some(&id) = ids.get(runs)
@@ -77,20 +78,18 @@ impl Pipelines {
                 (runs, members) = (runs + 1, members + self.queues[id].in_flight());
                 deadline_tick = deadline_tick.max(self.flight_deadline(cx, id));
             }
-            let batches = &mut self.read_batches;
+            let batches = &mut self.read_batches.runs;
             if runs < ids.len() {
                 batches.due.insert(shard, ids.split_off(runs));
             }
-            batches.last_number += 1;
             let slot = (cx.env.ranges).slot_of(self.queues[ids[0]].members[0].first_key());
             let (call, owner) = (
                 own_call_of(&CONFIRM, deadline_tick),
-                Owner::ReadBatch(batches.last_number),
+                Owner::ReadBatch(batches.begin(ids)),
             );
             let mut request = SubRequest::new(&call, ArgsBuf::new(), slot, owner);
             request.home = Some(slot);
             cx.send_request(request);
-            batches.sent.insert(batches.last_number, ids);
         }
     }
 
@@ -101,7 +100,7 @@ impl Pipelines {
         number: u64,
         current: Option<(&Keyspace, CountRead<'_>)>,
     ) {
-        let ids = (self.read_batches.sent.remove(&number)).expect("a batch that was sent");
+        let ids = self.read_batches.runs.end(number);
         let mut answered = vec![0; ids.len()];
         if let Some((keyspace, count)) = current.filter(|(keyspace, _)| !keyspace.is_closed()) {
             let mut members =
@@ -157,6 +156,7 @@ fn read_all(
         has_long |= is_long;
         if is_long
             || stopped == Some(run)
+            || checks_keys && spec.all_keys.is_some()
             || checks_keys && !member.keys().all(|name| is_available(keyspace, name))
             || !has_room(clients, member)
         {

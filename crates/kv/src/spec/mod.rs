@@ -507,6 +507,13 @@ impl Spec {
         matches!(self.run, Run::Node(own) if own == command)
     }
 
+    /// Returns true for BLPOP and the other commands that wait for an element of a list or a sorted set.
+    #[must_use]
+    #[inline]
+    pub fn is_blocking_pop(&self) -> bool {
+        self.waits.is_some() && self.group != Group::Stream
+    }
+
     /// Returns true if the command reads streams for a consumer group.
     #[must_use]
     pub const fn reads_as_group(&self) -> bool {

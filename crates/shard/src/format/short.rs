@@ -1,4 +1,4 @@
-//! Short entries, which log each script's text only once per term and then refer to it by number.
+//! Short entries, which log each script or list of queues only once per term, and then refer to it by number.
 //!
 //! The payload is the [short form](kvorum_base::texts) of a payload of kind 11 (commands with a headroom).
 //! The table of known texts is a part of the shard's state, and so of each snapshot. Apply expands the entry
@@ -64,7 +64,7 @@ pub(crate) fn expand(entry: &Entry, short: ShortForm<'_>, kept: &mut KeptTexts) 
 }
 
 /// Returns the entry with zeros in place of the script texts that it refers to by number. The result can be
-/// parsed without the earlier entries that hold those texts.
+/// split into commands without the earlier entries that hold those texts, but the commands cannot be decoded.
 #[must_use]
 pub fn outline(entry: &Entry) -> Cow<'_, Entry> {
     match content(entry) {

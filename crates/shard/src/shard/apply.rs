@@ -210,7 +210,7 @@ impl Shard {
                     return;
                 }
             } else if let Some(batch) = &mut self.batch {
-                batch.stop();
+                batch.stop(&self.state.keyspace);
             }
             commands.next();
             *budget = budget.saturating_sub(RECORDING_UNITS);

@@ -33,6 +33,7 @@ struct Process {
     is_turn_due: bool,
     is_paused: bool,
     sockets: Sockets,
+    counted: kvorum_front::Counters,
 }
 
 struct State {
@@ -134,6 +135,7 @@ impl RouterHost {
             is_turn_due: false,
             is_paused: false,
             sockets: Sockets::new(Rc::<Self>::downgrade(self), life),
+            counted: kvorum_front::Counters::default(),
         });
         drop(state);
         cluster.trace(|| format!("router {}: life {life} begins", self.index));
@@ -301,6 +303,9 @@ impl RouterHost {
             }
         }
         process.router.step(Event::EndOfTurn, &mut effects);
+        let counted = *process.router.front().counters();
+        cluster.count_at_front(&process.counted, &counted);
+        process.counted = counted;
         process.router.front().check();
         let is_over = effects.pop_if(|effect| *effect == Effect::Stop).is_some();
         for effect in effects {

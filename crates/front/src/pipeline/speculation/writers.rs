@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_kv::command::table;
 use kvorum_kv::{Keys, Transaction, keys_of, without_permissions};
+use kvorum_resp::Args;
 
 use crate::limits::{WRITER_SKIPS_MAX, WRITERS_MAX};
 use crate::request::Call;
@@ -35,7 +36,9 @@ pub(super) struct Writers {
 
 pub(super) fn fingerprint(call: &Call<'_>) -> Fingerprint {
     let Call { spec, args, .. } = *call;
+    let of_script = |args: Args<'_>| crc32c(without_permissions(args.get(1)));
     let commands: Vec<_> = match spec.keys {
+        _ if spec.script.is_some() => return of_script(args),
         Keys::Transaction => (Transaction::parse(args)
             .iter()
             .flat_map(Transaction::commands))
@@ -44,7 +47,7 @@ pub(super) fn fingerprint(call: &Call<'_>) -> Fingerprint {
         _ => vec![(spec, args)],
     };
     if let Some((_, argv)) = commands.iter().find(|(spec, _)| spec.script.is_some()) {
-        return crc32c(without_permissions(argv.get(1)));
+        return of_script(*argv);
     }
     match commands.iter().find(|(spec, _)| spec.is_write()) {
         Some((poll, _)) => crc32c_from(call.request_id.conn.index, poll.name.as_bytes()),

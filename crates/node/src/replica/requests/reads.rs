@@ -17,7 +17,7 @@ use std::ops::Range;
 
 use kvorum_base::{ConnId, Index, NodeId};
 use kvorum_front::{Origin, Pacer, ReplyTo};
-use kvorum_kv::{Keyspace, Spec, WARM_KEYS_MAX, keys_of};
+use kvorum_kv::{Keyspace, Spec, keys_of};
 use kvorum_resp::Args;
 
 use super::gathering::Gathering;
@@ -135,39 +135,40 @@ impl Round {
         mut run: impl FnMut(ReadyRead<'_>, &mut Size) -> Attempt,
     ) -> bool {
         let (mut left, mut done, mut has_time) = (Vec::new(), 0, true);
-        'reads: for group in self.reads.chunks(WARM_KEYS_MAX) {
-            keyspace
-                .table()
-                .warm(group, |read| keys_of(read.spec, self.args(read)));
-            for read in group {
-                if !has_time {
-                    break 'reads;
-                }
-                done += 1;
-                let (pipeline, since_tick) = (read.reply_to.pipeline(), read.since_tick);
-                let mut size = read.size;
-                let waits_since = if let Some(first) = behind.get(&pipeline) {
-                    Some(since_tick.max(*first))
-                } else {
-                    let ready = ReadyRead {
-                        to: read.reply_to,
-                        since_tick,
-                        spec: read.spec,
-                        args: self.args(read),
-                    };
-                    let ran = run(ready, &mut size);
-                    has_time = ran.has_time;
-                    ran.waits_since
+        let mut warm = 0;
+        for read in &self.reads {
+            if !has_time {
+                break;
+            }
+            if done == warm {
+                warm += (keyspace.table()).warm(&self.reads[done..], |read| {
+                    keys_of(read.spec, self.args(read))
+                });
+            }
+            done += 1;
+            let (pipeline, since_tick) = (read.reply_to.pipeline(), read.since_tick);
+            let mut size = read.size;
+            let waits_since = if let Some(first) = behind.get(&pipeline) {
+                Some(since_tick.max(*first))
+            } else {
+                let ready = ReadyRead {
+                    to: read.reply_to,
+                    since_tick,
+                    spec: read.spec,
+                    args: self.args(read),
                 };
-                if let Some(since_tick) = waits_since {
-                    behind.entry(pipeline).or_insert(since_tick);
-                    let read = read.clone();
-                    left.push(Read {
-                        since_tick,
-                        size,
-                        ..read
-                    });
-                }
+                let ran = run(ready, &mut size);
+                has_time = ran.has_time;
+                ran.waits_since
+            };
+            if let Some(since_tick) = waits_since {
+                behind.entry(pipeline).or_insert(since_tick);
+                let read = read.clone();
+                left.push(Read {
+                    since_tick,
+                    size,
+                    ..read
+                });
             }
         }
         drop(self.reads.splice(..done, left));

@@ -2,7 +2,7 @@
 //!
 //! Apply stops a member whose keys are locked or elsewhere, so admission need not decode it. It does so only
 //! while some writes must wait for a reason that the log does not show: a move is about to seal their slot,
-//! or their keys are reserved for an older request.
+//! their keys are reserved for an older request, or other clients are blocked on the keys of a blocking pop.
 
 use std::convert::Infallible;
 
@@ -26,13 +26,22 @@ impl Store {
         if batch::encoded(args).len() > self.command_bytes_max {
             return Admission::Later(DISSOLVED, 0);
         }
-        let is_held_back =
-            |logged| batch::member_in(logged).is_some_and(|one| must_wait(group, one, now_tick));
-        let held_back: Vec<bool> = match group.moves.is_idle() && !group.loans.requests.has_guards()
-        {
-            true => Vec::new(),
-            false => batch::commands(args).map(is_held_back).collect(),
+        let may_overtake = header.has_pops && !request.waiters.is_empty();
+        let mut is_pop = false;
+        let is_held_back = |logged| {
+            let was_pop = std::mem::replace(&mut is_pop, Marker::read(logged) == Some(Marker::Pop));
+            batch::member_in(logged)
+                .map(Command::decode)
+                .is_some_and(|member| {
+                    was_pop && member.keys().any(|name| request.waiters.are_on(name))
+                        || must_wait(group, &member, now_tick)
+                })
         };
+        let held_back: Vec<bool> =
+            match may_overtake || !group.moves.is_idle() || group.loans.requests.has_guards() {
+                true => batch::commands(args).map(is_held_back).collect(),
+                false => Vec::new(),
+            };
         let batches = &mut self.groups[at].requests.batches;
         let entry = batches.open(now_tick);
         let Ok(()) = entry.push_command(|out| {
@@ -67,8 +76,8 @@ fn put(marker: Marker, out: &mut Vec<u8>) -> Result<(), Infallible> {
     Ok(())
 }
 
-fn must_wait(group: &Replica, member: &[u8], now_tick: u64) -> bool {
-    let (command, waiting) = (Command::decode(member), &group.loans.requests);
+fn must_wait(group: &Replica, command: &Command<'_>, now_tick: u64) -> bool {
+    let waiting = &group.loans.requests;
     let is_leaving = |name| {
         (group.summary()).is_some_and(|state| group.moves.holds_back(state.slot_of(name), now_tick))
     };

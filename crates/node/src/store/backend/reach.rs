@@ -57,7 +57,11 @@ pub(super) fn way_of(
         return way_of_burst(group, operation, request.home.is_some(), env.now_tick);
     }
     if let Some(header) = operation.batch() {
-        let has_level = |state: &Summary| state.level() >= header.level.into();
+        let is_planted = env
+            .config
+            .planted
+            .has(kvorum_front::bugs::BATCH_ABOVE_LEVEL);
+        let has_level = |state: &Summary| state.level() >= header.level.into() || is_planted;
         return match group.summary().is_some_and(has_level) {
             true => Ok(Way::Batch(header)),
             false => Err(Admission::error(NOT_UPGRADED)),

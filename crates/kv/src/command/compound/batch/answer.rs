@@ -33,7 +33,7 @@ pub enum Answer<'a> {
 
 /// Yields the result of each member that has had its turn.
 #[derive(Debug)]
-pub struct Answers<'a> {
+pub struct Results<'a> {
     /// True if a script has published, so that the whole answer had to wait for the other nodes.
     pub has_published: bool,
     rest: &'a [u8],
@@ -101,6 +101,12 @@ impl Writer {
         self.bytes.truncate(self.last);
     }
 
+    /// Returns true if the last reply is a null.
+    #[must_use]
+    pub fn ends_with_null(&self) -> bool {
+        matches!(&self.bytes[self.last + HEAD_BYTES..], b"_\r\n" | b"*-1\r\n")
+    }
+
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.len()
@@ -124,7 +130,7 @@ impl Writer {
     }
 }
 
-impl<'a> Answers<'a> {
+impl<'a> Results<'a> {
     /// Returns `None` if `reply` is an error.
     #[must_use]
     pub fn parse(reply: &'a [u8]) -> Option<Self> {
@@ -137,7 +143,7 @@ impl<'a> Answers<'a> {
     }
 }
 
-impl<'a> Iterator for Answers<'a> {
+impl<'a> Iterator for Results<'a> {
     type Item = Answer<'a>;
 
     #[inline]
@@ -176,9 +182,9 @@ mod tests {
         );
         let first = [Answer::Plain(b"+OK\r\n"), Answer::Stopped, Answer::Lost];
         for (reply, last) in [(whole, Answer::Stored(b"_\r\n")), (short, Answer::Lost)] {
-            let answers = Answers::parse(&reply).unwrap();
+            let answers = Results::parse(&reply).unwrap();
             assert!(answers.has_published && answers.eq(first.into_iter().chain([last])));
         }
-        assert!(Answers::parse(b"-ERR no\r\n").is_none());
+        assert!(Results::parse(b"-ERR no\r\n").is_none());
     }
 }

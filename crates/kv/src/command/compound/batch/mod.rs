@@ -63,6 +63,8 @@ pub enum Marker {
     Run(u16),
     /// Stands for a member that the primary has not admitted, and stops its run.
     Stop,
+    /// The next member is a blocking pop. If it finds nothing, it stops its run.
+    Pop,
     End,
 }
 
@@ -77,6 +79,8 @@ pub struct Header {
     pub needs_memory: bool,
     /// True if a member may use keys that it does not name, as a script does.
     pub finds_keys: bool,
+    /// True if a member is a blocking pop.
+    pub has_pops: bool,
     pub runs: u32,
     pub reads: u32,
     pub writes: u32,
@@ -103,6 +107,7 @@ impl Marker {
             Self::Run(members) => out.extend([1, members as u8, (members >> 8) as u8]),
             Self::Stop => out.push(2),
             Self::End => out.push(3),
+            Self::Pop => out.push(4),
         }
     }
 
@@ -115,6 +120,7 @@ impl Marker {
             [1, low, high] => Some(Self::Run(u16::from_le_bytes([low, high]))),
             [2] => Some(Self::Stop),
             [3] => Some(Self::End),
+            [4] => Some(Self::Pop),
             _ => None,
         }
     }
@@ -138,6 +144,7 @@ impl Header {
             level,
             needs_memory: flags & 1 != 0,
             finds_keys: flags & 2 != 0,
+            has_pops: flags & 4 != 0,
             runs: count()?,
             reads: count()?,
             writes: count()?,
@@ -146,7 +153,9 @@ impl Header {
 
     fn encode(&self) -> [u8; HEADER_BYTES] {
         let [low, high] = self.slot.get().to_le_bytes();
-        let flags = u8::from(self.needs_memory) | u8::from(self.finds_keys) << 1;
+        let flags = u8::from(self.needs_memory)
+            | u8::from(self.finds_keys) << 1
+            | u8::from(self.has_pops) << 2;
         let [runs, reads, writes] = [self.runs, self.reads, self.writes].map(u32::to_le_bytes);
         let words = [[low, high, self.level, flags], runs, reads, writes];
         words.as_flattened().try_into().expect("four words")
@@ -163,6 +172,7 @@ impl Builder {
                 level: LEVEL_MAX as u8,
                 needs_memory: false,
                 finds_keys: false,
+                has_pops: false,
                 runs: 0,
                 reads: 0,
                 writes: 0,
@@ -186,8 +196,13 @@ impl Builder {
             self.member.extend_from_slice(&FINDS_KEYS);
         }
         resolve(spec, args, &mut self.member)?;
-        put_block(&mut self.commands, &self.member);
         let header = &mut self.header;
+        if spec.is_blocking_pop() {
+            self.commands.push(MARK.len() as u8 + 1);
+            Marker::Pop.put(&mut self.commands);
+            header.has_pops = true;
+        }
+        put_block(&mut self.commands, &self.member);
         header.needs_memory |= spec.flags.has(Flags::DENYOOM);
         header.finds_keys |= role == Role::Finding;
         header.writes += u32::from(spec.is_write());
@@ -304,7 +319,13 @@ mod tests {
 
     #[test]
     fn markers_are_read_back_and_a_short_header_is_refused() {
-        for marker in [Marker::Begin, Marker::Run(2048), Marker::Stop, Marker::End] {
+        for marker in [
+            Marker::Begin,
+            Marker::Run(2048),
+            Marker::Stop,
+            Marker::Pop,
+            Marker::End,
+        ] {
             let mut bytes = Vec::new();
             marker.put(&mut bytes);
             assert_eq!(Marker::read(&bytes), Some(marker));
