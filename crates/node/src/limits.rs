@@ -190,6 +190,9 @@ pub const LOAN_RETRY_TICKS: u64 = 20;
 /// A shard keeps keys borrowed from another shard for this many idle ticks, if several requests used them.
 pub const KEPT_SHARED_TICKS: u64 = 2;
 
+/// After a burst has found the values of its hot keys too large to borrow, none asks for this many ticks.
+pub const LARGE_HOT_KEYS_TICKS: u64 = 1000;
+
 /// Ticks after their last use for which a shard keeps borrowed keys of [`KEPT_LARGE_BYTES`] or more.
 pub const KEPT_LARGE_TICKS: u64 = 20;
 

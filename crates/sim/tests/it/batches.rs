@@ -1,6 +1,13 @@
 //! A front end's clients share one batch of writes for each shard, and one round for their reads. Each rule
 //! has a scene that its bug spoils.
 
+use std::collections::BTreeSet;
+
+use kvorum_base::Planted;
+use kvorum_base::slot::slot_of;
+use kvorum_kv::batch::Builder;
+use kvorum_kv::burst::Role;
+use kvorum_resp::ArgsBuf;
 use kvorum_sim::bugs;
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::reply::Reply;
@@ -203,21 +210,249 @@ fn batches_begin_with_the_upgrade() {
 }
 
 #[test]
+#[should_panic(expected = "a batch at level 6")]
+fn a_batch_before_the_upgrade_would_crash_the_replicas() {
+    let options = Options {
+        upgrades: true,
+        planted: Planted::with(bugs::BATCH_ABOVE_LEVEL),
+        ..options(3)
+    };
+    Ring::run(options, async |ring| {
+        let [client] = clients(ring, 1).await;
+        ask(&client, "INCR c; INCR c").await
+    });
+}
+
+#[test]
 fn a_link_without_the_secret_sends_no_batch() {
-    Ring::run(options(3), async |ring| {
-        let link = ring.connect_at(Port::Cluster(1));
+    stage(3, bugs::UNTRUSTED_BATCH_LOGGED, ["1", "7"], async |ring| {
+        let [client] = clients(ring, 1).await;
+        let (mut batch, set) = (
+            Builder::new(slot_of(b"c")),
+            ArgsBuf::from_iter(["SET", "c", "7"]),
+        );
+        let spec = kvorum_kv::find(set.as_args()).unwrap();
+        batch.push(spec, set.as_args(), Role::Write).unwrap();
+        batch.end_run();
+        let link = ring.connect_at(Port::Cluster(2));
         tell(ring, &link, "KVORUM.LINK ROUTER").await;
-        let header = "\0\0\x07\0\x01\0\0\0\0\0\0\0\x01\0\0\0";
+        link.send(b"*5\r\n");
+        for arg in batch.into_request().as_args().iter() {
+            link.send(&[format!("${}\r\n", arg.len()).as_bytes(), arg, b"\r\n"].concat());
+        }
+        let (replies, value) = (outcome(ring, &link).await, ask(&client, "GET c").await);
+        let is_refused = replies.contains("has proved the cluster's secret");
+        assert_eq!(is_refused, value == "1", "{replies}");
+        value
+    });
+}
+
+#[test]
+fn a_stop_keeps_its_place_in_the_answer() {
+    stage(
+        3,
+        bugs::RECEIPT_LACKS_STOPS,
+        ["3 / 1", "1 / 2"],
+        async |ring| {
+            let [stopped, other] = clients(ring, 3).await;
+            let _writer = keep_c_lent(ring).await;
+            tell_together(ring, 3, [(&stopped, "INCR c"), (&other, "INCR {c}o")]).await;
+            ring.sent_within(50).await;
+            ring.enable(1, 2, true);
+            [outcome(ring, &stopped).await, outcome(ring, &other).await].join(" / ")
+        },
+    );
+}
+
+#[test]
+fn the_rest_of_a_run_waits_for_its_stopped_member() {
+    stage(3, bugs::RUN_IN_TWO_BATCHES, ["nil", "1"], async |ring| {
+        let [stopped, other] = clients(ring, 3).await;
+        let _writer = keep_c_lent(ring).await;
+        tell(ring, &stopped, "INCR c; INCR {c}n").await;
+        ring.sent_within(50).await;
+        let seen = ask(&other, "GET {c}n").await;
+        ring.enable(1, 2, true);
+        assert_eq!(outcome(ring, &stopped).await, "3 1");
+        seen
+    });
+}
+
+/// Node 3 has the primary's answer to a round, but has not read it, when a write commits without that node.
+#[test]
+fn no_client_joins_a_round_that_has_begun() {
+    stage(3, bugs::READ_JOINS_LATE, ["2", "1"], async |ring| {
+        let [early, late] = clients(ring, 3).await;
+        ring.host(2).pause();
+        tell(ring, &early, "GET c").await;
+        ring.host(3).pause();
+        ring.host(2).resume();
+        ring.sent_within(5).await;
+        ring.enable(2, 3, false);
+        assert_eq!(at_primary(ring, 2, "SET c 2").await, "OK");
+        tell(ring, &late, "GET c").await;
+        ring.host(3).resume();
+        ring.sent_within(5).await;
+        ring.enable(2, 3, true);
+        outcome(ring, &late).await
+    });
+}
+
+#[test]
+fn blocking_pops_that_find_elements_share_a_batch() {
+    Ring::run(options(3), async |ring| {
+        let [client] = clients(ring, 3).await;
+        let before = at_front(ring, 3, |of| of.sent);
+        let lines = "RPUSH {c}l a b c; BLPOP {c}l 0; BLMOVE {c}l {c}m LEFT LEFT 0; \
+                     BLMPOP 0 2 {c}no {c}l LEFT; ZADD {c}z 1 d; BZPOPMIN {c}z 0";
+        assert_eq!(ask(&client, lines).await, "3 {c}l a b {c}l c 1 {c}z d 1");
+        assert_eq!(at_front(ring, 3, |of| of.sent), before + 1);
+    });
+}
+
+#[test]
+fn a_blocking_pop_that_finds_nothing_holds_its_pipeline_up() {
+    for (pop, popped) in [("BLPOP {c}l 0", "{c}l b"), ("BRPOPLPUSH {c}l {c}m 0", "b")] {
+        stage(3, bugs::RUN_PASSES_POP, ["nil", "1"], async |ring| {
+            let [client, other] = clients(ring, 3).await;
+            let lines =
+                format!("INCR {{c}}m0; {pop}; INCR {{c}}n; MULTI; SELECT 1; EXEC; GET {{c}}n");
+            tell(ring, &client, &lines).await;
+            ring.sent_within(8_000).await;
+            let seen = ask(&other, "GET {c}n").await;
+            assert_eq!(ask(&other, "RPUSH {c}l b").await, "1");
+            let replies = outcome(ring, &client).await;
+            let is_served = replies == format!("1 {popped} 1 OK QUEUED OK nil");
+            assert_eq!(is_served, seen == "nil", "{replies}");
+            seen
+        });
+    }
+}
+
+#[test]
+fn nothing_runs_behind_the_blocking_pop_of_a_client_that_has_gone() {
+    for is_killed in [false, true] {
+        Ring::run(options(3), async |ring| {
+            let [client, other] = clients(ring, 3).await;
+            let id = ask(&client, "CLIENT ID").await;
+            tell(ring, &client, "BLPOP {c}l 0; INCR {c}n").await;
+            ring.sent_within(100).await;
+            assert_eq!(at_front(ring, 3, |of| of.stopped_runs), 1);
+            match is_killed {
+                true => assert_eq!(ask(&other, &format!("CLIENT KILL ID {id}")).await, "1"),
+                false => client.close(),
+            }
+            ring.sent_within(100).await;
+            assert_eq!(ask(&other, "RPUSH {c}l a").await, "1");
+            ring.sent_within(100).await;
+            assert_eq!(ask(&other, "LLEN {c}l; GET {c}n").await, "1 nil");
+        });
+    }
+}
+
+#[test]
+fn a_blocking_pop_does_not_overtake_a_blocked_client() {
+    stage(3, bugs::POP_PASSES_WAITER, ["{c}l a", ""], async |ring| {
+        let ([waiter], [eager]) = (clients(ring, 2).await, clients(ring, 3).await);
+        tell(ring, &waiter, "BLPOP {c}l 0").await;
+        tell(ring, &eager, "RPUSH {c}l a; BLPOP {c}l 1").await;
+        outcome(ring, &waiter).await
+    });
+}
+
+#[test]
+fn the_only_shard_counts_and_scans_in_a_read_batch() {
+    let options = Options {
+        shards: 1,
+        ..options(3)
+    };
+    Ring::run(options, async |ring| {
+        let [client] = clients(ring, 2).await;
+        let before = at_front(ring, 2, |of| of.sweeps);
+        let lines = "DBSIZE; SET d 1; DBSIZE; SCAN 0 MATCH d; SET e 1; DBSIZE";
+        assert_eq!(ask(&client, lines).await, "3 OK 4 0 d OK 5");
+        let drawn = BTreeSet::from_iter(
+            client
+                .ask(&["RANDOMKEY"; 200])
+                .await
+                .iter()
+                .map(Reply::args),
+        );
+        assert_eq!(Vec::from_iter(drawn), ["a", "b", "c", "d", "e"]);
+        assert_eq!(ask(&client, "SELECT 1").await, "OK");
+        assert_eq!(ask(&client, "SET f 1; DBSIZE; RANDOMKEY").await, "OK 1 f");
+        assert_eq!(at_front(ring, 2, |of| of.sweeps), before);
+    });
+}
+
+/// Runs twenty bursts of two transactions each, one after the other. Returns how many loans they took.
+async fn loans_of_bursts(ring: &Ring, commands: [&str; 2]) -> u64 {
+    let clients = [(); 2].map(|()| ring.connect(1));
+    let before = counted(ring, |of| of.loans);
+    for _ in 0..20 {
+        ring.host(1).pause();
+        for client in &clients {
+            client.tell(&["MULTI", commands[0], commands[1], "EXEC"]);
+        }
+        ring.sent_within(1).await;
+        ring.host(1).resume();
+        let mut replies = 0;
+        while replies < 4 {
+            ring.sent_within(1).await;
+            replies += clients[1].received().await.len();
+        }
+    }
+    counted(ring, |of| of.loans) - before
+}
+
+#[test]
+fn bursts_on_the_same_two_keys_keep_their_loan() {
+    Ring::run(options(3), async |ring| {
+        let [client] = clients(ring, 1).await;
+        let loans = loans_of_bursts(ring, ["INCR b", "INCR c"]).await;
+        assert!(loans <= 3, "{loans}");
+        assert_eq!(ask(&client, "GET b; GET c").await, "41 41");
+    });
+}
+
+#[test]
+fn bursts_on_the_same_large_values_leave_them_where_they_are() {
+    Ring::run(options(3), async |ring| {
+        let [client] = clients(ring, 1).await;
+        let fill = "SETRANGE b 3999999 x; SETRANGE c 3999999 x";
+        assert_eq!(ask(&client, fill).await, "4000000 4000000");
+        let loans = loans_of_bursts(ring, ["APPEND b x", "APPEND c x"]).await;
+        assert_eq!(loans, 20);
+        assert_eq!(ask(&client, "STRLEN b; STRLEN c").await, "4000040 4000040");
+    });
+}
+
+#[test]
+fn commands_behind_a_blocking_pop_have_the_permissions_and_the_latency_of_its_end() {
+    Ring::run(options(3), async |ring| {
+        let [client, admin] = clients(ring, 3).await;
+        assert_eq!(ask(&admin, "ACL SETUSER u on >word ~* +@all").await, "OK");
+        assert_eq!(ask(&client, "AUTH u word").await, "OK");
+        assert_eq!(
+            ask(&admin, "CONFIG SET slowlog-log-slower-than 2000000").await,
+            "OK"
+        );
         tell(
             ring,
-            &link,
-            &format!("KVORUM.LINK BATCH {header} \x03abc -"),
+            &client,
+            "BLPOP {c}l 0; INCR {c}n; EVAL return(redis.call('del','c')) 0",
         )
         .await;
-        let replies = outcome(ring, &link).await;
+        ring.sent_within(3_000).await;
+        assert_eq!(
+            ask(&admin, "ACL SETUSER u -del; RPUSH {c}l a").await,
+            "OK 1"
+        );
+        let replies = outcome(ring, &client).await;
         assert!(
-            replies.contains("has proved the cluster's secret"),
+            replies.starts_with("{c}l a 1 ") && replies.contains("'del'"),
             "{replies}"
         );
+        assert_eq!(ask(&admin, "GET c; SLOWLOG LEN").await, "1 0");
     });
 }

@@ -7,6 +7,11 @@
 //!
 //! A burst waits for all of its locks, instead of running up to the first. So it is a step like a
 //! transaction, with the same queue and the same undo.
+//!
+//! A trial costs its lender two entries for each burst. So a burst that has the same few keys as the last one
+//! borrows their values instead, and the home keeps them for the next. Large values stay with their lender.
+
+use std::sync::Arc;
 
 use kvorum_kv::Command;
 use kvorum_kv::loans::{LoanId, Wants};
@@ -15,7 +20,9 @@ use super::primary::Primary;
 use super::requests::{Obstacle, Request};
 use crate::config::Config;
 use crate::format::loans::Age;
-use crate::limits::{BURST_FINDINGS_MAX, BURST_TIMEOUT_DIVISOR, TRIAL_BYTES};
+use crate::limits::{
+    BURST_FINDINGS_MAX, BURST_TIMEOUT_DIVISOR, FEW_KEYS, LARGE_HOT_KEYS_TICKS, TRIAL_BYTES,
+};
 
 /// Returns how many ticks a burst of pipelined commands may wait for locked keys.
 pub(crate) fn timeout_ticks(config: &Config) -> u64 {
@@ -29,6 +36,28 @@ pub(super) struct Planned {
     pub(super) trials: Vec<LoanId>,
     /// The keys that `command` uses.
     pub(super) wants: Wants,
+}
+
+/// Recognizes bursts that use the same few keys one after the other.
+#[derive(Debug, Default)]
+pub(super) struct HotKeys {
+    of_last_burst: Option<Arc<Wants>>,
+    /// No keys count as hot before this tick, since some have turned out to be large.
+    large_until_tick: u64,
+}
+
+impl HotKeys {
+    pub(super) fn are(&self, wants: &Arc<Wants>, now_tick: u64) -> bool {
+        self.large_until_tick <= now_tick && self.of_last_burst.as_ref() == Some(wants)
+    }
+
+    pub(super) fn burst_ran(&mut self, wants: &Arc<Wants>) {
+        self.of_last_burst = (wants.keys.len() <= FEW_KEYS).then(|| Arc::clone(wants));
+    }
+
+    pub(super) fn found_large(&mut self, now_tick: u64) {
+        self.large_until_tick = now_tick + LARGE_HOT_KEYS_TICKS;
+    }
 }
 
 impl Primary<'_> {

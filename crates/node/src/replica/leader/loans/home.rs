@@ -60,7 +60,7 @@ pub(super) struct Loan {
     recalled: Option<Age>,
     /// The lock priority of the oldest local request that needs these keys, when last checked.
     needed_by: Option<Age>,
-    /// The lock priority of the request that borrowed the keys. `is_shared` is set if another used them too.
+    /// The lock priority of the request that borrowed the keys. `is_shared` is set if another needs them too.
     made_for: Age,
     is_shared: bool,
     /// At [`Stage::Offered`]: the log position at which the owning shard locked the keys, and the data it
@@ -168,9 +168,10 @@ impl Home {
         }
     }
 
-    pub(super) fn used(&mut self, id: LoanId, age: Age, now_tick: u64) {
+    pub(super) fn used(&mut self, id: LoanId, age: Age, is_hot: bool, now_tick: u64) {
         if let Some(loan) = self.loans.get_mut(&id) {
-            (loan.is_shared, loan.used_tick) = (loan.is_shared || loan.made_for != age, now_tick);
+            loan.is_shared |= is_hot || loan.made_for != age;
+            loan.used_tick = now_tick;
         }
     }
 

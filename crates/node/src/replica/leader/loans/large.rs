@@ -55,6 +55,12 @@ impl Primary<'_> {
             .flat_map(|loan| &loan.large);
         let large = named.filter(|(name, _)| request.wants.keys.get(name) == Some(&true));
         let (largest, bytes) = large.clone().max_by_key(|(_, bytes)| *bytes)?;
+        if std::mem::take(&mut request.has_hot_keys) {
+            // The next pass asks for trials.
+            self.work.hot_keys.found_large(self.env.now_tick);
+            (request.loans, self.work.needs_pass) = (Vec::new(), true);
+            return None;
+        }
         let command = Command::decode(&request.command);
         let may_move = matches!(request.to.origin, Origin::SubRequest | Origin::NumberedLink)
             && !matches!(command.spec().keys, Keys::Wrapped { .. });

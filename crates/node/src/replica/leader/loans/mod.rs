@@ -94,6 +94,7 @@ pub(crate) struct LoanDriver {
     inherited: (Index, BatchNumber),
     /// True if something has changed, so that the queue of lock waiters must be scanned again.
     needs_pass: bool,
+    hot_keys: bursts::HotKeys,
     checked_tick: u64,
 }
 

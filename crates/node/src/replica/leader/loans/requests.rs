@@ -101,6 +101,8 @@ pub(super) struct Request {
     /// The number of runs that were rolled back because they discovered new keys.
     pub(super) findings: u32,
     is_burst: bool,
+    /// True if this burst borrows its keys' values instead of asking for trials, since the keys are hot.
+    pub(super) has_hot_keys: bool,
     planned: Option<Planned>,
     fixed: Option<Fixed>,
     /// The ids of the locks by which the request borrows other shards' keys. Stale once any is released.
@@ -147,6 +149,7 @@ impl Request {
             wants: Arc::new(decoded.wants()),
             finds_keys: decoded.finds_keys(),
             is_burst: decoded.is_burst(),
+            has_hot_keys: false,
             planned: None,
             id,
             to: ReplyTo { is_read, ..to },
@@ -479,7 +482,10 @@ impl Primary<'_> {
             }
             request.planned = None;
             if request.is_burst && !request.finds_keys && request.trips.is_empty() {
-                request.planned = self.plan_burst(request, age)?;
+                request.has_hot_keys = self.work.hot_keys.are(&request.wants, self.env.now_tick);
+                if !request.has_hot_keys {
+                    request.planned = self.plan_burst(request, age)?;
+                }
             }
             request.loans = self.loans_for(request, age)?;
         }
@@ -589,10 +595,12 @@ impl Primary<'_> {
             let parcel_bytes = loans.map(|loan| loan.parcel_bytes).sum();
             fixed = Some(request.trips.begin_run(parcel_bytes));
         }
-        request
-            .loans
-            .iter()
-            .for_each(|id| self.work.home.used(*id, age, self.env.now_tick));
+        for id in &request.loans {
+            (self.work.home).used(*id, age, request.has_hot_keys, self.env.now_tick);
+        }
+        if request.is_burst && request.reach == Reach::Cluster {
+            self.work.hot_keys.burst_ran(&request.wants);
+        }
         let batch = self.log(request.to, |out| {
             request.id.iter().for_each(|id| id.put(out));
             match request.reach {
