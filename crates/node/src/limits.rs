@@ -190,8 +190,8 @@ pub const LOAN_RETRY_TICKS: u64 = 20;
 /// A shard keeps keys borrowed from another shard for this many idle ticks, if several requests used them.
 pub const KEPT_SHARED_TICKS: u64 = 2;
 
-/// After a burst has found the values of its hot keys too large to borrow, none asks for this many ticks.
-pub const LARGE_HOT_KEYS_TICKS: u64 = 1000;
+/// After borrowing a burst's hot keys did not pay, no burst tries that for this many ticks.
+pub const HOT_KEYS_PAUSE_TICKS: u64 = 300;
 
 /// Ticks after their last use for which a shard keeps borrowed keys of [`KEPT_LARGE_BYTES`] or more.
 pub const KEPT_LARGE_TICKS: u64 = 20;

@@ -9,7 +9,8 @@
 //! transaction, with the same queue and the same undo.
 //!
 //! A trial costs its lender two entries for each burst. So a burst that has the same few keys as the last one
-//! borrows their values instead, and the home keeps them for the next. Large values stay with their lender.
+//! borrows their values instead, and the home keeps them for the next. If that does not pay, because the
+//! values are large or have to go back each time, trials take over for a while.
 
 use std::sync::Arc;
 
@@ -21,7 +22,8 @@ use super::requests::{Obstacle, Request};
 use crate::config::Config;
 use crate::format::loans::Age;
 use crate::limits::{
-    BURST_FINDINGS_MAX, BURST_TIMEOUT_DIVISOR, FEW_KEYS, LARGE_HOT_KEYS_TICKS, TRIAL_BYTES,
+    BURST_FINDINGS_MAX, BURST_TIMEOUT_DIVISOR, FEW_KEYS, HOT_KEYS_PAUSE_TICKS, KEPT_LARGE_BYTES,
+    TRIAL_BYTES,
 };
 
 /// Returns how many ticks a burst of pipelined commands may wait for locked keys.
@@ -42,21 +44,33 @@ pub(super) struct Planned {
 #[derive(Debug, Default)]
 pub(super) struct HotKeys {
     of_last_burst: Option<Arc<Wants>>,
-    /// No keys count as hot before this tick, since some have turned out to be large.
-    large_until_tick: u64,
+    /// True if the last burst had hot keys, and found no open loan for them.
+    has_missed: bool,
+    /// No keys count as hot before this tick.
+    paused_until_tick: u64,
 }
 
 impl HotKeys {
     pub(super) fn are(&self, wants: &Arc<Wants>, now_tick: u64) -> bool {
-        self.large_until_tick <= now_tick && self.of_last_burst.as_ref() == Some(wants)
+        self.paused_until_tick <= now_tick && self.of_last_burst.as_ref() == Some(wants)
     }
 
-    pub(super) fn burst_ran(&mut self, wants: &Arc<Wants>) {
+    /// Notes a burst that runs now. `missed_bytes` is the size of its hot keys, if it had to borrow them anew.
+    pub(super) fn burst_ran(
+        &mut self,
+        wants: &Arc<Wants>,
+        missed_bytes: Option<u64>,
+        now_tick: u64,
+    ) {
+        if missed_bytes.is_some_and(|bytes| self.has_missed || bytes >= KEPT_LARGE_BYTES) {
+            self.pause(now_tick);
+        }
+        self.has_missed = missed_bytes.is_some();
         self.of_last_burst = (wants.keys.len() <= FEW_KEYS).then(|| Arc::clone(wants));
     }
 
-    pub(super) fn found_large(&mut self, now_tick: u64) {
-        self.large_until_tick = now_tick + LARGE_HOT_KEYS_TICKS;
+    pub(super) fn pause(&mut self, now_tick: u64) {
+        self.paused_until_tick = now_tick + HOT_KEYS_PAUSE_TICKS;
     }
 }
 
@@ -100,5 +114,25 @@ impl Primary<'_> {
     pub(super) fn is_wasteful(&self, burst: &Request) -> bool {
         burst.findings.max(burst.trips.runs() as u32) > BURST_FINDINGS_MAX
             || burst.travelling_bytes >= self.scaled(TRIAL_BYTES)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_stay_hot_while_borrowing_them_pays() {
+        let wants = Arc::new(Wants::default());
+        let is_hot_after = |missed: &[Option<u64>], tick| {
+            let mut hot = HotKeys::default();
+            (missed.iter()).for_each(|bytes| hot.burst_ran(&wants, *bytes, 0));
+            hot.are(&wants, tick)
+        };
+        assert!(!is_hot_after(&[], 0));
+        assert!(is_hot_after(&[None, Some(9), None, Some(9)], 0));
+        assert!(!is_hot_after(&[None, Some(9), Some(9)], 0));
+        assert!(!is_hot_after(&[None, Some(KEPT_LARGE_BYTES)], 0));
+        assert!(is_hot_after(&[Some(9), Some(9)], HOT_KEYS_PAUSE_TICKS));
     }
 }

@@ -175,6 +175,13 @@ impl Home {
         }
     }
 
+    /// Returns the size of those of these loans that were made for the request `age`, if there are any.
+    pub(super) fn bytes_borrowed_for(&self, ids: &[LoanId], age: Age) -> Option<u64> {
+        let own = (ids.iter().filter_map(|id| self.loan(*id))).filter(|loan| loan.made_for == age);
+        own.map(|loan| loan.parcel_bytes)
+            .reduce(u64::saturating_add)
+    }
+
     pub(super) fn refused(&mut self, id: LoanId, stage: Stage) {
         if let Some(loan) = self.unanswered(id) {
             loan.stage = stage;

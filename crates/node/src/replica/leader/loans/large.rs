@@ -57,7 +57,7 @@ impl Primary<'_> {
         let (largest, bytes) = large.clone().max_by_key(|(_, bytes)| *bytes)?;
         if std::mem::take(&mut request.has_hot_keys) {
             // The next pass asks for trials.
-            self.work.hot_keys.found_large(self.env.now_tick);
+            self.work.hot_keys.pause(self.env.now_tick);
             (request.loans, self.work.needs_pass) = (Vec::new(), true);
             return None;
         }

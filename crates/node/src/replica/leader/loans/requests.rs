@@ -599,7 +599,9 @@ impl Primary<'_> {
             (self.work.home).used(*id, age, request.has_hot_keys, self.env.now_tick);
         }
         if request.is_burst && request.reach == Reach::Cluster {
-            self.work.hot_keys.burst_ran(&request.wants);
+            let missed = (self.work.home.bytes_borrowed_for(&request.loans, age))
+                .filter(|_| request.has_hot_keys);
+            (self.work.hot_keys).burst_ran(&request.wants, missed, self.env.now_tick);
         }
         let batch = self.log(request.to, |out| {
             request.id.iter().for_each(|id| id.put(out));
