@@ -20,6 +20,9 @@
 //! them carried ([`Log::carry`]): their whole live state is rewritten in one record, which depends on no
 //! older segment.
 //!
+//! Each start opens a new segment, however empty the last one is. So the groups that pin the segments of
+//! earlier runs are named too, whatever the log's size.
+//!
 //! # A full disk
 //!
 //! One segment is allocated ahead, so a full disk shows when a segment is created. Then there is
@@ -150,6 +153,8 @@ pub struct Log {
     pub(super) segments: VecDeque<SegmentId>,
     pub(super) current: Option<Current>,
     pub(super) next_segment: SegmentId,
+    /// The first segment that was opened since the node started.
+    first_of_run: SegmentId,
     pub(super) ahead: Ahead,
     /// True if the disk was too full for the last requested segment, and none has been created since.
     pub(super) refused: bool,
@@ -202,6 +207,7 @@ impl Log {
             segments: resume.segments.into(),
             current: None,
             next_segment: resume.next_segment,
+            first_of_run: resume.next_segment,
             ahead: Ahead::Wanted,
             refused: false,
             is_tight: false,
@@ -357,14 +363,23 @@ impl Log {
         self.options.segment_bytes as usize / 8
     }
 
-    /// Returns the groups whose entries pin the oldest segment, if the log is above its target size or the
-    /// disk is full. Each should copy its entries forward ([`Self::carry`]) or take a snapshot. Groups that
-    /// have already queued either are left out. The list is empty while a new segment is being created, since
-    /// it is not known yet whether a copy will fit.
+    /// Returns whether earlier runs have left several segments, whose live entries would fill little of one.
+    pub(crate) fn has_leftovers(&self) -> bool {
+        let live = (self.mirror.groups.values()).map(|mirror| mirror.bytes_since_snapshot());
+        self.started
+            && (self.segments.get(1)).is_some_and(|second| *second < self.first_of_run)
+            && live.sum::<u64>() < u64::from(self.options.segment_bytes) / 4
+    }
+
+    /// Returns the groups whose entries pin the oldest segment, if the log is above its target size or has
+    /// leftovers, or the disk is full. Each should copy its entries forward ([`Self::carry`]) or take a
+    /// snapshot. Groups that have already queued either are left out. Size does not count while a new segment
+    /// is being created, since it is not known yet whether a copy will fit.
     #[must_use]
     pub fn blockers(&self) -> Vec<Blocker> {
         let above = (self.is_tight || self.bytes() > self.options.target_bytes)
-            && self.ahead == Ahead::Ready;
+            && self.ahead == Ahead::Ready
+            || self.has_leftovers();
         let oldest = match self.segments.front() {
             Some(oldest) if (above || self.refused) && self.segments.len() > 1 => *oldest,
             _ => return Vec::new(),

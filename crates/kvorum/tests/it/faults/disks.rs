@@ -85,6 +85,21 @@ fn slow_disks_make_slow_writes_and_nothing_else() {
     wait_for_one_state(&nodes);
 }
 
+#[test]
+fn quick_restarts_leave_no_trail_of_segments() {
+    let dir = TempDir::new();
+    let mut node = cluster(&dir, 1).remove(0);
+    for count in 1..=25 {
+        let key = format!("key-{count}");
+        assert_eq!(eventually_idempotent(node.port, &["SET", &key, "1"]), ok());
+        node.restart();
+        node.wait_until_ready();
+    }
+    assert_eq!(ask(node.port, &["DBSIZE"]).unwrap(), Reply::Integer(25));
+    let files = std::fs::read_dir(node.dir.join("lane-0")).unwrap().count();
+    assert!(files <= 10, "{files} files");
+}
+
 fn wait_until_full(node: &Node) {
     wait_for("the status to say that the disk is full", || {
         node.status()?.status.filter(|status| status.disk_full)

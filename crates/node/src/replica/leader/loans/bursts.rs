@@ -55,7 +55,7 @@ impl HotKeys {
         self.paused_until_tick <= now_tick && self.of_last_burst.as_ref() == Some(wants)
     }
 
-    /// Notes a burst that runs now. `missed_bytes` is the size of its hot keys, if it had to borrow them anew.
+    /// Notes a burst that runs. `missed_bytes` is the size of its hot keys, if it had to borrow them anew.
     pub(super) fn burst_ran(
         &mut self,
         wants: &Arc<Wants>,
