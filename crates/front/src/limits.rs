@@ -28,8 +28,12 @@ pub const CLIENT_REQUESTS_MAX: u32 = 4096;
 pub const CLIENT_REQUEST_BYTES_MAX: usize = 4 << 20;
 
 /// The most bytes of one client's unanswered requests while the total of all clients exceeds
-/// [`crate::Config::buffer_bytes`].
+/// [`crate::Config::buffer_bytes`]. Very many clients get less: an equal share of that total.
 pub(crate) const RATIONED_BYTES_MAX: usize = 32 << 10;
+
+/// The memory of a queued command beside its arguments: its place in the queue, the place of its reply, and
+/// the allocator's rounding. For a GET that is most of it.
+pub(crate) const MEMBER_OVERHEAD_BYTES: usize = 256;
 
 /// The most bytes of unparsed input that one client may have buffered behind its unanswered requests. Beyond
 /// it its connection is not read.

@@ -20,7 +20,7 @@ use crate::backend::local::PendingRequests;
 use crate::event::PortMode;
 use crate::limits::{
     CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX, LISTENER_BYTES_MAX,
-    OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, RATIONED_BYTES_MAX,
+    OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE,
 };
 use crate::receipt::ReceiptId;
 use crate::request::{Origin, RequestId};
@@ -98,9 +98,9 @@ pub(crate) struct Client {
 
     /// The bytes of the client's queued commands and sub-requests.
     pub(crate) request_bytes: usize,
-    /// True if this client's unanswered requests get only a small quota of bytes, since those of all clients
-    /// together exceeded [`crate::Config::buffer_bytes`].
-    pub(crate) is_rationed: bool,
+    /// The small quota of bytes for this client's unanswered requests, if those of all clients together
+    /// exceeded [`crate::Config::buffer_bytes`].
+    pub(crate) ration_bytes: Option<usize>,
     /// True if the client's unfinished request is large, and waits for a [permit](super::large).
     pub(super) awaits_permit: bool,
     pub(crate) backlog: Backlog,
@@ -164,12 +164,7 @@ impl Client {
     fn has_enough_requests(&self) -> bool {
         self.profile.mode == PortMode::Redis
             && (self.connection.outstanding() >= CLIENT_REQUESTS_MAX
-                || self.request_bytes
-                    >= if self.is_rationed {
-                        RATIONED_BYTES_MAX
-                    } else {
-                        CLIENT_REQUEST_BYTES_MAX
-                    })
+                || self.request_bytes >= self.ration_bytes.unwrap_or(CLIENT_REQUEST_BYTES_MAX))
     }
 
     /// Returns true if the client has exceeded its output limit, and is closed after this loop iteration. It

@@ -12,7 +12,7 @@ use crate::backend::remote::texts::{self, SHORT};
 use crate::connection::held::Held;
 use crate::connection::permission::{is_http, proves_secret};
 use crate::event::PortMode;
-use crate::limits::LARGE_REQUEST_BYTES;
+use crate::limits::{LARGE_REQUEST_BYTES, RATIONED_BYTES_MAX};
 use crate::local_reads::prefetch_next;
 use crate::pubsub::listeners;
 use crate::receipt::ReceiptId;
@@ -57,8 +57,9 @@ impl Front {
         groups: &mut dyn Groups,
     ) -> &'a [u8] {
         let bytes = self.pipelines.all_bytes(&self.cx);
-        let bytes_max = self.cx.env.config.buffer_bytes;
-        self.cx.clients[conn].is_rationed = bytes_max.is_some_and(|most| bytes > most);
+        let exceeded = self.cx.env.config.buffer_bytes.filter(|most| bytes > *most);
+        let share = exceeded.map(|most| most / self.cx.clients.count as usize);
+        self.cx.clients[conn].ration_bytes = share.map(|share| share.clamp(1, RATIONED_BYTES_MAX));
         let limits = self.cx.clients[conn].input_limits(&self.cx.env);
         let (mut scratch, mut prefetched) = (std::mem::take(&mut self.scratch), 0usize);
         while !data.is_empty() {

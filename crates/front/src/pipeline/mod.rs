@@ -127,7 +127,7 @@ impl Pipelines {
             deadline_tick,
         };
         let client = &mut cx.clients[request_id.conn];
-        client.request_bytes += member.args.memory_bytes();
+        client.request_bytes += member.memory_bytes();
         self.queues
             .push(scope, member, client.connection.version(request_id.seq));
         Ok(())
@@ -347,7 +347,7 @@ impl Pipelines {
     fn release(&mut self, cx: &mut Context, member: &Member) {
         self.queues.release(member);
         if let Some(client) = cx.clients.get_mut(member.request_id.conn) {
-            client.request_bytes -= member.args.memory_bytes();
+            client.request_bytes -= member.memory_bytes();
         }
     }
 

@@ -9,7 +9,9 @@ use kvorum_resp::{Args, ArgsBuf, Reason, Version};
 use super::speculation::Eligibility;
 use crate::backend::Shard;
 use crate::event::PortMode;
-use crate::limits::{ARG_COST, BURST_GROWTH, BURST_MEMBERS_MAX, MAIN_QUEUE_GUESTS_MAX};
+use crate::limits::{
+    ARG_COST, BURST_GROWTH, BURST_MEMBERS_MAX, MAIN_QUEUE_GUESTS_MAX, MEMBER_OVERHEAD_BYTES,
+};
 use crate::request::{Call, RequestId};
 
 #[derive(Debug)]
@@ -46,6 +48,10 @@ impl Member {
     /// Returns the first key. A script without keys gets the empty key, so it runs in slot 0.
     pub(crate) fn first_key(&self) -> &[u8] {
         self.keys().next().unwrap_or_default()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.args.memory_bytes() + MEMBER_OVERHEAD_BYTES
     }
 
     pub(super) fn cost(&self) -> usize {

@@ -123,7 +123,7 @@ impl Queues {
 
     pub(super) fn push(&mut self, scope: Scope, member: Member, version: Version) {
         let id = (member.request_id.conn, scope);
-        self.bytes += member.args.memory_bytes();
+        self.bytes += member.memory_bytes();
         if self.places.len() <= index_of(id.0) {
             self.places.resize_with(index_of(id.0) + 1, Place::default);
         }
@@ -141,7 +141,7 @@ impl Queues {
     }
 
     pub(super) fn release(&mut self, member: &Member) {
-        self.bytes -= member.args.memory_bytes();
+        self.bytes -= member.memory_bytes();
     }
 
     /// Returns a copy of a command's arguments.

@@ -6,9 +6,12 @@ use std::process::Command;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use super::control_groups::ControlGroups;
 use crate::clients::libraries::run;
 use crate::support::nodes::{Node, cluster, cluster_with, primary};
-use crate::support::process::{BUILT, TempDir, resident_bytes, wait_for};
+use crate::support::process::{
+    BUILT, TIMEOUT, TempDir, free_port, resident_bytes, succeeds, wait_for,
+};
 use crate::support::resp::{Client, Reply, bulk, ok, request};
 use crate::topology::moves::wait_until_settled;
 
@@ -71,6 +74,33 @@ fn five_thousand_clients_at_once_are_all_served() {
         }
     }
     assert_eq!(connected(&mut clients[0]), Some(CLIENTS));
+}
+
+#[test]
+#[ignore = "needs root, to make control groups, and a hard limit of 11,000 open files"]
+fn thousands_of_pipelines_of_tiny_reads_fit_a_small_node() {
+    let (dir, groups) = (TempDir::new(), ControlGroups::new());
+    assert!(may_open(2 * (CLIENTS as u64 + BESIDE)), "raise ulimit -Hn");
+    let program = groups.program(&dir, 384);
+    let node = Node::start_binary(
+        program.as_ref(),
+        dir.path().join("node"),
+        free_port(1),
+        &[],
+        &[],
+    );
+    succeeds(&["ctl", "init", "--shards", "3", "--nodes", &node.http()]);
+    node.wait_until_ready();
+    let connect = |_| Client::connect_with_timeout(node.redis_port(), 10 * TIMEOUT).unwrap();
+    let mut clients = Vec::from_iter((0..CLIENTS).map(connect));
+    let pipeline = Vec::from_iter((0..1000).flat_map(|at| request(&["GET", &format!("k{at}")])));
+    // The node finds all of them waiting.
+    node.signal("-STOP");
+    (clients.iter_mut()).for_each(|client| client.send_bytes(&pipeline).unwrap());
+    node.signal("-CONT");
+    for client in &mut clients {
+        (0..1000).for_each(|_| assert_eq!(client.reply().unwrap(), Reply::Bulk(None)));
+    }
 }
 
 /// How many clients a node has, by its own word.
