@@ -4,6 +4,7 @@
 //! those of its own data. One-Redis clients get the totals of all nodes ([`crate::fanout`]).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use kvorum_base::ConnId;
 use kvorum_kv::REDIS_VERSION;
@@ -71,8 +72,7 @@ impl Nodes<'_> {
             "Memory" => {
                 // Parsers want these fields, also from a router that reaches no node.
                 let unknown = || {
-                    "used_memory:0\nused_memory_human:0B\nmaxmemory:0\nmaxmemory_human:0B"
-                        .to_owned()
+                    "used_memory:0\nused_memory_human:0B\nmaxmemory:0\nmaxmemory_human:0B".into()
                 };
                 let node = self.fullest().unwrap_or_else(unknown);
                 let policy = field(&node, "maxmemory_policy").unwrap_or("noeviction");
@@ -145,15 +145,19 @@ impl Nodes<'_> {
     }
 
     /// Returns this section of INFO from each node that has answered, and from this one.
-    fn all(&self, section: &str) -> Vec<String> {
+    fn all(&self, section: &str) -> Vec<Arc<str>> {
         let findings = self.fanout.findings(self.conn);
         let mut all = findings.map_or(Vec::new(), |found| found.infos.clone());
-        all.extend(Some(self.own(section)).filter(|own| !own.is_empty()));
+        all.extend(
+            Some(self.own(section))
+                .filter(|own| !own.is_empty())
+                .map(Arc::from),
+        );
         all
     }
 
     /// Returns the INFO of the node that uses the largest share of its memory limit.
-    pub(super) fn fullest(&self) -> Option<String> {
+    pub(super) fn fullest(&self) -> Option<Arc<str>> {
         self.all("Memory").into_iter().max_by_key(|node| {
             let (used, limit) = (number(node, "used_memory"), number(node, "maxmemory"));
             // Add 1 to `used`, so that among empty nodes the one with the lowest limit counts as fullest.

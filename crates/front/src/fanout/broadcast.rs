@@ -9,6 +9,7 @@
 //! An unreachable node is left out: an operator who checks on the cluster must get an answer.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use kvorum_base::{ConnId, Slot};
 use kvorum_kv::command::table;
@@ -75,7 +76,7 @@ pub(crate) struct Findings {
     /// How many keys each database has, if all slots were counted.
     pub(crate) keys: Option<BTreeMap<i64, i64>>,
     /// The `INFO` text from each other node that has answered.
-    pub(crate) infos: Vec<String>,
+    pub(crate) infos: Vec<Arc<str>>,
     /// For each command such as CLIENT LIST, the results of the other processes that have answered.
     rows: BTreeMap<Argv, Rows>,
 }
@@ -217,9 +218,16 @@ impl Fanout {
         if call.args.len() > 1 && call.spec.script.is_some_and(is_known) {
             return true;
         }
-        let needs = needs_of(&mut cx.clients[conn], call, scripts);
+        let mut needs = needs_of(&mut cx.clients[conn], call, scripts);
         if needs == Needs::default() || cx.clients.after_earlier(call.request_id).is_err() {
             return needs == Needs::default();
+        }
+        if call.spec.is(NodeCommand::Info) {
+            if (self.shared_info.asker).is_some_and(|asker| self.awaits_answers(asker)) {
+                self.shared_info.wait(call.request_id, needs.keys);
+                return false;
+            }
+            needs.keys |= self.shared_info.begin(call.request_id);
         }
         let last_tick = cx.env.now_tick + BROADCAST_TICKS_MAX;
         let call = call.until(call.deadline_tick.min(last_tick));
@@ -378,7 +386,7 @@ impl Fanout {
                     node.baseline = node.last;
                 }
                 return self.found(cx, sub_request.request_id, |findings| {
-                    findings.infos.push(text.into_owned());
+                    findings.infos.push(text.into());
                 });
             }
         } else {
@@ -402,7 +410,28 @@ impl Fanout {
             note(findings);
             findings.awaited -= 1;
             cx.clients.resumed.insert(request_id.conn);
+            let is_asker =
+                |asker: RequestId| (asker.conn, asker.seq) == (request_id.conn, findings.seq);
+            if findings.awaited == 0 && self.shared_info.asker.is_some_and(is_asker) {
+                self.share_info(cx, request_id.conn);
+            }
         }
+    }
+
+    /// Copies the answers to a client's INFO for the other clients that have waited for them.
+    fn share_info(&mut self, cx: &mut Context, asker: ConnId) {
+        let Findings { keys, infos, .. } = &self.findings[&asker];
+        let (keys, infos) = (keys.clone(), infos.clone());
+        for (conn, seq) in self.shared_info.end() {
+            self.findings.entry(conn).or_insert_with(|| Findings {
+                seq,
+                keys: keys.clone(),
+                infos: infos.clone(),
+                ..Findings::default()
+            });
+            cx.clients.resumed.insert(conn);
+        }
+        cx.clients.resumed.extend(self.shared_info.next_asker());
     }
 }
 

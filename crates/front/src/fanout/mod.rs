@@ -3,7 +3,7 @@
 //! - [`gather`]: keys of several slots; [`sweeps`] and [`flush`]: all keys;
 //! - [`in_order`]: a range of ordered keys;
 //! - [`broadcast`]: queries to all nodes; [`rows`]: queries about the clients of all nodes and routers;
-//! - [`roll_call`]: which of them a pause has not reached;
+//! - [`roll_call`]: which of them a pause has not reached; [`shared_info`]: one query for many INFOs;
 //! - [`copies`]: how many disks have the logs of all shards.
 
 mod broadcast;
@@ -13,6 +13,7 @@ pub(crate) mod gather;
 mod in_order;
 pub(crate) mod roll_call;
 pub(crate) mod rows;
+mod shared_info;
 pub(crate) mod sweeps;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ pub(crate) struct Fanout {
     in_order: BTreeMap<ConnId, InOrder>,
     /// For each client with a command such as INFO that needs data from all nodes: their answers so far.
     findings: BTreeMap<ConnId, Findings>,
+    shared_info: shared_info::SharedInfo,
     relays: rows::Relays,
     copies: BTreeMap<ConnId, copies::Copies>,
     totals: Totals,
@@ -57,5 +59,6 @@ impl Fanout {
 
     pub(crate) fn closed(&mut self, conn: ConnId) {
         self.findings.remove(&conn);
+        self.shared_info.closed(conn);
     }
 }

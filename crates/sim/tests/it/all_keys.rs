@@ -319,6 +319,33 @@ fn info_and_scan_pause_nothing() {
 }
 
 #[test]
+fn clients_share_the_queries_of_info_and_see_their_own_writes() {
+    for asker_leaves in [false, true] {
+        Ring::run(options(3), async |ring| {
+            let (asker, writer) = (ring.connect(1), ring.connect(1));
+            let others = [(); 50].map(|()| ring.connect(1));
+            let sweeps = || (ring.host(1)).with_node(|node| node.status().front.counters.sweeps);
+            assert_eq!(ask(&writer, "SET b 1").await, "OK");
+            let before = sweeps().unwrap();
+            ring.stall_requests(2, 200);
+            tell(ring, &asker, "INFO").await;
+            assert_eq!(ask(&writer, "SET {b}2 1").await, "OK");
+            others[0].tell(&["INFO memory"]);
+            others[1..].iter().for_each(|other| other.tell(&["INFO"]));
+            if asker_leaves {
+                asker.close();
+            }
+            assert!(!outcome(ring, &others[0]).await.contains("db0"));
+            for other in &others[1..] {
+                let info = other.received().await[0].args();
+                assert!(info.contains("db0:keys=2,"), "{info}");
+            }
+            assert!(sweeps().unwrap() - before <= 3);
+        });
+    }
+}
+
+#[test]
 fn no_shard_pauses_for_long_while_another_is_slow() {
     Ring::run(options(3), async |ring| {
         let (client, writer) = (ring.connect_router(), ring.connect_at(Port::Cluster(1)));
