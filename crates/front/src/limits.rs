@@ -348,6 +348,19 @@ pub(crate) const EPOCH_PAUSE_TICKS_MAX: u64 = 1_000;
 /// with more keys than this are also ignored when finding slots that are often used together.
 pub(crate) const SHARED_KEYS_MAX: usize = 32;
 
+/// So many writes over the same shards may always be in flight outside shared bursts.
+pub(crate) const LONE_REQUESTS_MIN: usize = 2;
+
+/// They have no limit if the round trip to some node takes this many microseconds. A write needs four, which
+/// must fit into [`BURST_WINDOW_TICKS`].
+pub(crate) const LONE_LINK_US_MAX: u64 = 30_000;
+
+/// The shards of such a write are those of its first so many keys.
+pub(crate) const LONE_KEYS_SEEN: usize = 256;
+
+/// Such a write shows that its shards make progress, if it ends within the request timeout divided by this.
+pub(crate) const LONE_TIMEOUT_DIVISOR: u64 = 5;
+
 /// A node counts as far away if a round trip to it takes this many microseconds. With such a node, a front
 /// end does not have its cross-shard batches merged with those of other front ends. Merged batches run one at
 /// a time, which is slow over long distances.
@@ -360,11 +373,11 @@ pub(crate) const FAR_PROBES: u32 = 20;
 /// Ticks between two PINGs that measure whether a node is near or far away.
 pub(crate) const PROBE_TICKS: u64 = 5;
 
-/// Scripts count as contended if several clients use over 1/N of their recent keys (N is this number).
-pub(crate) const CONTENDED_SHARE_DIVISOR: usize = 16;
+/// Scripts count as contended if several clients use the same key in over 1/N of them (N is this number).
+pub(crate) const CONTENDED_SHARE_DIVISOR: usize = 8;
 
-/// The number of recently used keys that are examined to decide whether clients' scripts contend for keys.
-pub(crate) const CONTENDED_KEYS_SEEN: usize = 64;
+/// The number of recent scripts that are examined to decide whether clients contend for keys.
+pub(crate) const CONTENDED_SCRIPTS_SEEN: usize = 32;
 
 /// For this many ticks after clients' scripts used the same keys, all front ends run their batches of scripts
 /// at the same shard, so that those batches do not wait for each other's locks.

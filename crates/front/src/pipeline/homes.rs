@@ -2,7 +2,8 @@
 //!
 //! A key that the clients of one front end share is likely to be in the bursts of the others too. At a home
 //! of its own each burst would wait for the loans of all the others. So such bursts go to the home of epochs,
-//! whose requests share their loans.
+//! whose requests share their loans. A [lone write](super::lone) goes to the lowest of its own shards, and so
+//! depends on no further one.
 
 use std::cmp::Reverse;
 
@@ -10,10 +11,11 @@ use kvorum_base::crc::crc32c;
 
 use super::queue::Member;
 use super::queues::QueueId;
+use super::shard_of;
 use crate::backend::local::Groups;
 use crate::context::Context;
 use crate::limits::{
-    CONTENDED_KEYS_SEEN, CONTENDED_SHARE_DIVISOR, CONTENDED_TICKS, HOT_SHARE_DIVISOR,
+    CONTENDED_SCRIPTS_SEEN, CONTENDED_SHARE_DIVISOR, CONTENDED_TICKS, HOT_SHARE_DIVISOR,
 };
 
 #[derive(Default, Debug)]
@@ -21,6 +23,8 @@ pub(super) struct Contention {
     /// The CRC of each recently used key, with the client that used it. The list spans several batches, since
     /// a single batch may be too small to show that clients contend for keys.
     recent: Vec<(u32, QueueId)>,
+    /// The number of scripts and transactions that have used these keys.
+    recent_count: usize,
     until_tick: u64,
     /// While clients compete for keys, all front ends run their batches at one shard. This is some key of
     /// that shard, and serves as its address, since batches are routed by key.
@@ -28,34 +32,58 @@ pub(super) struct Contention {
 }
 
 impl Contention {
-    /// Records the keys of a multi-client batch. If several clients use the same keys, returns a key by which
-    /// to route the batch to the one shard where all front ends run such batches.
-    pub(super) fn common_home<'a>(
+    /// Records the keys of `count` scripts or transactions, each with its client.
+    pub(super) fn note<'a>(
         &mut self,
-        mut keys: impl Iterator<Item = (&'a [u8], QueueId)> + Clone,
+        keys: impl Iterator<Item = (&'a [u8], QueueId)>,
+        count: usize,
         cx: &Context,
-    ) -> Option<&[u8]> {
-        let (recent, remote) = (&mut self.recent, &cx.dispatcher.remote);
-        if recent.len() >= CONTENDED_KEYS_SEEN {
+    ) {
+        let recent = &mut self.recent;
+        if self.recent_count >= CONTENDED_SCRIPTS_SEEN {
             recent.clear();
+            self.recent_count = 0;
         }
-        recent.extend(keys.clone().map(|(name, id)| (crc32c(name), id)));
+        self.recent_count += count;
+        recent.extend(keys.map(|(name, id)| (crc32c(name), id)));
         recent.sort_unstable();
         recent.dedup();
         let repeats = recent.windows(2).filter(|two| two[0].0 == two[1].0).count();
-        if repeats * CONTENDED_SHARE_DIVISOR > recent.len() {
+        if repeats * CONTENDED_SHARE_DIVISOR > self.recent_count {
             self.until_tick = cx.env.now_tick + CONTENDED_TICKS;
         }
-        if cx.env.now_tick >= self.until_tick || remote.has_far_node() {
+    }
+
+    pub(super) fn is_high(&self, cx: &Context) -> bool {
+        cx.env.now_tick < self.until_tick
+    }
+
+    /// Returns a key by which to route a batch with these `keys` to the one shard where all front ends run
+    /// contended batches.
+    pub(super) fn common_home<'a>(
+        &mut self,
+        mut keys: impl Iterator<Item = &'a [u8]>,
+        cx: &Context,
+    ) -> Option<&[u8]> {
+        let remote = &cx.dispatcher.remote;
+        if remote.has_far_node() {
             return None;
         }
         let common = remote.group_of(remote.slot_of_first_group()?);
         let is_there = |name: &&[u8]| remote.group_of(cx.env.ranges.slot_of(name)) == common;
-        if let Some((name, _)) = keys.find(|(name, _)| is_there(name)) {
+        if let Some(name) = keys.find(is_there) {
             self.home = Some(name.to_vec());
         }
         self.home.as_deref().filter(is_there)
     }
+}
+
+pub(super) fn lowest_home<'a>(
+    keys: impl Iterator<Item = &'a [u8]>,
+    cx: &Context,
+    groups: &dyn Groups,
+) -> Option<&'a [u8]> {
+    keys.min_by_key(|name| shard_of(cx, name, groups))
 }
 
 /// Returns a key whose shard should coordinate a multi-shard batch. It picks a key in the most used slot,

@@ -17,7 +17,7 @@ use kvorum_resp::Version;
 
 use super::Pipelines;
 use super::epochs::{Epochs, request_of};
-use super::homes::{Contention, own_home};
+use super::homes::{Contention, lowest_home, own_home};
 use super::plan::Sharing;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
@@ -72,7 +72,7 @@ pub(super) struct Bursts {
     epochs: Epochs,
     /// True if a joint batch of all front ends (an epoch) was refused in this tick. Retries wait a tick.
     was_epoch_refused: bool,
-    contention: Contention,
+    pub(super) contention: Contention,
     /// Until this tick, scripts of different clients are not batched together. Set when such a batch is
     /// refused, which may be due to one script that runs too long.
     scripts_alone_until_tick: u64,
@@ -230,6 +230,7 @@ impl Pipelines {
         for id in waiting.flatten().chain(self.bursts.postponed.drain(..)) {
             self.queues.end_flight(id);
         }
+        self.recall_lone_writes();
     }
 
     fn send_burst(
@@ -246,11 +247,20 @@ impl Pipelines {
             (&EPOCH, args, slot, Some(split))
         } else {
             let has_scripts = matches!(shared, Some(((_, Sharing::Scripts), _)));
-            let keys_of =
-                |&id| (self.queues[id].burst().flat_map(Member::keys)).map(move |name| (name, id));
-            let keys = has_scripts.then(|| ids.iter().flat_map(keys_of));
-            let home = (keys.and_then(|keys| self.bursts.contention.common_home(keys, cx)))
-                .unwrap_or_else(|| own_home(members.clone(), cx, groups));
+            let (contention, queues) = (&mut self.bursts.contention, &self.queues);
+            if has_scripts {
+                let keys_of =
+                    |&id| (queues[id].burst().flat_map(Member::keys)).map(move |name| (name, id));
+                contention.note(ids.iter().flat_map(keys_of), members.clone().count(), cx);
+            }
+            let keys = members.clone().flat_map(Member::keys);
+            let home = match shared {
+                _ if !contention.is_high(cx) => None,
+                Some(_) if has_scripts => contention.common_home(keys, cx),
+                None if queues[ids[0]].share.is_some() => lowest_home(keys, cx, groups),
+                _ => None,
+            };
+            let home = home.unwrap_or_else(|| own_home(members.clone(), cx, groups));
             let mut builder = Builder::new(&LOGGED, home);
             for member in members {
                 if let Some((spec, args)) = member.borrowing() {

@@ -14,6 +14,7 @@
 //! - [`batches`], [`read_batches`]: writes for one shard, and reads at its replica in this process;
 //!   [`runs`]: what they share; [`tentative`]: blocking pops and counts in them;
 //! - [`logged`]: other bursts through a log; [`window`]: how many at a time; [`epochs`], [`homes`]: where;
+//! - [`lone`]: how many writes over shards go outside those bursts;
 //! - [`reads`]: other reads; [`split`]: the parts of a burst by shard;
 //! - [`speculation`]: scripts, transactions and polls that might only read, and reads that combine shards.
 //!
@@ -24,6 +25,7 @@ mod batches;
 mod epochs;
 mod homes;
 mod logged;
+mod lone;
 mod plan;
 pub(crate) mod queue;
 mod queues;
@@ -72,6 +74,7 @@ pub(crate) struct Pipelines {
     queues: Queues,
     batches: Batches,
     bursts: Bursts,
+    lone_writes: lone::LoneWrites,
     read_batches: ReadBatches,
     readings: Readings,
     speculations: Speculations,
@@ -173,6 +176,7 @@ impl Pipelines {
             shares_scripts: self.bursts.shares_scripts(&cx.env),
             was_all_led: self.bursts.was_all_led(&cx.env),
         };
+        self.pass_shares_on(cx);
         while let Some(id) = self.queues.next_due() {
             self.refuse_stalled(cx, id, groups);
             let Some(mut queue) = self.queues.get(id) else {
@@ -187,6 +191,7 @@ impl Pipelines {
                 must_borrow = own.members[0].must_borrow(cx, groups) && own.window > 0;
                 queue = own;
             }
+            let has_tentative = queue.has_tentative;
             match plan::next(queue, cx, groups, hints) {
                 Plan::Run(count, shard) => {
                     self.batches.runs.join(&mut self.queues, id, count, shard);
@@ -195,8 +200,12 @@ impl Pipelines {
                     hints.readable = Some(shard);
                     self.join_read_batch(cx, id, count, shard);
                 }
-                _ if queue.has_tentative => self.hand_back(cx, id),
-                Plan::Alone(_) if must_borrow => self.log_burst(cx, id, 1, None, groups),
+                _ if has_tentative => self.hand_back(cx, id),
+                Plan::Alone(_) if self.waits_alone(cx, id, 1, groups) => {}
+                Plan::Logged(count, None) if self.waits_alone(cx, id, count, groups) => {}
+                Plan::Alone(_) if must_borrow || self.joins_rivals(cx, id) => {
+                    self.log_burst(cx, id, 1, None, groups);
+                }
                 Plan::Reads(count, is_shared) => self.read(cx, id, count, is_shared, groups),
                 Plan::Logged(count, sharing) => self.log_burst(cx, id, count, sharing, groups),
                 Plan::Alone(shard) => {
@@ -353,6 +362,7 @@ impl Pipelines {
 
     pub(crate) fn tick(&mut self, cx: &Context) {
         self.tick_bursts(cx);
+        self.lone_writes.tick(cx);
         self.speculations.retry_long_runs();
     }
 
@@ -376,6 +386,8 @@ impl Pipelines {
         self.queues.has_due()
             || self.speculations.has_work()
             || self.bursts.due_route(now_us).is_some()
+            || !self.queues.ended_shares.is_empty()
+            || self.lone_writes.has_work()
     }
 
     pub(crate) fn has_main_queue(&self, conn: ConnId) -> bool {

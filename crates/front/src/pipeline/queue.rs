@@ -6,6 +6,7 @@ use kvorum_kv::burst::{Role, has_text};
 use kvorum_kv::{Spec, keys_of};
 use kvorum_resp::{Args, ArgsBuf, Reason, Version};
 
+use super::lone::Share;
 use super::speculation::Eligibility;
 use crate::backend::Shard;
 use crate::event::PortMode;
@@ -88,6 +89,8 @@ pub(super) struct Queue {
     pub(super) members: VecDeque<Member>,
     pub(super) version: Version,
     pub(super) flight: Flight,
+    /// Set while the flight, or the one that is about to leave, counts as a [lone write](super::lone).
+    pub(super) share: Option<Box<Share>>,
     /// The most commands in the next batch. With 0 the first command goes alone.
     pub(super) window: usize,
     /// The number of consecutive reads over shards that have conflicted with a write.
@@ -116,6 +119,7 @@ impl Queue {
             members: VecDeque::new(),
             version,
             flight: Flight::None,
+            share: None,
             window: BURST_MEMBERS_MAX,
             conflicts: 0,
             refusals: 0,

@@ -14,6 +14,7 @@ use std::ops::{Index, IndexMut};
 use kvorum_base::{ConnId, Slot};
 use kvorum_resp::{Args, ArgsBuf, Version};
 
+use super::lone::Share;
 use super::queue::{Flight, Member, Queue};
 use super::speculation::Eligibility;
 use super::tentative::is_tentative;
@@ -51,6 +52,8 @@ pub(super) struct Queues {
     by_key: BTreeMap<ConnId, ByKey>,
     due: VecDeque<QueueId>,
     bytes: usize,
+    /// The shares of flights that have ended, until their windows have taken them back.
+    pub(super) ended_shares: Vec<Share>,
     /// Emptied queues and the buffers of answered commands. Most requests need one of each, and reused memory
     /// is still in the processor's cache.
     #[expect(clippy::vec_box, reason = "the allocation is what is kept")]
@@ -235,7 +238,11 @@ impl Queues {
     pub(super) fn end_flight(&mut self, id: QueueId) {
         let queue = &mut self[id];
         queue.flight = Flight::None;
-        match queue.members.is_empty() {
+        let is_empty = queue.members.is_empty();
+        if let Some(share) = queue.share.take() {
+            self.ended_shares.push(*share);
+        }
+        match is_empty {
             true => self.remove(id),
             false => self.due.push_back(id),
         }
@@ -243,7 +250,7 @@ impl Queues {
 
     pub(super) fn maybe_remove(&mut self, id: QueueId) {
         if self[id].members.is_empty() && self[id].flight == Flight::None {
-            self.remove(id);
+            self.end_flight(id);
         }
     }
 

@@ -5,6 +5,7 @@ mod all_keys;
 mod balance;
 mod batches;
 mod catalog;
+mod crowds;
 mod distance;
 mod epochs;
 mod flights;
