@@ -22,7 +22,7 @@
 #include <unistd.h>
 
 enum { SHARDS = 3, TAGS = 30000, TAG_LEN = 5, PATIENCE_MS = 30000 };
-enum { PORTS_MAX = 16, CLIENTS_MAX = 1000, HOLES_MAX = 1000 };
+enum { PORTS_MAX = 16, CLIENTS_MAX = 5000, HOLES_MAX = 1000 };
 // The kinds of holes below RANDOM are the letters of the tags.
 enum { RANDOM = SHARDS, SERIAL };
 static const char RANDOM_MARK[] = "__rand_int__", SERIAL_MARK[] = "#########";
