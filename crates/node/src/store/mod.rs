@@ -214,17 +214,17 @@ impl Store {
         let limit = env.config.memory_bytes_max.unwrap_or(u64::MAX);
         env.lacks_room_for_received = received > 0
             && (env.is_memory_exhausted || groups.memory_bytes(&env.config) + received > limit);
-        let is_full_second = env.is_at_full_second();
         // A node that keeps restarting may never see a full second.
-        if is_full_second || env.has_just_begun() && shared.log.has_leftovers() {
+        let frees_early = env.has_just_begun() && shared.log.has_leftovers();
+        if env.is_at_full_second() {
             self.retain_logs();
             self.free_log(effects);
-        }
-        if is_full_second {
             effects.extend((self.shared.peers.witness.take_file()).map(Effect::KeepEvidence));
             for group in self.groups.leaders() {
                 group.raft.announce(&mut self.shared.peers);
             }
+        } else if frees_early {
+            self.free_log(effects);
         }
         self.bar_replicas();
         let is_serving = self.serving();
