@@ -218,16 +218,16 @@ impl Fanout {
         if call.args.len() > 1 && call.spec.script.is_some_and(is_known) {
             return true;
         }
-        let mut needs = needs_of(&mut cx.clients[conn], call, scripts);
+        let needs = needs_of(&mut cx.clients[conn], call, scripts);
         if needs == Needs::default() || cx.clients.after_earlier(call.request_id).is_err() {
             return needs == Needs::default();
         }
-        if call.spec.is(NodeCommand::Info) {
+        if needs.keys && call.spec.is(NodeCommand::Info) {
             if (self.shared_info.asker).is_some_and(|asker| self.awaits_answers(asker)) {
-                self.shared_info.wait(call.request_id, needs.keys);
+                self.shared_info.wait(call.request_id);
                 return false;
             }
-            needs.keys |= self.shared_info.begin(call.request_id);
+            self.shared_info.begin(call.request_id);
         }
         let last_tick = cx.env.now_tick + BROADCAST_TICKS_MAX;
         let call = call.until(call.deadline_tick.min(last_tick));
