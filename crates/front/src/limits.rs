@@ -348,18 +348,14 @@ pub(crate) const EPOCH_PAUSE_TICKS_MAX: u64 = 1_000;
 /// with more keys than this are also ignored when finding slots that are often used together.
 pub(crate) const SHARED_KEYS_MAX: usize = 32;
 
-/// So many writes over the same shards may always be in flight outside shared bursts.
-pub(crate) const LONE_REQUESTS_MIN: usize = 2;
+/// So many lone writes of the same window may always be in flight.
+pub(crate) const LONE_WRITES_MIN: usize = 2;
 
-/// They have no limit if the round trip to some node takes this many microseconds. A write needs four, which
-/// must fit into [`BURST_WINDOW_TICKS`].
-pub(crate) const LONE_LINK_US_MAX: u64 = 30_000;
+/// Under overload, a lone write may take so many times as long as the quickest one of its window.
+pub(crate) const LONE_LATENCY_FACTOR: usize = 3;
 
-/// The shards of such a write are those of its first so many keys.
+/// Only so many keys of a lone write are examined, to find its shards and its rivals.
 pub(crate) const LONE_KEYS_SEEN: usize = 256;
-
-/// Such a write shows that its shards make progress, if it ends within the request timeout divided by this.
-pub(crate) const LONE_TIMEOUT_DIVISOR: u64 = 5;
 
 /// A node counts as far away if a round trip to it takes this many microseconds. With such a node, a front
 /// end does not have its cross-shard batches merged with those of other front ends. Merged batches run one at

@@ -46,7 +46,7 @@ impl Contention {
         }
         self.recent_count += count;
         recent.extend(keys.map(|(name, id)| (crc32c(name), id)));
-        recent.sort_unstable();
+        recent.sort();
         recent.dedup();
         let repeats = recent.windows(2).filter(|two| two[0].0 == two[1].0).count();
         if repeats * CONTENDED_SHARE_DIVISOR > self.recent_count {
@@ -58,15 +58,15 @@ impl Contention {
         cx.env.now_tick < self.until_tick
     }
 
-    /// Returns a key by which to route a batch with these `keys` to the one shard where all front ends run
-    /// contended batches.
+    /// If several clients use the same keys, returns a key by which to route a batch with these `keys` to the
+    /// one shard where all front ends run such batches.
     pub(super) fn common_home<'a>(
         &mut self,
         mut keys: impl Iterator<Item = &'a [u8]>,
         cx: &Context,
     ) -> Option<&[u8]> {
         let remote = &cx.dispatcher.remote;
-        if remote.has_far_node() {
+        if !self.is_high(cx) || remote.has_far_node() {
             return None;
         }
         let common = remote.group_of(remote.slot_of_first_group()?);

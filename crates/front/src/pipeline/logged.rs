@@ -29,8 +29,8 @@ use crate::context::Context;
 use crate::dispatch::table::{Owner, SubRequest};
 use crate::env::Env;
 use crate::limits::{
-    EPOCH_BURSTS_MAX, EPOCH_TRIES_MAX, FAR_BURST_US, POSTPONED_TICKS_MAX, SHARED_BURST_TICKS,
-    SHARING_PAUSE_TICKS,
+    BURST_WINDOW_TICKS, EPOCH_BURSTS_MAX, EPOCH_TRIES_MAX, FAR_BURST_US, POSTPONED_TICKS_MAX,
+    SHARED_BURST_TICKS, SHARING_PAUSE_TICKS,
 };
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::pacer::Pacer;
@@ -72,7 +72,7 @@ pub(super) struct Bursts {
     epochs: Epochs,
     /// True if a joint batch of all front ends (an epoch) was refused in this tick. Retries wait a tick.
     was_epoch_refused: bool,
-    pub(super) contention: Contention,
+    contention: Contention,
     /// Until this tick, scripts of different clients are not batched together. Set when such a batch is
     /// refused, which may be due to one script that runs too long.
     scripts_alone_until_tick: u64,
@@ -155,7 +155,8 @@ impl Bursts {
 impl Pipelines {
     pub(super) fn tick_bursts(&mut self, cx: &Context) {
         let (bursts, env) = (&mut self.bursts, &cx.env);
-        (bursts.windows).retain(|_, window| window.tick(|tick| env.has_passed(tick)));
+        (bursts.windows)
+            .retain(|_, window| window.tick(BURST_WINDOW_TICKS, |tick| env.has_passed(tick)));
         (bursts.ahead).retain(|_, (_, until_tick)| env.now_tick < *until_tick);
         bursts.was_epoch_refused = false;
         if cx.dispatcher.remote.are_all_slots_led() {
@@ -255,7 +256,6 @@ impl Pipelines {
             }
             let keys = members.clone().flat_map(Member::keys);
             let home = match shared {
-                _ if !contention.is_high(cx) => None,
                 Some(_) if has_scripts => contention.common_home(keys, cx),
                 None if queues[ids[0]].share.is_some() => lowest_home(keys, cx, groups),
                 _ => None,
@@ -372,6 +372,7 @@ impl Pipelines {
     /// Lets a client's queue send more after its batch has run. `cut` is how many commands ran, if not all.
     pub(super) fn go_on(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
         self.queues[id].conflicts = 0;
+        self.queues[id].note_answer();
         match cut {
             // None of this client's commands ran, since other clients used up the batch's limits. Send its
             // next command alone, so that it cannot starve.

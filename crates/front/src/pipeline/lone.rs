@@ -1,14 +1,16 @@
-//! Limits the writes over shards that share no burst with other clients: each has loans of its own.
+//! Limits *lone writes*: those over shards that share no burst with other clients.
 //!
-//! Those that have a key in common run one after the other, and each waiter costs its shards work in every
-//! scan of their queues. So with hundreds in flight, hardly any ends before its deadline. A [`Window`] keeps
-//! the others here. Each set of shards has its own, so that a slow shard holds up only those that need it.
+//! Lone writes with a key in common run one after the other, and each waiter costs its shards work in every
+//! scan of their queues. With hundreds in flight, hardly any ends before its deadline. So while they contend
+//! for keys, a [`Window`] keeps most of them here. The two lowest shards of a write choose its window, so
+//! that a slow shard holds up few that do not need it.
 //!
-//! A window goes by latency, and takes any delay for overload. So there is no limit while a node is very far
-//! away, or while another shard has no primary: it may hold keys, whose waiters would fill the window.
+//! There is no limit while another shard has no primary. It may hold keys, whose waiters would fill the
+//! window.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::homes::Contention;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
 use super::window::Window;
@@ -16,35 +18,56 @@ use super::{Pipelines, shard_of};
 use crate::backend::Shard;
 use crate::backend::local::Groups;
 use crate::context::Context;
+use crate::env::Env;
 use crate::limits::{
-    BURST_COST_MAX, LONE_KEYS_SEEN, LONE_LINK_US_MAX, LONE_REQUESTS_MIN, LONE_TIMEOUT_DIVISOR,
+    BURST_COST_MAX, BURST_WINDOW_TICKS, LONE_KEYS_SEEN, LONE_LATENCY_FACTOR, LONE_WRITES_MIN,
 };
 
-/// What each request counts for in its window, whatever its size.
-const COST: usize = BURST_COST_MAX / 2 / LONE_REQUESTS_MIN;
+/// What each write counts for in its window, whatever its size.
+const COST: usize = BURST_COST_MAX / 2 / LONE_WRITES_MIN;
 
-type Shards = BTreeSet<Shard>;
+type Pair = [Shard; 2];
 
 /// A flight's share of a window.
 #[derive(Debug)]
 pub(super) struct Share {
-    shards: Shards,
+    pair: Pair,
     since_tick: u64,
+    /// True once the shards have run the write.
+    pub(super) is_answered: bool,
 }
 
 #[derive(Default, Debug)]
-pub(super) struct LoneWrites(BTreeMap<Shards, (Window, VecDeque<QueueId>)>);
+pub(super) struct LoneWrites {
+    contention: Contention,
+    /// Each window, with the ticks of its quickest write. One with waiters or shares is never removed.
+    windows: BTreeMap<Pair, (Window, Option<u64>)>,
+    /// No list is empty.
+    waiting: BTreeMap<Pair, VecDeque<QueueId>>,
+}
 
 impl LoneWrites {
     pub(super) fn has_work(&self) -> bool {
-        (self.0.values()).any(|(window, waiting)| !waiting.is_empty() && window.has_room())
+        (self.waiting.keys()).any(|pair| self.windows[pair].0.has_room())
     }
 
-    pub(super) fn tick(&mut self, cx: &Context) {
-        self.0.retain(|_, (window, waiting)| {
-            window.tick(|tick| cx.env.has_passed(tick)) || !waiting.is_empty()
+    pub(super) fn tick(&mut self, env: &Env) {
+        self.windows.retain(|pair, (window, quickest)| {
+            // Slow disks and distant nodes are no overload.
+            let ticks = quickest.unwrap_or(0) as usize * LONE_LATENCY_FACTOR;
+            window.tick(ticks.max(BURST_WINDOW_TICKS), |tick| env.has_passed(tick))
+                || self.waiting.contains_key(pair)
         });
     }
+}
+
+fn take_share(window: &mut Window, pair: Pair, env: &Env) -> Box<Share> {
+    window.sent(COST);
+    Box::new(Share {
+        pair,
+        since_tick: env.now_tick,
+        is_answered: false,
+    })
 }
 
 impl Pipelines {
@@ -56,78 +79,77 @@ impl Pipelines {
         count: usize,
         groups: &dyn Groups,
     ) -> bool {
-        let (queue, remote) = (&mut self.queues[id], &cx.dispatcher.remote);
-        let members = || queue.members.range(..count);
+        let (queue, lone) = (&mut self.queues[id], &mut self.lone_writes);
+        let (members, remote) = (|| queue.members.range(..count), &cx.dispatcher.remote);
+        let keys = || members().flat_map(Member::keys).take(LONE_KEYS_SEEN);
         if queue.share.is_some()
             || remote.sole_group().is_some()
             || members().all(|member| member.spec.is_read())
-            || members().flat_map(Member::keys).nth(1).is_none()
+            || keys().nth(1).is_none()
         {
             return false;
         }
-        let keys = members().flat_map(Member::keys).take(LONE_KEYS_SEEN);
-        let shards: Shards = keys.map(|name| shard_of(cx, name, groups)).collect();
+        let shards = BTreeSet::from_iter(keys().map(|name| shard_of(cx, name, groups)));
+        let mut lowest = shards.iter().copied();
+        let (Some(first), Some(second)) = (lowest.next(), lowest.next()) else {
+            return false;
+        };
+        (lone.contention).note(keys().map(|name| (name, id)), count, cx);
         let are_led = shards.iter().all(|shard| matches!(shard, Shard::Led(_)));
-        if shards.len() < 2
-            || remote.has_node_beyond(LONE_LINK_US_MAX)
-            || are_led && !remote.are_all_slots_led()
-        {
+        if !lone.contention.is_high(cx) || are_led && !remote.are_all_slots_led() {
             return false;
         }
-        let keys = members().flat_map(Member::keys).take(LONE_KEYS_SEEN);
-        (self.bursts.contention).note(keys.map(|name| (name, id)), count, cx);
-        let (window, waiting) = (self.lone_writes.0.entry(shards.clone()))
-            .or_insert_with(|| (Window::new(cx.env.deadline_tick()), VecDeque::new()));
-        if waiting.is_empty() && window.has_room() {
-            window.sent(COST);
-            let since_tick = cx.env.now_tick;
-            queue.share = Some(Share { shards, since_tick }.into());
+        let pair = [first, second];
+        let (window, _) = (lone.windows.entry(pair))
+            .or_insert_with(|| (Window::new(cx.env.deadline_tick()), None));
+        if window.has_room() && !lone.waiting.contains_key(&pair) {
+            queue.share = Some(take_share(window, pair, &cx.env));
             return false;
         }
         queue.flight = Flight::Burst(count);
-        waiting.push_back(id);
+        let waiting = lone.waiting.entry(pair).or_default();
+        // After a dissolved burst, the queue has waited once already.
+        waiting.insert(if queue.window == 0 { 0 } else { waiting.len() }, id);
         true
     }
 
-    /// Returns true if a queue's first command should go as a burst, so that it can run at the
-    /// same [home](super::homes) as its rivals, and share their loans.
-    pub(super) fn joins_rivals(&self, cx: &Context, id: QueueId) -> bool {
+    /// Returns true if a queue's first command should go as a burst, so that it can run at the same
+    /// [home](super::homes) as its rivals, and share their loans.
+    pub(super) fn joins_rivals(&self, id: QueueId) -> bool {
         let queue = &self.queues[id];
-        queue.share.is_some()
-            && queue.window > 0
-            && queue.members[0].role.is_some()
-            && self.bursts.contention.is_high(cx)
+        queue.share.is_some() && queue.window > 0 && queue.members[0].role.is_some()
     }
 
     /// Takes back the shares of the flights that have ended, and gives them to the longest waiters.
     pub(super) fn pass_shares_on(&mut self, cx: &Context) {
-        let (env, windows) = (&cx.env, &mut self.lone_writes.0);
+        let (env, windows) = (&cx.env, &mut self.lone_writes.windows);
         for share in self.queues.ended_shares.drain(..) {
-            let (window, _) = windows.get_mut(&share.shards).expect("a window in use");
-            let ticks_max = env.config.deadline_ticks / LONE_TIMEOUT_DIVISOR;
-            let was_quick = env.now_tick < share.since_tick + ticks_max;
-            window.ended(COST, was_quick.then(|| env.deadline_tick()));
+            let (window, quickest) = windows.get_mut(&share.pair).expect("a window in use");
+            window.ended(COST, share.is_answered.then(|| env.deadline_tick()));
+            if share.is_answered {
+                let ticks = env.now_tick - share.since_tick;
+                *quickest = Some(quickest.map_or(ticks, |known| known.min(ticks)));
+            }
         }
-        for (shards, (window, waiting)) in windows {
+        self.lone_writes.waiting.retain(|pair, waiting| {
+            let (window, _) = windows.get_mut(pair).expect("a window in use");
             while window.has_room()
                 && let Some(id) = waiting.pop_front()
             {
-                window.sent(COST);
                 self.queues.end_flight(id);
                 let queue = &mut self.queues[id];
                 if let Some(tick) = cx.clients.get(id.0).and(window.renewed_deadline()) {
                     queue.extend_deadline(tick);
                 }
-                let (shards, since_tick) = (shards.clone(), env.now_tick);
-                queue.share = Some(Share { shards, since_tick }.into());
+                queue.share = Some(take_share(window, *pair, env));
             }
-        }
+            !waiting.is_empty()
+        });
     }
 
     /// Puts the commands that wait for room back into their connections' queues.
     pub(super) fn recall_lone_writes(&mut self) {
-        for (_, waiting) in self.lone_writes.0.values_mut() {
-            waiting.drain(..).for_each(|id| self.queues.end_flight(id));
-        }
+        let waiting = std::mem::take(&mut self.lone_writes.waiting).into_values();
+        waiting.flatten().for_each(|id| self.queues.end_flight(id));
     }
 }

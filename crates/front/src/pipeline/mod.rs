@@ -203,7 +203,7 @@ impl Pipelines {
                 _ if has_tentative => self.hand_back(cx, id),
                 Plan::Alone(_) if self.waits_alone(cx, id, 1, groups) => {}
                 Plan::Logged(count, None) if self.waits_alone(cx, id, count, groups) => {}
-                Plan::Alone(_) if must_borrow || self.joins_rivals(cx, id) => {
+                Plan::Alone(_) if must_borrow || self.joins_rivals(id) => {
                     self.log_burst(cx, id, 1, None, groups);
                 }
                 Plan::Reads(count, is_shared) => self.read(cx, id, count, is_shared, groups),
@@ -249,6 +249,9 @@ impl Pipelines {
             } = queue.flight
             && seq == request_id.seq
         {
+            if !matches!(kind, ReplyKind::Error(_)) {
+                queue.note_answer();
+            }
             match kind {
                 ReplyKind::Error(reason) if cx.env.has_passed(deadline_tick) => {
                     queue.stall(shard, reason);
@@ -362,7 +365,7 @@ impl Pipelines {
 
     pub(crate) fn tick(&mut self, cx: &Context) {
         self.tick_bursts(cx);
-        self.lone_writes.tick(cx);
+        self.lone_writes.tick(&cx.env);
         self.speculations.retry_long_runs();
     }
 

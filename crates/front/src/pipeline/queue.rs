@@ -184,6 +184,13 @@ impl Queue {
         self.window = (cut.unwrap_or(self.window).max(1) * BURST_GROWTH).min(BURST_MEMBERS_MAX);
     }
 
+    /// Records that the shards have run the flight.
+    pub(super) fn note_answer(&mut self) {
+        if let Some(share) = &mut self.share {
+            share.is_answered = true;
+        }
+    }
+
     pub(super) fn stall(&mut self, shard: Shard, reason: Reason) {
         (self.stalls, self.stall) = (self.stalls + 1, Some((shard, reason)));
     }

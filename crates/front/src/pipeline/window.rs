@@ -6,10 +6,10 @@
 //! 1. A hundred bursts wait at the shards that run them, and each requests its keys again and again.
 //! 2. They time out and are dissolved, and their commands come back in new bursts.
 //!
-//! So a front end has only as much in flight as was answered in the last [`BURST_WINDOW_TICKS`]. By Little's
-//! law a burst then takes about that long at most. Other clients wait here, where waiting costs nothing.
+//! So a front end has only as much in flight as was answered in the last few ticks. By Little's law a burst
+//! then takes about that long at most. Other clients wait here, where waiting costs nothing.
 
-use crate::limits::{BURST_COST_MAX, BURST_WINDOW_TICKS};
+use crate::limits::BURST_COST_MAX;
 
 #[derive(Debug)]
 pub(super) struct Window {
@@ -57,9 +57,9 @@ impl Window {
         }
     }
 
-    /// Decays the count of recently answered bytes. Returns true if any bytes are still counted or in flight.
-    pub(super) fn tick(&mut self, has_passed: impl Fn(u64) -> bool) -> bool {
-        self.cost_answered -= self.cost_answered.div_ceil(BURST_WINDOW_TICKS);
+    /// Decays the count of the bytes answered within `ticks`. Returns true if any are counted or in flight.
+    pub(super) fn tick(&mut self, ticks: usize, has_passed: impl Fn(u64) -> bool) -> bool {
+        self.cost_answered -= self.cost_answered.div_ceil(ticks);
         self.is_stalled = has_passed(self.deadline_tick);
         self.cost_in_flight + self.cost_answered > 0
     }
@@ -70,13 +70,14 @@ mod tests {
     use std::collections::VecDeque;
 
     use super::*;
+    use crate::limits::BURST_WINDOW_TICKS;
 
     /// Simulates 1,000 ticks of endless demand, and returns the batches in flight at the end and the total
     /// answered. Shards serve one batch at a time, and the network adds its ticks.
     fn run(service_ticks: u64, network_ticks: u64) -> (usize, u64) {
         let (mut window, mut ends, mut answered) = (Window::new(500), VecDeque::new(), 0);
         for now in 0..1000 {
-            window.tick(|tick| tick <= now);
+            window.tick(BURST_WINDOW_TICKS, |tick| tick <= now);
             while ends.pop_front_if(|end| *end <= now).is_some() {
                 window.ended(BURST_COST_MAX, Some(now + 500));
                 answered += 1;
@@ -101,8 +102,8 @@ mod tests {
     fn nobody_waits_beyond_a_deadline_without_an_answer() {
         let mut window = Window::new(500);
         window.sent(BURST_COST_MAX);
-        assert!(window.tick(|tick| tick <= 499) && !window.has_room());
-        assert!(window.tick(|tick| tick <= 500) && window.has_room());
+        assert!(window.tick(BURST_WINDOW_TICKS, |tick| tick <= 499) && !window.has_room());
+        assert!(window.tick(BURST_WINDOW_TICKS, |tick| tick <= 500) && window.has_room());
         assert_eq!(window.renewed_deadline(), None);
     }
 }

@@ -1,5 +1,8 @@
 //! More clients never get much less done, and one shard's trouble stays there.
 
+use std::time::Duration;
+
+use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Ring, Session};
 
@@ -67,12 +70,27 @@ fn a_crowd_hears_in_time_that_its_shard_is_down() {
         assert_served(ring, &crowd(ring, &[1], 5, "c a")).await;
         (2..=3).for_each(|node| ring.host(node).pause());
         let clients = crowd(ring, &[1], 100, "c a");
+        let again = format!("EVAL {INCREMENT} 2 c a");
+        clients[50..]
+            .iter()
+            .for_each(|client| client.tell(&[&again]));
         ring.sent_within(9_000).await;
         for client in &clients {
-            assert!(matches!(client.received().await[..], [Reply::Error(_)]));
+            assert!(matches!(client.received().await[..], [Reply::Error(_), ..]));
         }
         (2..=3).for_each(|node| ring.host(node).resume());
         ring.sent_within(3_000).await;
         assert_served(ring, &crowd(ring, &[1], 100, "c a")).await;
+    });
+}
+
+#[test]
+fn distance_is_not_taken_for_overload() {
+    let options = Options {
+        latency: Duration::from_millis(25),
+        ..options(3)
+    };
+    Ring::run(options, async |ring| {
+        assert_served(ring, &crowd(ring, &[1], 300, "c a")).await;
     });
 }
