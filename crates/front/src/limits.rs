@@ -348,6 +348,12 @@ pub(crate) const EPOCH_PAUSE_TICKS_MAX: u64 = 1_000;
 /// with more keys than this are also ignored when finding slots that are often used together.
 pub(crate) const SHARED_KEYS_MAX: usize = 32;
 
+/// A front end remembers at most so many keys at which batches have stopped. Only hot keys matter.
+pub(crate) const STOPPED_KEYS_MAX: usize = 64;
+
+/// It forgets each after so many ticks, so that its writes try a batch again.
+pub(crate) const STOPPED_KEYS_TICKS: u64 = 100;
+
 /// So many lone writes of the same window may always be in flight.
 pub(crate) const LONE_WRITES_MIN: usize = 2;
 

@@ -2,6 +2,11 @@
 //!
 //! A batch is one sub-request, with one admission and one receipt. A member that has stopped goes alone next,
 //! and then waits for its key or gets its error like any request. So do the first members of a refused batch.
+//!
+//! A hot key that shared bursts use is locked nearly all the time, so each write of it would stop. Such
+//! writes therefore join those bursts, although they need only one shard.
+
+use std::collections::BTreeMap;
 
 use kvorum_base::Slot;
 use kvorum_kv::batch::answer::{Answer, Results};
@@ -20,6 +25,7 @@ use crate::dispatch::table::{Owner, SubRequest};
 use crate::env::Env;
 use crate::limits::{
     BURST_COST_MAX, PUBLISHING_PAUSE_TICKS, SHARING_PAUSE_TICKS, SMALL_READ_BYTES,
+    STOPPED_KEYS_MAX, STOPPED_KEYS_TICKS,
 };
 use crate::outcome::{Outcome, Reason};
 
@@ -35,6 +41,31 @@ pub(super) struct Batches {
     /// Scripts stay out of batches until this tick. One that has stopped probably needs the keys of other
     /// shards each time, and one that publishes delays the replies of its whole batch.
     scripts_paused_until_tick: u64,
+    pub(super) stopped_keys: StoppedKeys,
+}
+
+/// The keys of the members that have lately stopped, each with the tick at which it is forgotten.
+#[derive(Default, Debug)]
+pub(super) struct StoppedKeys(BTreeMap<Vec<u8>, u64>);
+
+impl StoppedKeys {
+    fn note(&mut self, member: &Member, env: &Env) {
+        for name in member.keys().take(STOPPED_KEYS_MAX) {
+            if self.0.len() < STOPPED_KEYS_MAX {
+                self.0
+                    .insert(name.to_vec(), env.now_tick + STOPPED_KEYS_TICKS);
+            }
+        }
+    }
+
+    pub(super) fn tick(&mut self, env: &Env) {
+        self.0.retain(|_, until_tick| env.now_tick < *until_tick);
+    }
+
+    #[inline]
+    pub(super) fn has_any<'a>(&self, mut keys: impl Iterator<Item = &'a [u8]>) -> bool {
+        !self.0.is_empty() && keys.any(|name| self.0.contains_key(name))
+    }
 }
 
 /// Which commands may join a batch now.
@@ -158,6 +189,10 @@ impl Pipelines {
             cx.env.counters.stopped_runs += u64::from(stopped.is_some());
             if stopped == Some(Role::Finding) {
                 self.batches.pause_scripts(&cx.env, SHARING_PAUSE_TICKS);
+            } else if stopped.is_some() {
+                let mut members = self.queues[id].members.iter();
+                let member = members.find(|member| member.role.is_some());
+                (self.batches.stopped_keys).note(member.expect("it has stopped"), &cx.env);
             }
             if stopped.is_some() && cut != Some(0) {
                 self.note_progress(cx, id, cut);

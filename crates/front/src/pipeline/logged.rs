@@ -96,6 +96,11 @@ impl Bursts {
         self.windows.get(&route).is_none_or(Window::has_room)
     }
 
+    /// Returns true if this front end has lately sent shared bursts of this kind.
+    pub(super) fn uses(&self, sharing: Sharing) -> bool {
+        self.windows.keys().any(|route| route.1 == sharing)
+    }
+
     pub(super) fn shares_scripts(&self, env: &Env) -> bool {
         env.now_tick >= self.scripts_alone_until_tick
     }

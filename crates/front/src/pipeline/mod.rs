@@ -56,7 +56,7 @@ use crate::request::{Call, Cause, Ran, RequestId};
 use crate::settings::{PIPELINE_ORDERS, Setting};
 use batches::Batches;
 use logged::Bursts;
-use plan::{Plan, PlanHints};
+use plan::{Plan, PlanHints, Sharing};
 use queue::{Flight, Member, cost_of};
 use queues::{QueueId, Queues, Scope};
 use read_batches::ReadBatches;
@@ -175,6 +175,8 @@ impl Pipelines {
             readable: None,
             shares_scripts: self.bursts.shares_scripts(&cx.env),
             was_all_led: self.bursts.was_all_led(&cx.env),
+            in_use: [Sharing::Epoch, Sharing::Commands, Sharing::Scripts]
+                .map(|kind| self.bursts.uses(kind).then_some(kind)),
         };
         self.pass_shares_on(cx);
         while let Some(id) = self.queues.next_due() {
@@ -192,7 +194,7 @@ impl Pipelines {
                 queue = own;
             }
             let has_tentative = queue.has_tentative;
-            match plan::next(queue, cx, groups, hints) {
+            match plan::next(queue, cx, groups, hints, &self.batches.stopped_keys) {
                 Plan::Run(count, shard) => {
                     self.batches.runs.join(&mut self.queues, id, count, shard);
                 }
@@ -365,6 +367,7 @@ impl Pipelines {
 
     pub(crate) fn tick(&mut self, cx: &Context) {
         self.tick_bursts(cx);
+        self.batches.stopped_keys.tick(&cx.env);
         self.lone_writes.tick(&cx.env);
         self.speculations.retry_long_runs();
     }

@@ -4,7 +4,7 @@ use kvorum_kv::burst::{Role, epoch};
 use kvorum_kv::spec::Group;
 use kvorum_kv::{Poll, may_be_long, names_all_keys};
 
-use super::batches::Batched;
+use super::batches::{Batched, StoppedKeys};
 use super::queue::{Member, Queue, text_bytes};
 use super::shard_of;
 use crate::backend::Shard;
@@ -57,6 +57,8 @@ pub(super) struct PlanHints {
     pub(super) shares_scripts: bool,
     /// True if all slots had a primary a moment ago, so that one without is likely to get one soon.
     pub(super) was_all_led: bool,
+    /// The kinds of shared bursts that this front end has lately sent.
+    pub(super) in_use: [Option<Sharing>; 3],
 }
 
 /// A summary of the first commands of a queue, as a candidate for one batch.
@@ -94,7 +96,13 @@ fn splits(member: &Member) -> bool {
     member.role == Some(Role::Transaction { splits: true }) || merge_of(member.spec).is_some()
 }
 
-pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, hints: PlanHints) -> Plan {
+pub(super) fn next(
+    queue: &Queue,
+    cx: &Context,
+    groups: &dyn Groups,
+    hints: PlanHints,
+    stopped: &StoppedKeys,
+) -> Plan {
     let (first, shares_scripts) = (&queue.members[0], hints.shares_scripts);
     let alone = || Plan::Alone(shard_of(cx, first.first_key(), groups));
     if first.role.is_none() || queue.window == 0 {
@@ -112,6 +120,15 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, hints: Plan
         stretch
     };
     let (spans, is_lone) = (prefix.stretches > 1, prefix.len == 1 && !splits(first));
+    if !spans
+        && prefix.has_write
+        && stopped.has_any(queue.members.range(..prefix.len).flat_map(Member::keys))
+        && let Some(sharing) = sharing_of(queue, prefix, cx, hints)
+        && hints.in_use.contains(&Some(sharing))
+        && (shares_scripts || sharing != Sharing::Scripts)
+    {
+        return Plan::Logged(prefix.len, Some(sharing));
+    }
     if !spans && let Some(plan) = run_of(queue, prefix, cx, groups, hints) {
         return plan;
     }

@@ -94,3 +94,30 @@ fn distance_is_not_taken_for_overload() {
         assert_served(ring, &crowd(ring, &[1], 300, "c a")).await;
     });
 }
+
+#[test]
+fn writes_of_a_key_that_bursts_keep_locked_join_them() {
+    for (spanning, own) in [
+        ("MSET c 1 b 1", "SET c 1; INCR {c}n"),
+        (
+            "MULTI; SET b 1; SET c 1; EXEC",
+            "MULTI; SET c 1; INCR {c}n; EXEC",
+        ),
+    ] {
+        Ring::run(options(3), async |ring| {
+            for client in [(); 8].map(|()| ring.connect(3)) {
+                drop(ring.cluster.world.spawn(async move {
+                    loop {
+                        ask(&client, spanning).await;
+                    }
+                }));
+            }
+            let client = ring.connect(3);
+            for count in 1..=50 {
+                assert!(ask(&client, own).await.ends_with(&format!("OK {count}")));
+            }
+            let stops = (ring.host(3)).with_node(|node| node.status().front.counters.stopped_runs);
+            assert!(matches!(stops, Some(..=5)), "{own}: {stops:?}");
+        });
+    }
+}
