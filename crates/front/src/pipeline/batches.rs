@@ -192,7 +192,9 @@ impl Pipelines {
             } else if stopped.is_some() {
                 let mut members = self.queues[id].members.iter();
                 let member = members.find(|member| member.role.is_some());
-                (self.batches.stopped_keys).note(member.expect("it has stopped"), &cx.env);
+                if let Some(member) = member.filter(|member| !member.spec.is_blocking_pop()) {
+                    self.batches.stopped_keys.note(member, &cx.env);
+                }
             }
             if stopped.is_some() && cut != Some(0) {
                 self.note_progress(cx, id, cut);

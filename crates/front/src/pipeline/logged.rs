@@ -30,7 +30,7 @@ use crate::dispatch::table::{Owner, SubRequest};
 use crate::env::Env;
 use crate::limits::{
     BURST_WINDOW_TICKS, EPOCH_BURSTS_MAX, EPOCH_TRIES_MAX, FAR_BURST_US, POSTPONED_TICKS_MAX,
-    SHARED_BURST_TICKS, SHARING_PAUSE_TICKS,
+    SHARED_BURST_TICKS, SHARING_PAUSE_TICKS, STOPPED_KEYS_TICKS,
 };
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::pacer::Pacer;
@@ -69,6 +69,9 @@ pub(super) struct Bursts {
     ahead: BTreeMap<Route, (u64, u64)>,
     pacer: Pacer<FAR_BURST_US>,
     windows: BTreeMap<Route, Window>,
+    /// Until which tick each kind counts as needed by commands over several shards. Those of one shard that
+    /// merely join do not count, or they would keep their own key locked for ever.
+    needed: BTreeMap<Sharing, u64>,
     epochs: Epochs,
     /// True if a joint batch of all front ends (an epoch) was refused in this tick. Retries wait a tick.
     was_epoch_refused: bool,
@@ -96,9 +99,13 @@ impl Bursts {
         self.windows.get(&route).is_none_or(Window::has_room)
     }
 
-    /// Returns true if this front end has lately sent shared bursts of this kind.
-    pub(super) fn uses(&self, sharing: Sharing) -> bool {
-        self.windows.keys().any(|route| route.1 == sharing)
+    pub(super) fn note_need(&mut self, sharing: Sharing, env: &Env) {
+        self.needed
+            .insert(sharing, env.now_tick + STOPPED_KEYS_TICKS);
+    }
+
+    pub(super) fn is_needed(&self, sharing: Sharing, env: &Env) -> bool {
+        (self.needed.get(&sharing)).is_some_and(|until_tick| env.now_tick < *until_tick)
     }
 
     pub(super) fn shares_scripts(&self, env: &Env) -> bool {

@@ -176,7 +176,7 @@ impl Pipelines {
             shares_scripts: self.bursts.shares_scripts(&cx.env),
             was_all_led: self.bursts.was_all_led(&cx.env),
             in_use: [Sharing::Epoch, Sharing::Commands, Sharing::Scripts]
-                .map(|kind| self.bursts.uses(kind).then_some(kind)),
+                .map(|kind| self.bursts.is_needed(kind, &cx.env).then_some(kind)),
         };
         self.pass_shares_on(cx);
         while let Some(id) = self.queues.next_due() {
@@ -209,7 +209,13 @@ impl Pipelines {
                     self.log_burst(cx, id, 1, None, groups);
                 }
                 Plan::Reads(count, is_shared) => self.read(cx, id, count, is_shared, groups),
-                Plan::Logged(count, sharing) => self.log_burst(cx, id, count, sharing, groups),
+                Plan::Logged(count, sharing) => {
+                    if let Some(sharing) = sharing {
+                        self.bursts.note_need(sharing, &cx.env);
+                    }
+                    self.log_burst(cx, id, count, sharing, groups);
+                }
+                Plan::Join(count, sharing) => self.log_burst(cx, id, count, Some(sharing), groups),
                 Plan::Alone(shard) => {
                     let member = self
                         .queues

@@ -29,6 +29,8 @@ pub(super) enum Plan {
     Run(usize, Shard),
     /// Send this many commands as one burst through a Raft log. With `Some`, other clients may share it.
     Logged(usize, Option<Sharing>),
+    /// Add this many commands of one shard to a shared burst, since such bursts keep their key locked.
+    Join(usize, Sharing),
 }
 
 /// The kinds of multi-shard batches (bursts) that several clients can share.
@@ -57,7 +59,7 @@ pub(super) struct PlanHints {
     pub(super) shares_scripts: bool,
     /// True if all slots had a primary a moment ago, so that one without is likely to get one soon.
     pub(super) was_all_led: bool,
-    /// The kinds of shared bursts that this front end has lately sent.
+    /// The kinds of shared bursts that commands over several shards have lately needed.
     pub(super) in_use: [Option<Sharing>; 3],
 }
 
@@ -121,13 +123,10 @@ pub(super) fn next(
     };
     let (spans, is_lone) = (prefix.stretches > 1, prefix.len == 1 && !splits(first));
     if !spans
-        && prefix.has_write
         && stopped.has_any(queue.members.range(..prefix.len).flat_map(Member::keys))
-        && let Some(sharing) = sharing_of(queue, prefix, cx, hints)
-        && hints.in_use.contains(&Some(sharing))
-        && (shares_scripts || sharing != Sharing::Scripts)
+        && let Some(sharing) = burst_to_join(queue, prefix, cx, groups, hints)
     {
-        return Plan::Logged(prefix.len, Some(sharing));
+        return Plan::Join(prefix.len, sharing);
     }
     if !spans && let Some(plan) = run_of(queue, prefix, cx, groups, hints) {
         return plan;
@@ -149,6 +148,27 @@ pub(super) fn next(
         }
         len => Plan::Logged(len, sharing),
     }
+}
+
+/// Returns the kind of shared burst that commands of one shard should join, if a batch has stopped at their
+/// key. Polls, pops and tracking clients keep their own routes.
+#[cold]
+fn burst_to_join(
+    queue: &Queue,
+    prefix: Prefix,
+    cx: &Context,
+    groups: &dyn Groups,
+    hints: PlanHints,
+) -> Option<Sharing> {
+    let first = &queue.members[0];
+    let may_join = prefix.has_write
+        && (prefix.len > 1 || is_logged(first, groups))
+        && !queue.has_tentative
+        && cx.clients.get(first.request_id.conn)?.tracker.is_none()
+        && cx.dispatcher.remote.are_all_slots_led();
+    let sharing = may_join.then(|| sharing_of(queue, prefix, cx, hints))??;
+    let is_shared = hints.shares_scripts || sharing != Sharing::Scripts;
+    (is_shared && hints.in_use.contains(&Some(sharing))).then_some(sharing)
 }
 
 /// Returns true if a lone command surely or probably needs a log entry. The primary answers a poll that finds

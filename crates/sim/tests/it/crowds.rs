@@ -1,5 +1,7 @@
 //! More clients never get much less done, and one shard's trouble stays there.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_sim::cluster::options::Options;
@@ -105,19 +107,30 @@ fn writes_of_a_key_that_bursts_keep_locked_join_them() {
         ),
     ] {
         Ring::run(options(3), async |ring| {
-            for client in [(); 8].map(|()| ring.connect(3)) {
+            let has_ended = Rc::new(Cell::new(false));
+            let repeat = |lines, has_ended: Rc<Cell<bool>>| {
+                let client = ring.connect(3);
                 drop(ring.cluster.world.spawn(async move {
-                    loop {
-                        ask(&client, spanning).await;
+                    while !has_ended.get() {
+                        ask(&client, lines).await;
                     }
                 }));
-            }
+            };
+            (0..8).for_each(|_| repeat(spanning, Rc::clone(&has_ended)));
             let client = ring.connect(3);
             for count in 1..=50 {
                 assert!(ask(&client, own).await.ends_with(&format!("OK {count}")));
             }
             let stops = (ring.host(3)).with_node(|node| node.status().front.counters.stopped_runs);
             assert!(matches!(stops, Some(..=5)), "{own}: {stops:?}");
+
+            // Without the writes over shards, the others go back to batches.
+            (0..8).for_each(|_| repeat(own, Rc::default()));
+            has_ended.set(true);
+            ring.sent_within(1_300).await;
+            let loans = counted(ring, |of| of.loans + of.epochs);
+            ring.sent_within(200).await;
+            assert_eq!(counted(ring, |of| of.loans + of.epochs), loans);
         });
     }
 }
