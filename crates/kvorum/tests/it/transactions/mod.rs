@@ -247,8 +247,10 @@ fn keys_that_are_lent_to_a_shard_without_a_primary_are_named_and_come_back() {
         lines.any(|line| line.starts_with("kvorum_shard_loans_stuck{") && !line.ends_with(" 0"))
     };
     thread::scope(|scope| {
-        for _ in 0..4 {
-            scope.spawn(|| {
+        // Each has its own node. Rivals at one node would run at the lowest shard, which is that of `b`.
+        for port in others.map(Node::redis_port) {
+            let is_over = &is_over;
+            scope.spawn(move || {
                 let (mut client, begin) = (connect(port), Instant::now());
                 while !is_over.load(Relaxed) && begin.elapsed() < TIMEOUT {
                     say(&mut client, "MSETNX a 1 b 1");
