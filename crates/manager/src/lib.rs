@@ -145,7 +145,7 @@ pub use codec::{VERSION, fuzz};
 pub use command::{Command, NewShard, Request, Settings, ShardRef, Witness};
 pub use config::{Config, Configs, Founding, NoConfig};
 pub use initial::{Plan, PlannedGroup, PlannedNode};
-pub use load::{HotKey, HotSlot, NodeLoad, ShardLoad, Work};
+pub use load::{HotKey, HotSlot, NodeLoad, Requests, ShardLoad, Work};
 pub use maps::{Evidence, Move, Owned};
 pub use nodes::{Address, Addresses, Capacity, Health, Node, NodeState};
 pub use numbers::{ConfigNumber, IssuerId, MoveId, OrderNumber};

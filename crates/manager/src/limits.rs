@@ -146,7 +146,7 @@ pub const STEPS_REMEMBERED_MS: u64 = 1_800_000;
 pub const GAIN_PERCENT_MIN: f64 = 10.0;
 
 /// The fewest percentage points of a busy node's CPU that adding shards must save. It is higher than
-/// [`GAIN_PERCENT_MIN`], since shards are never merged again.
+/// [`GAIN_PERCENT_MIN`], since a split moves much data.
 pub const SPLIT_GAIN_PERCENT_MIN: f64 = 20.0;
 
 /// The CPU utilization at which a node's shards may be split. Below it, one shard is usually faster than two.
@@ -161,6 +161,25 @@ pub const SPANNING_COST: f64 = 3.0;
 
 /// The factor by which work is expected to cost more CPU time in a new shard, since batches get smaller.
 pub const NEW_SHARD_FACTOR: f64 = 1.15;
+
+/// The extra CPU cost of a plain client's command with very many shards, as a multiple of its cost with one.
+/// `bench/machines` measures 1.4 times the cost for a SET with three shards.
+pub const PLAIN_SPLIT_COST: f64 = 0.6;
+
+/// What a pipelined command adds to [`PLAIN_SPLIT_COST`]. With three shards, such a SET costs 1.9 times as much.
+pub const PIPELINED_SPLIT_COST: f64 = 0.8;
+
+/// The number of checks over which the request rate after a split is averaged.
+pub const REVIEW_CHECKS: usize = 30;
+
+/// Below this many requests per second a split is not reviewed: the load has another cause, or comes through routers.
+pub const REVIEWED_REQUESTS_MIN: u64 = 100;
+
+/// A split of busy nodes is undone unless it raises the request rate by this factor.
+pub const SPLIT_PAYS_FACTOR: f64 = 1.05;
+
+/// After a split was undone, the same is not tried again for this long. The load may have changed by then.
+pub const SPLIT_AGAIN_MS: u64 = 24 * 3_600_000;
 
 /// The most shards that one balancing step adds for load, and the most from which it takes slots.
 pub const NEW_SHARDS_MAX: usize = 16;

@@ -41,6 +41,16 @@ pub struct ShardLoad {
     pub multi_slot_percent: u8,
 }
 
+/// The commands per second that clients send to a node. Those of routers' clients are not counted.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Requests {
+    pub all: u32,
+    /// The part of `all` from clients that are not cluster-aware.
+    pub plain: u32,
+    /// The part of `plain` that came in a pipeline or a transaction.
+    pub pipelined: u32,
+}
+
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct NodeLoad {
     /// The CPU time that the node can get: one core, or less under a quota.
@@ -50,6 +60,7 @@ pub struct NodeLoad {
     /// The writes per second that this node receives from clients that are not cluster-aware. Cluster-aware
     /// clients are not counted, since they connect to the primary wherever it is.
     pub entering_writes: u32,
+    pub requests: Requests,
     /// The load of each of the node's replicas that had work.
     pub shards: BTreeMap<GroupId, ShardLoad>,
 }

@@ -182,8 +182,6 @@ pub struct Counters {
     pub published: u64,
     /// Subscribers that were disconnected because they did not read.
     pub deaf: u64,
-    /// The requests of clients that use this node as a proxy: all writes, and the reads served locally.
-    pub one_redis_requests: u64,
 }
 
 impl Counters {

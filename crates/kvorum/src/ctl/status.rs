@@ -38,15 +38,6 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
             true => print_replicas(&survey),
             false => summary::print(&survey),
         }
-        // Include `--cluster` in suggested commands; without it they could reach another cluster on this
-        // machine.
-        let ctl = match named {
-            [] => "kvorum ctl".to_owned(),
-            _ => format!("kvorum ctl --cluster {}", named.join(",")),
-        };
-        for line in facts.fewer_shards_note(&ctl) {
-            println!("  {line}");
-        }
         print_stuck_loans(&survey);
         print_backups(&facts);
         for line in super::standby::lines(&facts) {

@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | memory, and the time to rebuild a shard | [`growth`] | immediately |
 //! | a busy node | [`relief`], [`split`] | once the load has lasted |
+//! | a split that has not paid | [`review`] | half a minute after it is done |
 //! | the writes of a single shard | [`writes`] | likewise |
 //! | ordered ranges | [`ranges`] | after a short pause |
 //!
@@ -25,6 +26,7 @@ mod model;
 mod pool;
 mod ranges;
 mod relief;
+mod review;
 mod split;
 mod verdict;
 mod writes;
@@ -35,7 +37,7 @@ use crate::balancing::{Action, BalanceMode, Cause, Step};
 use crate::command::Command;
 use crate::limits::{
     BUSY_NODES_TRIED_MAX, BUSY_PERCENT, CHECK_MS, FOLLOW_UP_LASTING_MS, FOLLOW_UP_MS,
-    GAIN_PERCENT_MIN, LASTING_MS, RANGE_PAUSE_MS, SETTLE_MS, SPLIT_BUSY_PERCENT,
+    GAIN_PERCENT_MIN, LASTING_MS, RANGE_PAUSE_MS, SETTLE_MS, SPLIT_AGAIN_MS, SPLIT_BUSY_PERCENT,
     STEPS_PER_NODE_FREE, STEPS_REMEMBERED_MS, WRITES_COPY_LASTING_MS,
 };
 use crate::orders::{Addressee, Order};
@@ -43,6 +45,7 @@ use crate::reported::ReportedState;
 use crate::state::State;
 use model::Model;
 pub use ranges::{Range, Ranges};
+use review::{Finding, Review};
 pub use verdict::Verdict;
 
 /// A candidate action to lower a node's CPU load. It is carried out only if it stays useful for a while.
@@ -65,6 +68,9 @@ pub struct Balancer {
     watched: Option<Watched>,
     /// The recent balancing actions against CPU load, each with its time and the node that it relieved.
     taken: Vec<(u64, NodeId)>,
+    review: Option<Review>,
+    /// The number of the split that was undone, and when this primary first saw that.
+    undone: Option<(u64, u64)>,
     verdict: Verdict,
 }
 
@@ -104,12 +110,20 @@ impl Balancer {
             Some(Err(verdict)) => verdict,
             Some(Ok(_)) => Verdict::Settling,
         };
-        let model = model.and_then(Result::ok);
+        let mut model = model.and_then(Result::ok);
+        if let Some(model) = &mut model {
+            model.shards_tried = self.shards_tried(state, now_ms);
+        }
 
         let mut step = is_at_rest.then(|| growth::step(state, reported)).flatten();
         if let (None, Some(model)) = (&step, &model)
             && now_ms >= self.unrest_ms + SETTLE_MS
         {
+            match self.review.take().map(|review| review.check(model)) {
+                Some(Finding::Undo(command)) => return Some(command),
+                Some(Finding::Open(review)) => self.review = Some(review),
+                Some(Finding::Keep) | None => {}
+            }
             step = self.step_for_load(model, watched, now_ms);
         }
         // Moving a key range invalidates the CPU measurements that are needed to relieve a busy node. So
@@ -134,6 +148,23 @@ impl Balancer {
         }))
     }
 
+    /// Returns the number of new shards that a split for load must exceed now.
+    fn shards_tried(&mut self, state: &State, now_ms: u64) -> usize {
+        if self.review.is_some() {
+            return usize::MAX;
+        }
+        let Some((number, added)) = review::undone_split(state) else {
+            return 0;
+        };
+        self.undone.take_if(|(known, _)| *known != number);
+        let (_, since_ms) = *self.undone.get_or_insert((number, now_ms));
+        if now_ms < since_ms + SPLIT_AGAIN_MS {
+            added
+        } else {
+            0
+        }
+    }
+
     fn step_for_load(
         &mut self,
         model: &Model<'_>,
@@ -144,7 +175,10 @@ impl Balancer {
             .retain(|(ms, _)| now_ms < ms + STEPS_REMEMBERED_MS);
         let watched = watched.filter(|watched| watched.still_helps(model));
         let Some(watched) = watched.or_else(|| Watched::find(model, now_ms)) else {
-            self.verdict = model.verdict_at_rest();
+            self.verdict = match model.shards_tried {
+                usize::MAX => Verdict::Reviewing,
+                _ => model.verdict_at_rest(),
+            };
             return None;
         };
         let node = watched.node;
@@ -164,6 +198,10 @@ impl Balancer {
         if is_split(&step.0) && !is_split(&watched.action) {
             self.watched = Some(Watched::new(node, step.0, step.1, now_ms));
             return None;
+        }
+        match &step.0 {
+            Action::AddShards { shards } => self.review = Review::begin(model, shards.len()),
+            _ => self.review.iter_mut().for_each(Review::restart),
         }
         self.taken.push((now_ms, node));
         self.verdict = Verdict::Settling;

@@ -2,7 +2,8 @@
 //!
 //! Each replica pays a shard's replicated work, and the primary the rest. So moving slots with writes
 //! relieves only the nodes without a replica of the new shard. A split makes requests with keys in several
-//! slots more expensive, and more shards make batches smaller.
+//! slots more expensive, and more shards make batches smaller. Plain clients lose most by that, above all
+//! with pipelines, which then span shards.
 //!
 //! The model assumes that work outside any shard stays with its node. In fact some of it follows the primary,
 //! so every leadership transfer would seem to help the primary of a hot key. Therefore a step must also show
@@ -18,9 +19,9 @@ use super::verdict::Verdict;
 use crate::balancing::Action;
 use crate::limits::{
     BUCKET_SLOTS, BUSY_PERCENT, GAIN_PERCENT_MIN, NEARLY_FULL_PERCENT, NEW_SHARD_FACTOR,
-    NOISE_PERCENT, RELIEF_PERCENT_MIN, SPANNING_COST,
+    NOISE_PERCENT, PIPELINED_SPLIT_COST, PLAIN_SPLIT_COST, RELIEF_PERCENT_MIN, SPANNING_COST,
 };
-use crate::load::{HotKey, NodeLoad, ShardLoad, Work};
+use crate::load::{HotKey, NodeLoad, Requests, ShardLoad, Work};
 use crate::reported::ReportedState;
 use crate::room::Room;
 use crate::runs::SlotRuns;
@@ -60,6 +61,8 @@ pub(super) struct Model<'a> {
     pub(super) nodes: BTreeMap<NodeId, &'a NodeLoad>,
     /// The shards of the newest slot assignment, each with its placement and load.
     pub(super) shards: BTreeMap<GroupId, Measured<'a>>,
+    /// A split for load must add more shards than this, since so many have not paid or are under review.
+    pub(super) shards_tried: usize,
     room: Room<'a>,
     /// The total CPU time of all shards on each node.
     shard_work: Effect,
@@ -159,10 +162,38 @@ impl<'a> Model<'a> {
             reported,
             nodes,
             shards,
+            shards_tried: 0,
             room: Room::new(state, reported),
             shard_work,
             slot_costs: OnceCell::new(),
         })
+    }
+
+    /// Returns the request rates of all nodes together.
+    pub(super) fn requests(&self) -> Requests {
+        let sum = |of: fn(Requests) -> u32| {
+            let rates = self.nodes.values().map(|load| of(load.requests));
+            rates.fold(0, u32::saturating_add)
+        };
+        Requests {
+            all: sum(|rates| rates.all),
+            plain: sum(|rates| rates.plain),
+            pipelined: sum(|rates| rates.pipelined),
+        }
+    }
+
+    /// Returns the factor by which plain clients' work grows with `added` more shards.
+    fn plain_cost_factor(&self, added: usize) -> f64 {
+        let Requests {
+            all,
+            plain,
+            pipelined,
+        } = self.requests();
+        let cost = (PLAIN_SPLIT_COST * f64::from(plain)
+            + PIPELINED_SPLIT_COST * f64::from(pipelined))
+            / f64::from(all.max(1));
+        let with = |shards: usize| 1.0 + cost * (1.0 - 1.0 / shards.max(1) as f64);
+        with(self.shards.len() + added) / with(self.shards.len())
     }
 
     /// Converts CPU time to a percentage of a node's capacity.
@@ -200,6 +231,9 @@ impl<'a> Model<'a> {
         let least = self.percent(busiest) - 3.0 * GAIN_PERCENT_MIN;
         match busy.iter().find(|node| self.hottest_key(**node).is_some()) {
             Some(node) => Verdict::HotKey(*node),
+            None if self.shards_tried > 0 && self.shards.len() < self.nodes.len() => {
+                Verdict::SplitUndone
+            }
             None if self.nodes.keys().all(|node| self.percent(*node) >= least) => Verdict::Even,
             None => Verdict::NoGain(busiest),
         }
@@ -240,7 +274,7 @@ impl<'a> Model<'a> {
             } => (self.may_move_replica(group, from, to))
                 .then(|| self.effect_of_shard(group, from, to, leads))?,
             Action::MoveSlots { ref slots, to, .. } => {
-                self.effect_of_slots(&[(self.shards.get(&to)?.site.clone(), slots)], 1.0)
+                self.effect_of_slots(&[(self.shards.get(&to)?.site.clone(), slots)], 1.0, 1.0)
             }
             Action::AddShards { ref shards } => {
                 let site = |nodes: &Vec<NodeId>| Site {
@@ -248,7 +282,8 @@ impl<'a> Model<'a> {
                     primary: nodes[0],
                 };
                 let parts = shards.iter().map(|(new, slots)| (site(&new.nodes), slots));
-                self.effect_of_slots(&parts.collect::<Vec<_>>(), NEW_SHARD_FACTOR)
+                let dearer = self.plain_cost_factor(shards.len());
+                self.effect_of_slots(&parts.collect::<Vec<_>>(), NEW_SHARD_FACTOR, dearer)
             }
         }
     }
@@ -302,8 +337,14 @@ impl<'a> Model<'a> {
     }
 
     /// Predicts each node's CPU change if each set of slots in `parts` moves to the nodes paired with it. The
-    /// moved work is assumed to cost `factor` times as much there.
-    fn effect_of_slots(&self, parts: &[(Site, &SlotRuns)], factor: f64) -> Option<Effect> {
+    /// moved work is assumed to cost `factor` times as much there, and all work of its shards at least
+    /// `dearer_min` times as much.
+    fn effect_of_slots(
+        &self,
+        parts: &[(Site, &SlotRuns)],
+        factor: f64,
+        dearer_min: f64,
+    ) -> Option<Effect> {
         let mut by_source: BTreeMap<GroupId, BTreeMap<usize, Vec<Slot>>> = BTreeMap::new();
         for (part, (_, slots)) in parts.iter().enumerate() {
             for slot in slots.slots() {
@@ -323,6 +364,7 @@ impl<'a> Model<'a> {
                 self.cost_of(loose.copied()).total() / source.cost.total().max(1.0)
             };
             let dearer = source.cost_factor_after_split(moving.values().map(share_of).collect());
+            let dearer = dearer.max(dearer_min);
             effect.add(&source.site, source.cost * (dearer - 1.0));
             for (part, slots) in &moving {
                 let (site, cost) = (&parts[*part].0, self.cost_of(slots.iter().copied()));

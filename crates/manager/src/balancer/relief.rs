@@ -1,7 +1,7 @@
 //! Finds the step that relieves a busy node.
 //!
 //! From cheap to expensive: a leadership transfer copies nothing, a slot move a part of a shard, a replica
-//! move all of it, and new shards stay for good. The cheapest step wins that gains at least half as much as
+//! move all of it, and new shards make many requests dearer. The cheapest step wins that gains at least half as much as
 //! the best.
 //!
 //! A slot move evens out two nodes, and does not aim at the mean of all. A busy node slows its clients down,

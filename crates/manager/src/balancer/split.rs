@@ -1,7 +1,8 @@
 //! Adds shards to spread CPU load: one for each node that has no primary.
 //!
 //! With `--shards auto` any such node gets one. A fixed number of shards is raised only if there are more
-//! nodes than replicas per shard, and a fixed single shard is never split.
+//! nodes than replicas per shard, and a fixed single shard is never split. If every node holds every shard,
+//! plain clients cause no split: each node applies all writes and serves its own reads anyway.
 //!
 //! All new shards come in one step, and take slots from all loaded primaries. With evenly spread keys the
 //! slowest shard sets every client's pace, so splitting one shard at a time would gain nothing until the
@@ -24,8 +25,12 @@ use crate::zones::far_apart;
 pub(super) fn new_shards(model: &Model<'_>, busy: NodeId) -> Option<Action> {
     let wanted = model.state.replicas_wanted()?;
     let (nodes, shards) = (model.nodes.len(), model.shards.len());
+    let requests = model.requests();
     let is_allowed = match model.state.balancing().adds_shards {
-        true => nodes >= wanted.into(),
+        true => {
+            nodes > wanted.into()
+                || nodes == usize::from(wanted) && requests.plain <= requests.all / 2
+        }
         false => nodes > wanted.into() && shards > 1,
     };
     (is_allowed && model.percent(busy) >= SPLIT_BUSY_PERCENT).then_some(())?;
@@ -56,7 +61,8 @@ pub(super) fn new_shards(model: &Model<'_>, busy: NodeId) -> Option<Action> {
         });
     let shards: Vec<_> = shards.collect();
     let is_whole = |(shard, _): &(NewShard, _)| shard.nodes.len() == usize::from(wanted);
-    (!shards.is_empty() && shards.iter().all(is_whole)).then_some(Action::AddShards { shards })
+    (shards.len() > model.shards_tried && shards.iter().all(is_whole))
+        .then_some(Action::AddShards { shards })
 }
 
 /// Chooses the slots for new shards, one led by each node in `leaders`. The aim is that each primary's work

@@ -30,6 +30,10 @@ pub enum Verdict {
     HotKey(NodeId),
     /// This node is busier than others, but no move of slots, replicas or primaries would clearly help.
     NoGain(NodeId),
+    /// A split is done, and the request rates are being compared.
+    Reviewing,
+    /// Some nodes are busy, but more shards were tried and removed again.
+    SplitUndone,
 }
 
 impl fmt::Display for Verdict {
@@ -47,6 +51,11 @@ impl fmt::Display for Verdict {
                 write!(f, "node {node} is busy with one key, which cannot be split")
             }
             Self::NoGain(node) => write!(f, "node {node} is busy, but no step would clearly help"),
+            Self::Reviewing => write!(f, "measuring whether the new shards serve more requests"),
+            Self::SplitUndone => write!(
+                f,
+                "nodes are busy, but more shards were tried and removed again"
+            ),
         }
     }
 }

@@ -4,6 +4,7 @@
 //!
 //! | part | |
 //! |---|---|
+//! | requests, only in kind 13 | all, plain, pipelined |
 //! | node | capacity, used, entering writes, count of shards |
 //! | shard | group, work, percentage with several slots 1, count of hot slots, count of buckets |
 //! | hot slot | slot, work, 0 or 1 and a block: the name of its key |
@@ -17,11 +18,27 @@ use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Malformed, Reader, Slot};
 use kvorum_manager::limits::BUCKET_SLOTS;
-use kvorum_manager::{HotSlot, NodeLoad, ShardLoad, Work};
+use kvorum_manager::{HotSlot, NodeLoad, Requests, ShardLoad, Work};
 
 use super::put_numbers;
 
+/// The kinds of the shard manager's message: without and with the request rates, which need level 7.
+pub(super) const LOAD: u8 = 12;
+pub(super) const LOAD_WITH_REQUESTS: u8 = 13;
+
+/// Writes the message, with its kind.
 pub(super) fn put_load(out: &mut Vec<u8>, load: &NodeLoad) {
+    let Requests {
+        all,
+        plain,
+        pipelined,
+    } = load.requests;
+    if all == 0 {
+        out.push(LOAD);
+    } else {
+        out.push(LOAD_WITH_REQUESTS);
+        put_numbers(out, &[all, plain, pipelined].map(u64::from));
+    }
     let figures = [load.capacity, load.used, load.entering_writes];
     put_numbers(out, &figures.map(u64::from));
     put_varint(out, load.shards.len() as u64);
@@ -47,8 +64,22 @@ fn put_work(out: &mut Vec<u8>, of: u64, work: Work) {
     put_numbers(out, &[of, work.replicated.into(), work.primary.into()]);
 }
 
-pub(super) fn read_load(reader: &mut Reader<'_>) -> Result<NodeLoad, Malformed> {
+pub(super) fn read_load(reader: &mut Reader<'_>, kind: u8) -> Result<NodeLoad, Malformed> {
+    let mut requests = Requests::default();
+    if kind == LOAD_WITH_REQUESTS {
+        for rate in [
+            &mut requests.all,
+            &mut requests.plain,
+            &mut requests.pipelined,
+        ] {
+            *rate = read_figure(reader)?;
+        }
+        if requests.all == 0 {
+            return Err(reader.malformed("requests"));
+        }
+    }
     Ok(NodeLoad {
+        requests,
         capacity: read_figure(reader)?,
         used: read_figure(reader)?,
         entering_writes: read_figure(reader)?,

@@ -18,7 +18,7 @@
 //! | 9 | ranges | the same: block, a report as in the `front` crate |
 //! | 10 | state changes | newness of the old state, of the new; block, as in `changes` |
 //! | 11 | wants state | nothing |
-//! | 12 | load | as in `load` |
+//! | 12, 13 | load | as in `load` |
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
@@ -26,7 +26,7 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Index, Malformed, NodeId, Reader, Slot, Term};
 use kvorum_manager::{NodeLoad, Reason, Reply, Request};
 
-use super::load::{put_load, read_load};
+use super::load::{LOAD, LOAD_WITH_REQUESTS, put_load, read_load};
 use super::put_numbers;
 
 /// The outcome of a request to the shard manager.
@@ -176,10 +176,7 @@ pub fn put_message(out: &mut Vec<u8>, message: &ManagerMessage) {
             put_block(out, changes);
         }
         ManagerMessage::WantsState => out.push(11),
-        ManagerMessage::Load(load) => {
-            out.push(12);
-            put_load(out, load);
-        }
+        ManagerMessage::Load(load) => put_load(out, load),
     }
 }
 
@@ -265,7 +262,7 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<ManagerMessage, Malformed
             changes: Bytes::copy_from_slice(reader.block("changes")?),
         },
         11 => ManagerMessage::WantsState,
-        12 => ManagerMessage::Load(Box::new(read_load(reader)?)),
+        kind @ (LOAD | LOAD_WITH_REQUESTS) => ManagerMessage::Load(read_load(reader, kind)?.into()),
         _ => return Err(reader.malformed("kind of a manager's message")),
     })
 }

@@ -56,6 +56,8 @@ pub(crate) struct Activity {
     pub(crate) socket_reads: u64,
     pub(crate) requests: u64,
     pub(crate) entering_writes: u64,
+    /// The counts behind the three rates of [`kvorum_manager::Requests`].
+    pub(crate) of_clients: [u64; 3],
     pub(crate) entries: u64,
     pub(crate) heartbeats: u64,
     pub(crate) ticks: u64,
@@ -97,6 +99,7 @@ struct Span {
     /// The total work in the interval, according to the cost model.
     units: u64,
     entering_writes: u64,
+    of_clients: [u64; 3],
     samples: Vec<Sample>,
 }
 
@@ -109,8 +112,6 @@ pub(crate) struct Meter {
     front_units: u64,
     /// The work of all reads and writes executed on the keyspaces, in estimated nanoseconds.
     executed_units: u64,
-    /// The number of reads that replicas here have served for clients that this node proxies.
-    local_reads: u64,
     /// The node's activity counters and its total work when the current measurement interval began.
     before: (Activity, u64),
     samples: Vec<Sample>,
@@ -141,7 +142,6 @@ impl Meter {
             quantum: READ_UNITS,
             front_units: SOCKET_UNITS + REQUEST_UNITS,
             executed_units: 0,
-            local_reads: 0,
             before: Default::default(),
             samples: Vec::new(),
             spans: VecDeque::new(),
@@ -165,7 +165,6 @@ impl Meter {
         } else {
             1
         };
-        self.local_reads += u64::from(reader.is_local) * reads;
         let executed = units + reads * READ_UNITS;
         let all = executed + u64::from(!reader.is_local) * reads * self.front_units;
         if self.is_due(executed, all) {
@@ -278,10 +277,6 @@ impl Meter {
         }
     }
 
-    pub(crate) fn local_reads(&self) -> u64 {
-        self.local_reads
-    }
-
     /// Returns the total work since the node's start, according to the cost model.
     pub(crate) fn work_units(&self, activity: &Activity) -> u64 {
         self.executed_units
@@ -308,6 +303,7 @@ impl Meter {
             time,
             units: units - units_before,
             entering_writes: now.entering_writes - before.entering_writes,
+            of_clients: std::array::from_fn(|at| now.of_clients[at] - before.of_clients[at]),
             samples,
         });
         let newer_us = |spans: &VecDeque<Span>| -> u64 {

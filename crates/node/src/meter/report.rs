@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::{GroupId, Slot};
 use kvorum_manager::limits::BUCKET_SLOTS;
-use kvorum_manager::{HotSlot, NodeLoad, ShardLoad, Work};
+use kvorum_manager::{HotSlot, NodeLoad, Requests, ShardLoad, Work};
 
 use super::{Sample, Span, Units};
 
@@ -48,6 +48,11 @@ pub(super) fn load_of(
         capacity: narrow(capacity_us),
         used: narrow(scale.used_us),
         entering_writes: narrow(per_second(sum(|span| span.entering_writes))),
+        requests: Requests {
+            all: narrow(per_second(sum(|span| span.of_clients[0]))),
+            plain: narrow(per_second(sum(|span| span.of_clients[1]))),
+            pipelined: narrow(per_second(sum(|span| span.of_clients[2]))),
+        },
         shards: (shards.map(|samples| (samples[0].group, shard_load(samples, scale)))).collect(),
     })
 }

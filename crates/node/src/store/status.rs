@@ -16,8 +16,6 @@ impl Store {
         let peers = &self.shared.peers;
         counters.connections_opened = front.clients_opened;
         counters.reads += front.counters.speculated_reads;
-        counters.one_redis_requests =
-            front.counters.routed_writes + self.shared.meter.local_reads();
         counters.commands = front.counters.commands;
         counters.input_bytes = front.counters.input_bytes;
         counters.errors = front.errors;

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use kvorum_base::texts::SentTexts;
 use kvorum_base::{GroupId, Index, NodeId, Prng, Reader, ReplicaId, Slot, Term, UnixMillis};
 use kvorum_manager::{
-    Command, ConfigNumber, HotSlot, NodeLoad, OrderNumber, Reason, Reply, Request, ShardLoad, Work,
+    Command, ConfigNumber, HotSlot, NodeLoad, OrderNumber, Reason, Reply, Request, Requests,
+    ShardLoad, Work,
 };
 use kvorum_node::format::entry::{self, Content, EntryBuilder};
 use kvorum_node::format::evidence::{SyncReport, Watermark};
@@ -690,6 +691,17 @@ fn manager_messages() -> Vec<(ManagerMessage, String)> {
             "0b 0c ac02 64 07 01 02 0304 05 01 ac02 0304 01 016b 01 09 0304".to_owned(),
         ),
         (
+            ManagerMessage::Load(Box::new(NodeLoad {
+                requests: Requests {
+                    all: 9,
+                    plain: 8,
+                    pipelined: 6,
+                },
+                ..a_load()
+            })),
+            "0b 0d 090806 ac02 64 07 01 02 0304 05 01 ac02 0304 01 016b 01 09 0304".to_owned(),
+        ),
+        (
             ManagerMessage::Meetings(vec![
                 ((Slot(1), Slot(300)), Reason::Often { per_second: 20 }),
                 ((Slot(2), Slot(3)), Reason::Large),
@@ -715,6 +727,7 @@ fn a_load() -> NodeLoad {
         capacity: 300,
         used: 100,
         entering_writes: 7,
+        requests: Requests::default(),
         shards: [(GroupId(2), shard)].into(),
     }
 }

@@ -408,6 +408,69 @@ fn a_single_shard_is_split_only_with_auto_and_if_few_requests_span_slots() {
     }
 }
 
+fn growing(nodes: u64) -> Traffic {
+    let mut traffic = Traffic::new(nodes, 1, vec![client(0..SLOTS, (50.0, 50.0))]);
+    set(&mut traffic, None, Some(true));
+    traffic
+}
+
+fn shard_count(traffic: &Traffic) -> usize {
+    traffic.world.state.newest().shards.len()
+}
+
+#[test]
+fn plain_clients_get_shards_only_where_they_gain() {
+    for (nodes, plain, shards) in [
+        (3, (0.0, 0.0), 3),
+        (3, (1.0, 0.0), 1),
+        (6, (1.0, 0.0), 6),
+        (6, (1.0, 1.0), 1),
+        (9, (1.0, 1.0), 9),
+    ] {
+        let mut traffic = growing(nodes);
+        traffic.plain = plain;
+        traffic.come_to_rest();
+        assert_eq!(shard_count(&traffic), shards, "{nodes} nodes, {plain:?}");
+    }
+}
+
+#[test]
+fn a_split_that_does_not_pay_is_undone_and_tried_again_only_with_more_nodes() {
+    let mut traffic = growing(6);
+    traffic.split_factor = 3.0;
+    traffic.run(1);
+    let before = traffic.rate;
+    traffic.run(40);
+    assert_eq!(shard_count(&traffic), 6);
+    traffic.run(60);
+    assert_eq!((shard_count(&traffic), traffic.rate), (1, before));
+    // A new primary of the shard manager knows it too.
+    traffic.balancer = Balancer::default();
+    assert_eq!(traffic.run(600), []);
+    assert_eq!(traffic.balancer.verdict(), Verdict::SplitUndone);
+    traffic.add_nodes(6);
+    traffic.come_to_rest();
+    assert_eq!(shard_count(&traffic), 12);
+}
+
+#[test]
+fn shards_stay_if_an_operator_has_changed_them_or_the_load_has_gone() {
+    for is_operator in [true, false] {
+        let mut traffic = growing(6);
+        traffic.split_factor = 3.0;
+        traffic.run(30);
+        assert_eq!(shard_count(&traffic), 6);
+        if is_operator {
+            let shards = vec![ShardRef::Group(GroupId(2))];
+            traffic.world.apply(Command::Leave { shards });
+        } else {
+            traffic.clients[0].rate_max = 200.0;
+        }
+        traffic.run(200);
+        assert!(shard_count(&traffic) >= 5);
+    }
+}
+
 #[test]
 fn a_shard_for_hot_slots_gets_cold_ones_too() {
     let mut traffic = Traffic::new(3, 1, tags(12, 10, 50, READ));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, NodeId, Prng, Slot};
 use kvorum_manager::limits::BUCKET_SLOTS;
-use kvorum_manager::{Balancer, NodeLoad, Ranges, Reply, Step, Work, next_commands};
+use kvorum_manager::{Balancer, NodeLoad, Ranges, Reply, Requests, Step, Work, next_commands};
 
 use crate::support::{World, plan, register};
 
@@ -35,6 +35,10 @@ pub(super) struct Traffic {
     pub(super) clients: Vec<Client>,
     pub(super) multi_slot_percent: u8,
     pub(super) entering_writes: BTreeMap<NodeId, u32>,
+    /// The shares of the requests that come from plain clients, and in their pipelines.
+    pub(super) plain: (f64, f64),
+    /// The factor by which requests really get dearer with several shards.
+    pub(super) split_factor: f64,
     /// The share of a primary's work that the node cannot attribute to a shard.
     pub(super) unattributed: f64,
     /// The requests of all clients in the last second.
@@ -70,6 +74,8 @@ impl Traffic {
             clients,
             multi_slot_percent: 0,
             entering_writes: BTreeMap::new(),
+            plain: (0.0, 0.0),
+            split_factor: 1.0,
             unattributed: 0.0,
             rate: 0.0,
             now_ms: 0,
@@ -127,12 +133,17 @@ impl Traffic {
         for slot in &client.slots {
             *shares.entry(state.owner(*slot).unwrap()).or_default() += share;
         }
+        let factor = if shares.len() > 1 {
+            self.split_factor
+        } else {
+            1.0
+        };
         let mut costs = BTreeMap::new();
         for (group, share) in shares {
             for (_, node) in state.shards()[&group].voters() {
                 let leads = self.world.reported.primary(group) == Some(node);
                 let cost = client.cost.0 + if leads { client.cost.1 } else { 0.0 };
-                *costs.entry(node).or_default() += share * cost;
+                *costs.entry(node).or_default() += share * cost * factor;
             }
         }
         costs.retain(|_, cost| *cost > 0.0);
@@ -174,11 +185,17 @@ impl Traffic {
     pub(super) fn measure(&mut self) {
         let (rates, used) = self.rates();
         self.rate = rates.iter().sum();
+        let each = self.rate / used.len() as f64;
         let load = |(node, used): (NodeId, f64)| {
             let load = NodeLoad {
                 capacity: CAPACITY as u32,
                 used: used as u32,
                 entering_writes: self.entering_writes.get(&node).copied().unwrap_or(0),
+                requests: Requests {
+                    all: each as u32,
+                    plain: (each * self.plain.0) as u32,
+                    pipelined: (each * self.plain.1) as u32,
+                },
                 shards: BTreeMap::new(),
             };
             (node, load)

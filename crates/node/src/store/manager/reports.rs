@@ -76,11 +76,16 @@ impl Reports {
     }
 
     /// Sends this node's load to the manager's primary, once all nodes run a version that can decode it.
-    pub(crate) fn send_load(&mut self, load: NodeLoad, env: &Env, peers: &mut Peers) {
+    pub(crate) fn send_load(&mut self, mut load: NodeLoad, env: &Env, peers: &mut Peers) {
         let has_begun = |cluster: &State| cluster.balancing().mode != BalanceMode::NotBegun;
         match (peers.primary_of(MANAGER)).filter(|_| env.cluster().is_some_and(has_begun)) {
             Some(node) if node == env.config.node => self.receive_load(node, load, env.now_tick),
-            Some(node) => peers.send_manager(node, ManagerMessage::Load(Box::new(load))),
+            Some(node) => {
+                if !peers.can_apply(node, crate::LEVEL_MAX.into()) {
+                    load.requests = kvorum_manager::Requests::default();
+                }
+                peers.send_manager(node, ManagerMessage::Load(Box::new(load)));
+            }
             None => {}
         }
     }

@@ -8,10 +8,8 @@
 //! - `stopping`, `draining`: whether nodes can stop, and whether the others have room for their replicas;
 //! - `resources`: memory, disks, moves, backups and certificates.
 //! - `journal`, `standby`: the journal and the standby.
-//! - `fewer_shards`: a note, and no fault, for a load that one shard would serve faster.
 
 mod draining;
-mod fewer_shards;
 mod journal;
 mod kinds;
 mod lag;

@@ -3,7 +3,6 @@
 pub mod catch_up;
 pub mod load;
 pub mod ranges;
-pub mod recent;
 pub mod routing;
 pub mod statistics;
 pub(super) mod vitals;
@@ -21,7 +20,6 @@ use crate::control::standby::Standby;
 use crate::sockets::TICK;
 use load::LoadStatus;
 use ranges::RangeInfo;
-use recent::RecentLoad;
 use routing::Routing;
 use statistics::{Spread, Statistics};
 
@@ -59,9 +57,6 @@ pub struct NodeStatus {
     /// How busy the node is, once it has measured that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<LoadStatus>,
-    /// The node's load over the last minutes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub recent: Option<RecentLoad>,
     /// For how long this node has seen no progress in slot moves, although some slots should move.
     pub moves_stalled_ms: u64,
     /// True if the process is so close to the system's memory limit that it refuses more data.
@@ -270,7 +265,6 @@ fn counters(counters: &Counters) -> BTreeMap<String, u64> {
         ("commands", counters.commands),
         ("reads", counters.reads),
         ("writes", counters.writes),
-        ("one_redis_requests", counters.one_redis_requests),
         ("errors", counters.errors),
         ("redirects", counters.redirects),
         ("unknown", counters.unknown),

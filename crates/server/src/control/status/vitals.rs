@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use crate::control::cluster::ClusterLayout;
 use crate::control::http::auth::unix_ms;
 use crate::control::status::NodeStatus;
-use crate::control::status::recent::{RecentLoad, Window};
 use crate::control::{ControlState, lock};
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -32,7 +31,6 @@ pub(crate) struct Vitals {
     sent_bytes_peak: u64,
     progress_ms: u64,
     moves_stalled_ms: u64,
-    recent: Option<RecentLoad>,
 }
 
 impl Vitals {
@@ -46,7 +44,6 @@ impl Vitals {
         status.process.cpu_percent = self.cpu_percent;
         status.refuses_for_memory = status.uptime_ms < self.refuses_until_ms;
         status.moves_stalled_ms = self.moves_stalled_ms;
-        status.recent = self.recent;
         status.certificate_expiry_s = kvorum_tls::of_process().figures().expiry_seconds;
     }
 
@@ -91,7 +88,6 @@ fn watch(shared: &ControlState) {
         usage.cpu_user_us + usage.cpu_system_us
     };
     let (mut since, mut since_us) = (Instant::now(), cpu_us());
-    let mut window = Window::default();
     loop {
         if let passed_ms @ LOAD_MS.. = since.elapsed().as_millis() as u64 {
             let now_us = cpu_us();
@@ -106,7 +102,6 @@ fn watch(shared: &ControlState) {
                 before.get_or_insert_with(|| (state.clone(), ClusterLayout::from(&*state)));
             let changed = (!Arc::ptr_eq(known, &state)).then(|| ClusterLayout::from(&*state));
             vitals.follow(&status, before, changed.as_ref().unwrap_or(before));
-            vitals.recent = Some(window.follow(&status));
             lock(&shared.timeline).follow_node(unix_ms(), &status);
             if let Some(layout) = changed {
                 lock(&shared.timeline).follow_cluster(unix_ms(), before, &layout);
