@@ -24,6 +24,8 @@ pub(crate) struct Backlog {
     /// The bytes of this buffered input that were processed in the current event-loop iteration.
     run_bytes: usize,
     pub(crate) is_choked: bool,
+    /// What this backlog contributes to the sum over all clients.
+    pub(super) counted_bytes: usize,
 }
 
 impl Backlog {
@@ -66,7 +68,10 @@ impl Backlog {
         self.chunks.pop_front_if(|chunk| chunk.is_empty());
     }
 
-    pub(crate) fn end_turn(&mut self) {
+    /// Returns the change of `counted_bytes`. Choked clients have a limit of their own, and do not count.
+    pub(crate) fn end_turn(&mut self) -> isize {
+        let bytes = if self.is_choked { 0 } else { self.bytes() };
         self.run_bytes = 0;
+        bytes as isize - std::mem::replace(&mut self.counted_bytes, bytes) as isize
     }
 }

@@ -223,7 +223,11 @@ impl Client {
 
     /// Returns true if the I/O loop should stop reading from this client (backpressure).
     pub(super) fn is_full(&self) -> bool {
-        self.backlog.is_full() || self.is_busy() && !self.backlog.is_choked
+        // A blocked client is read on, to notice when it leaves.
+        let has_used_ration = self.is_one_redis()
+            && !self.profile.is_blocked
+            && (self.ration_bytes).is_some_and(|most| self.backlog.bytes() >= most);
+        self.backlog.is_full() || (self.is_busy() || has_used_ration) && !self.backlog.is_choked
     }
 
     /// Returns true if protected mode keeps this client from being `user`.

@@ -80,6 +80,8 @@ pub(crate) struct Clients {
     answered: VecDeque<Answered>,
     /// The transactions whose replies must wait until the other nodes have confirmed their messages.
     pub(crate) withheld: BTreeSet<(ConnId, u32)>,
+    /// The unparsed input of all clients that are not choked, as of the last loop iteration.
+    pub(crate) backlog_bytes: usize,
     /// The bytes of all replies so far.
     pub(crate) reply_bytes: u64,
     pub(crate) statistics: Statistics,
@@ -108,6 +110,7 @@ impl Clients {
         self.links.remove(&conn);
         self.set_link_headroom(conn, None);
         let mut client = self.table[conn.index as usize].take()?;
+        self.backlog_bytes -= client.backlog.counted_bytes;
         self.overfull += u64::from(client.is_overfull());
         // Log unanswered requests too: the slowest ones are those that their clients abandon.
         self.statistics.log_slow(
@@ -234,13 +237,13 @@ impl Clients {
     pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
         self.recount_output();
         let normal = self.output_limits.normal;
-        let mut touched = std::mem::take(&mut self.touched);
+        let (mut touched, mut backlog_change) = (std::mem::take(&mut self.touched), 0);
         for conn in touched.drain(..) {
             let Some(client) = self.get_mut(conn) else {
                 continue;
             };
             client.is_touched = false;
-            client.backlog.end_turn();
+            backlog_change += client.backlog.end_turn();
             client.is_deaf |= normal.is_over_hard(client.connection.output_bytes())
                 && client.has_output_limit()
                 && !client.profile.is_listening();
@@ -268,6 +271,7 @@ impl Clients {
             }
         }
         self.touched = touched;
+        self.backlog_bytes = self.backlog_bytes.strict_add_signed(backlog_change);
     }
 
     /// Marks the clients that do not read their replies, and retries all waiting requests and buffered input.

@@ -9,10 +9,11 @@ use kvorum_resp::{ArgsBuf, Request, is_before};
 use super::{Front, following};
 use crate::backend::local::Groups;
 use crate::backend::remote::texts::{self, SHORT};
+use crate::connection::client::Client;
 use crate::connection::held::Held;
 use crate::connection::permission::{is_http, proves_secret};
 use crate::event::PortMode;
-use crate::limits::{LARGE_REQUEST_BYTES, RATIONED_BYTES_MAX};
+use crate::limits::{LARGE_REQUEST_BYTES, RATIONED_BYTES_MAX, RATIONED_READ_BYTES_MIN};
 use crate::local_reads::prefetch_next;
 use crate::pubsub::listeners;
 use crate::receipt::ReceiptId;
@@ -49,6 +50,29 @@ impl Front {
         }
     }
 
+    /// Returns each client's quota for its unanswered requests, and again for its unparsed input, if those of
+    /// all clients together exceed [`crate::Config::buffer_bytes`].
+    #[inline]
+    fn ration_bytes(&self) -> Option<usize> {
+        let bytes = self.pipelines.all_bytes(&self.cx) + self.cx.clients.backlog_bytes;
+        let most = self
+            .cx
+            .env
+            .config
+            .buffer_bytes
+            .filter(|most| bytes > *most)?;
+        Some((most / self.cx.clients.count as usize).clamp(1, RATIONED_BYTES_MAX))
+    }
+
+    /// Returns the most bytes that the next read from a client's socket should bring.
+    #[must_use]
+    #[inline]
+    pub fn read_bytes_max(&self, conn: ConnId) -> usize {
+        let is_plain = |_: &usize| self.cx.clients.get(conn).is_some_and(Client::is_one_redis);
+        (self.ration_bytes().filter(is_plain))
+            .map_or(usize::MAX, |bytes| bytes.max(RATIONED_READ_BYTES_MIN))
+    }
+
     /// Runs all requests that these bytes complete. Returns the bytes after a request that must wait.
     fn run_requests<'a>(
         &mut self,
@@ -56,10 +80,7 @@ impl Front {
         mut data: &'a [u8],
         groups: &mut dyn Groups,
     ) -> &'a [u8] {
-        let bytes = self.pipelines.all_bytes(&self.cx);
-        let exceeded = self.cx.env.config.buffer_bytes.filter(|most| bytes > *most);
-        let share = exceeded.map(|most| most / self.cx.clients.count as usize);
-        self.cx.clients[conn].ration_bytes = share.map(|share| share.clamp(1, RATIONED_BYTES_MAX));
+        self.cx.clients[conn].ration_bytes = self.ration_bytes();
         let limits = self.cx.clients[conn].input_limits(&self.cx.env);
         let (mut scratch, mut prefetched) = (std::mem::take(&mut self.scratch), 0usize);
         while !data.is_empty() {
@@ -73,7 +94,11 @@ impl Front {
                 data = &[];
                 break;
             };
-            self.cx.env.counters.commands += 1;
+            let (counters, is_plain) = (&mut self.cx.env.counters, client.is_one_redis());
+            counters.commands += 1;
+            counters.client_commands += u64::from(!client.is_link());
+            counters.plain_commands += u64::from(is_plain);
+            counters.pipelined_commands += u64::from(is_plain && !data.is_empty());
             self.is_last_input = data.is_empty();
             let args = request.args;
             if client.profile.mode == PortMode::Sentinel

@@ -31,7 +31,8 @@ pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, reader: Reader) 
 impl<H: Host> Sockets<H> {
     /// Reads until a read fills the scratch buffer or the connection ends. Returns true if input may be left.
     fn poll_read(&mut self, id: SocketId, context: &mut Context<'_>) -> Poll<bool> {
-        while let Some(socket) = self.table.get(id)
+        while let room = self.read_bytes_max(id)
+            && let Some(socket) = self.table.get(id)
             && let SocketOwner::Here(own) = &mut socket.owner
             && let Some(reader) = &mut own.reader
         {
@@ -39,7 +40,7 @@ impl<H: Host> Sockets<H> {
                 own.paused_reader = Some(context.waker().clone());
                 return Poll::Pending;
             }
-            let mut buffer = ReadBuf::new(&mut self.scratch);
+            let mut buffer = ReadBuf::new(&mut self.scratch[..room]);
             if let Err(error) = ready!(Pin::new(reader).poll_read(context, &mut buffer)) {
                 self.close(id, &error.to_string());
                 break;
@@ -54,11 +55,22 @@ impl<H: Host> Sockets<H> {
                 break;
             }
             self.hand_in(id, len);
-            if len == self.scratch.len() {
+            if len == room {
                 return Poll::Ready(true);
             }
         }
         Poll::Ready(false)
+    }
+
+    fn read_bytes_max(&mut self, id: SocketId) -> usize {
+        match id {
+            SocketId::Client(conn) => self
+                .host
+                .front()
+                .read_bytes_max(conn)
+                .min(self.scratch.len()),
+            SocketId::Link(_) => self.scratch.len(),
+        }
     }
 
     /// Passes the first `len` bytes of the scratch buffer to the node or router, as this socket's input.

@@ -79,6 +79,16 @@ fn five_thousand_clients_at_once_are_all_served() {
 #[test]
 #[ignore = "needs root, to make control groups, and a hard limit of 11,000 open files"]
 fn thousands_of_pipelines_of_tiny_reads_fit_a_small_node() {
+    pipelines_fit_a_small_node(1000, 1);
+}
+
+#[test]
+#[ignore = "needs root, to make control groups, and a hard limit of 11,000 open files"]
+fn thousands_of_long_pipelines_stay_in_their_sockets() {
+    pipelines_fit_a_small_node(100, 1000);
+}
+
+fn pipelines_fit_a_small_node(reads: usize, key_bytes: usize) {
     let (dir, groups) = (TempDir::new(), ControlGroups::new());
     assert!(may_open(2 * (CLIENTS as u64 + BESIDE)), "raise ulimit -Hn");
     let program = groups.program(&dir, 384);
@@ -93,13 +103,14 @@ fn thousands_of_pipelines_of_tiny_reads_fit_a_small_node() {
     node.wait_until_ready();
     let connect = |_| Client::connect_with_timeout(node.redis_port(), 10 * TIMEOUT).unwrap();
     let mut clients = Vec::from_iter((0..CLIENTS).map(connect));
-    let pipeline = Vec::from_iter((0..1000).flat_map(|at| request(&["GET", &format!("k{at}")])));
+    let get = |at| request(&["GET", &format!("k{at:0key_bytes$}")]);
+    let pipeline = Vec::from_iter((0..reads).flat_map(get));
     // The node finds all of them waiting.
     node.signal("-STOP");
     (clients.iter_mut()).for_each(|client| client.send_bytes(&pipeline).unwrap());
     node.signal("-CONT");
     for client in &mut clients {
-        (0..1000).for_each(|_| assert_eq!(client.reply().unwrap(), Reply::Bulk(None)));
+        (0..reads).for_each(|_| assert_eq!(client.reply().unwrap(), Reply::Bulk(None)));
     }
 }
 
