@@ -31,6 +31,10 @@ pub const CLIENT_REQUEST_BYTES_MAX: usize = 4 << 20;
 /// [`crate::Config::buffer_bytes`]. Very many clients get less: an equal share of that total.
 pub(crate) const RATIONED_BYTES_MAX: usize = 32 << 10;
 
+/// However small a client's ration is, a read from its socket may bring this much. Less would cost too many
+/// system calls.
+pub(crate) const RATIONED_READ_BYTES_MIN: usize = 4 << 10;
+
 /// The memory of a queued command beside its arguments: its place in the queue, the place of its reply, and
 /// the allocator's rounding. For a GET that is most of it.
 pub(crate) const MEMBER_OVERHEAD_BYTES: usize = 256;
@@ -351,8 +355,16 @@ pub(crate) const SHARED_KEYS_MAX: usize = 32;
 /// A front end remembers at most so many keys at which batches have stopped. Only hot keys matter.
 pub(crate) const STOPPED_KEYS_MAX: usize = 64;
 
-/// It forgets each after so many ticks, so that its writes try a batch again.
+/// Ticks for which writes of a key join shared bursts, after a batch has stopped at that key and a write over
+/// shards has needed such a burst. Then they try a batch again.
 pub(crate) const STOPPED_KEYS_TICKS: u64 = 100;
+
+/// A shard stays the home of a front end's epochs for so many ticks after a burst has last used it.
+pub(crate) const EPOCH_HOME_TICKS: u64 = 100;
+
+/// Ticks for which a command over shards waits for a slot that is about to move, or for a stalled shard. Then
+/// it goes alone.
+pub(crate) const AVOIDED_WAIT_TICKS: u64 = 100;
 
 /// So many lone writes of the same window may always be in flight.
 pub(crate) const LONE_WRITES_MIN: usize = 2;

@@ -32,6 +32,9 @@ pub struct Leadership {
 pub struct Led {
     pub leadership: Leadership,
     pub slots: Arc<SlotSet>,
+    /// The runs of slots that a burst over shards should leave out for now: those that are about to move,
+    /// or all while a long step stalls the shard. They would hold up the burst's other commands.
+    pub avoided: Vec<(u16, u16)>,
 }
 
 /// A shard's answer to a [`Question`]: whether a write whose reply was lost has run.

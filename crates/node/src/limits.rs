@@ -190,6 +190,17 @@ pub const LOAN_RETRY_TICKS: u64 = 20;
 /// A shard keeps keys borrowed from another shard for this many idle ticks, if several requests used them.
 pub const KEPT_SHARED_TICKS: u64 = 2;
 
+/// A move stops serving its slots only once so many epochs have passed since the front ends heard of it. One
+/// may be under way then, and the next takes the bursts that were waiting.
+pub(crate) const MOVE_NOTICE_EPOCHS: u64 = 3;
+
+/// The most ticks for which a move waits for those epochs.
+pub(crate) const MOVE_NOTICE_TICKS_MAX: u64 = 100;
+
+/// After so many ticks of one long step, bursts over shards leave its shard out. Their other commands would
+/// have to wait for it too.
+pub(crate) const STALLED_TICKS: u64 = 10;
+
 /// After borrowing a burst's hot keys did not pay, no burst tries that for this many ticks.
 pub const HOT_KEYS_PAUSE_TICKS: u64 = 300;
 

@@ -153,7 +153,11 @@ impl Node {
         store.follow_hold(front);
         front.take_ranges(&store.env.ranges);
         announce_level(store, front);
-        front.set_led(leaderships(&store.groups, &store.shared.log));
+        front.set_led(leaderships(
+            &store.groups,
+            &store.shared.log,
+            store.env.now_tick,
+        ));
         store.report_health(front);
         store.watch_links(front);
         self.go_on_stopping(effects);
@@ -168,6 +172,11 @@ impl Node {
             socket_reads: self.socket_reads,
             requests: front.commands,
             entering_writes: front.routed_writes,
+            of_clients: [
+                front.client_commands,
+                front.plain_commands,
+                front.pipelined_commands,
+            ],
             entries: counters.entries_applied,
             heartbeats: counters.heartbeats_received,
             ticks: self.store.env.now_tick,

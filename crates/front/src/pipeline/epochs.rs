@@ -1,5 +1,6 @@
 //! The front end's side of *epochs*, in which one shard (the home) runs the bursts of all front ends as one
-//! step. It splits a shared burst by shard, and sends it to the agreed home: the lowest shard with a primary.
+//! step. It splits a shared burst by shard, and sends it to the agreed home: the lowest shard that its bursts
+//! have lately used. With evenly spread keys that is the same for all front ends.
 //!
 //! A front end picks its own homes while some node is far away, and for a while after a lasting refusal. So a
 //! full shard or one client's huge reply cannot spoil every epoch. During a move or a failover it tries
@@ -11,14 +12,19 @@ use kvorum_kv::burst::epoch;
 use kvorum_resp::ArgsBuf;
 
 use super::queue::Member;
-use super::split::Split;
+use super::split::{Part, Split};
+use crate::backend::Shard;
 use crate::backend::local::Groups;
 use crate::context::Context;
 use crate::env::Env;
-use crate::limits::{EPOCH_PAUSE_TICKS_MAX, SHARED_KEYS_MAX, SHARING_PAUSE_TICKS};
+use crate::limits::{
+    EPOCH_HOME_TICKS, EPOCH_PAUSE_TICKS_MAX, SHARED_KEYS_MAX, SHARING_PAUSE_TICKS,
+};
 
 #[derive(Default, Debug)]
 pub(super) struct Epochs {
+    /// A slot of the lowest shard that a burst has lately used, and the tick until which it stays the home.
+    home: Option<(Slot, u64)>,
     paused_until_tick: u64,
     /// After refusals, a front end stops for a while sending its batches to the shard that merges them. This
     /// is how long it last stopped. `has_failed_alone` is true if its batches failed during that pause too.
@@ -27,12 +33,30 @@ pub(super) struct Epochs {
 }
 
 impl Epochs {
-    /// Returns a slot of the shard that merges and coordinates the cross-shard batches of all front ends;
-    /// `None` if this front end should not send its batches there now.
-    pub(super) fn home(&self, cx: &Context) -> Option<Slot> {
-        let is_on =
-            cx.env.now_tick >= self.paused_until_tick && !cx.dispatcher.remote.has_far_node();
-        cx.dispatcher.remote.slot_of_first_group().filter(|_| is_on)
+    /// Returns true if this front end should send its bursts over shards to epochs now.
+    pub(super) fn are_on(&self, cx: &Context) -> bool {
+        let remote = &cx.dispatcher.remote;
+        cx.env.now_tick >= self.paused_until_tick && !remote.has_far_node()
+    }
+
+    /// Returns a slot of the home for a burst with these parts. A shard that no burst needs is no home, so
+    /// that its troubles stay there.
+    fn home(&mut self, parts: &[Part], cx: &Context) -> Slot {
+        let (remote, now_tick) = (&cx.dispatcher.remote, cx.env.now_tick);
+        let lowest = parts.iter().min_by_key(|part| part.shard);
+        let lowest = lowest.expect("a burst has a part");
+        let is_lower = |&(slot, until_tick): &(Slot, u64)| {
+            now_tick < until_tick
+                && remote
+                    .group_of(slot)
+                    .is_some_and(|group| Shard::Led(group) < lowest.shard)
+                && remote
+                    .avoided()
+                    .is_none_or(|avoided| !avoided.contains(slot))
+        };
+        let home =
+            (self.home.filter(is_lower)).unwrap_or((lowest.slot, now_tick + EPOCH_HOME_TICKS));
+        self.home.insert(home).0
     }
 
     /// Stops for a while sending batches to the shard that merges those of all front ends, after it has
@@ -53,14 +77,14 @@ impl Epochs {
     }
 }
 
-/// Splits commands by shard, and packs the parts into one request for the shard of the slot `home`, which
-/// coordinates them. Also returns how each command was split, for merging the replies.
+/// Splits commands by shard, and packs the parts into one request for the shard that
+/// coordinates them, whose slot it returns. Also returns how each command was split, for merging the replies.
 pub(super) fn request_of<'a>(
     members: impl Iterator<Item = &'a Member>,
-    home: Slot,
+    epochs: &mut Epochs,
     cx: &Context,
     groups: &dyn Groups,
-) -> (ArgsBuf, Split) {
+) -> (ArgsBuf, Slot, Split) {
     let (mut split, mut parts, mut meetings) = (Split::default(), Vec::new(), Vec::new());
     for member in members {
         split.add(member, cx, groups, |at, slot, fragment, args| {
@@ -81,5 +105,6 @@ pub(super) fn request_of<'a>(
             );
         }
     }
-    (epoch::request(home, &parts, &meetings), split)
+    let home = epochs.home(&split.parts, cx);
+    (epoch::request(home, &parts, &meetings), home, split)
 }

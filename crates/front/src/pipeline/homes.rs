@@ -1,7 +1,7 @@
 //! Chooses the *home* of a burst over shards outside an epoch: the shard that runs it and borrows its keys.
 //!
 //! A key that the clients of one front end share is likely to be in the bursts of the others too. At a home
-//! of its own each burst would wait for the loans of all the others. So such bursts go to the home of epochs,
+//! of its own each burst would wait for the loans of all the others. So such bursts go to the lowest shard,
 //! whose requests share their loans. A [lone write](super::lone) goes to the lowest of its own shards, and so
 //! depends on no further one.
 
@@ -78,6 +78,7 @@ impl Contention {
     }
 }
 
+/// Returns a key of the lowest-numbered shard that has any of these.
 pub(super) fn lowest_home<'a>(
     keys: impl Iterator<Item = &'a [u8]>,
     cx: &Context,

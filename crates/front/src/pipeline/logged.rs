@@ -9,7 +9,6 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
 use kvorum_kv::burst::epoch::EPOCH;
 use kvorum_kv::burst::{Answers, Builder, LOGGED};
@@ -196,18 +195,17 @@ impl Pipelines {
                 let waiting = self.bursts.waiting.entry((queue.version, sharing));
                 waiting.or_default().push(id);
             }
-            None => self.send_burst(cx, vec![id], None, None, groups),
+            None => self.send_burst(cx, vec![id], None, false, groups),
         }
     }
 
     pub(super) fn send_shared_bursts(&mut self, cx: &mut Context, groups: &dyn Groups) {
         while let Some(route) = self.bursts.due_route(cx.env.now_us) {
-            let epoch_home = (route.1 == Sharing::Epoch).then(|| self.bursts.epochs.home(cx));
-            let epoch_home = epoch_home.flatten();
+            let is_epoch = route.1 == Sharing::Epoch && self.bursts.epochs.are_on(cx);
             while self.bursts.waiting.contains_key(&route) && self.bursts.has_room(route) {
-                self.send_shared_burst(cx, route, epoch_home, groups);
+                self.send_shared_burst(cx, route, is_epoch, groups);
             }
-            (self.bursts).wait_behind_last(route, epoch_home.is_some(), &cx.env);
+            (self.bursts).wait_behind_last(route, is_epoch, &cx.env);
         }
     }
 
@@ -216,7 +214,7 @@ impl Pipelines {
         &mut self,
         cx: &mut Context,
         route: Route,
-        epoch_home: Option<Slot>,
+        is_epoch: bool,
         groups: &dyn Groups,
     ) {
         let mut waiting = self.bursts.waiting.remove(&route).unwrap_or_default();
@@ -234,7 +232,7 @@ impl Pipelines {
             }
         }
         window.sent(cost);
-        self.send_burst(cx, waiting, Some((route, cost)), epoch_home, groups);
+        self.send_burst(cx, waiting, Some((route, cost)), is_epoch, groups);
     }
 
     /// Puts the commands that were waiting for a multi-client batch back into their connections' queues.
@@ -251,12 +249,12 @@ impl Pipelines {
         cx: &mut Context,
         ids: Vec<QueueId>,
         shared: Option<(Route, usize)>,
-        epoch_home: Option<Slot>,
+        is_epoch: bool,
         groups: &dyn Groups,
     ) {
         let members = ids.iter().flat_map(|id| self.queues[*id].burst());
-        let (spec, args, slot, split) = if let Some(slot) = epoch_home {
-            let (args, split) = request_of(members, slot, cx, groups);
+        let (spec, args, slot, split) = if is_epoch {
+            let (args, slot, split) = request_of(members, &mut self.bursts.epochs, cx, groups);
             (&EPOCH, args, slot, Some(split))
         } else {
             let has_scripts = matches!(shared, Some(((_, Sharing::Scripts), _)));

@@ -42,7 +42,7 @@ pub(super) struct LoneWrites {
     contention: Contention,
     /// Each window, with the ticks of its quickest write. One with waiters or shares is never removed.
     windows: BTreeMap<Pair, (Window, Option<u64>)>,
-    /// No list is empty.
+    /// The queues that wait for room in each window, oldest first. No list is empty.
     waiting: BTreeMap<Pair, VecDeque<QueueId>>,
 }
 
@@ -71,7 +71,8 @@ fn take_share(window: &mut Window, pair: Pair, env: &Env) -> Box<Share> {
 }
 
 impl Pipelines {
-    /// Returns true if a queue's first `count` commands must wait for room, and makes them wait.
+    /// Returns true if a queue's first `count` commands must wait for room, and makes them wait. Otherwise
+    /// a contended lone write takes its share of the window.
     pub(super) fn waits_alone(
         &mut self,
         cx: &Context,

@@ -12,8 +12,8 @@ use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
 use crate::limits::{
-    BURST_COST_MAX, MEMBER_TEXT_BYTES_MAX, READ_TRIES_MAX, SHARED_KEYS_MAX, STRETCHES_MAX,
-    UNLOGGED_READS_MIN,
+    AVOIDED_WAIT_TICKS, BURST_COST_MAX, MEMBER_TEXT_BYTES_MAX, READ_TRIES_MAX, SHARED_KEYS_MAX,
+    STRETCHES_MAX, UNLOGGED_READS_MIN,
 };
 use crate::merge::merge_of;
 
@@ -43,7 +43,7 @@ pub(super) enum Sharing {
     /// A batch of small transactions, and of scripts that have few keys and declare them all. Each
     /// transaction or script may need values from several shards.
     Scripts,
-    /// Commands that need a slot which no shard serves just now. They are planned again at the next tick.
+    /// Commands that need a slot which no shard serves just now, or an avoided one. They are planned again at the next tick.
     Later,
 }
 
@@ -110,7 +110,14 @@ pub(super) fn next(
     if first.role.is_none() || queue.window == 0 {
         return alone();
     }
-    let (stretch, all) = prefixes(queue, cx, groups);
+    let (mut stretch, mut all) = prefixes(queue, queue.window, cx, groups);
+    if let Some(at) = first_avoided(queue, all, cx) {
+        match at.max(stretch.len) {
+            0 if may_wait_for_slot(queue, cx) => return Plan::Logged(1, Some(Sharing::Later)),
+            0 => return alone(),
+            count => (stretch, all) = prefixes(queue, count, cx, groups),
+        }
+    }
     // After a conflict with a write, retry a multi-shard read a few times before using the Raft log. The
     // conflict may be spurious, since the write may in fact have come before the read.
     let may_read = |prefix: Prefix| {
@@ -138,16 +145,33 @@ pub(super) fn next(
     if may_read(prefix) && !is_lone {
         return Plan::Reads(prefix.len, !prefix.has_long_reads && !queue.reads_alone);
     }
-    let sharing = (spans
+    let sharing = spans
         .then(|| sharing_of(queue, prefix, cx, hints))
-        .flatten())
-    .filter(|sharing| shares_scripts || *sharing != Sharing::Scripts);
+        .flatten();
     match prefix.len {
         1 if !spans || is_lone && !matches!(sharing, Some(Sharing::Scripts | Sharing::Later)) => {
             alone()
         }
         len => Plan::Logged(len, sharing),
     }
+}
+
+/// For commands that would go as a burst over shards, returns the position of the first one that must stay
+/// out, because its slot is about to move or its shard is stalled.
+#[inline]
+fn first_avoided(queue: &Queue, all: Prefix, cx: &Context) -> Option<usize> {
+    let avoided =
+        (all.stretches > 1 && all.needs_log).then(|| cx.dispatcher.remote.avoided())??;
+    let is_avoided = |name| avoided.contains(cx.env.ranges.slot_of(name));
+    (queue.members.range(..all.len)).position(|member| member.keys().any(is_avoided))
+}
+
+/// Returns true while a command should rather wait for an avoided slot than take loans of its own.
+fn may_wait_for_slot(queue: &Queue, cx: &Context) -> bool {
+    let since_tick = queue
+        .deadline_tick()
+        .saturating_sub(cx.env.config.deadline_ticks);
+    cx.env.now_tick < since_tick + AVOIDED_WAIT_TICKS
 }
 
 /// Returns the kind of shared burst that commands of one shard should join, if a batch has stopped at their
@@ -167,8 +191,7 @@ fn burst_to_join(
         && cx.clients.get(first.request_id.conn)?.tracker.is_none()
         && cx.dispatcher.remote.are_all_slots_led();
     let sharing = may_join.then(|| sharing_of(queue, prefix, cx, hints))??;
-    let is_shared = hints.shares_scripts || sharing != Sharing::Scripts;
-    (is_shared && hints.in_use.contains(&Some(sharing))).then_some(sharing)
+    hints.in_use.contains(&Some(sharing)).then_some(sharing)
 }
 
 /// Returns true if a lone command surely or probably needs a log entry. The primary answers a poll that finds
@@ -257,7 +280,7 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, hints: PlanHints) -> 
     if prefix.finds_keys || is_small_transaction {
         let is_modest = keys().nth(SHARED_KEYS_MAX).is_none()
             && members().all(|member| names_all_keys(member.spec, member.args.as_args()));
-        return is_modest.then_some(Sharing::Scripts);
+        return (is_modest && hints.shares_scripts).then_some(Sharing::Scripts);
     }
     let may_join = |member: &Member| {
         let role = member.role.unwrap_or(Role::Finding);
@@ -275,11 +298,16 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, hints: PlanHints) -> 
 
 /// Returns two candidates for the next batch, both taken from the front of the queue. The first ends where
 /// the commands switch to another shard. The second has as many commands as fit into a batch.
-fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix) {
+fn prefixes(
+    queue: &Queue,
+    count_max: usize,
+    cx: &Context,
+    groups: &dyn Groups,
+) -> (Prefix, Prefix) {
     let (mut stretch, mut all) = (Prefix::default(), Prefix::default());
     let (mut cost, mut last, mut passes_message, mut has_messages) = (0, None, false, false);
     let sole = cx.dispatcher.remote.sole_group();
-    for (at, member) in queue.members.iter().enumerate().take(queue.window) {
+    for (at, member) in queue.members.iter().enumerate().take(count_max) {
         let Some(role) = member.role else {
             if !member.spec.is_message() {
                 break;

@@ -186,6 +186,9 @@ impl Replica {
             requests.send_request(ReplicaRequestKind::Home, raft, env, peers);
         }
         self.loans.requests.refuse_overdue(env, out);
+        if executor.is_stalled(env.now_tick) {
+            self.loans.turn_bursts_away(self.id, peers, out);
+        }
         requests.refuse_overdue(raft, executor, env, out);
         requests.request_again(raft, env, peers);
         requests.maybe_give_reads_back(raft, executor, env, out);

@@ -1,4 +1,4 @@
-//! More clients never get much less done, and one shard's trouble stays there.
+//! Crowds of clients that write over shards: they share loans, and hold up few others.
 
 use std::cell::Cell;
 use std::rc::Rc;

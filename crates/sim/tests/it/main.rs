@@ -4,6 +4,7 @@ mod administration;
 mod all_keys;
 mod balance;
 mod batches;
+mod bystanders;
 mod catalog;
 mod crowds;
 mod distance;

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_base::{GroupId, Slot, Term};
+use kvorum_base::{GroupId, Slot, SlotSet, Term};
 use kvorum_kv::Point;
 
 use super::Remote;
@@ -22,6 +22,8 @@ pub(super) struct Shards {
     /// The group that has all slots, if one does.
     sole: Option<GroupId>,
     first_slot: Option<Slot>,
+    /// The union of [`Led::avoided`], unless it is empty.
+    avoided: Option<SlotSet>,
 }
 
 impl Shards {
@@ -35,13 +37,16 @@ impl Shards {
                 index_of_slot[first.into()..=last.into()].fill(index);
             }
         }
+        let avoided = SlotSet::of_runs(all.iter().flat_map(|led| led.avoided.iter().copied()));
+        let is_usable = |slot: &Slot| !avoided.contains(*slot);
         Self {
             groups: all.iter().map(|led| led.leadership.group).collect(),
             is_complete: !index_of_slot.contains(&u16::MAX),
             sole: (index_of_slot.iter().all(|index| *index == index_of_slot[0]))
                 .then(|| Some(all.get(usize::from(index_of_slot[0]))?.leadership.group))
                 .flatten(),
-            first_slot: all.iter().find_map(|led| led.slots.iter().next()),
+            first_slot: all.iter().find_map(|led| led.slots.iter().find(is_usable)),
+            avoided: (!avoided.is_empty()).then_some(avoided),
             index_of_slot,
         }
     }
@@ -93,9 +98,15 @@ impl Remote {
         self.shards().is_complete
     }
 
-    /// Returns a slot of the lowest-numbered group that has a primary and serves any slots.
+    /// Returns a slot of the lowest-numbered group that has a primary, and serves slots that are not avoided.
     pub(crate) fn slot_of_first_group(&self) -> Option<Slot> {
         self.shards().first_slot
+    }
+
+    /// Returns the slots that bursts over shards should leave out for now, if there are any.
+    #[inline]
+    pub(crate) fn avoided(&self) -> Option<&SlotSet> {
+        self.shards().avoided.as_ref()
     }
 
     #[inline]
@@ -130,7 +141,10 @@ impl Remote {
         if self.nodes[usize::from(node.0)].is_alias {
             return;
         }
-        for Led { leadership, slots } in all {
+        for Led {
+            leadership, slots, ..
+        } in all
+        {
             if self
                 .primary_of(leadership.group)
                 .is_none_or(|(term, _)| term <= leadership.term)

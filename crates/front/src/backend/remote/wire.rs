@@ -171,11 +171,13 @@ pub(crate) fn read_slots(elements: &mut Elements<'_>) -> Option<SlotSet> {
     Some(slots)
 }
 
-/// Writes each Raft group that a node leads: id, term, last index, and slots (null unless `has_slots`).
+/// Writes each Raft group that a node leads: id, term, last index and the avoided runs as one text, and its
+/// slots (null unless `has_slots`).
 pub(crate) fn put_led(all: &[Led], has_slots: bool, replies: &mut Replies<'_>) {
     replies.array(2 * all.len());
     for led in all {
-        replies.bulk(led.leadership.text().as_bytes());
+        let runs = (led.avoided.iter()).map(|(first, last)| format!(" {first}-{last}"));
+        replies.bulk((led.leadership.text() + &String::from_iter(runs)).as_bytes());
         match has_slots {
             true => put_slots(&led.slots, replies),
             false => replies.null(),
@@ -187,12 +189,23 @@ pub(crate) fn put_led(all: &[Led], has_slots: bool, replies: &mut Replies<'_>) {
 pub(crate) fn read_led(elements: &mut Elements<'_>, before: &[Led]) -> Option<Vec<Led>> {
     let indexes = 0..elements.array()? / 2;
     let read = indexes.map(|at| {
-        let leadership = Leadership::parse(elements.text()?)?;
+        let text = elements.text()?;
+        let leadership = Leadership::parse(text)?;
+        let avoided = str::from_utf8(text).ok()?.split(' ').filter_map(|word| {
+            let (first, last) = word.split_once('-')?;
+            let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+            (first <= last && last < SLOT_COUNT).then_some((first, last))
+        });
+        let avoided = avoided.collect();
         let slots = match read_slots(elements) {
             Some(slots) => slots.into(),
             None => before.get(at)?.slots.clone(),
         };
-        Some(Led { leadership, slots })
+        Some(Led {
+            leadership,
+            slots,
+            avoided,
+        })
     });
     read.collect()
 }
@@ -200,7 +213,12 @@ pub(crate) fn read_led(elements: &mut Elements<'_>, before: &[Led]) -> Option<Ve
 /// Returns true if two lists of the Raft groups that a node leads differ in more than their log indexes.
 pub(crate) fn is_other_lead(one: &[Led], other: &[Led]) -> bool {
     fn essence(led: &Led) -> impl PartialEq {
-        (led.leadership.group, led.leadership.term, &led.slots)
+        (
+            led.leadership.group,
+            led.leadership.term,
+            &led.slots,
+            &led.avoided,
+        )
     }
     one.iter().map(essence).ne(other.iter().map(essence))
 }

@@ -31,7 +31,8 @@ use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::format::wal::SnapshotRef;
 use crate::limits::{
-    EXPIRY_STALL_TICKS, PARALLEL_STEP_TICKS, PART_TIMEOUT_TICKS, UPKEEP_STEPS_PER_TICK,
+    EXPIRY_STALL_TICKS, PARALLEL_STEP_TICKS, PART_TIMEOUT_TICKS, STALLED_TICKS,
+    UPKEEP_STEPS_PER_TICK,
 };
 use crate::long_step::ShardStep;
 use crate::status::Counters;
@@ -161,6 +162,18 @@ impl Executor {
 
     pub(crate) fn is_away_long(&self) -> bool {
         self.step().is_some_and(|step| !step.is_parallel)
+    }
+
+    /// Returns whether one step on a worker has kept the shard from applying others for a noticeable time.
+    pub(crate) fn is_stalled(&self, now_tick: u64) -> bool {
+        self.step().is_some_and(|step| {
+            let ticks = if step.is_parallel {
+                PARALLEL_STEP_TICKS
+            } else {
+                STALLED_TICKS
+            };
+            now_tick >= step.began_tick + ticks
+        })
     }
 
     /// Returns whether the state has buffered the first parts of a batch that spans several entries.

@@ -13,11 +13,15 @@ use crate::replica::Replica;
 use crate::replica::requests::receipts::TOO_LATE;
 
 /// Returns the term and slots of each group that this node leads and that caches replies for failovers.
-pub(crate) fn leaderships(groups: &[Replica], log: &Log) -> Vec<Led> {
+pub(crate) fn leaderships(groups: &[Replica], log: &Log, now_tick: u64) -> Vec<Led> {
     let led = |group: &Replica| {
         Some(Led {
             leadership: leadership(group)?,
             slots: Arc::clone(group.served()),
+            avoided: match group.executor.is_stalled(now_tick) {
+                true => group.served().runs().collect(),
+                false => group.moves.slots_about_to_leave(now_tick),
+            },
         })
     };
     let serving = groups.iter().filter(|_| log.is_started());

@@ -350,6 +350,7 @@ impl Primary<'_> {
             (self.batches).push_beside(burst.to, |out| put_step(out, &LoanStep::Reply));
         }
         self.out.counters.epochs += 1;
+        self.work.passed_epochs.note(self.env.now_tick);
     }
 }
 

@@ -155,6 +155,9 @@ impl Primary<'_> {
         } else {
             let step = LoanStep::Lend(id, Cow::Borrowed(&ask.wants));
             self.propose(Proposed::Lend, id, &step);
+            if ask.is_of_epoch {
+                self.work.passed_epochs.note(self.env.now_tick);
+            }
             let lender = &mut self.work.lender;
             lender
                 .lending_keys

@@ -62,8 +62,9 @@ use crate::bugs;
 use crate::clients::NoPrimary;
 use crate::env::Env;
 use crate::format::entry;
-use crate::format::loans::{Age, LoanMessage};
+use crate::format::loans::{Age, LoanMessage, LoanNote};
 use crate::limits::{AWAY_MESSAGES_MAX, MOVE_PROPOSE_TICKS};
+use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::replica::requests::batch::{BatchNumber, Batches};
@@ -95,7 +96,21 @@ pub(crate) struct LoanDriver {
     /// True if something has changed, so that the queue of lock waiters must be scanned again.
     needs_pass: bool,
     hot_keys: bursts::HotKeys,
+    pub(crate) passed_epochs: PassedEpochs,
     checked_tick: u64,
+}
+
+/// The epochs in which a shard has taken part, as their home or as a lender.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct PassedEpochs {
+    pub(crate) count: u64,
+    pub(crate) last_tick: u64,
+}
+
+impl PassedEpochs {
+    fn note(&mut self, now_tick: u64) {
+        (self.count, self.last_tick) = (self.count + 1, now_tick);
+    }
 }
 
 impl LoanDriver {
@@ -146,6 +161,27 @@ impl LoanDriver {
             });
             inbox.retain(|(_, earlier)| kind(earlier) != kind(&message));
             inbox.extend((inbox.len() < AWAY_MESSAGES_MAX).then_some((from, message)));
+        }
+    }
+
+    /// Refuses the bursts and epochs that wait for this stalled shard, as their home or as a lender. Their
+    /// front ends then send the commands for other shards without them.
+    pub(crate) fn turn_bursts_away(&mut self, group: GroupId, peers: &mut Peers, out: &mut Outbox) {
+        self.requests.dissolve_bursts(out);
+        let is_of_burst = |(_, message): &mut (NodeId, LoanMessage)| {
+            matches!(&message.note, LoanNote::Request(.., wants)
+                if !wants.trial.is_empty() && !wants.has_remote_trial())
+        };
+        for (node, ask) in self.inbox.extract_if(.., is_of_burst) {
+            let refusal = LoanMessage {
+                from: group,
+                to: ask.from,
+                stamp: self.stamp,
+                id: ask.id,
+                note: LoanNote::NotHere,
+            };
+            peers.send_loan(node, refusal);
+            out.more_to_do = true;
         }
     }
 

@@ -270,6 +270,16 @@ impl WaitingRequests {
         self.epochs.refuse_overdue(env.now_tick, out);
     }
 
+    /// Refuses all bursts that are not proposed yet, also those for an epoch.
+    pub(super) fn dissolve_bursts(&mut self, out: &mut Outbox) {
+        let is_meant = |_: &Age, request: &mut Request| request.batch.is_none() && request.is_burst;
+        for (_, request) in self.all.extract_if(.., is_meant) {
+            self.bytes -= request.command.len();
+            out.refuse(request.to, RequestRefusal::unavailable(DISSOLVED));
+        }
+        self.epochs.refuse_overdue(u64::MAX, out);
+    }
+
     /// Starts a scan of the waiting requests, and returns the ages (queue positions) of those to visit. A
     /// request that is already proposed is skipped, unless it still blocks younger requests or is a script,
     /// which may need other shards' keys again.

@@ -25,12 +25,13 @@ use crate::env::Env;
 use crate::format::delta::put_change;
 use crate::format::moves::{Chunk, MoveEntry, MoveNote, Progress, StreamSummary, put_chunk};
 use crate::limits::{
-    MOVE_CHUNK_BYTES, MOVE_CONTACT_TICKS, MOVE_PASSES_FREE, MOVE_QUERY_TICKS, MOVE_RETRY_TICKS,
-    MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW, PART_TIMEOUT_TICKS,
-    STALL_NOTICE_TICKS, VALUE_BYTES_MAX,
+    MOVE_CHUNK_BYTES, MOVE_CONTACT_TICKS, MOVE_NOTICE_EPOCHS, MOVE_NOTICE_TICKS_MAX,
+    MOVE_PASSES_FREE, MOVE_QUERY_TICKS, MOVE_RETRY_TICKS, MOVE_SEAL_BYTES, MOVE_SEAL_TICKS,
+    MOVE_SHRINKING, MOVE_WINDOW, PART_TIMEOUT_TICKS, STALL_NOTICE_TICKS, VALUE_BYTES_MAX,
 };
 use crate::moves::Moving;
 use crate::replica::executor::Executor;
+use crate::replica::leader::loans::PassedEpochs;
 use crate::status::MoveStatus;
 
 #[derive(Default, Debug)]
@@ -72,6 +73,8 @@ pub(crate) struct OutgoingStream {
     progress_tick: u64,
     requested_tick: u64,
     sealed_tick: Option<u64>,
+    /// How many epochs the shard had seen when the front ends were told to avoid the slots, and that tick.
+    announced: Option<(u64, u64)>,
     /// True if the slots may hold a huge element, whose encoding blocks the event loop.
     may_stall: bool,
 }
@@ -131,6 +134,23 @@ impl OutgoingStream {
 
     fn is_confirmed(&self) -> bool {
         self.unconfirmed.is_empty() && self.next > 0
+    }
+
+    /// Returns whether the bulk of the data is sent, so that the source will soon stop serving the slots.
+    fn is_about_to_leave(&self, now_tick: u64) -> bool {
+        self.sealed_tick.is_some() || self.announced.is_some() && self.is_reachable(now_tick)
+    }
+
+    /// Announces the end of the move once it is near. Returns whether the bursts that were formed before
+    /// have probably run. Sealing earlier would dissolve their epochs.
+    fn have_epochs_passed(&mut self, epochs: PassedEpochs, now_tick: u64) -> bool {
+        if self.announced.is_none() && self.yields() {
+            return false;
+        }
+        let (count, tick) = *self.announced.get_or_insert((epochs.count, now_tick));
+        epochs.count == 0
+            || epochs.count >= count + MOVE_NOTICE_EPOCHS
+            || now_tick >= tick.min(epochs.last_tick) + MOVE_NOTICE_TICKS_MAX
     }
 
     /// Returns whether the final phase may begin: the remaining changes are few, and the target is ready.
@@ -237,6 +257,12 @@ impl OutgoingStream {
 }
 
 impl MoveDriver {
+    /// Returns the runs of slots that this shard will soon stop serving, or has just stopped serving.
+    pub(crate) fn slots_about_to_leave(&self, now_tick: u64) -> Vec<(u16, u16)> {
+        let late = (self.sources.values()).filter(|source| source.is_about_to_leave(now_tick));
+        late.flat_map(|source| source.slots.runs()).collect()
+    }
+
     /// Starts or restarts sending a slot move's data. Call it once the move's `Sending` log entry is applied.
     pub(crate) fn begin_stream(&mut self, id: MoveId, state: &mut Summary, now_tick: u64) {
         self.end_stream(id, Some(state));
@@ -315,7 +341,8 @@ impl Mover<'_> {
             self.send_note(node, out.to, MoveNote::Query { id, refuse });
         }
         match &out.sealed {
-            None if source.may_seal(now_tick)
+            None if source.have_epochs_passed(self.loans.passed_epochs, now_tick)
+                && source.may_seal(now_tick)
                 && self
                     .loans
                     .clear_for_seal(&out.slots, now_tick, self.executor)
