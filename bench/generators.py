@@ -78,8 +78,9 @@ class Generator(NamedTuple):
     keys: int
 
     def send(self, ports: Sequence[int], exchange: Exchange, seconds: float) -> Answered:
+        """With negative seconds, the clients leave at the end without waiting for their replies."""
         flags = [",".join(map(str, ports)), self.clients, self.keys, seconds, exchange.reply_lines]
-        output = run(self.program, *flags, *exchange.words(), timeout=seconds + ROUNDS_OVERRUN_SECONDS_MAX)
+        output = run(self.program, *flags, *exchange.words(), timeout=abs(seconds) + ROUNDS_OVERRUN_SECONDS_MAX)
         exchanges, taken, used = map(float, output.split())
         return Answered(int(exchanges), taken, used / taken)
 

@@ -9,6 +9,7 @@
 //   __rand_int__   a random number below KEYS, another at each place, as in redis-benchmark
 //   #########      the number of the round
 //
+// With negative SECONDS, the clients leave after that time without waiting for their replies.
 // The program prints the answered rounds, their seconds, and the seconds of processor time that it used itself.
 // An error reply or an absent value ends it with a failure.
 #define _GNU_SOURCE
@@ -164,7 +165,8 @@ int main(int count, char **words) {
             if (client->lines > lines_each) errx(1, "the replies have %d lines", client->lines);
             client->lines = 0;
             rounds++;
-            if (spent < seconds) send_round(client->socket, keys);
+            if (spent < seconds || spent < -seconds) send_round(client->socket, keys);
+            else if (seconds < 0) busy = 0;
             else busy--;
         }
     }
