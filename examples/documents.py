@@ -17,7 +17,7 @@ FIELDS = [
 ]
 QUERY = Query("run @color:{red} @price:[0 100]").sort_by("price").return_field("name")
 
-with cluster():
+with cluster("--shards", "3"):
     writer, shop = connect(1), connect(2).ft("shop")
     shop.create_index(FIELDS, definition=IndexDefinition(prefix=["product:"], index_type=IndexType.JSON))
     for number, product in enumerate(PRODUCTS):

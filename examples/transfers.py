@@ -26,7 +26,7 @@ def wait_for_journal(backups: Path, moment: float) -> float:
             return until_ms / 1000
 
 
-with cluster("--backup-to", "backups", "--journal-every", "1s") as folder:
+with cluster("--shards", "3", "--backup-to", "backups", "--journal-every", "1s") as folder:
     redis, backups = connect(), folder / "backups"
     backups.mkdir(exist_ok=True)
     redis.mset(dict.fromkeys(ACCOUNTS, 100))

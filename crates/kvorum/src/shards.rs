@@ -4,8 +4,6 @@ use std::str::FromStr;
 
 use kvorum_server::identity::{Plan, Shape};
 
-/// The default number of shards: with three nodes, each is primary of one.
-const SHARDS_DEFAULT: u16 = 3;
 /// The default number of replicas per shard, given enough nodes. A shard survives the loss of one.
 pub(crate) const REPLICAS_DEFAULT: u16 = 3;
 
@@ -45,13 +43,12 @@ impl Shards {
 pub(crate) fn shape(shards: Option<Shards>, replicas: Option<u16>, nodes: u16) -> Shape {
     let replicas = replicas.unwrap_or(nodes.min(REPLICAS_DEFAULT));
     let count = match shards {
-        None => SHARDS_DEFAULT,
-        Some(Shards::Count(count)) => count,
-        Some(Shards::Auto) => 1,
+        Some(Shards::Count(count)) => Some(count),
+        Some(Shards::Auto) | None => None,
     };
     Shape {
-        shards: count,
+        shards: count.unwrap_or(1),
         replicas,
-        grows: shards == Some(Shards::Auto),
+        grows: count.is_none(),
     }
 }

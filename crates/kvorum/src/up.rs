@@ -55,7 +55,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=49))]
     nodes: u16,
     /// Number of shards of a new cluster, or `auto` to start with one and add more as load or data grows
-    /// [default: 3]
+    /// [default: auto]
     #[arg(long, value_name = "N")]
     shards: Option<Shards>,
     /// Number of replicas of each shard, each on a different node [default: 3, or the number of

@@ -60,7 +60,7 @@ init:
   # Argo CD and `helm template` always render an installation, so turn this off once the cluster exists.
   enabled: true
   # A number, or auto.
-  shards: 3
+  shards: auto
   # Replicas of each shard.
   replicas: 3
   # For a namespace with a quota.

@@ -221,7 +221,7 @@ struct InitOptions {
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
     /// Number of shards of the new cluster, or `auto` to start with one and add more as load or data grows
-    /// [default: 3]
+    /// [default: auto]
     #[arg(long, value_name = "N")]
     shards: Option<Shards>,
     /// Number of replicas of each shard, each on a different node [default: 3, or the number of

@@ -78,7 +78,7 @@ fn counts(mut script: Command, kind: &str) {
     // A cluster client goes where the node says that it is.
     let advertise = ["--advertise", &format!("127.0.0.1:{way}")];
     let node = Node::start_with(dir.path().join("node"), port, &advertise, &[]);
-    succeeds(&["ctl", "init", "--nodes", &node.http()]);
+    succeeds(&["ctl", "init", "--shards=3", "--nodes", &node.http()]);
     node.wait_until_ready();
     converse(script.arg(way.to_string()).arg(kind), |_| None);
     assert!(

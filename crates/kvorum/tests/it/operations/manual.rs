@@ -42,7 +42,15 @@ fn the_examples_of_the_docs_do_what_they_show() {
         start(2, &["--config", &file], &[]),
     ];
     let all = nodes.each_ref().map(Node::http).join(",");
-    succeeds(&["ctl", "init", "--nodes", &all, "--keys", "ordered"]);
+    succeeds(&[
+        "ctl",
+        "init",
+        "--shards=3",
+        "--nodes",
+        &all,
+        "--keys",
+        "ordered",
+    ]);
 
     let mut client = connect(nodes[0].redis_port());
     for page in DIALOGUES {

@@ -34,7 +34,7 @@ fn every_tool_takes_both_kinds_of_address() {
         &at(port + 200),
     ]);
     let _node = Node::start(dir.path().join("first"), port);
-    succeeds(&["ctl", "init", "--nodes", &at(port)]);
+    succeeds(&["ctl", "init", "--shards=3", "--nodes", &at(port)]);
     assert_eq!(eventually(router, &["SET", "a", "1"]), ok());
     assert_eq!(eventually(router, &["DBSIZE"]), Reply::Integer(1));
     for address in [port, port + 150, port + 200, router, router + 1].map(at) {
@@ -82,7 +82,13 @@ fn a_node_with_a_password_and_an_http_port_of_its_own_is_found() {
     let node = ["node", "--dir", data, "--listen", &client, "--http", &http];
     let _node = start(&[&node[..], &password].concat());
     wait_for_status(&http, &["no cluster yet"]);
-    succeeds(&[&["ctl", "init", "--nodes", &http][..], &password].concat());
+    succeeds(
+        &[
+            &["ctl", "init", "--shards=3", "--nodes", &http][..],
+            &password,
+        ]
+        .concat(),
+    );
     wait_for_status(&client, &[ALL_WELL]);
     succeeds(&[&["mr", "list", "--cluster", &http][..], &password].concat());
 }

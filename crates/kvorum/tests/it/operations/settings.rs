@@ -139,7 +139,7 @@ fn every_listen_flag_takes_a_host_name() {
         ],
     );
     wait_for("the node", || status(200));
-    succeeds(&["ctl", "init", "--nodes", &at(200)]);
+    succeeds(&["ctl", "init", "--shards=3", "--nodes", &at(200)]);
     let _router = start(
         &["router"],
         &[("--cluster", 0), ("--listen", 1), ("--http", 201)],

@@ -14,15 +14,24 @@ use crate::topology::cluster::Up;
 fn the_tour_with_a_drain_and_a_restart_ends_in_a_cluster_that_is_ready() {
     let dir = TempDir::new();
     let (port, router) = (free_port(4), free_port(1));
-    let start = || Up::launch(&dir, port, 3, &["--router-port", &router.to_string()]);
+    let start = || {
+        Up::launch(
+            &dir,
+            port,
+            3,
+            &["--shards=auto", "--router-port", &router.to_string()],
+        )
+    };
     let first = format!("127.0.0.1:{}", port + 201);
     let ctl = |words: &[&str]| succeeds(&[&["ctl", "--cluster", &first], words].concat());
     let data = dir.path().join("data");
 
     let up = start();
     assert_eq!(eventually(router, &["SET", "a", "1"]), ok());
-    ctl(&["shards", "add"]);
-    wait_for_status(&first, &["4 shards", ALL_WELL]);
+    wait_for_status(&first, &["3 nodes, 1 shard, config 1", ALL_WELL]);
+    let said = ctl(&["shards", "add", "shard-2", "shard-3"]);
+    assert!(said.contains("config 2: added shard 2, 3"), "{said}");
+    wait_for_status(&first, &["3 shards", ALL_WELL]);
     signal("-KILL", up.status(2).expect("a status").pid);
     let said = wait_for_status(&first, &["config 2, node 2 is DOWN\n"]);
     assert!(!said.contains("recover"), "{said}");

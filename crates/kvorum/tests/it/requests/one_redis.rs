@@ -33,7 +33,7 @@ fn a_default_port_that_is_taken_is_a_warning_and_a_chosen_one_an_error() {
     let [own, taken, chosen] = [0, 150, 1].map(|offset| format!("127.0.0.1:{}", port + offset));
     let _other = TcpListener::bind(&taken).expect("a free port");
     let mut node = Node::start(dir.path().join("node"), port);
-    succeeds(&["ctl", "init", "--nodes", &node.http()]);
+    succeeds(&["ctl", "init", "--shards=3", "--nodes", &node.http()]);
     assert_eq!(eventually(port, &["SET", "a", "1"]), ok());
     assert_eq!(node.status().expect("a status").redis, None);
     wait_for("the warning", || {

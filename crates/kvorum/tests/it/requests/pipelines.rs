@@ -190,7 +190,15 @@ fn a_shard_that_is_down_fails_only_its_own_commands() {
     let port = free_port(3);
     let mut nodes = [0, 1, 2].map(|at| Node::start(dir.path().join(at.to_string()), port + at));
     let all = nodes.each_ref().map(Node::http).join(",");
-    succeeds(&["ctl", "init", "--nodes", &all, "--replicas", "1"]);
+    succeeds(&[
+        "ctl",
+        "init",
+        "--shards=3",
+        "--nodes",
+        &all,
+        "--replicas",
+        "1",
+    ]);
     nodes.iter().for_each(Node::wait_until_ready);
     nodes[2].kill();
     let replies = pipeline(

@@ -403,14 +403,21 @@ fn up_starts_a_router_and_ends_it() {
     let port = free_port(4);
     let out = dir.path().join("up.out");
     let file = fs::File::create(&out).expect("a file");
-    let child = kvorum(&["up", "--nodes", "1", "--port", &port.to_string()])
-        .args(["--router-port", &(port + 3).to_string(), "--dir"])
-        .arg(dir.path().join("data"))
-        .env("KVORUM_LINKS_NEED_SECRET", "true")
-        .stdout(file.try_clone().expect("a file"))
-        .stderr(file)
-        .spawn()
-        .expect("started");
+    let child = kvorum(&[
+        "up",
+        "--shards=3",
+        "--nodes",
+        "1",
+        "--port",
+        &port.to_string(),
+    ])
+    .args(["--router-port", &(port + 3).to_string(), "--dir"])
+    .arg(dir.path().join("data"))
+    .env("KVORUM_LINKS_NEED_SECRET", "true")
+    .stdout(file.try_clone().expect("a file"))
+    .stderr(file)
+    .spawn()
+    .expect("started");
     let mut up = Running { child };
     let said = || fs::read_to_string(&out).expect("its output");
     wait_for("ready", || {

@@ -173,7 +173,7 @@ fn a_new_cluster_is_closed_from_its_first_moment() {
     let aclfile = format!("--aclfile={}", file.display());
     for (name, flag) in [("flag", "--password=word"), ("file", &aclfile)] {
         let node = Node::start_with(dir.path().join(name), free_port(1), &[flag], &[]);
-        let init = ["ctl", "init", "--nodes", &node.http()];
+        let init = ["ctl", "init", "--shards=3", "--nodes", &node.http()];
         assert_demands_login(&mut kvorum(&init));
         assert_eq!(node.init_state().state, "uninitialised");
         run(kvorum(&init).envs(PASSWORD)).expect("a cluster");
@@ -239,7 +239,7 @@ fn the_previous_release_and_this_one_change_each_others_clusters() {
         node
     };
     let first = start(&old, "first", &[]);
-    let init = ["ctl", "init", "--nodes", &first.http()];
+    let init = ["ctl", "init", "--shards=3", "--nodes", &first.http()];
     run(command_for(&old, &init).envs(PASSWORD)).expect("a cluster");
     first.wait_until_ready();
     let second = start(BUILT.as_ref(), "second", &["--join", &first.http()]);

@@ -74,6 +74,12 @@ impl Up {
             .args(arguments)
             .arg(data)
             .args(more)
+            // Tests of correctness run on several shards.
+            .args(
+                ["--shards", "3"]
+                    .iter()
+                    .filter(|_| !more.iter().any(|word| word.starts_with("--shards"))),
+            )
             .stdout(file.try_clone().expect("a file"))
             .stderr(file)
             .spawn()

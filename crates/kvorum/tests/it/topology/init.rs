@@ -30,23 +30,27 @@ fn fresh_nodes_become_one_cluster_once() {
     let dir = TempDir::new();
     let mut nodes = three(&dir);
     let all = addresses(&nodes);
-    assert!(succeeds(&["ctl", "init", "--nodes", &all]).contains("is made of 3 nodes"));
+    assert!(
+        succeeds(&["ctl", "init", "--shards=3", "--nodes", &all]).contains("is made of 3 nodes")
+    );
     let plans: Vec<_> = nodes.iter().map(|node| node.init_state().plan).collect();
     assert!(
         plans[0].is_some() && plans.iter().all(|plan| *plan == plans[0]),
         "{plans:?}"
     );
     assert_eq!(plans[0].as_ref().map(|plan| plan.shards.len()), Some(3));
-    assert!(succeeds(&["ctl", "init", "--nodes", &all]).contains("nothing was done"));
+    assert!(succeeds(&["ctl", "init", "--shards=3", "--nodes", &all]).contains("nothing was done"));
     let fewer = addresses(&nodes[..2]);
-    assert!(refused(&["ctl", "init", "--nodes", &fewer]).contains("of 3 nodes"));
+    assert!(refused(&["ctl", "init", "--shards=3", "--nodes", &fewer]).contains("of 3 nodes"));
 
     // The same directory without its contents is a new node, and not one of this cluster.
     nodes[2].kill();
     std::fs::remove_dir_all(&nodes[2].dir).expect("removed");
     nodes[2].restart();
     assert_eq!(nodes[2].init_state().state, "uninitialised");
-    assert!(refused(&["ctl", "init", "--nodes", &all]).contains("lost its directory"));
+    assert!(
+        refused(&["ctl", "init", "--shards=3", "--nodes", &all]).contains("lost its directory")
+    );
     assert_eq!(nodes[2].init_state().state, "uninitialised");
 }
 
@@ -55,7 +59,7 @@ fn nothing_starts_while_a_node_is_missing() {
     let dir = TempDir::new();
     let mut nodes = three(&dir);
     nodes[2].kill();
-    let said = refused(&["ctl", "init", "--nodes", &addresses(&nodes)]);
+    let said = refused(&["ctl", "init", "--shards=3", "--nodes", &addresses(&nodes)]);
     assert!(said.contains("must be running"), "{said}");
     assert_eq!(nodes[0].init_state().state, "uninitialised");
 }
@@ -90,7 +94,7 @@ fn an_attempt_that_died_between_the_steps_is_finished_by_the_next() {
     }
     let states: Vec<_> = nodes.iter().map(|node| node.init_state().state).collect();
     assert_eq!(states, ["prepared", "prepared", "uninitialised"]);
-    let again = kvorum(&["ctl", "init", "--nodes", &addresses(&nodes)]).output();
+    let again = kvorum(&["ctl", "init", "--shards=3", "--nodes", &addresses(&nodes)]).output();
     let again = again.expect("started");
     let said = String::from_utf8_lossy(&again.stderr);
     assert!(
@@ -137,7 +141,7 @@ fn an_attempt_that_died_while_starting_is_finished_by_the_next() {
         cluster: plan.cluster,
     };
     post::<Value>(&nodes[0].http(), "/api/v1/admin/init/commit", &commit, None).expect("started");
-    succeeds(&["ctl", "init", "--nodes", &addresses(&nodes)]);
+    succeeds(&["ctl", "init", "--shards=3", "--nodes", &addresses(&nodes)]);
     assert!(
         nodes
             .iter()
@@ -184,6 +188,12 @@ fn two_attempts_at_once_make_one_cluster_or_none() {
             .to_string()
             .contains("already belongs")
     );
-    let said = refused(&["ctl", "init", "--nodes", &self::addresses(&nodes)]);
+    let said = refused(&[
+        "ctl",
+        "init",
+        "--shards=3",
+        "--nodes",
+        &self::addresses(&nodes),
+    ]);
     assert!(said.contains("different clusters"), "{said}");
 }

@@ -35,7 +35,15 @@ fn no_other_range_moves_in_place_of_an_unknown_one() {
     let start = |number| Node::start(dir.path().join(format!("node-{number}")), port + number);
     let mut nodes = Vec::from_iter((0..3).map(start));
     let all = Vec::from_iter(nodes.iter().map(Node::http)).join(",");
-    succeeds(&["ctl", "init", "--nodes", &all, "--replicas", "1"]);
+    succeeds(&[
+        "ctl",
+        "init",
+        "--shards=3",
+        "--nodes",
+        &all,
+        "--replicas",
+        "1",
+    ]);
     nodes.iter().for_each(Node::wait_until_ready);
     orders(&nodes, &["ranges", "order"]);
     // Shard 2 has the keys from "i" to "p".
