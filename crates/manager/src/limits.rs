@@ -166,16 +166,18 @@ pub const NEW_SHARD_FACTOR: f64 = 1.15;
 /// `bench/machines` measures 1.4 times the cost for a SET with three shards.
 pub const PLAIN_SPLIT_COST: f64 = 0.6;
 
-/// What a pipelined command adds to [`PLAIN_SPLIT_COST`]. With three shards, such a SET costs 1.9 times as much.
+/// What a pipelined command adds to [`PLAIN_SPLIT_COST`]. With three shards, such a SET costs 1.9 times as
+/// much.
 pub const PIPELINED_SPLIT_COST: f64 = 0.8;
 
 /// The number of checks over which the request rate after a split is averaged.
 pub const REVIEW_CHECKS: usize = 30;
 
-/// Below this many requests per second a split is not reviewed: the load has another cause, or comes through routers.
-pub const REVIEWED_REQUESTS_MIN: u64 = 100;
+/// Below this many requests per second, the rates say nothing about a load: it has another cause.
+pub const REVIEWED_REQUESTS_MIN: u32 = 100;
 
-/// A split of busy nodes is undone unless it raises the request rate by this factor.
+/// A split of busy nodes is undone unless the busiest then serves more requests for its CPU time, by this
+/// factor.
 pub const SPLIT_PAYS_FACTOR: f64 = 1.05;
 
 /// After a split was undone, the same is not tried again for this long. The load may have changed by then.

@@ -41,7 +41,7 @@ pub struct ShardLoad {
     pub multi_slot_percent: u8,
 }
 
-/// The commands per second that clients send to a node. Those of routers' clients are not counted.
+/// The commands per second that clients send to a node. A router's batch counts as one plain command.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Requests {
     pub all: u32,

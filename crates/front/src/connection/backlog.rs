@@ -68,9 +68,8 @@ impl Backlog {
         self.chunks.pop_front_if(|chunk| chunk.is_empty());
     }
 
-    /// Returns the change of `counted_bytes`. Choked clients have a limit of their own, and do not count.
-    pub(crate) fn end_turn(&mut self) -> isize {
-        let bytes = if self.is_choked { 0 } else { self.bytes() };
+    /// Returns the change of `counted_bytes`, which becomes `bytes`.
+    pub(crate) fn end_turn(&mut self, bytes: usize) -> isize {
         self.run_bytes = 0;
         bytes as isize - std::mem::replace(&mut self.counted_bytes, bytes) as isize
     }

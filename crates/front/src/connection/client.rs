@@ -221,12 +221,17 @@ impl Client {
         self.connection.input_bytes() + self.backlog.bytes()
     }
 
+    /// Returns the unparsed input that counts towards the ration. A blocked client is read on, to notice when
+    /// it leaves, and choked ones have a limit of their own.
+    pub(super) fn rationed_input_bytes(&self) -> usize {
+        let counts = self.is_one_redis() && !self.profile.is_blocked && !self.backlog.is_choked;
+        if counts { self.backlog.bytes() } else { 0 }
+    }
+
     /// Returns true if the I/O loop should stop reading from this client (backpressure).
     pub(super) fn is_full(&self) -> bool {
-        // A blocked client is read on, to notice when it leaves.
-        let has_used_ration = self.is_one_redis()
-            && !self.profile.is_blocked
-            && (self.ration_bytes).is_some_and(|most| self.backlog.bytes() >= most);
+        let has_used_ration =
+            (self.ration_bytes).is_some_and(|most| self.rationed_input_bytes() >= most);
         self.backlog.is_full() || (self.is_busy() || has_used_ration) && !self.backlog.is_choked
     }
 

@@ -80,7 +80,7 @@ pub(crate) struct Clients {
     answered: VecDeque<Answered>,
     /// The transactions whose replies must wait until the other nodes have confirmed their messages.
     pub(crate) withheld: BTreeSet<(ConnId, u32)>,
-    /// The unparsed input of all clients that are not choked, as of the last loop iteration.
+    /// The sum of [`Client::rationed_input_bytes`], as of the last loop iteration.
     pub(crate) backlog_bytes: usize,
     /// The bytes of all replies so far.
     pub(crate) reply_bytes: u64,
@@ -243,7 +243,7 @@ impl Clients {
                 continue;
             };
             client.is_touched = false;
-            backlog_change += client.backlog.end_turn();
+            backlog_change += client.backlog.end_turn(client.rationed_input_bytes());
             client.is_deaf |= normal.is_over_hard(client.connection.output_bytes())
                 && client.has_output_limit()
                 && !client.profile.is_listening();

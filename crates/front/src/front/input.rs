@@ -61,7 +61,7 @@ impl Front {
             .config
             .buffer_bytes
             .filter(|most| bytes > *most)?;
-        Some((most / self.cx.clients.count as usize).clamp(1, RATIONED_BYTES_MAX))
+        Some((most / self.cx.clients.count.max(1) as usize).clamp(1, RATIONED_BYTES_MAX))
     }
 
     /// Returns the most bytes that the next read from a client's socket should bring.
@@ -94,9 +94,10 @@ impl Front {
                 data = &[];
                 break;
             };
-            let (counters, is_plain) = (&mut self.cx.env.counters, client.is_one_redis());
+            let counters = &mut self.cx.env.counters;
+            let is_plain = client.is_one_redis() || client.router_http.is_some();
             counters.commands += 1;
-            counters.client_commands += u64::from(!client.is_link());
+            counters.client_commands += u64::from(is_plain || !client.is_link());
             counters.plain_commands += u64::from(is_plain);
             counters.pipelined_commands += u64::from(is_plain && !data.is_empty());
             self.is_last_input = data.is_empty();

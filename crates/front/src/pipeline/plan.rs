@@ -43,7 +43,8 @@ pub(super) enum Sharing {
     /// A batch of small transactions, and of scripts that have few keys and declare them all. Each
     /// transaction or script may need values from several shards.
     Scripts,
-    /// Commands that need a slot which no shard serves just now, or an avoided one. They are planned again at the next tick.
+    /// Commands that need a slot which no shard serves just now, or an avoided one. They are planned again
+    /// at the next tick.
     Later,
 }
 

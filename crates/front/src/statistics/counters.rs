@@ -8,8 +8,8 @@ pub struct Counters {
     pub commands: u64,
     /// The number of writes from non-cluster clients, which this front end routes to their shards.
     pub routed_writes: u64,
-    /// The commands of clients, not of links; those at the one-Redis port; and of these, the ones that had
-    /// further input behind them.
+    /// The commands of clients and routers; those that are not from cluster clients; and of these, the ones
+    /// that had further input behind them.
     pub client_commands: u64,
     pub plain_commands: u64,
     pub pipelined_commands: u64,

@@ -103,6 +103,7 @@ impl Balancer {
         if !is_at_rest {
             self.unrest_ms = now_ms;
         }
+        self.review.take_if(|_| mode != BalanceMode::On);
         let watched = self.watched.take();
         let model = (mode == BalanceMode::On).then(|| Model::new(state, reported));
         self.verdict = match model {
@@ -200,7 +201,7 @@ impl Balancer {
             return None;
         }
         match &step.0 {
-            Action::AddShards { shards } => self.review = Review::begin(model, shards.len()),
+            Action::AddShards { shards } => self.review = Review::begin(model, shards),
             _ => self.review.iter_mut().for_each(Review::restart),
         }
         self.taken.push((now_ms, node));

@@ -10,7 +10,7 @@
 //! a gain in the work of the shards alone.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Add, Mul};
 
 use kvorum_base::{GroupId, NodeId, Slot};
@@ -19,7 +19,8 @@ use super::verdict::Verdict;
 use crate::balancing::Action;
 use crate::limits::{
     BUCKET_SLOTS, BUSY_PERCENT, GAIN_PERCENT_MIN, NEARLY_FULL_PERCENT, NEW_SHARD_FACTOR,
-    NOISE_PERCENT, PIPELINED_SPLIT_COST, PLAIN_SPLIT_COST, RELIEF_PERCENT_MIN, SPANNING_COST,
+    NOISE_PERCENT, PIPELINED_SPLIT_COST, PLAIN_SPLIT_COST, RELIEF_PERCENT_MIN, SHARD_BYTES_TARGET,
+    SPANNING_COST,
 };
 use crate::load::{HotKey, NodeLoad, Requests, ShardLoad, Work};
 use crate::reported::ReportedState;
@@ -328,6 +329,20 @@ impl<'a> Model<'a> {
     /// look idle and attract every replica.
     pub(super) fn may_host(&self, node: NodeId) -> bool {
         !self.reported.unfit.contains(&node) && self.has_room(node, 1)
+    }
+
+    /// Returns whether these shards alone could hold all data, in equal parts.
+    pub(super) fn would_hold_all(&self, kept: &BTreeSet<GroupId>) -> bool {
+        let leaving = self.shards.keys().filter(|group| !kept.contains(group));
+        let each = leaving.map(|group| self.room.size(*group)).sum::<u64>() / kept.len() as u64;
+        let hosted = |node: NodeId| {
+            kept.iter()
+                .filter(|group| self.state.hosts(node, **group))
+                .count()
+        };
+        (kept.iter()).all(|group| self.room.size(*group) + each <= SHARD_BYTES_TARGET)
+            && (self.nodes.keys())
+                .all(|node| hosted(*node) == 0 || self.has_room(*node, each * hosted(*node) as u64))
     }
 
     /// Returns whether a node can take `bytes` more without getting so full that data would be moved away.

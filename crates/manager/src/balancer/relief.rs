@@ -1,8 +1,8 @@
 //! Finds the step that relieves a busy node.
 //!
 //! From cheap to expensive: a leadership transfer copies nothing, a slot move a part of a shard, a replica
-//! move all of it, and new shards make many requests dearer. The cheapest step wins that gains at least half as much as
-//! the best.
+//! move all of it, and new shards make many requests dearer. The cheapest step wins that gains at least half
+//! as much as the best.
 //!
 //! A slot move evens out two nodes, and does not aim at the mean of all. A busy node slows its clients down,
 //! so both nodes will get more requests than the figures show.

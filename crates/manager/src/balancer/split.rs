@@ -17,20 +17,20 @@ use super::pool::Pool;
 use crate::balancing::Action;
 use crate::command::NewShard;
 use crate::limits::{
-    COLD_SLOTS_DIVISOR, NEW_SHARDS_MAX, SPLIT_BUSY_PERCENT, SPLIT_GAIN_PERCENT_MIN,
+    COLD_SLOTS_DIVISOR, NEW_SHARDS_MAX, REVIEWED_REQUESTS_MIN, SPLIT_BUSY_PERCENT,
+    SPLIT_GAIN_PERCENT_MIN,
 };
+use crate::load::Requests;
 use crate::runs::SlotRuns;
 use crate::zones::far_apart;
 
 pub(super) fn new_shards(model: &Model<'_>, busy: NodeId) -> Option<Action> {
     let wanted = model.state.replicas_wanted()?;
     let (nodes, shards) = (model.nodes.len(), model.shards.len());
-    let requests = model.requests();
+    let Requests { all, plain, .. } = model.requests();
+    let is_of_cluster_clients = all.saturating_sub(plain) >= plain.max(REVIEWED_REQUESTS_MIN);
     let is_allowed = match model.state.balancing().adds_shards {
-        true => {
-            nodes > wanted.into()
-                || nodes == usize::from(wanted) && requests.plain <= requests.all / 2
-        }
+        true => nodes > wanted.into() || nodes == usize::from(wanted) && is_of_cluster_clients,
         false => nodes > wanted.into() && shards > 1,
     };
     (is_allowed && model.percent(busy) >= SPLIT_BUSY_PERCENT).then_some(())?;

@@ -22,7 +22,7 @@ use kvorum_manager::{HotSlot, NodeLoad, Requests, ShardLoad, Work};
 
 use super::put_numbers;
 
-/// The kinds of the shard manager's message: without and with the request rates, which need level 7.
+/// The kinds of the shard manager's message: without and with the request rates.
 pub(super) const LOAD: u8 = 12;
 pub(super) const LOAD_WITH_REQUESTS: u8 = 13;
 

@@ -16,7 +16,7 @@ pub(super) enum Entrance {
     Router,
     /// The one-Redis port of one of two nodes, which has some of the shards.
     Node,
-    /// The router of the cluster that `kvorum up` starts by default.
+    /// The router of three nodes with three shards, and otherwise the defaults.
     Default,
     /// A router before three shards, with an ordered database 0.
     Ordered,
@@ -55,17 +55,22 @@ impl Servers {
             ),
             Entrance::Router => (
                 router_port,
-                format!("--replicas=1 --nodes=1 --router-port={router_port}"),
+                format!("--replicas=1 --nodes=1 --shards=3 --router-port={router_port}"),
             ),
             Entrance::Node => (
                 port + 151,
-                "--replicas=1 --nodes=2 --router-port=0".to_owned(),
+                "--replicas=1 --nodes=2 --shards=3 --router-port=0".to_owned(),
             ),
             Entrance::Ordered => (
                 router_port,
-                format!("--replicas=1 --nodes=1 --router-port={router_port} --keys=ordered"),
+                format!(
+                    "--replicas=1 --nodes=1 --shards=3 --router-port={router_port} --keys=ordered"
+                ),
             ),
-            Entrance::Default => (router_port, format!("--router-port={router_port}")),
+            Entrance::Default => (
+                router_port,
+                format!("--shards=3 --router-port={router_port}"),
+            ),
         };
         let kvorum = start_kvorum(dir, port, &shape);
         let servers = Self {

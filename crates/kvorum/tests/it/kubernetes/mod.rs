@@ -50,7 +50,7 @@ fn wait_for_status(node: &Pod, members: usize, has_data: bool) {
 #[ignore = "needs Redis, Helm and network namespaces"]
 fn pods_start_in_any_order_and_come_back_at_other_addresses() {
     in_namespaces(|dir, network| {
-        let mut pods = Pods::new(dir, network, "");
+        let mut pods = Pods::new(dir, network, "init.shards=3");
         let router = pods.start_router();
         pods.run_init().expect_err("no node runs");
         pods.run_until("livenessProbe");

@@ -48,7 +48,7 @@ fn start_until_refusal(command: &mut Command, log: &Path) -> Running {
 #[ignore = "needs Helm and network namespaces"]
 fn a_rollout_begins_with_the_pod_that_is_down() {
     in_namespaces(|dir, network| {
-        let mut pods = Pods::new(dir, network, "");
+        let mut pods = Pods::new(dir, network, "init.shards=3");
         pods.run_until("livenessProbe");
         pods.run_init().expect("a cluster");
         pods.run_until("readinessProbe");

@@ -314,3 +314,30 @@ fn redis_cli_loads_while_others_are_served() {
             .all(|count| *count == (commands / 10_000).to_string())
     );
 }
+
+/// With four shards, `b`, `c`, `d` and `a` lie in shards 1 to 4.
+#[test]
+#[ignore = "takes long"]
+fn a_long_script_holds_up_only_the_writes_that_need_its_shard() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 3, 4, |_| vec!["--election-ms=3000".to_owned()], &[]);
+    let port = nodes[0].redis_port();
+    let mut other = connect(port);
+    for key in ["b", "c"] {
+        assert_eq!(say(&mut other, "MSET d 0 a 0"), "OK");
+        thread::scope(|scope| {
+            let script = scope.spawn(|| {
+                let text = "redis.call('SET', KEYS[1], 1) for i = 1, 1e8 do end return 1";
+                connect(port).query(&["EVAL", text, "1", key]).unwrap()
+            });
+            thread::sleep(Duration::from_millis(300));
+            let needing = scope.spawn(|| say(&mut connect(port), &format!("MSET {key} 2 e 2")));
+            for count in 1..=10 {
+                assert_eq!(say(&mut other, &format!("MSET d {count} a {count}")), "OK");
+            }
+            assert!(!script.is_finished(), "the other shards have waited");
+            assert_eq!(script.join().unwrap(), Reply::Integer(1));
+            assert_eq!(needing.join().unwrap(), "OK");
+        });
+    }
+}

@@ -210,7 +210,7 @@ impl Drain {
     }
 }
 
-/// The default cluster, each process of it in a control group.
+/// The sharded cluster, each process of it in a control group.
 pub(super) struct Limited {
     pub(super) router: Router,
     pub(super) nodes: Vec<Node>,

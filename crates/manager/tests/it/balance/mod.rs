@@ -454,21 +454,41 @@ fn a_split_that_does_not_pay_is_undone_and_tried_again_only_with_more_nodes() {
 }
 
 #[test]
-fn shards_stay_if_an_operator_has_changed_them_or_the_load_has_gone() {
-    for is_operator in [true, false] {
+fn shards_stay_if_an_operator_has_stepped_in_or_the_load_has_gone() {
+    let changes: [fn(&mut Traffic); 4] = [
+        |traffic| {
+            let shards = vec![ShardRef::Group(GroupId(2))];
+            traffic.world.apply(Command::Leave { shards });
+        },
+        |traffic| {
+            let (slots, shard) = (SlotRuns::of_slots([Slot(0)]), ShardRef::Group(GroupId(3)));
+            traffic.world.apply(Command::Assign { slots, shard });
+        },
+        |traffic| {
+            set(traffic, Some(false), None);
+            traffic.run(2);
+            set(traffic, Some(true), None);
+        },
+        |traffic| traffic.clients[0].rate_max = 200.0,
+    ];
+    for change in changes {
         let mut traffic = growing(6);
         traffic.split_factor = 3.0;
         traffic.run(30);
         assert_eq!(shard_count(&traffic), 6);
-        if is_operator {
-            let shards = vec![ShardRef::Group(GroupId(2))];
-            traffic.world.apply(Command::Leave { shards });
-        } else {
-            traffic.clients[0].rate_max = 200.0;
-        }
+        change(&mut traffic);
         traffic.run(200);
         assert!(shard_count(&traffic) >= 5);
     }
+}
+
+#[test]
+fn a_split_stays_if_it_serves_a_fixed_rate_with_less_time() {
+    let mut traffic = growing(6);
+    (traffic.split_factor, traffic.clients[0].rate_max) = (2.4, 1850.0);
+    traffic.run(200);
+    assert_eq!(shard_count(&traffic), 6);
+    assert!((traffic.world.reported.loads.values()).any(|load| load.busy_percent() >= 70));
 }
 
 #[test]

@@ -81,7 +81,8 @@ impl Reports {
         match (peers.primary_of(MANAGER)).filter(|_| env.cluster().is_some_and(has_begun)) {
             Some(node) if node == env.config.node => self.receive_load(node, load, env.now_tick),
             Some(node) => {
-                if !peers.can_apply(node, crate::LEVEL_MAX.into()) {
+                // The previous release cannot read the rates.
+                if peers.level_in_use < kvorum_kv::LEVEL_MAX {
                     load.requests = kvorum_manager::Requests::default();
                 }
                 peers.send_manager(node, ManagerMessage::Load(Box::new(load)));

@@ -63,7 +63,7 @@ use crate::clients::NoPrimary;
 use crate::env::Env;
 use crate::format::entry;
 use crate::format::loans::{Age, LoanMessage, LoanNote};
-use crate::limits::{AWAY_MESSAGES_MAX, MOVE_PROPOSE_TICKS};
+use crate::limits::{AWAY_MESSAGES_MAX, MOVE_NOTICE_TICKS_MAX, MOVE_PROPOSE_TICKS};
 use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
@@ -104,12 +104,21 @@ pub(crate) struct LoanDriver {
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct PassedEpochs {
     pub(crate) count: u64,
-    pub(crate) last_tick: u64,
+    last_tick: u64,
+    /// The ticks between the last two.
+    gap_ticks: u64,
 }
 
 impl PassedEpochs {
     fn note(&mut self, now_tick: u64) {
-        (self.count, self.last_tick) = (self.count + 1, now_tick);
+        (self.gap_ticks, self.last_tick) = (now_tick - self.last_tick, now_tick);
+        self.count += 1;
+    }
+
+    /// Returns whether the next epoch is so late that probably none is waiting.
+    pub(crate) fn have_ceased(self, now_tick: u64) -> bool {
+        let ticks = (3 * (self.gap_ticks + 1)).min(MOVE_NOTICE_TICKS_MAX);
+        self.count == 0 || now_tick >= self.last_tick + ticks
     }
 }
 

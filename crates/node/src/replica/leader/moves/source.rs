@@ -136,21 +136,20 @@ impl OutgoingStream {
         self.unconfirmed.is_empty() && self.next > 0
     }
 
-    /// Returns whether the bulk of the data is sent, so that the source will soon stop serving the slots.
+    /// Returns whether the source has stopped serving the slots, or will in a moment. If that fails to
+    /// happen, the slots are in ordinary use again.
     fn is_about_to_leave(&self, now_tick: u64) -> bool {
-        self.sealed_tick.is_some() || self.announced.is_some() && self.is_reachable(now_tick)
+        let is_recent = |(_, tick)| now_tick < tick + 2 * MOVE_NOTICE_TICKS_MAX;
+        self.sealed_tick.is_some() || self.announced.is_some_and(is_recent)
     }
 
-    /// Announces the end of the move once it is near. Returns whether the bursts that were formed before
-    /// have probably run. Sealing earlier would dissolve their epochs.
+    /// Announces the seal. Returns whether the bursts that were formed before have probably run. Sealing
+    /// earlier would dissolve their epochs.
     fn have_epochs_passed(&mut self, epochs: PassedEpochs, now_tick: u64) -> bool {
-        if self.announced.is_none() && self.yields() {
-            return false;
-        }
         let (count, tick) = *self.announced.get_or_insert((epochs.count, now_tick));
-        epochs.count == 0
-            || epochs.count >= count + MOVE_NOTICE_EPOCHS
-            || now_tick >= tick.min(epochs.last_tick) + MOVE_NOTICE_TICKS_MAX
+        epochs.count >= count + MOVE_NOTICE_EPOCHS
+            || epochs.have_ceased(now_tick)
+            || now_tick >= tick + MOVE_NOTICE_TICKS_MAX
     }
 
     /// Returns whether the final phase may begin: the remaining changes are few, and the target is ready.
@@ -341,8 +340,8 @@ impl Mover<'_> {
             self.send_note(node, out.to, MoveNote::Query { id, refuse });
         }
         match &out.sealed {
-            None if source.have_epochs_passed(self.loans.passed_epochs, now_tick)
-                && source.may_seal(now_tick)
+            None if source.may_seal(now_tick)
+                && source.have_epochs_passed(self.loans.passed_epochs, now_tick)
                 && self
                     .loans
                     .clear_for_seal(&out.slots, now_tick, self.executor)
