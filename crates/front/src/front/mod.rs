@@ -91,6 +91,7 @@ pub struct Front {
     scratch: Scratch,
     /// True if the request being handled is the last one that has been received from its client.
     is_last_input: bool,
+    rounds: turn::Rounds,
     stopping: Option<u64>,
 }
 

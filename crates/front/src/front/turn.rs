@@ -1,5 +1,8 @@
 //! Dispatches the events of a turn to the parts, and advances all requests at the end of the turn.
 
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
 use kvorum_base::ConnId;
 
 use super::Front;
@@ -13,10 +16,30 @@ use crate::connection::client::Client;
 use crate::connection::profile::Profile;
 use crate::context::Context;
 use crate::event::{Effect, Event, LinkId, PortMode};
-use crate::limits::{REPORTED_HEADROOM_BYTES_MAX, STOP_GRACE_TICKS};
+use crate::limits::{REPORTED_HEADROOM_BYTES_MAX, RESUMES_PER_TURN, STOP_GRACE_TICKS};
 use crate::links;
 use crate::outcome::RequestRefusal;
 use crate::settings::Setting;
+
+/// Waiting clients go on in rotation, since a turn serves only some of them.
+#[derive(Default, Debug)]
+pub(super) struct Rounds {
+    last_held: Option<ConnId>,
+    last_resumed: Option<ConnId>,
+    /// The clients that were resumed in this turn.
+    resumed_count: usize,
+}
+
+/// Removes the client that follows `last`, or else the first. It becomes `last`.
+fn take_next(clients: &mut BTreeSet<ConnId>, last: &mut Option<ConnId>) -> Option<ConnId> {
+    let later = last.and_then(|last| {
+        clients
+            .range((Bound::Excluded(last), Bound::Unbounded))
+            .next()
+    });
+    *last = later.or(clients.first()).copied();
+    clients.take(last.as_ref()?)
+}
 
 impl Front {
     /// Handles one event. Deterministic: the same events give the same [`Self::effects`].
@@ -94,16 +117,17 @@ impl Front {
     /// Returns true if [`Self::advance`] has work that should not wait for the next event.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        !self.cx.clients.resumed.is_empty()
+        !self.cx.clients.resumed.is_empty() && self.rounds.resumed_count < self.resumes_max()
             || self.pipelines.has_work(self.cx.env.now_us)
             || self.blocking.has_work()
             || self.cx.dispatcher.has_work()
     }
 
-    /// Returns true if [`Self::flush`] has left messages, invalidations or scripts for the next iteration.
+    /// Returns true if [`Self::flush`] has left clients, messages, invalidations or scripts for the next turn.
     #[must_use]
     pub fn has_backlog(&self) -> bool {
-        self.pubsub.has_backlog()
+        !self.cx.clients.resumed.is_empty()
+            || self.pubsub.has_backlog()
             || self.pipelines.has_backlog()
             || self.cx.clients.tracked.has_suspects()
     }
@@ -118,8 +142,12 @@ impl Front {
     pub fn advance(&mut self, groups: &mut dyn Groups) {
         while self.cx.clients.retries_held || self.has_work() {
             if std::mem::take(&mut self.cx.clients.retries_held) {
-                for conn in std::mem::take(&mut self.cx.clients.holding) {
-                    self.resume(conn, true, groups);
+                for _ in 0..self.cx.clients.holding.len().min(self.resumes_max()) {
+                    if let Some(conn) =
+                        take_next(&mut self.cx.clients.holding, &mut self.rounds.last_held)
+                    {
+                        self.resume(conn, true, groups);
+                    }
                 }
             }
             self.changes.go_on(&mut self.cx, &self.fanout, false);
@@ -137,12 +165,25 @@ impl Front {
                 self.blocking.is_needless(conn, owner)
             });
             self.settle();
-            while let Some(conn) = self.cx.clients.resumed.pop_first() {
+            while self.rounds.resumed_count < self.resumes_max()
+                && let Some(conn) =
+                    take_next(&mut self.cx.clients.resumed, &mut self.rounds.last_resumed)
+            {
+                self.rounds.resumed_count += 1;
                 self.resume(conn, false, groups);
             }
             self.send_pipelines(groups);
             (self.pipelines).speculate(&mut self.cx, groups, self.monitors.wants_calls());
             self.settle();
+        }
+    }
+
+    /// Returns for how many waiting clients a turn has time. A router sends no heartbeats, and has no limit.
+    fn resumes_max(&self) -> usize {
+        if self.cx.env.is_router() {
+            usize::MAX
+        } else {
+            RESUMES_PER_TURN
         }
     }
 
@@ -242,6 +283,7 @@ impl Front {
         self.cx.clients.end_tracking_turn();
         self.monitors.flush(&mut self.cx);
         self.pipelines.end_turn();
+        self.rounds.resumed_count = 0;
         self.pubsub.end_turn(&mut self.cx);
         for conn in self.pubsub.take_closing() {
             self.blocking.kill(&mut self.cx, conn);
@@ -367,5 +409,25 @@ impl Front {
                 client.is_idle_since(since_tick) && !self.monitors.has(client.profile.conn)
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_comes_back_at_once_overtakes_no_other() {
+        let conn = |index| ConnId {
+            index,
+            ..ConnId::default()
+        };
+        let (mut clients, mut last) = (BTreeSet::from([1, 2, 3].map(conn)), None);
+        let order = [(); 5].map(|()| {
+            let next = take_next(&mut clients, &mut last).unwrap();
+            clients.insert(next);
+            next.index
+        });
+        assert_eq!(order, [1, 2, 3, 1, 2]);
     }
 }

@@ -42,6 +42,8 @@ pub(crate) struct Env {
     pub(crate) lacks_room_for_received: bool,
     /// A replica's share of [`Config::buffer_bytes`].
     pub(crate) buffer_bytes: u64,
+    /// [`Config::turn_units`], scaled down under a CPU quota of less than a core, where work takes longer.
+    pub(crate) turn_units: u64,
     pub(crate) clocks: Clocks,
     pub(crate) topology: Topology,
     /// The key ranges of range-sharded databases in all shards, as their primaries have reported them.
@@ -63,6 +65,7 @@ impl Env {
             is_memory_exhausted: false,
             lacks_room_for_received: false,
             buffer_bytes: config.buffer_bytes,
+            turn_units: config.turn_units,
             clocks: Clocks::new(config.node, u64::from(config.election_ticks_max) * 4),
             topology: Topology::new(&config),
             ranges: Arc::default(),

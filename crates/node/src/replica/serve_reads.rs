@@ -69,7 +69,7 @@ impl Replica {
             || is_clock_late(keyspace, now)
                 && shows_expired(keyspace, spec, args, now, env.now_tick, env)
             || !spec.flags.has(Flags::FAST) && pace_of(keyspace, spec, args, 0).is_some()
-            || spent > env.config.turn_units / LOCAL_READS_TURN_DIVISOR
+            || spent > env.turn_units / LOCAL_READS_TURN_DIVISOR
         {
             return false;
         }

@@ -10,7 +10,6 @@ use kvorum_kv::search::{Memory, Upkeep, do_upkeep, restore_graphs};
 
 use super::replicas::Replicas;
 use crate::background::Chore;
-use crate::config::Config;
 use crate::effect::Effect;
 use crate::env::Env;
 use crate::graph_files::{GraphFiles, LoadedGraphs};
@@ -63,7 +62,7 @@ impl Indexes {
             if let spent @ 1.. = do_upkeep(shard.keyspace(), *upkeep, &mut jobs) {
                 // Charge only part of the indexing to the background budget, or a flood of writes would
                 // starve the other background tasks.
-                let charged = spent.min(2 * budgeted_units(&env.config, shared).min(upkeep.units));
+                let charged = spent.min(2 * budgeted_units(env, shared).min(upkeep.units));
                 shared.background.spend(Chore::Upkeep, charged);
                 shared.out.more_to_do |= spent >= upkeep.units / 2;
                 upkeep.units = upkeep.units.saturating_sub(spent);
@@ -86,9 +85,9 @@ fn first_to_index(groups: &Replicas, now_tick: u64) -> usize {
     }
 }
 
-fn budgeted_units(config: &Config, shared: &Shared) -> u64 {
+fn budgeted_units(env: &Env, shared: &Shared) -> u64 {
     let background = &shared.background;
-    let applied_units = config.turn_units.saturating_sub(shared.budget.apply_units);
+    let applied_units = env.turn_units.saturating_sub(shared.budget.apply_units);
     match background.rate_of(Chore::Upkeep) {
         None => INDEX_UNITS_PER_IDLE_TURN,
         Some(_) if background.has_room(Chore::Upkeep) => INDEX_UNITS_PER_TURN + applied_units / 2,
@@ -97,7 +96,7 @@ fn budgeted_units(config: &Config, shared: &Shared) -> u64 {
 }
 
 fn upkeep_of_turn(long_reads: usize, groups: &Replicas, env: &Env, shared: &Shared) -> Upkeep {
-    let units = budgeted_units(&env.config, shared);
+    let units = budgeted_units(env, shared);
     let used = groups.memory_bytes(&env.config);
     let memory = match env.config.memory_bytes_max {
         _ if env.is_memory_exhausted => Memory::Full,

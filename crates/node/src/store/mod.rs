@@ -185,6 +185,13 @@ impl Store {
     pub(crate) fn measure(&mut self, time: CpuTime, activity: Activity) {
         let (groups, shared) = (&self.groups, &mut self.shared);
         shared.background.follow_cpu(time);
+        let core_percent = (time.capacity_us / 10_000).clamp(5, 100);
+        self.env.turn_units = self
+            .env
+            .config
+            .turn_units
+            .saturating_mul(core_percent)
+            .div_ceil(100);
         shared.meter.end_span(time, activity);
         self.load = shared.meter.load(|id, slot| match slot {
             Some(slot) => groups.by_slot(slot).is_some_and(|group| group.id == id),
@@ -340,7 +347,7 @@ impl Store {
         for message in std::mem::take(&mut self.shared.peers.loopback) {
             self.loan_message(self.env.config.node, message);
         }
-        self.shared.budget.begin_turn(self.env.config.turn_units);
+        self.shared.budget.begin_turn(self.env.turn_units);
     }
 }
 

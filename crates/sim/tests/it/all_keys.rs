@@ -323,7 +323,7 @@ fn clients_share_the_queries_of_info_and_see_their_own_writes() {
     for asker_leaves in [false, true] {
         Ring::run(options(3), async |ring| {
             let (asker, writer) = (ring.connect(1), ring.connect(1));
-            let others = [(); 50].map(|()| ring.connect(1));
+            let others = [(); 400].map(|()| ring.connect(1));
             let sweeps = || (ring.host(1)).with_node(|node| node.status().front.counters.sweeps);
             assert_eq!(ask(&writer, "SET b 1").await, "OK");
             let before = sweeps().unwrap();
