@@ -32,7 +32,7 @@ pub const CLIENT_REQUEST_BYTES_MAX: usize = 4 << 20;
 pub(crate) const RATIONED_BYTES_MAX: usize = 32 << 10;
 
 /// The most waiting clients whose requests a node resumes in one turn, and the most whose held requests it
-/// retries at a time. Thousands can become ready together, and would hold up its heartbeats.
+/// retries in one. Thousands can become ready together, and would hold up its heartbeats.
 pub(crate) const RESUMES_PER_TURN: usize = 128;
 
 /// However small a client's ration is, a read from its socket may bring this much. Less would cost too many

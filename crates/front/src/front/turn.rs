@@ -26,8 +26,11 @@ use crate::settings::Setting;
 pub(super) struct Rounds {
     last_held: Option<ConnId>,
     last_resumed: Option<ConnId>,
-    /// The clients that were resumed in this turn.
+    /// How many more clients with held requests are to be retried, until each has had its turn.
+    held_left: usize,
+    /// The clients that were resumed in this turn, and (`retried_count`) those with held requests.
     resumed_count: usize,
+    retried_count: usize,
 }
 
 /// Removes the client that follows `last`, or else the first. It becomes `last`.
@@ -118,15 +121,17 @@ impl Front {
     #[must_use]
     pub fn has_work(&self) -> bool {
         !self.cx.clients.resumed.is_empty() && self.rounds.resumed_count < self.resumes_max()
+            || self.may_retry_held()
             || self.pipelines.has_work(self.cx.env.now_us)
             || self.blocking.has_work()
             || self.cx.dispatcher.has_work()
     }
 
-    /// Returns true if [`Self::flush`] has left clients, messages, invalidations or scripts for the next turn.
+    /// Returns true if [`Self::flush`] has left clients, messages or other work for the next turn.
     #[must_use]
     pub fn has_backlog(&self) -> bool {
         !self.cx.clients.resumed.is_empty()
+            || self.rounds.held_left > 0
             || self.pubsub.has_backlog()
             || self.pipelines.has_backlog()
             || self.cx.clients.tracked.has_suspects()
@@ -142,12 +147,18 @@ impl Front {
     pub fn advance(&mut self, groups: &mut dyn Groups) {
         while self.cx.clients.retries_held || self.has_work() {
             if std::mem::take(&mut self.cx.clients.retries_held) {
-                for _ in 0..self.cx.clients.holding.len().min(self.resumes_max()) {
-                    if let Some(conn) =
-                        take_next(&mut self.cx.clients.holding, &mut self.rounds.last_held)
-                    {
-                        self.resume(conn, true, groups);
-                    }
+                self.rounds.held_left = self.cx.clients.holding.len();
+            }
+            while self.may_retry_held() {
+                let Rounds {
+                    last_held,
+                    held_left,
+                    retried_count,
+                    ..
+                } = &mut self.rounds;
+                (*held_left, *retried_count) = (*held_left - 1, *retried_count + 1);
+                if let Some(conn) = take_next(&mut self.cx.clients.holding, last_held) {
+                    self.resume(conn, true, groups);
                 }
             }
             self.changes.go_on(&mut self.cx, &self.fanout, false);
@@ -176,6 +187,10 @@ impl Front {
             (self.pipelines).speculate(&mut self.cx, groups, self.monitors.wants_calls());
             self.settle();
         }
+    }
+
+    fn may_retry_held(&self) -> bool {
+        self.rounds.held_left > 0 && self.rounds.retried_count < self.resumes_max()
     }
 
     /// Returns for how many waiting clients a turn has time. A router sends no heartbeats, and has no limit.
@@ -283,7 +298,7 @@ impl Front {
         self.cx.clients.end_tracking_turn();
         self.monitors.flush(&mut self.cx);
         self.pipelines.end_turn();
-        self.rounds.resumed_count = 0;
+        (self.rounds.resumed_count, self.rounds.retried_count) = (0, 0);
         self.pubsub.end_turn(&mut self.cx);
         for conn in self.pubsub.take_closing() {
             self.blocking.kill(&mut self.cx, conn);
