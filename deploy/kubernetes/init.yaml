@@ -23,7 +23,6 @@ spec:
             - init
             - --nodes=kvorum-0.kvorum-nodes:7201,kvorum-1.kvorum-nodes:7201,kvorum-2.kvorum-nodes:7201
             - --secret-file=/etc/kvorum/secret
-            - --shards=auto
           volumeMounts:
             - { name: secret, mountPath: /etc/kvorum, readOnly: true }
       volumes:

@@ -37,9 +37,9 @@ spec:
             - --nodes={{ include "kvorum.addresses" (dict "root" . "count" .Values.nodes.count "port" 7201) }}
             - --secret-file=/etc/kvorum/{{ .Values.secret.secretKey }}
             {{- /* Without the defaults, deploy/kubernetes/init.yaml still applies to the Job of an earlier release. */}}
-            {{- range $flag := list "shards" "replicas" }}
+            {{- range $flag, $default := dict "shards" "auto" "replicas" "3" }}
             {{- $value := get $.Values.init $flag | toString }}
-            {{- if ne $value "3" }}
+            {{- if ne $value $default }}
             - --{{ $flag }}={{ $value }}
             {{- end }}
             {{- end }}

@@ -147,7 +147,7 @@ fn pods_with_tls_know_their_places_and_write_backups_and_a_journal() {
 #[ignore = "needs Redis, Helm and network namespaces"]
 fn clients_get_no_error_while_restarted_pods_have_stale_names() {
     in_namespaces(|dir, network| {
-        let mut pods = Pods::new(dir, network, "");
+        let mut pods = Pods::new(dir, network, "init.shards=3");
         let router = pods.start_router();
         pods.run_until("livenessProbe");
         pods.run_init().expect("a cluster");
