@@ -167,6 +167,7 @@ async fn race(
         !subscriber.exchange(&[], wait).await.is_empty()
             || cut_ms > CONFIRMATION_MS_MAX / 2 && subscriber.is_broken()
     });
+    let is_new = second.with_node(|node| node.status().uptime_ms < RECOVERY_MS) == Some(true);
     let counted = publisher
         .exchange(
             &[request(&[kind.publish, channel, "text"])],
@@ -178,7 +179,9 @@ async fn race(
             "the message was missed, with reports lost for {cut_ms} ms"
         ));
     }
-    match cut_ms > 0 || counted == [Reply::Int(1)] {
+    // A late fault may have restarted the publisher's node, which then still waits for the dead ones.
+    let may_wait = counted.is_empty() && is_new;
+    match cut_ms > 0 || may_wait || counted == [Reply::Int(1)] {
         true => Ok(()),
         false => Err(format!("one subscriber was counted as {counted:?}")),
     }
