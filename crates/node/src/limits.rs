@@ -194,7 +194,7 @@ pub const KEPT_SHARED_TICKS: u64 = 2;
 /// may be under way then, and the next takes the bursts that were waiting.
 pub(crate) const MOVE_NOTICE_EPOCHS: u64 = 3;
 
-/// The most ticks for which a move waits for those epochs.
+/// The most ticks for which a move waits for its `MOVE_NOTICE_EPOCHS` to pass.
 pub(crate) const MOVE_NOTICE_TICKS_MAX: u64 = 100;
 
 /// After so many ticks of one long step, bursts over shards leave its shard out. Their other commands would

@@ -28,8 +28,9 @@ pub(super) struct Rounds {
     last_resumed: Option<ConnId>,
     /// How many more clients with held requests are to be retried, until each has had its turn.
     held_left: usize,
-    /// The clients that were resumed in this turn, and (`retried_count`) those with held requests.
+    /// The clients that were resumed in this turn.
     resumed_count: usize,
+    /// The clients whose held requests were retried in this turn.
     retried_count: usize,
 }
 

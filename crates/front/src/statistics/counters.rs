@@ -8,10 +8,11 @@ pub struct Counters {
     pub commands: u64,
     /// The number of writes from non-cluster clients, which this front end routes to their shards.
     pub routed_writes: u64,
-    /// The commands of clients and routers; those that are not from cluster clients; and of these, the ones
-    /// that had further input behind them.
+    /// The number of commands from clients and routers.
     pub client_commands: u64,
+    /// The number of commands from non-cluster clients and routers.
     pub plain_commands: u64,
+    /// The number of `plain_commands` that had further input behind them.
     pub pipelined_commands: u64,
     pub input_bytes: u64,
     /// The number of sub-requests sent to other nodes, counting each retry.

@@ -25,7 +25,7 @@ pub(super) struct Review {
     shards_before: BTreeSet<GroupId>,
     /// The names of the new shards.
     added: BTreeSet<String>,
-    /// The slots that operators had placed by then.
+    /// The slots that operators had placed when the review began.
     placed: SlotRuns,
     before: Sample,
     /// One for each check since the last step.
