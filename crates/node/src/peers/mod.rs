@@ -461,6 +461,12 @@ impl Peers {
     pub(crate) fn incarnation(&self) -> u64 {
         self.header.incarnation
     }
+
+    /// Returns a number above all that earlier processes of this node have given to their requests. Peers drop
+    /// a lower one as a duplicate. The start count alone is not enough, since an old directory repeats it.
+    pub(crate) fn first_number(&self) -> u64 {
+        self.witness.pardon_offset() + (self.header.incarnation << 32)
+    }
 }
 
 fn is_full(header: &PeerHeader) -> bool {

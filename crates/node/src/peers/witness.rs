@@ -205,6 +205,11 @@ impl Witness {
         }
     }
 
+    /// Returns a multiple of [`PARDON_STEP`] that grows with each pardon, also one that the directory lacks.
+    pub(super) fn pardon_offset(&self) -> u64 {
+        self.evidence.offset
+    }
+
     pub(crate) fn note_recovery(&mut self, replica: ReplicaId) {
         self.has_changed |= self.evidence.barred.remove(&replica);
     }

@@ -269,6 +269,11 @@ fn one_shard_is_recovered_from_an_old_directory_while_the_manager_works() {
     nodes[0].restart();
     wait_for_status(&nodes[0].http(), &[ALL_WELL]);
     write(&nodes[0], 0..100);
+    // The old directory repeats this start count, and its requests must not pass for duplicates of these.
+    let order = ["ctl", "together", "off", "--cluster", &nodes[0].http()];
+    for _ in 0..10 {
+        succeeds(&[&order[..], &["--secret-file", &nodes[0].secret_file()]].concat());
+    }
     stop(&mut nodes[0]);
     copy(&old_of(&nodes[0]), &nodes[0].dir);
     nodes[0].restart();

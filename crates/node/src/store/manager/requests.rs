@@ -134,7 +134,7 @@ impl ManagerRequests {
         } else if let Some(node) = shared.peers.primary_of(MANAGER).filter(|node| *node != own)
             && !matches!(held.who, Who::Peer(..))
         {
-            let number = shared.log.incarnation() << 32 | self.next_number;
+            let number = shared.peers.first_number() + self.next_number;
             self.next_number += 1;
             let request = held.request.clone();
             let ask = ManagerMessage::Request { number, request };
