@@ -114,6 +114,7 @@ impl Balancer {
         let mut model = model.and_then(Result::ok);
         if let Some(model) = &mut model {
             model.shards_tried = self.shards_tried(state, now_ms);
+            model.is_reviewing = self.review.is_some();
         }
 
         let mut step = is_at_rest.then(|| growth::step(state, reported)).flatten();
@@ -151,9 +152,6 @@ impl Balancer {
 
     /// Returns the number of new shards that a split for load must exceed now.
     fn shards_tried(&mut self, state: &State, now_ms: u64) -> usize {
-        if self.review.is_some() {
-            return usize::MAX;
-        }
         let Some((number, added)) = review::undone_split(state) else {
             return 0;
         };
@@ -176,9 +174,9 @@ impl Balancer {
             .retain(|(ms, _)| now_ms < ms + STEPS_REMEMBERED_MS);
         let watched = watched.filter(|watched| watched.still_helps(model));
         let Some(watched) = watched.or_else(|| Watched::find(model, now_ms)) else {
-            self.verdict = match model.shards_tried {
-                usize::MAX => Verdict::Reviewing,
-                _ => model.verdict_at_rest(),
+            self.verdict = match model.is_reviewing {
+                true => Verdict::Reviewing,
+                false => model.verdict_at_rest(),
             };
             return None;
         };

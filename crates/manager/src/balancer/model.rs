@@ -62,8 +62,10 @@ pub(super) struct Model<'a> {
     pub(super) nodes: BTreeMap<NodeId, &'a NodeLoad>,
     /// The shards of the newest slot assignment, each with its placement and load.
     pub(super) shards: BTreeMap<GroupId, Measured<'a>>,
-    /// A split for load must add more shards than this, since so many have not paid or are under review.
+    /// A split for load must add more shards than this, since so many have not paid.
     pub(super) shards_tried: usize,
+    /// True while the last split is under review, so that none may follow.
+    pub(super) is_reviewing: bool,
     room: Room<'a>,
     /// The total CPU time of all shards on each node.
     shard_work: Effect,
@@ -164,6 +166,7 @@ impl<'a> Model<'a> {
             nodes,
             shards,
             shards_tried: 0,
+            is_reviewing: false,
             room: Room::new(state, reported),
             shard_work,
             slot_costs: OnceCell::new(),

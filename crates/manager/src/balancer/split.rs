@@ -33,7 +33,8 @@ pub(super) fn new_shards(model: &Model<'_>, busy: NodeId) -> Option<Action> {
         true => nodes > wanted.into() || nodes == usize::from(wanted) && is_of_cluster_clients,
         false => nodes > wanted.into() && shards > 1,
     };
-    (is_allowed && model.percent(busy) >= SPLIT_BUSY_PERCENT).then_some(())?;
+    (is_allowed && !model.is_reviewing && model.percent(busy) >= SPLIT_BUSY_PERCENT)
+        .then_some(())?;
     let leading: BTreeSet<NodeId> = model.shards.values().map(|it| it.site.primary).collect();
     let mut leaders: Vec<NodeId> = model.nodes.keys().copied().collect();
     leaders.retain(|node| {

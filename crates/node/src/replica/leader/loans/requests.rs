@@ -261,23 +261,30 @@ impl WaitingRequests {
     }
 
     pub(crate) fn refuse_overdue(&mut self, env: &Env, out: &mut Outbox) {
-        let is_overdue =
-            |_: &Age, request: &mut Request| request.batch.is_none() && request.is_overdue(env);
-        for (_, request) in self.all.extract_if(.., is_overdue) {
-            self.bytes -= request.command.len();
-            out.refuse(request.to, request.obstacle.refusal());
-        }
+        let refusal = |request: &Request| request.obstacle.refusal();
+        self.refuse_unproposed(|request| request.is_overdue(env), refusal, out);
         self.epochs.refuse_overdue(env.now_tick, out);
     }
 
     /// Refuses all bursts that are not proposed yet, also those for an epoch.
     pub(super) fn dissolve_bursts(&mut self, out: &mut Outbox) {
-        let is_meant = |_: &Age, request: &mut Request| request.batch.is_none() && request.is_burst;
+        let refusal = |_: &Request| RequestRefusal::unavailable(DISSOLVED);
+        self.refuse_unproposed(|request| request.is_burst, refusal, out);
+        self.epochs.refuse_overdue(u64::MAX, out);
+    }
+
+    fn refuse_unproposed(
+        &mut self,
+        is_meant: impl Fn(&Request) -> bool,
+        refusal: impl Fn(&Request) -> RequestRefusal,
+        out: &mut Outbox,
+    ) {
+        let is_meant =
+            |_: &Age, request: &mut Request| request.batch.is_none() && is_meant(request);
         for (_, request) in self.all.extract_if(.., is_meant) {
             self.bytes -= request.command.len();
-            out.refuse(request.to, RequestRefusal::unavailable(DISSOLVED));
+            out.refuse(request.to, refusal(&request));
         }
-        self.epochs.refuse_overdue(u64::MAX, out);
     }
 
     /// Starts a scan of the waiting requests, and returns the ages (queue positions) of those to visit. A
