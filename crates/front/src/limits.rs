@@ -384,7 +384,10 @@ pub(crate) const LONE_KEYS_SEEN: usize = 256;
 /// a time, which is slow over long distances.
 pub(crate) const FAR_LINK_US: u64 = 1_500;
 
-/// After this many slow PINGs a node counts as far away. The interval between PINGs is then multiplied by the
+/// Replaces [`FAR_LINK_US`] until a link was measured without load.
+pub(crate) const FAR_BUSY_LINK_US: u64 = 10_000;
+
+/// After this many slow PINGs a node can count as far away. The interval between PINGs is then multiplied by the
 /// same number.
 pub(crate) const FAR_PROBES: u32 = 20;
 
